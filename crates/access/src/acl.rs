@@ -1,7 +1,8 @@
 //! An ACL whose host can be an address range in CIDR notation, as in Kafka's KIP-1276.
 //!
-//! [`Rule`] and [`AccessEdit`] are part of the released client API and of the metadata log, so they cannot hold a
-//! range. The types here describe every ACL, and convert to the older types whenever those can express the same.
+//! [`Rule`] and [`AccessEdit`] are part of the released client API and of the metadata log, so they cannot be extended
+//! to hold a range. The types in this file can describe every ACL. They convert to those two older types whenever no
+//! range is involved.
 //!
 //! Invariants:
 //! - The address of a range has no bits set beyond its prefix, so each range has exactly one representation.
@@ -165,7 +166,8 @@ impl Acl {
         self.name.check_wildcard(self.kind)
     }
 
-    /// Splits an ACL for a range into a rule for its network address and the prefix length.
+    /// Converts the ACL to a `Rule` and an optional prefix length. For an address range, the `Rule` holds the range's
+    /// network address, and the prefix length is set.
     pub(crate) fn into_parts(self) -> (Rule, Option<u8>) {
         let (address, prefix_bits) = match self.host {
             AclHost::Any => (None, None),

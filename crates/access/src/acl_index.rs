@@ -18,9 +18,10 @@ use crate::{
 /// The maximum number of ACLs in a cluster.
 pub const ACLS_MAX: usize = 100_000;
 
-/// Grants by user. The key `None` means every user.
+/// The ACLs for one resource pattern, by user. The key `None` holds the ACLs that apply to every user.
 type Grants = RedBlackTreeMapSync<Option<UserName>, BTreeSet<Grant>>;
-/// Grants by resource name or prefix. The maps are persistent, so a clone of all ACLs is cheap.
+/// The ACLs by resource name or name prefix. The maps are persistent (structurally shared), so cloning all ACLs is
+/// cheap.
 type NamedGrants = RedBlackTreeMapSync<String, Grants>;
 
 /// The ACLs of a cluster.
@@ -28,13 +29,13 @@ type NamedGrants = RedBlackTreeMapSync<String, Grants>;
 pub(crate) struct AclIndex {
     /// The ACLs for any host or for a single address.
     plain: Table,
-    /// The ACLs for address ranges, by prefix length. Each is stored under its network address, so it matches a
-    /// client whose address is truncated to that length. They have their own section in the metadata snapshot.
+    /// The ACLs for address ranges, by prefix length. Each ACL is stored under its range's network address, so a lookup
+    /// truncates the client's address to the prefix length. These ACLs have their own section in the metadata snapshot.
     #[serde(skip)]
     ranges: BTreeMap<u8, Table>,
 }
 
-/// A set of ACLs whose hosts are compared for equality.
+/// A set of ACLs in which a host matches only if it equals the address that is looked up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Table {
     count: usize,
@@ -152,7 +153,8 @@ impl AclIndex {
         })
     }
 
-    /// Every table, with the client's address in the form in which that table stores hosts.
+    /// Every table of ACLs, paired with the address to look up in that table. For a table of address ranges, the
+    /// client's `address` is truncated to the table's prefix length.
     fn tables(&self, address: IpAddr) -> impl Iterator<Item = (&Table, IpAddr)> {
         let ranges = self.ranges.iter();
         let ranges = ranges.map(move |(&bits, table)| (table, network_of(address, bits)));
@@ -169,7 +171,8 @@ impl AclIndex {
         tables.filter_map(move |(table, host)| Some((table.by_kind.get(&kind)?, host)))
     }
 
-    /// Whether a deny ACL for the principal, on any resource, names its address or a range that contains it.
+    /// Whether the principal has a deny ACL, on any resource, whose host is the principal's address or a range that
+    /// contains that address.
     pub(crate) fn denies_by_address(&self, principal: &Principal) -> bool {
         self.tables(principal.address).any(|(table, host)| {
             let all = table.by_kind.values().flat_map(|of_kind| {
@@ -239,16 +242,16 @@ impl AclIndex {
 }
 
 impl ByName {
-    /// The grants, for all users, of every pattern that matches a resource name.
+    /// The ACLs, of all users, whose resource pattern (wildcard, literal or prefix) matches the resource `name`.
     fn matching<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Grants> {
         let any = Some(&self.any).filter(|grants| !grants.is_empty());
         let exactly = self.exactly.get(name);
         any.into_iter().chain(exactly).chain(self.prefixes_of(name))
     }
 
-    /// The grants of every prefix pattern that matches a name, longest first. Each step finds the last entry that
-    /// sorts at or before the name. If that entry is not a prefix, the search continues with the part that both
-    /// have in common.
+    /// The ACLs of every prefix pattern that matches `name`, longest prefix first. Each step finds the last map key
+    /// that sorts at or before the name. If that key is not a prefix of the name, the search continues with the longest
+    /// common prefix of the key and the name.
     fn prefixes_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Grants> {
         let mut left = Some(name);
         std::iter::from_fn(move || {
@@ -293,7 +296,7 @@ fn permission(
         .max()
 }
 
-/// Changes the value of `key`, which starts as the default if it is missing.
+/// Applies `change` to the value of `key`. If the key is missing, `change` receives the default value.
 fn update<K: Ord, V: Clone + Default, T>(
     map: &mut RedBlackTreeMapSync<K, V>,
     key: K,

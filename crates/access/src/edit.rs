@@ -9,8 +9,9 @@ use crate::{Mechanism, QuotaEntity, QuotaRate, Rule, ScramRecord, UserName};
 /// in the metadata log, so the order of its variants must not change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessEdit {
-    /// Sets a user's password, and creates the user if necessary. The user's credentials for mechanisms that the
-    /// same request does not set are deleted, because they may belong to an earlier password.
+    /// Sets a user's password for one SCRAM mechanism, and creates the user if necessary. The user's credentials for
+    /// other mechanisms are deleted, because they may belong to an earlier password. Credentials that the same request
+    /// sets are kept.
     SetPassword {
         /// The user.
         user: UserName,
@@ -19,8 +20,8 @@ pub enum AccessEdit {
         /// The credential that verifies the password.
         record: ScramRecord,
     },
-    /// Deletes a user's credential for one mechanism. A user who has no credential left is deleted, unless it is a
-    /// superuser.
+    /// Deletes a user's credential for one SCRAM mechanism. If that was the user's last credential, the user is deleted
+    /// too. Superusers are kept even without a credential.
     RemovePassword {
         /// The user.
         user: UserName,
@@ -50,7 +51,7 @@ pub enum AccessEdit {
     },
     /// Sets the default for resources that no ACL matches, like Kafka's `allow.everyone.if.no.acl.found`.
     SetWithoutRules {
-        /// Whether every authenticated user has full access to such resources.
+        /// Whether every authenticated user has full access to resources that no ACL matches.
         is_allowed: bool,
     },
     /// Sets or removes a quota.
@@ -120,7 +121,7 @@ pub enum EditRefusal {
     /// [`AccessEdit::OnlyFirst`] was not met.
     #[error("the cluster already has or once had users")]
     HadUsers,
-    /// A user tried to change their own password on a connection that was authenticated with an earlier one.
+    /// A user tried to change their own password on a connection that was authenticated with an earlier password.
     #[error(
         "the password has changed since this connection was authenticated: connect again with the current password"
     )]

@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use crate::{Access, AccessChange, AccessEdit, Acl, AclEdit, Mechanism, Permission, UserName};
 
 impl Access {
-    /// The edits that must be applied in the same command as `changes`, after them.
+    /// The additional edits that `changes` imply, such as removing the ACLs of a deleted user. They must be applied
+    /// after `changes`, in the same metadata command.
     #[must_use]
     pub fn implied_edits(&self, changes: &[AccessChange]) -> Vec<AccessChange> {
         let mut implied = stale_credentials(changes);
@@ -42,8 +43,8 @@ impl Access {
                 && !added.contains(acl)
         });
         let mut implied = Vec::new();
-        // In this mode a resource without ACLs is open to every user. Removing its last ACL would open it, so that
-        // ACL is replaced by a deny ACL.
+        // In this mode, every user may access a resource that has no ACLs. Removing a resource's last ACL would
+        // therefore give everyone access, so that ACL is replaced by a deny ACL.
         if self.allows_without_rules() {
             let mut covered: BTreeSet<_> = kept.iter().map(|one| (one.kind, &one.name)).collect();
             for acl in &removed {
@@ -59,10 +60,12 @@ impl Access {
     }
 }
 
-/// Removes the credentials that a password change does not replace. A node receives only salted hashes, so it
-/// cannot tell whether two credentials belong to the same password. For the same reason it accepts both credentials
-/// if one request sets both. The removal is added even if the credential does not exist now, because a concurrent
-/// change could create it first.
+/// When `changes` set a user's password for only one SCRAM mechanism, returns the edit that removes the user's
+/// credential for the other mechanism. The removal is returned even if that credential does not exist now, because a
+/// concurrent change could create it first.
+///
+/// A node receives only salted hashes, so it cannot tell whether two credentials belong to the same password. If one
+/// request sets the credentials of both mechanisms, the node therefore keeps both.
 fn stale_credentials(changes: &[AccessChange]) -> Vec<AccessChange> {
     let set = changes.iter().filter_map(|change| match change.plain()? {
         AccessEdit::SetPassword {

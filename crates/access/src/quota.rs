@@ -69,7 +69,7 @@ impl std::fmt::Debug for QuotaRate {
 pub enum QuotaName {
     /// A specific user or client id.
     Named(String),
-    /// The default, which applies separately to each name that has no quota of its own.
+    /// The default quota. It applies separately to each user or client id that has no quota of its own.
     Default,
 }
 
@@ -96,7 +96,8 @@ impl QuotaEntity {
     }
 }
 
-/// Identifies the clients that share one quota: those with the same values in the fields that are set.
+/// Identifies the clients that share one quota. Clients share the quota if they match in each field of this struct that
+/// is `Some`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaShare {
     /// The user, if the quota is tracked per user.

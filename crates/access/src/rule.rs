@@ -141,11 +141,12 @@ impl fmt::Display for Resource<'_> {
 pub enum RequiredPermission<'a> {
     /// The operation on the resource.
     On(Operation, Resource<'a>),
-    /// The operation on either the resource or the cluster.
+    /// Requires permission for the operation on either the resource or the cluster.
     OnResourceOrCluster(Operation, Resource<'a>),
-    /// To delete a topic. As in Kafka, that requires Delete on the cluster, or Delete and Describe on the topic.
+    /// The permission to delete a topic. As in Kafka, it requires Delete on the cluster, or Delete and Describe on the
+    /// topic.
     DeleteTopic(&'a str),
-    /// The operation on at least one resource of a type.
+    /// Requires permission for the operation on at least one resource of the given type.
     OnAny(Operation, ResourceKind),
 }
 
@@ -245,8 +246,8 @@ pub struct ImpossibleTopic {
 }
 
 impl Rule {
-    /// Refuses a topic pattern that uses `*` like a glob. Topic names cannot contain it, so the ACL would allow or
-    /// deny nothing.
+    /// Refuses a topic pattern that uses `*` like a glob. Topic names cannot contain `*`, so such an ACL would match no
+    /// topic.
     ///
     /// # Errors
     /// The pattern contains `*`.

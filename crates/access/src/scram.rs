@@ -15,7 +15,8 @@ use zeroize::Zeroizing;
 
 use crate::{AccessEdit, FoundRecord, Mechanism, ScramRecord, Secret, UserName};
 
-/// The maximum number of iterations that a client accepts, so that a server cannot keep it busy.
+/// The maximum number of PBKDF2 iterations that a client accepts from a server, so that a server cannot waste the
+/// client's CPU time.
 const ASKED_ITERATIONS_MAX: u32 = 1 << 20;
 /// The maximum size of a SCRAM message. Legitimate messages are far smaller.
 const MESSAGE_BYTES_MAX: usize = 4096;
@@ -46,8 +47,8 @@ impl ScramRecord {
     }
 }
 
-/// Returns the edits that set a user's password for every mechanism, because clients differ in which ones they
-/// support. The salts must be random. This takes milliseconds.
+/// Returns the edits that set a user's password for every SCRAM mechanism, because clients differ in which mechanisms
+/// they support. The salts must be random. Hashing the password takes milliseconds.
 #[must_use]
 pub fn password_edits(
     user: &UserName,
@@ -63,8 +64,8 @@ pub fn password_edits(
     each.map(set).collect()
 }
 
-/// Why authentication failed. A server sends unauthenticated clients the same message for all of these. The details
-/// appear in its log, and in a client's errors about the server.
+/// Why SCRAM authentication failed. A server sends an unauthenticated client the same message for every variant. The
+/// specific reason appears only in the server's log, or in the error that a client reports about the server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
     /// The message is not valid SCRAM.
@@ -101,8 +102,8 @@ pub struct ScramServer {
     header: String,
     /// The client's nonce followed by the server's.
     nonce: String,
-    /// The nonce with the client's part repeated, as librdkafka before 2.6.1 sends it. It is equally safe against
-    /// replay, because it contains the server's part.
+    /// The combined nonce with the client's part repeated, which is the form that librdkafka before 2.6.1 sends. This
+    /// form is as safe against replay as the standard form, because it also contains the server's part.
     doubled_nonce: String,
     /// The client-first and server-first messages, which both sides sign.
     transcript: String,
@@ -118,9 +119,13 @@ pub struct VerifiedLogin {
 }
 
 impl ScramServer {
-    /// Parses the client-first message and returns the server-first message. `nonce` must be new for each exchange
-    /// and contain at least 128 random bits as printable characters other than a comma. The client-first message is
-    /// the same for all mechanisms, so `find` can choose one that the user has.
+    /// Parses the client-first message and returns the server-first message.
+    ///
+    /// `nonce` must be new for each exchange and contain at least 128 random bits as printable characters other than a
+    /// comma.
+    ///
+    /// `find` looks up the user's credential. It can choose any mechanism for which the user has a credential, because
+    /// the client-first message is the same for all mechanisms.
     ///
     /// # Errors
     /// The message is malformed or requests an unsupported feature.
@@ -178,8 +183,8 @@ impl ScramServer {
         &self.user
     }
 
-    /// The credential against which the proof is verified. If the metadata has a newer one, a failed authentication
-    /// can be retried.
+    /// The credential against which the client's proof is verified. If authentication fails and the metadata has a
+    /// newer credential for the user, the authentication can be retried.
     #[must_use]
     pub fn found(&self) -> &FoundRecord {
         &self.found

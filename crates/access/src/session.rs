@@ -37,7 +37,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Starts a session. It has no credential if the client was authenticated by a certificate.
+    /// Starts a session. `credential` is `None` if the client authenticated with a certificate.
     #[must_use]
     pub fn new(credential: Option<Credential>) -> Self {
         Self {

@@ -24,13 +24,15 @@ use crate::{
 
 /// The maximum number of users in a cluster.
 pub const USERS_MAX: usize = 100_000;
-/// The maximum number of users below feature level 5, where older builds must compute the same result.
+/// The maximum number of users while the cluster is below feature level 5. Such a cluster may contain older versions of
+/// Floe, and all nodes must enforce the same limit.
 pub const USERS_MAX_BEFORE_LEVEL_5: usize = 10_000;
 /// The maximum number of entities with quotas.
 const QUOTAS_MAX: usize = 10_000;
 /// The maximum length in bytes of a resource name in an ACL, or of an entity name in a quota.
 const NAME_BYTES_MAX: usize = 1024;
-/// The salt length of a decoy credential if the cluster has no real credential to imitate.
+/// The salt length of the decoy (fake) credential for an unknown user, if the cluster has no real credential to
+/// imitate.
 const SALT_BYTES: usize = 16;
 
 /// The stage of access control that a cluster has reached.
@@ -78,7 +80,8 @@ impl Access {
         self.version
     }
 
-    /// Whether the cluster is open, prepared or closed.
+    /// The cluster's stage of access control: open (no superuser exists), prepared (a superuser exists, but ACLs are
+    /// not enforced) or closed (authentication is required and ACLs are enforced).
     #[must_use]
     pub fn phase(&self) -> Phase {
         match () {
@@ -225,9 +228,13 @@ impl Access {
             }
     }
 
-    /// Whether the principal may make a change. Until ACLs are enforced, only superusers can change users and ACLs,
-    /// so that an anonymous client cannot leave a back door. Afterwards, Alter on the cluster permits changing ACLs
-    /// and users other than superusers. Anonymous clients can change quotas only until a superuser exists.
+    /// Whether the principal may make this change to users, ACLs or quotas.
+    ///
+    /// Until ACLs are enforced, only superusers can change users and ACLs, so that an anonymous client cannot leave a
+    /// back door. Once ACLs are enforced, the Alter permission on the cluster allows changing ACLs, and users other
+    /// than superusers.
+    ///
+    /// Anonymous clients can change quotas only while no superuser exists.
     #[must_use]
     pub fn may_change(&self, principal: &Principal, change: &AccessChange) -> bool {
         if self.is_superuser(principal) {
@@ -257,9 +264,9 @@ impl Access {
         }
     }
 
-    /// The credential against which to verify a password. If the user or the credential does not exist, the result
-    /// is a decoy, so that clients cannot discover user names. A decoy is constant for a name and resembles the
-    /// real credentials.
+    /// The credential against which to verify a password. If the user or the credential does not exist, the result is a
+    /// fake credential (a decoy), so that clients cannot discover user names. The decoy for a given name is always the
+    /// same, and resembles the real credentials.
     #[must_use]
     pub fn scram_record(&self, name: &str, mechanism: Mechanism) -> FoundRecord {
         let user = UserName::new(name).ok();
@@ -305,8 +312,8 @@ impl Access {
         }
     }
 
-    /// The state after applying all the changes. `seed` is random bytes; only the seed of the cluster's first
-    /// change is kept.
+    /// Returns the users, ACLs and quotas after applying all `edits`. `seed` is random bytes from which decoy
+    /// credentials for unknown users are derived. Only the seed of the cluster's first change is kept.
     ///
     /// # Errors
     /// The first edit that is refused.
@@ -353,8 +360,8 @@ impl Access {
             () if self.has_administrator() && !next.has_administrator() => {
                 Err(EditRefusal::LastSuperuser)
             }
-            // A new cluster can start closed without a superuser. The local administrator then creates the first
-            // one.
+            // Enforcing ACLs requires a superuser, except in a new cluster. There, the local administrator (a client
+            // with the key from a node's data directory) creates the first superuser afterwards.
             () if next.is_closed
                 && !(self.is_closed || is_founding || next.has_administrator()) =>
             {

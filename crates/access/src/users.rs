@@ -24,12 +24,13 @@ pub(crate) struct Users {
 struct Totals {
     superusers: usize,
     superusers_with_password: usize,
-    /// The number of credentials of each shape. No entry is zero.
+    /// The number of credentials for each SCRAM mechanism and `SaltShape` (iteration count, salt length and salt
+    /// alphabet). No count is zero.
     salts: BTreeMap<(Mechanism, SaltShape), usize>,
 }
 
 impl Totals {
-    /// Applies `step` to every total that the user contributes to.
+    /// Calls `step`, which increments or decrements a counter, on every total that the user contributes to.
     fn adjust(&mut self, user: &User, step: fn(&mut usize)) {
         if user.is_superuser {
             step(&mut self.superusers);
@@ -74,7 +75,8 @@ impl Users {
         self.totals.superusers_with_password > 0
     }
 
-    /// The most common salt shape among the credentials of a mechanism.
+    /// The most common combination of iteration count, salt length and salt alphabet among the credentials of a SCRAM
+    /// mechanism.
     pub(crate) fn usual_salt(&self, mechanism: Mechanism) -> Option<SaltShape> {
         let salts = self.totals.salts.iter();
         let of_mechanism = salts.filter(|((of, _), _)| *of == mechanism);
@@ -82,7 +84,8 @@ impl Users {
         most.map(|(&(_, shape), _)| shape)
     }
 
-    /// Changes or creates a user. A user who then has no password and is not a superuser is removed.
+    /// Applies `change` to a user, creating the user if necessary. If the changed user has no password and is not a
+    /// superuser, the user is removed.
     pub(crate) fn update(&mut self, name: UserName, change: impl FnOnce(&mut User)) {
         let mut user = self.get(&name).cloned().unwrap_or_default();
         self.remove(&name);

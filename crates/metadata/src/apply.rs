@@ -34,7 +34,7 @@ use crate::{Command, MetadataEffect, MetadataRefusal, Outcome, State};
 enum Reach {
     /// Nothing changed.
     Nothing,
-    /// The state changed, but the layout did not.
+    /// The metadata changed, but not its layout (Raft groups, replicas, tombstones and topic settings).
     Facts,
     /// The layout changed: Raft groups, replicas, tombstones or topic settings.
     Layout,

@@ -34,8 +34,8 @@ pub enum Command {
         cluster_id: ClusterId,
         /// The configured name.
         name: String,
-        /// All configured seeds, in any order. Sorted by node id, the i-th seed gets metadata
-        /// replica id i.
+        /// All configured seed nodes, in any order. When they are sorted by node id, the i-th seed node gets replica id
+        /// i in the metadata group.
         seeds: Vec<NodeRegistration>,
         /// Time of the proposal.
         at_ms: i64,
@@ -52,8 +52,8 @@ pub enum Command {
     /// Deletes a topic. A tombstone remains until every node has confirmed that it deleted the
     /// data.
     DeleteTopic {
-        /// The topic's id. A name could refer to a topic that has been created again in the
-        /// meantime.
+        /// The topic's id. The name is not used, because it could refer to a new topic that was created under the same
+        /// name in the meantime.
         topic_id: TopicId,
         /// Time of the proposal.
         at_ms: i64,
@@ -69,7 +69,7 @@ pub enum Command {
     },
     /// Reports the leaders of Raft groups. Reports of older epochs are ignored.
     ReportLeaders {
-        /// Any number of groups, each at most once.
+        /// The reported leader of each Raft group. The list may have any length, and names each group at most once.
         leaders: Vec<(RaftGroupId, LeaderReport)>,
     },
     /// Reports the committed Raft membership of a group. The group's leader sends it.
@@ -79,7 +79,7 @@ pub enum Command {
         /// Its membership.
         membership: MembershipReport,
     },
-    /// Confirms that a node has removed all data of these groups of deleted topics.
+    /// Confirms that a node has removed all of its data of the listed Raft groups, which belonged to deleted topics.
     ConfirmDeleted {
         /// The node.
         node_id: NodeId,
@@ -103,7 +103,8 @@ pub enum Command {
     },
     /// Stores the result of a consumer group's rebalance, as a compare-and-set on its generation.
     CompleteRebalance(Rebalance),
-    /// The opaque assignments that a classic group's leader computed.
+    /// Stores the opaque partition assignments that the leader of a consumer group computed under Kafka's classic group
+    /// protocol.
     StoreAssignment {
         /// The group.
         group: GroupName,
@@ -114,7 +115,7 @@ pub enum Command {
         /// The assignment of each member. Members that are not listed get none.
         assignments: BTreeMap<MemberId, Vec<u8>>,
     },
-    /// Deletes an empty consumer group. Its generation and token counters are kept.
+    /// Deletes an empty consumer group. Its counters for generations and fencing tokens are kept.
     DeleteGroup {
         /// The group.
         group: GroupName,
@@ -134,7 +135,7 @@ pub enum Command {
         former: MemberId,
         /// The new member id.
         heir: MemberId,
-        /// The member's details, from which a later coordinator restores it.
+        /// The member's details, from which a later group coordinator restores the member.
         record: MemberRecord,
     },
     /// Atomically edits the settings of a topic.
@@ -162,14 +163,15 @@ pub enum Command {
         /// The nodes of each new partition, preferred leader first.
         nodes: Vec<Vec<NodeId>>,
     },
-    /// Reports damaged replicas on a node. Each is replaced on the same disk after its group has
-    /// removed it from the membership. A node repeats the report after a restart.
+    /// Reports damaged replicas on a node. Each damaged replica is replaced by a new replica on the same disk, after
+    /// its Raft group has removed it from the membership. A node repeats the report after a restart.
     ReportDamaged {
         /// The node.
         node_id: NodeId,
         /// Its disk.
         node_uuid: NodeUuid,
-        /// The node's incarnation. A report from an older incarnation is refused.
+        /// The number that identifies the current start of the node's process. A report from an earlier start is
+        /// refused.
         incarnation: Incarnation,
         /// The damaged replicas and their groups. Replicas that are no longer assigned to the node
         /// are ignored.
@@ -183,8 +185,8 @@ pub enum Command {
         /// progress.
         nodes: Option<Vec<NodeId>>,
     },
-    /// Reports that a group's leader has completed a reassignment. The reporter was the leader
-    /// without interruption since it learned of the reassignment.
+    /// Reports that a Raft group's leader has completed a reassignment. The reporting node has been the leader without
+    /// interruption since it learned of the reassignment.
     ReportMoved {
         /// The Raft group.
         raft_group: RaftGroupId,
@@ -218,12 +220,13 @@ pub enum Command {
         /// The 1, 3 or 5 voters, with the preferred controller first.
         nodes: Vec<NodeId>,
     },
-    /// Like [`MoveReplicas`](Self::MoveReplicas) for any Raft group except the metadata group, but
-    /// applied only if the assignment is still the one that the plan was based on.
+    /// Like [`MoveReplicas`](Self::MoveReplicas), but for any Raft group except the metadata group. The command takes
+    /// effect only if the group's replicas are still assigned to the nodes in `from`.
     MoveGroup {
         /// The group.
         raft_group: RaftGroupId,
-        /// The assignment that the plan was based on. The command is refused if it has changed.
+        /// The nodes that held the replicas when this reassignment was planned. The command is refused if the
+        /// assignment has changed since.
         from: Vec<NodeId>,
         /// The new nodes, with the preferred leader first.
         to: Vec<NodeId>,
@@ -239,7 +242,7 @@ pub enum Command {
     RemoveNode {
         /// The node.
         node_id: NodeId,
-        /// The node's disk. This protects a new node that has reused the id.
+        /// The id of the node's disk. It prevents the command from removing a new node that has reused the node id.
         node_uuid: NodeUuid,
         /// Time of the proposal.
         at_ms: i64,
@@ -260,7 +263,8 @@ pub enum Command {
     AlterAccess {
         /// The changes, one after the other.
         edits: Vec<AccessEdit>,
-        /// Random bytes. Only the seed of the cluster's first access change is stored.
+        /// Random bytes from which decoy credentials for unknown users are derived. Only the cluster's first change of
+        /// users, ACLs or quotas stores its seed; later seeds are ignored.
         seed: [u8; 32],
     },
     /// Applies a user's change of their own password, but only if the user still has the credential that
@@ -277,7 +281,8 @@ pub enum Command {
     AlterAccessWithRanges {
         /// The changes, which are applied in order and atomically.
         changes: Vec<AccessChange>,
-        /// Random bytes. Only those of the cluster's first access change are kept.
+        /// Random bytes from which decoy credentials for unknown users are derived. Only the cluster's first change of
+        /// users, ACLs or quotas stores its seed; later seeds are ignored.
         seed: [u8; 32],
     },
 }
@@ -344,8 +349,8 @@ pub struct NewTopic {
     pub if_not_exists: bool,
 }
 
-/// The result of a rebalance. It is refused unless the group is at `expected_generation` and the
-/// proposer is still the coordinator.
+/// The result of a consumer group's rebalance. It is accepted only if the group is at `expected_generation` and the
+/// proposer is still the group's coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rebalance {
     /// The group.
@@ -360,8 +365,8 @@ pub struct Rebalance {
     pub protocol: String,
     /// All members of the new generation. The map is empty if the last member has left.
     pub members: BTreeMap<MemberId, MemberRecord>,
-    /// The owner of each partition, for native groups only. Partitions of unknown topics are
-    /// dropped.
+    /// The member that owns each partition. Only consumer groups that use Floe's own protocol, rather than Kafka's, set
+    /// this field. Partitions of unknown topics are dropped.
     pub owners: BTreeMap<TopicIdPartition, MemberId>,
 }
 

@@ -51,8 +51,8 @@ pub enum MetadataEffect {
     Rebalanced {
         /// The generation.
         generation: Generation,
-        /// The fencing token of each owned partition of a native group. Partitions of deleted
-        /// topics are omitted.
+        /// For a consumer group that uses Floe's own protocol, the fencing token of each partition that a member owns.
+        /// The token increases with every change of owner. Partitions of deleted topics are omitted.
         tokens: BTreeMap<TopicIdPartition, FencingToken>,
     },
 }

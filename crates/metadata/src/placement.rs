@@ -65,15 +65,15 @@ pub fn place(
 #[derive(Default)]
 struct Rack {
     members: Vec<usize>,
-    /// The number of replicas that the rack had before this call. `given` counts those added by
-    /// this call.
+    /// The number of replicas that the rack had before the current call of `place`. The field `given` counts the
+    /// replicas that the call has added.
     before: u64,
     given: u64,
 }
 
 impl Rack {
-    /// Compares two racks by replicas per node: first those added by this call, then the earlier
-    /// ones.
+    /// Compares two racks by their number of replicas per node. The replicas that the current call of `place` has added
+    /// are compared first, and the replicas that existed before the call break ties.
     fn load_order(&self, other: &Self) -> Ordering {
         let per_node = |left: u64, right: u64| {
             let left = u128::from(left) * other.members.len() as u128;
@@ -137,15 +137,15 @@ fn scatter(seed: u64, salt: u64) -> u64 {
 /// Chooses the preferred leader of each replica set by moving it to the first position.
 struct Leaders<'a> {
     candidates: &'a [Candidate],
-    /// For each node, the number of this call's groups that it leads.
+    /// For each node, the number of newly placed Raft groups for which the node is the preferred leader.
     given: Vec<u64>,
     sets: &'a mut [Vec<usize>],
 }
 
 impl Leaders<'_> {
-    /// Assigns leaders greedily, then repeatedly passes one leadership along a chain of replica
-    /// sets to a node that leads at least two fewer. Each step lowers the variance, so this ends at
-    /// the most even result.
+    /// Spreads the preferred leaders evenly over the nodes. After a greedy assignment, it repeatedly moves one
+    /// leadership from a node to another node that leads at least two fewer groups, if necessary through a chain of
+    /// replica sets. Each step lowers the variance, so the loop ends with the most even distribution.
     fn balance(&mut self) {
         for set in self.sets.iter_mut() {
             let first = (0..set.len()).min_by_key(|&index| {
@@ -166,8 +166,8 @@ impl Leaders<'_> {
         }
     }
 
-    /// Passes one leadership from `start` to a node with at least two fewer. Returns `false` if no
-    /// chain of replica sets connects them.
+    /// Moves one preferred leadership from the node `start` to a node that leads at least two fewer groups. Returns
+    /// `false` if no chain of overlapping replica sets connects `start` to such a node.
     fn relieve(&mut self, start: usize) -> bool {
         let mut led: Vec<Vec<usize>> = vec![Vec::new(); self.given.len()];
         for (index, set) in self.sets.iter().enumerate() {
@@ -175,8 +175,8 @@ impl Leaders<'_> {
                 led[leader].push(index);
             }
         }
-        // For each visited node, the replica set that it would take over and that set's current
-        // leader.
+        // For each node that the search has visited: the replica set whose leadership the node would take over, and the
+        // current leader of that set.
         let mut reached: BTreeMap<usize, (usize, usize)> = BTreeMap::new();
         let mut queue = VecDeque::from([start]);
         while let Some(node) = queue.pop_front() {

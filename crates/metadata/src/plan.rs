@@ -44,8 +44,8 @@ pub struct Facts {
     /// A node that is unreachable for this long counts as failed, and its replicas are recreated
     /// elsewhere.
     pub gone_after: Duration,
-    /// The shorter timeout that applies to offsets partitions, which are small, and to the targets
-    /// of reassignments.
+    /// Replaces `gone_after` with a shorter timeout in two cases: for replicas of offsets partitions, which are small,
+    /// and for nodes that a reassignment is moving a replica to.
     pub succeeded_after: Duration,
 }
 
@@ -82,7 +82,7 @@ pub struct Move {
 pub enum Cause {
     /// A node has failed.
     NodeGone,
-    /// The target of a reassignment is unreachable, full or draining.
+    /// The node that a reassignment is moving a replica to is unreachable, full or draining.
     TargetLost,
     /// An offsets partition has too few replicas.
     TooFew,
@@ -142,8 +142,8 @@ pub enum Obstacle {
         /// The nodes of the unavailable replicas.
         unreachable: Vec<NodeId>,
     },
-    /// The move is waiting for unreachable nodes that hold another replica or could receive this
-    /// one.
+    /// The reassignment is waiting for unreachable nodes, which either hold another replica of the Raft group or could
+    /// receive the stuck replica.
     #[error("waiting for unreachable nodes: {}", list(nodes))]
     Waiting {
         /// The nodes.
@@ -165,8 +165,7 @@ fn list(nodes: &[NodeId]) -> String {
     }
 }
 
-/// The reassignments to start now. Their number is limited by the load of those already in
-/// progress.
+/// The reassignments to start now. Fewer are returned if the nodes are already busy with reassignments in progress.
 #[must_use]
 pub fn next(state: &State, facts: &Facts, sizes: &Sizes) -> Vec<Move> {
     ClusterView::of(state, facts, sizes).next()
@@ -180,8 +179,8 @@ pub fn forecast(state: &State, facts: &Facts, sizes: &Sizes) -> Forecast {
     let mut at_once = paced.clone();
     at_once.is_paced = false;
     let forecast = carry_out(&mut at_once);
-    // Simulating thousands of moves in small rounds takes seconds, so do it only if disks may fill
-    // up and the order matters.
+    // The forecast above ignores the limit on concurrent reassignments. Simulating thousands of reassignments with that
+    // limit takes seconds, so do it only if disks may fill up, in which case their order matters.
     let mut nodes = at_once.nodes.values();
     match at_once.is_balancing || nodes.all(|node| node.filled() <= cluster_view::OPTIONAL_MOVE_MAX)
     {

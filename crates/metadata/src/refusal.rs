@@ -28,7 +28,7 @@ pub enum MetadataRefusal {
         /// The id.
         node_id: NodeId,
     },
-    /// The command comes from an older incarnation of the node.
+    /// The command comes from an earlier start of the node's process than the start that is registered.
     #[error("node {node_id} is registered with incarnation {known}, which is newer than {given}")]
     StaleIncarnation {
         /// The node.
@@ -38,7 +38,7 @@ pub enum MetadataRefusal {
         /// Presented.
         given: Incarnation,
     },
-    /// An unknown node presented a disk that has been retired.
+    /// An unknown node tried to register with a disk that was replaced or removed from the cluster earlier.
     #[error("disk {node_uuid} was retired and cannot rejoin the cluster")]
     RetiredDisk {
         /// The disk.
@@ -91,7 +91,7 @@ pub enum MetadataRefusal {
     InvalidReplication {
         /// Asked for.
         given: u32,
-        /// The maximum, which is limited by the number of nodes.
+        /// The highest allowed replication factor, which is limited by the number of nodes.
         max: u32,
     },
     /// A setting is refused.
@@ -103,7 +103,7 @@ pub enum MetadataRefusal {
         /// The group.
         raft_group: RaftGroupId,
     },
-    /// The report is older than what is known.
+    /// The reported Raft membership is outdated compared with what the metadata already stores.
     #[error("the membership report of Raft group {raft_group} is outdated")]
     StaleReport {
         /// The group.
@@ -162,8 +162,8 @@ pub enum MetadataRefusal {
         /// Allowed.
         max: u32,
     },
-    /// The command does not match the group's protocol, such as partition owners for a classic
-    /// group.
+    /// The command does not match the consumer group's protocol. For example, it sets partition owners, which only
+    /// Floe's own protocol has, for a group that uses Kafka's classic protocol.
     #[error("the command does not match the group's protocol")]
     WrongKind,
     /// A counter has reached its maximum. Ids are never reused.

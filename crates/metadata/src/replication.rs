@@ -40,8 +40,8 @@ pub fn resized(
         let replicas = partition.replica_set.replicas.iter();
         let mut nodes: Vec<NodeId> = replicas.map(|one| one.node_id).collect();
         while nodes.len() > count.max(1) {
-            // Remove replicas on failed or draining nodes first, then those that share a rack, then
-            // the last one.
+            // Choose the replica to remove. Prefer a replica on a failed or draining node, then a replica that shares
+            // its rack with other replicas, and then the last replica in the list.
             let indexes = 0..nodes.len();
             let least =
                 indexes.max_by_key(|&at| (!takes(nodes[at]), in_rack(&nodes, nodes[at]), at));

@@ -41,7 +41,7 @@ use crate::{
     Operations, Partition, ReplicaSet, Tombstone, Topic,
 };
 
-/// The first replica id to allocate. Lower ids are reserved for the seeds' metadata replicas.
+/// The first replica id to allocate. Lower ids are reserved for the seed nodes' replicas of the metadata group.
 const REPLICAS_FIRST: ReplicaId = ReplicaId(1000);
 
 /// The metadata of the cluster.
@@ -63,7 +63,8 @@ pub struct State {
     pub(crate) next_producer: ProducerId,
     pub(crate) version: u64,
     pub(crate) layout_version: u64,
-    /// This field and the next two are stored separately in a snapshot.
+    /// The outcomes of recent requests, for detecting retries. A snapshot stores this field, `operations` and `access`
+    /// separately from the other fields.
     #[serde(skip)]
     pub(crate) answered: Arc<AnsweredRequests>,
     #[serde(skip)]
@@ -152,8 +153,8 @@ impl State {
         self.formation.as_ref()
     }
 
-    /// The cluster's feature level. Every node supports it, and nothing of a higher level is
-    /// written.
+    /// The cluster's feature level: the version of commands, messages and files that every node supports. No data is
+    /// written in the format of a higher level.
     #[must_use]
     pub fn level(&self) -> Level {
         self.operations.level
@@ -188,7 +189,7 @@ impl State {
         rates.get(&Some(node)).or(rates.get(&None)).copied()
     }
 
-    /// The number of metadata voters. They are the first replicas of the metadata replica set.
+    /// The number of voters in the metadata Raft group. The voters are listed first in that group's replica set.
     #[must_use]
     pub fn metadata_votes(&self) -> usize {
         let founded = self.formation.as_ref().map_or(0, |formed| formed.voters);
@@ -213,7 +214,7 @@ impl State {
             .map(|(&replica, dead)| (replica, dead))
     }
 
-    /// The replicas that were reported as damaged, with their groups. Each is replaced after its
+    /// The replicas that were reported as damaged, each with its Raft group. A damaged replica is replaced after its
     /// group has removed it from the membership.
     pub fn damaged_replicas(&self) -> impl Iterator<Item = (ReplicaId, RaftGroupId)> {
         let damaged = self.damaged_replicas.iter();
@@ -300,7 +301,7 @@ impl State {
         }
     }
 
-    /// The replica sets of all offsets partitions and partitions, in order of Raft group.
+    /// The replica sets of all offsets partitions and topic partitions, in order of Raft group id.
     pub fn replica_sets(&self) -> impl Iterator<Item = &ReplicaSet> {
         let offsets = self.offsets.iter().map(|partition| &partition.replica_set);
         let partitions = self
@@ -317,8 +318,8 @@ impl State {
             .filter(move |set| set.kept_on(node).is_some())
     }
 
-    /// Whether a replica has permanently left its group, so that its node may delete it. Always
-    /// `false` for a replica id that this state has not allocated yet.
+    /// Whether a replica has permanently left its Raft group, so that its node may delete the replica's data. Returns
+    /// `false` for a replica id that this copy of the metadata has not allocated yet.
     #[must_use]
     pub fn has_left(&self, raft_group: RaftGroupId, replica: ReplicaId) -> bool {
         let is_kept = |set: &ReplicaSet| set.kept().any(|one| one.replica_id == replica);
@@ -359,7 +360,7 @@ impl State {
         self.offsets.get(index as usize).map(Arc::as_ref)
     }
 
-    /// The epoch of the group's newest coordinator, or 0 if it has had none.
+    /// The leader epoch of the consumer group's newest coordinator, or 0 if the group has never had a coordinator.
     #[must_use]
     pub fn coordinator_epoch(&self, group: &GroupName) -> LeaderEpoch {
         let partition = self.offsets_partition(offsets_partition_of(group));
@@ -392,7 +393,8 @@ impl State {
         live.or_else(retired).unwrap_or_default()
     }
 
-    /// The token of a partition's owner in a native group.
+    /// The fencing token of the member that owns `partition`, in a consumer group that uses Floe's own protocol. The
+    /// token increases with every change of owner.
     #[must_use]
     pub fn token(&self, group: &GroupName, partition: &TopicIdPartition) -> Option<FencingToken> {
         self.group(group)?.token_of(partition)

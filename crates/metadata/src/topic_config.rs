@@ -207,7 +207,8 @@ impl TopicConfig {
         setting::items(policies).contains(&policy)
     }
 
-    /// The size at which a partition segment is closed, or `None` for the node's default.
+    /// The size at which a partition's active segment is closed and a new segment begins, or `None` for the node's
+    /// default.
     #[must_use]
     pub fn segment_bytes(&self) -> Option<u64> {
         self.overrides.get(table::SEGMENT_BYTES)?.parse().ok()
@@ -278,8 +279,8 @@ impl TopicConfig {
         u32::try_from(self.number(table::MIN_INSYNC_REPLICAS, 1)).unwrap_or(1)
     }
 
-    /// The effective value of an integer setting. The fallback covers invalid values in a snapshot
-    /// from another build.
+    /// The effective value of an integer setting. If the stored value is not a number, which can happen in a snapshot
+    /// from another version of Floe, returns the setting's default, or else `fallback`.
     fn number(&self, key: &str, fallback: i64) -> i64 {
         let parsed = self.value(key).and_then(|value| value.parse().ok());
         let default = || setting(key).and_then(|setting| setting.default.parse().ok());
@@ -287,8 +288,8 @@ impl TopicConfig {
     }
 }
 
-/// Looks up a setting. Below the setting's feature level it is refused as unknown, as older builds
-/// refuse it, so that all nodes reach the same outcome.
+/// Looks up a setting by its key. If the setting requires a higher feature level than `level`, it is refused as
+/// unknown. Older versions of Floe refuse it in the same way, so all nodes reach the same outcome.
 fn known(key: &str, level: Level) -> Result<&'static Setting, ConfigError> {
     setting_at(key, level).ok_or_else(|| ConfigError::UnknownKey {
         key: key.to_owned(),

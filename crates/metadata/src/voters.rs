@@ -1,6 +1,6 @@
 //! Chooses the 1, 3 or 5 nodes that vote in the metadata group.
 //!
-//! Every node already has the metadata log, so a change costs only two log entries.
+//! Every node already replicates the metadata log, so changing the voters costs only two log entries.
 //!
 //! Invariants:
 //! - Each step adds two voters, removes two, or replaces one.
@@ -89,8 +89,8 @@ fn size(nodes: usize) -> usize {
     }
 }
 
-/// Removes and returns the spare node whose rack has the fewest other voters. Ties go to the lowest
-/// node id.
+/// Chooses the best new voter from the non-voting nodes in `spare`, and removes it from that list. The best node is the
+/// one whose rack has the fewest of the voters in `others`. Ties go to the lowest node id.
 fn take_best<'a>(
     spare: &mut Vec<&'a Candidate>,
     others: &[NodeId],

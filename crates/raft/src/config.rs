@@ -12,16 +12,18 @@ use floe_model::{NodeId, NodeUuid};
 pub struct RaftConfig {
     /// This node.
     pub node_id: NodeId,
-    /// The interval between liveness beats to each peer.
+    /// The interval between the liveness messages (beats) that this node sends to each peer.
     pub beat_interval: Duration,
-    /// A peer that has sent nothing for this long is suspected of having failed. Time in which this
-    /// process got no CPU does not count. This is also the minimum election timeout of groups with
-    /// timers (metadata); the maximum is twice as long.
+    /// A peer that has sent nothing for this long is suspected of having failed. Time in which this process got no CPU
+    /// does not count.
+    ///
+    /// The metadata group, which uses Raft's election timers, has an election timeout of one to two times this value.
     pub suspect_after: Duration,
     /// A leader that has not reached a majority of its voters for this long stops serving.
     pub fence_after: Duration,
-    /// A node whose journal has not completed a write for this long gives up every leadership that other replicas
-    /// can take over. The default leaves the broker time to transfer them first, which interrupts clients less.
+    /// If a write to the node's journal (write-ahead log) hangs for this long, the node stops leading every Raft group
+    /// that can elect another leader. The default leaves the broker time to transfer those leaderships gracefully
+    /// first, which interrupts clients less.
     pub disk_hangs_after: Duration,
     /// How long followers wait for a new leader to announce its leadership before they start an
     /// election.
@@ -61,21 +63,22 @@ impl RaftConfig {
         }
     }
 
-    /// The heartbeat interval of a group with timers. More than two heartbeats fit into the maximum
-    /// election timeout, during which a follower that has heard the leader grants no vote.
+    /// The heartbeat interval of a Raft group that uses election timers. After a message from the leader, a follower
+    /// grants no vote for the maximum election timeout. More than two heartbeats fit into that time.
     pub(crate) fn heartbeat_interval(&self) -> Duration {
         self.suspect_after * 3 / 5
     }
 }
 
-/// The address of a peer, and the disk that the peer must have.
+/// The address of a peer, and the id of the disk that the peer must present in the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerAddr {
     /// `host:port` of the peer listener.
     pub addr: String,
-    /// An alternative address to try in case the peer has moved, with the disk expected there.
+    /// An alternative address to try in case the peer has moved, and the id of the disk that the peer must have at that
+    /// address.
     pub other_addr: Option<(String, NodeUuid)>,
-    /// The peer's disk according to the metadata. A peer with another disk is refused. `None` until
-    /// the cluster is formed.
+    /// The id of the peer's disk according to the metadata, or `None` until the cluster is formed. A peer that presents
+    /// a different disk id is refused.
     pub node_uuid: Option<NodeUuid>,
 }

@@ -32,10 +32,10 @@ use crate::{
 
 /// The timeout for a majority to confirm the leader for a linearizable read.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often the first waiting proposer checks whether the store has capacity again.
+/// How often the proposer at the head of the waiting queue checks whether storage can accept proposals again.
 pub(crate) const CAPACITY_POLL: Duration = Duration::from_millis(2);
-/// After this many checks the proposer goes to the back of the queue, because the shortage may
-/// affect only its own group.
+/// After this many failed checks for storage capacity, a proposer goes to the back of the waiting queue, because the
+/// shortage may affect only the proposer's own Raft group.
 const CAPACITY_POLLS_MAX: u32 = 25;
 
 /// A handle to the local replica of a Raft group. Clones refer to the same replica.
@@ -71,8 +71,8 @@ type Write = BoxFuture<'static, Result<(), ProposeError>>;
 
 /// A proposal that has been accepted for openraft's queue.
 struct QueuedProposal {
-    /// The pending write, if openraft's queue was full. No other proposal is accepted until this
-    /// write is queued or dropped, because a later proposal could overtake it.
+    /// The write that still has to enter openraft's queue. It is set only if the queue was full. No other proposal is
+    /// accepted until this write is queued or dropped, because a later proposal could overtake it.
     write: Option<(Write, LateWrite)>,
     answered: oneshot::Receiver<Outcome>,
 }
@@ -198,14 +198,14 @@ impl RaftGroup {
         let log = &self.replica.log;
         let is_small = matches!(proposal, Proposal::Control(_));
         match self.check_store(size_bytes) {
-            // Accept commands on a full disk while the journal has space, because they may free
-            // disk space.
+            // Even on a full disk, accept a command if the journal (the write-ahead log) still has room, because
+            // the command may free disk space.
             Err(ProposeError::DiskFull) if is_small && log.has_room_for_sent(size_bytes as u64) => {
             }
             checked => checked?,
         }
-        // Only partitions count against the node's budget, so records cannot block metadata or
-        // offset commits.
+        // Only proposals to partitions count against the node's limit on in-flight bytes, so that produced records
+        // cannot block metadata changes or offset commits.
         let node_share = match self.replica.spec.kind {
             LogKind::Data => Some(reserve(
                 &self.core.budget,
@@ -249,9 +249,9 @@ impl RaftGroup {
         }
     }
 
-    /// Waits, after [`ProposeError::Busy`], until a proposal of this size is worth retrying. Groups
-    /// wait in call order and only the first one polls, so a thousand waiting groups cost no more
-    /// than one.
+    /// Waits, after [`ProposeError::Busy`], until a proposal of this size is worth retrying. The callers from all Raft
+    /// groups wait in one queue, and only the caller at its head polls for capacity. A thousand waiting callers
+    /// therefore cost no more than one.
     pub fn wait_for_capacity(&self, size_bytes: usize) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             // Always sleep once: the proposal may have hit a limit that the loop below does not
@@ -271,8 +271,8 @@ impl RaftGroup {
         })
     }
 
-    /// Reports the time from the proposal of a record entry to its commit. The recovery throttle
-    /// slows replica recovery when this latency rises.
+    /// Reports the time between proposing an entry of produced records and committing it. When this latency rises, the
+    /// node slows down the copying of records to lagging replicas.
     pub fn note_commit_latency(&self, latency: Duration) {
         self.core.recovery.throttle.committed(latency);
     }
@@ -326,9 +326,9 @@ impl RaftGroup {
 
     // -- retention
 
-    /// Deletes the local segments that contain only records below `before`, and returns whether
-    /// there were any. The caller must have committed a trim up to `before`; this function does not
-    /// check that.
+    /// Deletes the local segments that contain only records below the offset `before`, and returns whether there were
+    /// any such segments. The caller must already have committed an entry that deletes the records below `before`. This
+    /// function does not check for that entry.
     ///
     /// # Errors
     /// The group is closing.
@@ -336,13 +336,13 @@ impl RaftGroup {
         Box::pin(async move {
             let log = &self.replica.log;
             let advanced = log.advance_log_start(before).is_some();
-            // Openraft ignores the trigger while it is building a snapshot, so repeat it if a purge
-            // is pending.
+            // Openraft ignores a snapshot trigger while it is building a snapshot. So even if the log start did not
+            // advance, trigger another snapshot as long as entries are waiting to be purged.
             if !advanced && log.purgeable() <= log.log_start() {
                 return Ok(false);
             }
-            // The state at the new log start becomes the snapshot, and openraft purges the log up
-            // to it.
+            // Trigger a snapshot, which holds the state at the new start of the log. Openraft then purges the entries
+            // that the snapshot covers.
             let asked = self.replica.raft.trigger().snapshot().await;
             asked.map(|()| true).map_err(|_| ChangeError::ShuttingDown)
         })
@@ -369,8 +369,8 @@ fn other_leader(replica: &Replica) -> Option<NodeId> {
     replica.role.borrow().other_leader()
 }
 
-/// Builds the error from a single read of the role. A client that received one epoch's leader with
-/// another epoch's number would never correct its routing.
+/// Builds a `NotLeader` error whose leader and epoch come from a single read of the replica's role. If a client
+/// received the leader of one epoch with the number of another epoch, it would never correct its routing.
 fn not_leader(replica: &Replica) -> ProposeError {
     let role = *replica.role.borrow();
     ProposeError::NotLeader {
@@ -379,7 +379,8 @@ fn not_leader(replica: &Replica) -> ProposeError {
     }
 }
 
-/// Reserves `size_bytes` from the budget, or the whole budget if the proposal is larger than that.
+/// Acquires `size_bytes` permits from `budget`, the semaphore that limits in-flight proposal bytes. A proposal that is
+/// larger than the whole limit acquires all permits.
 fn reserve(
     budget: &Arc<Semaphore>,
     size_bytes: usize,

@@ -16,9 +16,8 @@ pub struct RaftGroupSpec {
     pub timers: bool,
     /// The id of the local replica. Replica ids are never reused, even on another disk.
     pub replica_id: ReplicaId,
-    /// The founding members, which every founding replica writes as its first log entry. They are
-    /// sorted by replica id, with the preferred leader first. Empty for a replica that was added
-    /// later.
+    /// The initial members of the Raft group, which each of them writes as its first log entry. The list is sorted by
+    /// replica id, with the preferred leader first. It is empty if the local replica joined the group later.
     pub founders: Vec<Voter>,
 }
 

@@ -17,12 +17,12 @@ pub(crate) struct Links {
     me: watch::Sender<PeerIdentity>,
     links: Mutex<BTreeMap<NodeId, (PeerTarget, PeerLink)>>,
     changed: watch::Sender<()>,
-    /// The highest feature level that a peer's disk is marked for, as reported in refused
-    /// handshakes.
+    /// The highest feature level that a peer has recorded on its disk. This node learns these levels from handshakes
+    /// that were refused because of the feature level.
     level_met: watch::Sender<Level>,
     /// The last peer that connected to this node and belongs to a formed cluster.
     caller: watch::Sender<Option<PeerIdentity>>,
-    /// The last foreign cluster whose nodes tried to connect to this node.
+    /// The id of the most recent other cluster whose nodes tried to connect to this node.
     sought_by: watch::Sender<Option<ClusterId>>,
 }
 
@@ -46,7 +46,7 @@ impl Links {
         }
     }
 
-    /// Records the feature level of the peer's disk if a handshake was refused because of that
+    /// If a handshake was refused because of the feature level that a peer has recorded on its disk, remembers that
     /// level.
     pub(crate) fn note_refusal(&self, refusal: &Refusal) {
         let (Refusal::Unsealed { level } | Refusal::OldBuild { level, .. }) = refusal else {

@@ -1,8 +1,8 @@
 //! Decides whether the leader of each Raft group is alive, without per-group timers.
 //!
-//! Nodes exchange liveness beats, in which each node claims the groups that it leads. A group
-//! counts as leaderless if the leader's node is suspected, has restarted, or does not claim the
-//! group. This module holds only the logic; it uses no clock, tasks or network.
+//! Nodes exchange periodic liveness messages (*beats*), in which each node lists (*claims*) the Raft groups that it
+//! leads. A group counts as leaderless if the leader's node is suspected of having failed, has restarted, or does not
+//! claim the group. This module holds only the logic; it uses no clock, tasks or network.
 //!
 //! Invariants:
 //! - Only groups whose leadership is in doubt are queued for checking. All groups of a node are
@@ -34,11 +34,11 @@ use crate::RaftConfig;
 
 /// How long a candidate waits for each higher-ranked candidate before it starts an election.
 const STAGGER: Duration = Duration::from_secs(1);
-/// The delay between candidates in a new group. It is longer because the preferred leader may still
-/// be opening its replica.
+/// The delay between the elections of successive candidates in a newly created Raft group. It is longer than `STAGGER`
+/// because the preferred leader may still be opening its replica.
 const FOUNDING_STAGGER: Duration = Duration::from_secs(3);
-/// The initial delay before a candidate asks again after voters replied that the leader is alive.
-/// It doubles with each attempt.
+/// Before an election, a candidate asks the voters whether the leader has failed. If they reply that the leader is
+/// alive, the candidate asks again after this delay, which doubles with each attempt.
 const ASK_AGAIN: Duration = Duration::from_millis(30);
 /// Random jitter for the first election attempt, so that a failed node's groups do not all elect at
 /// once.
@@ -59,9 +59,11 @@ pub(crate) struct Liveness {
     by_leader: BTreeMap<NodeId, BTreeSet<RaftGroupId>>,
     queue: BTreeSet<(Duration, RaftGroupId)>,
     heartbeats: BTreeSet<(Duration, RaftGroupId)>,
-    /// The peers that still claim a group although this node knows a later leader epoch.
+    /// Pairs of a peer and a Raft group that the peer still claims to lead, although this node knows a later leader
+    /// epoch.
     former_leaders: BTreeSet<(NodeId, RaftGroupId)>,
-    /// For each peer, the groups whose local log end it has not checked since this node restarted.
+    /// After this node restarts, each peer must check that the local logs have lost no acknowledged data. This map
+    /// holds, for each peer, the Raft groups that the peer has not checked yet.
     unchecked: BTreeMap<NodeId, BTreeSet<RaftGroupId>>,
     /// Every node that has been a peer since this process started.
     met: BTreeSet<NodeId>,
@@ -76,7 +78,7 @@ pub(crate) struct Liveness {
 pub(crate) struct Effects {
     /// Health of a peer changed.
     pub(crate) health: bool,
-    /// The groups led by this node that have just been fenced or unfenced.
+    /// The Raft groups whose leader on this node has just been fenced (stopped serving) or unfenced.
     pub(crate) fences: Vec<RaftGroupId>,
 }
 
@@ -98,9 +100,9 @@ pub(crate) enum DueAction {
     Campaign(RaftGroupId),
     /// Send one heartbeat to the group's followers.
     Heartbeat(RaftGroupId),
-    /// Ask a majority whether this node is still the leader, and lift the fence if so.
+    /// Ask a majority whether this node is still the leader. If it is, the fenced leader may serve requests again.
     Confirm(RaftGroupId),
-    /// Inform a former leader, which still claims the group, that it has been replaced.
+    /// Inform a former leader, which still claims to lead the Raft group, that it has been replaced.
     Notify(RaftGroupId, NodeId),
 }
 
@@ -156,14 +158,14 @@ impl Liveness {
         self.after(changes, now)
     }
 
-    /// Whether this incarnation of `node` is alive: the node is not suspected and no other
-    /// incarnation has been seen.
+    /// Whether the process of `node` that `incarnation` identifies is alive. That is the case if the node is not
+    /// suspected of having failed, and `incarnation` is its latest known start or no start is known yet.
     pub(crate) fn hears(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let heard = self.detector.incarnation(node);
         heard.is_none_or(|heard| heard == incarnation) && !self.detector.suspects(node)
     }
 
-    /// Records the disk and incarnation that a peer presented in a handshake.
+    /// Records the disk id and the incarnation (the number of the process start) that a peer presented in a handshake.
     pub(crate) fn met(&mut self, peer: &PeerIdentity, now: Duration) -> Effects {
         let (node, incarnation) = (peer.node_id, peer.incarnation);
         let mut changes = self.detector.runs_on(node, peer.node_uuid);
@@ -185,9 +187,8 @@ impl Liveness {
         self.after(changes, now)
     }
 
-    /// Whether this node must send a liveness beat to `node` now. While nothing changes, only the
-    /// node with the lower id sends beats. The beats and their replies prove to both nodes that the
-    /// link works.
+    /// Whether this node must send a liveness message (beat) to `node` now. While nothing changes, only the node with
+    /// the lower id in each pair sends beats. The beats and their replies prove to both nodes that the link works.
     pub(crate) fn must_beat(&self, node: NodeId, told: PeerKnowledge, now: Duration) -> bool {
         let claims = self.peer_claims.get(&node);
         let exchanged = claims.and_then(PeerClaims::confirmed_at);
@@ -220,8 +221,8 @@ impl Liveness {
         };
         let reply = claims.take(beat, &mut withdrawn);
         let answer_heard = claims.answered(beat, &reply, now);
-        // Record the claims first, so that a detected restart is handled with the new incarnation's
-        // claims.
+        // The peer's leadership claims are recorded before the failure detector is updated. If the detector finds that
+        // the peer has restarted, the restart is thus handled with the claims of the new process.
         let mut changes = self.detector.heard(from, beat.incarnation, now);
         if let Some(sent) = answer_heard
             && now.saturating_sub(sent) < self.config.fence_after
@@ -315,8 +316,9 @@ impl Liveness {
 
     // -- groups
 
-    /// Starts monitoring a group. `restarted_with` is the end of a log that existed before this
-    /// process started. The peers must check that log end before the replica may vote.
+    /// Starts monitoring a Raft group. If the group's log existed before this process started, `restarted_with` is the
+    /// end of that log. The replica may then vote only after the peers have checked that the log has lost no
+    /// acknowledged data.
     pub(crate) fn open(&mut self, group: RaftGroupId, restarted_with: Option<LogEnd>) {
         if restarted_with.is_some() {
             self.check_by_all(group);
@@ -361,7 +363,8 @@ impl Liveness {
         }
     }
 
-    /// Updates the facts of a group, and returns whether the local leader is now fenced.
+    /// Stores the current Raft state (`facts`) of a group. Returns whether this node is now a fenced leader of the
+    /// group, that is, a leader that must not serve requests.
     pub(crate) fn update(
         &mut self,
         group: RaftGroupId,
@@ -378,8 +381,8 @@ impl Liveness {
         let moved = (before, view.facts.epoch) != (leader, facts.epoch);
         view.facts = facts;
         if moved {
-            // A leader remembered from before the restart gets only one beat interval to claim the
-            // group.
+            // If the leader is known only from before this node restarted, shorten its grace period: the leader gets
+            // only one beat interval to announce that it still leads the group.
             let known_for = if view.fresh {
                 self.config
                     .claim_grace
@@ -442,15 +445,17 @@ impl Liveness {
         let outclaimed = self.peer_claims.iter().any(|(&node, claims)| {
             claims.epoch(group) > Some(view.facts.epoch) && !self.suspects(node)
         });
-        // Where no other leader can be elected, a leader with a hanging disk still serves reads.
+        // A leader whose disk hangs must stop serving only if the other voters can elect a new leader. Otherwise it
+        // continues to serve reads.
         let is_other_live = |node: NodeId| node != me && detector.reaches(node);
         let must_yield = self.is_disk_hanging && view.facts.is_majority(is_other_live);
         let is_deposed = view.superseded || outclaimed;
         view.facts.is_majority(is_live) && !view.stuck && !is_deposed && !must_yield
     }
 
-    /// Recomputes whether a group is fenced and whether this node claims it. A fence is lifted only
-    /// after a majority of the group has confirmed the leader; see [`confirmed`](Self::confirmed).
+    /// Recomputes whether this node's leader of a Raft group is fenced (must not serve), and whether this node
+    /// announces the leadership to its peers. A fenced leader serves again only after a majority of the group has
+    /// confirmed it; see [`confirmed`](Self::confirmed).
     fn update_fence(&mut self, group: RaftGroupId, now: Duration) -> bool {
         let Some(view) = self.groups.get(&group) else {
             return false;
@@ -489,8 +494,8 @@ impl Liveness {
         }
     }
 
-    /// Lifts the fence after a majority has confirmed this node as the leader in `epoch`. Returns
-    /// whether the fence was lifted.
+    /// Lets a fenced leader serve again, after a majority has confirmed this node as the leader in `epoch`. Returns
+    /// whether the leader was unfenced.
     pub(crate) fn confirmed(&mut self, group: RaftGroupId, epoch: LeaderEpoch) -> bool {
         let Some(view) = self.groups.get(&group) else {
             return false;
@@ -520,8 +525,9 @@ impl Liveness {
         effects
     }
 
-    /// Records how long the journal has been working on its current write, and fences this node's leaders while
-    /// the disk hangs. A leadership transfer cannot be relied on then, because it waits for the disk too.
+    /// Records how long the journal (the write-ahead log) has been working on its current write. While the disk hangs,
+    /// this node's leaders are fenced, that is, they stop serving. Transferring the leaderships instead would be
+    /// unreliable, because a transfer also waits for the disk.
     pub(crate) fn set_writing_for(&mut self, writing_for: Duration, now: Duration) -> Effects {
         let mut effects = Effects::default();
         let is_hanging = writing_for >= self.config.disk_hangs_after;

@@ -126,8 +126,8 @@ impl RaftNode {
             .change_me(|me| me.cluster_id = Some(cluster_id));
     }
 
-    /// Records that the local disk is marked for `level`, and disconnects peers that do not support
-    /// that feature level.
+    /// Records that the local disk may hold data of feature level `level`, and disconnects peers that do not support
+    /// that level.
     pub fn set_level(&self, level: Level) {
         self.core
             .links
@@ -135,8 +135,8 @@ impl RaftNode {
         self.core.connections.end_below(level);
     }
 
-    /// Sets or removes the operator's rate limit for replica recovery. The limit does not apply to
-    /// a replica that commits are waiting for.
+    /// Sets or removes the operator's rate limit for copying records to lagging replicas. The limit does not apply to a
+    /// replica that the leader needs in order to commit.
     pub fn set_recovery_limit(&self, bytes_per_s: Option<u64>) {
         self.core.recovery.throttle.set_ceiling(bytes_per_s);
     }
@@ -147,7 +147,7 @@ impl RaftNode {
         self.core.links.level_met()
     }
 
-    /// The last foreign cluster whose nodes tried to connect to this node and were refused.
+    /// The id of the most recent other cluster whose nodes tried to connect to this node and were refused.
     #[must_use]
     pub fn sought_by(&self) -> watch::Receiver<Option<ClusterId>> {
         self.core.links.sought_by()
@@ -185,8 +185,8 @@ impl RaftNode {
         Some(state.borrow().clone())
     }
 
-    /// Opens a replica, or returns it if it is already open. The state machine is restored to the
-    /// applied position. The log of a founding replica starts with the founding membership.
+    /// Opens a replica, or returns it if it is already open. The state machine is restored up to the last applied
+    /// entry. If the replica is one of the Raft group's initial members, its log starts with the initial membership.
     ///
     /// # Errors
     /// See [`OpenRaftGroupError`]. No task is left running after an error.
@@ -203,9 +203,9 @@ impl RaftNode {
 
     /// Opens a replica that replaces a damaged or deleted replica of the same group on this disk.
     ///
-    /// The earlier replica is stopped, its files are set aside, and the new one starts with an
-    /// empty log. The metadata must currently assign the new replica to this node. If its log
-    /// already exists, this acts like [`open_group`](Self::open_group).
+    /// The earlier replica is stopped, its files are set aside, and the new replica starts with an empty log. The
+    /// metadata must currently assign the new replica to this node. If the new replica's log already exists, this
+    /// function acts like [`open_group`](Self::open_group).
     ///
     /// # Errors
     /// See [`OpenRaftGroupError`]. Retry if the store has not yet recorded the end of the earlier

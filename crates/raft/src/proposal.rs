@@ -11,7 +11,7 @@ use crate::ProposeError;
 /// The content of a new entry, before it has a log id, offsets and an append time.
 #[derive(Clone, Debug)]
 pub enum Proposal {
-    /// Record batches, in order; offsets are assigned when it is appended.
+    /// Record batches, in order. Their offsets are assigned when the entry is appended to the log.
     Data(Vec<StampedBatch>),
     /// A command to the group's state machine.
     Control(Bytes),

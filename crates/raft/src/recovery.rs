@@ -43,14 +43,15 @@ const CONGESTED_AFTER: Duration = Duration::from_millis(400);
 pub(crate) struct Recovery {
     pub(crate) throttle: Throttle,
     window_bytes: usize,
-    /// The flow control state that is in use, keyed by the peer and by whether the entries are throttled.
+    /// The flow control state of the running replica recoveries, keyed by the peer and by whether the entries are
+    /// throttled.
     lanes: Mutex<BTreeMap<(NodeId, bool), Weak<Lane>>>,
 }
 
 /// Flow control for the recovery appends that are in flight to one peer.
 struct Lane {
-    /// Locked before a chunk is read from disk, and unlocked once the window has room for that chunk. At most one
-    /// unsent chunk therefore waits in memory.
+    /// Locked before a chunk of entries is read from disk, and unlocked once the limit on unacknowledged bytes
+    /// (`window`) has room for that chunk. At most one unsent chunk therefore waits in memory.
     reading: tokio::sync::Mutex<()>,
     /// Limits the unacknowledged bytes. The semaphore always has `window_bytes_max` permits in total. To enforce a
     /// smaller window, a chunk acquires proportionally more than one permit per byte.
@@ -64,7 +65,8 @@ struct Lane {
 pub(crate) struct Chunk {
     pub(crate) entries: Vec<Entry>,
     pub(crate) is_throttled: bool,
-    /// The chunk's reservation in the peer's window. The sender must keep it until the replica has responded.
+    /// Counts this chunk against the limit on unacknowledged bytes for the peer. The sender must keep this reservation
+    /// until the replica has responded.
     pub(crate) share: WindowShare,
 }
 
@@ -76,8 +78,9 @@ pub(crate) struct WindowShare {
 }
 
 impl WindowShare {
-    /// Releases the chunk's bytes after the replica has responded. The window grows by the chunk's size if `latency` is
-    /// below [`CONGESTED_AFTER`], and shrinks by the chunk's size otherwise.
+    /// Releases the bytes of a chunk of entries after the replica has responded. The window (the limit on
+    /// unacknowledged bytes) grows by the chunk's size if `latency` is below [`CONGESTED_AFTER`], and shrinks by the
+    /// chunk's size otherwise.
     pub(crate) fn answered(self, latency: Duration) {
         let mut window_bytes = self.lane.window_bytes.lock();
         let next = match latency < CONGESTED_AFTER {

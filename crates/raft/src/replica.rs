@@ -1,7 +1,7 @@
 //! One replica of a Raft group: its log, its openraft instance and its current role.
 //!
-//! A task per replica recomputes the role when openraft's server state, the applied term, the fence
-//! or the damage flag changes. The task sleeps at all other times.
+//! One task per replica recomputes the role. The task wakes when openraft's server state or the term of the last
+//! applied entry changes, when the leader is fenced or unfenced, or when the replica is marked as damaged.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ use crate::liveness::RaftGroupFacts;
 use crate::node::snapshot_inbox::SnapshotInbox;
 use crate::{RaftGroupSpec, Role, RoleState, Voter};
 
-/// Flags and counters from outside openraft, and the notification that wakes the role task.
+/// The flags and counters that a replica keeps outside openraft, and the notification that wakes the task that
+/// recomputes the replica's role.
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
     applied_term: AtomicU64,
@@ -66,7 +67,7 @@ impl Signals {
         self.led.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the leader was heard since the last call.
+    /// Whether an append from the leader has arrived since the previous call of this function.
     pub(crate) fn take_led(&self) -> bool {
         self.led.swap(false, Ordering::Relaxed)
     }
@@ -80,7 +81,7 @@ pub(crate) struct Replica {
     pub(crate) signals: Arc<Signals>,
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) role: watch::Sender<Role>,
-    /// The byte budget for this group's unanswered proposals.
+    /// Limits the total size of this Raft group's unanswered proposals, with one permit per byte.
     pub(crate) budget: Arc<Semaphore>,
     /// The number of proposals that are waiting because openraft's queue is full.
     pub(crate) late_writes: AtomicUsize,
@@ -91,7 +92,8 @@ pub(crate) struct Replica {
     pub(crate) closed: CancellationToken,
 }
 
-/// The replica's role, ignoring the fence, and the facts that liveness monitoring needs.
+/// The replica's role and the Raft state that liveness monitoring needs. The role does not yet reflect whether the
+/// leader is fenced (barred from serving).
 pub(crate) struct ReplicaReading {
     pub(crate) role: Role,
     pub(crate) facts: RaftGroupFacts,
@@ -107,8 +109,9 @@ impl Replica {
         self.signals.stopped.load(Ordering::Acquire) || self.signals.is_damaged()
     }
 
-    /// Waits until a majority has confirmed, after this call, that this replica leads in `term` or
-    /// later, and all previously committed entries are applied. The caller sets the timeout.
+    /// Waits until a majority has confirmed that this replica leads in `term` or later, and until all previously
+    /// committed entries are applied. Only confirmations of requests sent after this call count. The caller must apply
+    /// its own timeout.
     pub(crate) async fn confirm_leadership(
         &self,
         term: Term,

@@ -20,8 +20,8 @@ pub trait StateMachine: Send + 'static {
     /// replica stops before the entry.
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry>;
 
-    /// Whether all records applied so far have been trimmed. If so, their segment is closed at the
-    /// next entry without records, so that it can be deleted.
+    /// Whether all records applied so far have been deleted from the partition. If so, the segment that held them is
+    /// closed when the next entry without records is applied, so that the segment's file can be deleted.
     fn is_emptied(&self) -> bool {
         false
     }
@@ -46,7 +46,7 @@ pub struct UnreadableEntry {
     pub reason: String,
 }
 
-/// Bytes that are not a state of this state machine.
+/// The error for bytes that this state machine cannot decode as a snapshot.
 #[derive(Debug, thiserror::Error)]
 #[error("corrupt state: {reason}")]
 pub struct CorruptState {

@@ -27,7 +27,8 @@ use crate::binding::type_config::{
     LogEntry, RaftMembership, RaftVote, ReplicaLocation, StoredMembership, invalid_data, to_raft,
 };
 
-/// The jump in the term. It exceeds the number of elections that the lost replicas can have held.
+/// The amount by which disaster recovery raises the Raft term. It exceeds the number of elections that the lost
+/// replicas can have held.
 pub const TERMS_AHEAD: u64 = 100_000;
 /// Bytes of entries that are read at once.
 const REPLAY_BYTES: usize = 4 << 20;
@@ -83,8 +84,8 @@ pub async fn make_only_member(
     written.map(drop).map_err(io::Error::other)
 }
 
-/// Like [`make_only_member`] for a `State` group, but also replaces the whole log atomically with a
-/// snapshot of `machine`.
+/// Like [`make_only_member`], but for the metadata group or an offsets partition. In addition, atomically replaces the
+/// whole log with a snapshot of `machine`.
 ///
 /// # Errors
 /// The log cannot be read or written.

@@ -33,7 +33,7 @@ pub(super) fn change_own_password(
     if !current.is_current(&state.access, user) {
         return Err(EditRefusal::StaleCredential.into());
     }
-    // The seed is unused: only a cluster's first access change stores one, and the user already
-    // exists.
+    // Pass zeros as the random seed, which is ignored here. Only a cluster's first change of users, ACLs or quotas
+    // stores its seed, and this user was created by an earlier change.
     alter(state, edits, [0; 32])
 }

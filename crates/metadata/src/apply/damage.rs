@@ -1,9 +1,10 @@
 //! Replaces damaged replicas.
 //!
-//! A damaged replica stays in its replica set until the leader reports a committed membership
-//! without it. That membership proves that a majority has continued, so the damaged data is no
-//! longer needed. A new replica with a new id then takes its position, on the same disk. Damage
-//! reports and membership reports may arrive in any order, and more than once.
+//! A damaged replica stays in its replica set until the leader reports a committed membership without that replica.
+//! Such a membership proves that a majority has continued, so the damaged data is no longer needed. A new replica with
+//! a new id then takes the damaged replica's position, on the same disk.
+//!
+//! Damage reports and membership reports may arrive in any order, and more than once.
 //!
 //! Invariant: every replica that is marked as damaged belongs to its group's replica set, either as
 //! an assigned or as a leaving replica.
@@ -24,7 +25,8 @@ pub(super) fn report(
 ) -> Change {
     let node = state.node(node_id).map(|node| &node.registration);
     let node = node.filter(|node| node.node_uuid == node_uuid);
-    // Treat an incarnation that has not registered yet as an unknown node.
+    // If the report comes from a start of the node's process that has not registered yet, refuse the report as coming
+    // from an unknown node.
     let node = node.filter(|node| node.incarnation >= given);
     let known = node
         .ok_or(MetadataRefusal::UnknownNode { node_id })?
@@ -56,8 +58,8 @@ pub(super) fn report(
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
-/// Whether `replica` is the group's current replica on the node. Metadata replicas are never
-/// replaced this way, because a node cannot run without readable metadata.
+/// Whether `replica` can be replaced when it is reported as damaged. It must be the Raft group's current replica on
+/// `node_id`. Replicas of the metadata group are excluded, because a node cannot run without readable metadata.
 fn is_replaceable(
     state: &State,
     node_id: NodeId,
@@ -69,8 +71,9 @@ fn is_replaceable(
     raft_group != RaftGroupId::METADATA && kept.is_some_and(|one| one.replica_id == replica)
 }
 
-/// Replaces each damaged replica that is no longer in the group's Raft membership. `newest` is a
-/// report that is about to be stored. Without any report, all founding replicas count as members.
+/// Replaces each damaged replica that is no longer in the group's Raft membership. The membership is taken from
+/// `newest`, a report that is about to be stored, or else from the stored report. If neither exists, nothing is
+/// replaced, because all initial replicas still count as members.
 pub(super) fn replace_removed(
     state: &mut State,
     raft_group: RaftGroupId,

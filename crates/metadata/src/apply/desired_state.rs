@@ -14,7 +14,7 @@ pub(super) fn cancel_moves_off(state: &mut State, node_id: NodeId) -> Reach {
         .collect();
     let mut reach = Reach::Facts;
     for (raft_group, nodes) in back {
-        // If the move back is refused, the original move continues.
+        // If the reassignment back to this node is refused, the reassignment away from the node continues.
         if let Ok((_, Reach::Layout)) = relocate(state, raft_group, &nodes) {
             reach = Reach::Layout;
         }

@@ -121,8 +121,8 @@ fn following(generation: Generation) -> Result<Generation, MetadataRefusal> {
     Ok(Generation(next))
 }
 
-/// Assigns fencing tokens. A partition keeps its token if its owner is unchanged, and otherwise
-/// gets a new one.
+/// Assigns each owned partition a fencing token, the number that identifies one period of ownership by one consumer. A
+/// partition keeps its token if its owner is unchanged, and otherwise gets a new token.
 fn assign_tokens(
     state: &State,
     group: &GroupName,
@@ -244,9 +244,8 @@ pub(super) fn replace_member(
     Ok((MetadataEffect::Done, Reach::Facts))
 }
 
-/// Deletes an empty group. The group may have no record here, if only standalone consumers
-/// committed offsets to it. The generation increases, which fences requests that are still in
-/// flight.
+/// Deletes a consumer group that has no members, and increases its generation to fence requests that are still in
+/// flight. The metadata may have no record of the group, if only standalone consumers have committed offsets to it.
 pub(super) fn delete(
     state: &mut State,
     group: GroupName,

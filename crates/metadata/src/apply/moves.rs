@@ -108,7 +108,7 @@ pub(super) fn relocate(state: &mut State, raft_group: RaftGroupId, nodes: &[Node
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
-/// The nodes before the current reassignment, or `None` if there is nothing to cancel.
+/// The nodes that held the replicas before the current reassignment, or `None` if there is no reassignment to cancel.
 fn before_move(set: &ReplicaSet) -> Option<Vec<NodeId>> {
     let from = &set.moving.as_ref()?.from;
     let is_back =
@@ -157,9 +157,9 @@ fn assign_replicas(
     Ok(replicas.collect())
 }
 
-/// The record of a reassignment to `nodes`, or `None` if only the order changes and none is in
-/// progress. A cancellation also needs a record, because the leader may already have changed the
-/// membership.
+/// Builds the record that tracks a reassignment to `nodes`. Returns `None` if the replicas are only reordered and no
+/// other reassignment is in progress. Cancelling a reassignment does need a record, because the leader may already have
+/// changed the Raft membership.
 fn moving(set: &ReplicaSet, nodes: &[NodeId], number: u64) -> Option<ReplicaMove> {
     let leaving = set.kept().filter(|one| !nodes.contains(&one.node_id));
     let leaving: Vec<Replica> = leaving.copied().collect();
@@ -176,8 +176,8 @@ fn moving(set: &ReplicaSet, nodes: &[NodeId], number: u64) -> Option<ReplicaMove
     })
 }
 
-/// Completes a reassignment, unless a newer one has replaced it or a leaving replica is still a
-/// member.
+/// Completes the reassignment with the given `number`. The report is refused if a newer reassignment has replaced that
+/// one, or if `membership` still contains a replica that the reassignment removes.
 pub(super) fn end(
     state: &mut State,
     raft_group: RaftGroupId,

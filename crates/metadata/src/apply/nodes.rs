@@ -14,7 +14,8 @@ use crate::{
     OffsetsPartition, Replica, State,
 };
 
-/// The maximum number of metadata voters. With fewer seeds, the largest odd number of them vote.
+/// The maximum number of metadata voters. In a cluster with fewer seed nodes, the number of voters is the largest odd
+/// number that does not exceed the number of seed nodes.
 const VOTERS_MAX: usize = 5;
 /// The replication factor of offsets partitions, if the cluster has enough nodes.
 const OFFSETS_REPLICATION: usize = 3;
@@ -116,7 +117,8 @@ fn is_node_id(node_id: NodeId) -> bool {
     (1..=i32::MAX.unsigned_abs()).contains(&node_id.0)
 }
 
-/// Registers a known disk again, after a restart or with new addresses.
+/// Updates the registration of a known node that still has the same disk, after the node has restarted or changed its
+/// addresses.
 fn restart(state: &mut State, known: &NodeRecord, node: NodeRegistration) -> Change {
     let (node_id, given) = (node.node_id, node.incarnation);
     let metadata_replica = known.metadata_replica;
@@ -143,8 +145,8 @@ fn restart(state: &mut State, known: &NodeRecord, node: NodeRegistration) -> Cha
     let reach = if given == known.registration.incarnation {
         Reach::Facts
     } else {
-        // An operator may have repaired the replicas. The new process reports any remaining damage
-        // again.
+        // The node has restarted, so clear the damage marks of its replicas, which an operator may have repaired. The
+        // new process reports any remaining damage again.
         damage::forget_on(state, node_id)
     };
     Ok((applied, reach))
@@ -207,7 +209,7 @@ fn replace_disk(
     Ok(metadata_replica)
 }
 
-/// Bans a disk permanently, and drops the deletions that it has not confirmed.
+/// Permanently bans a disk from the cluster, and stops waiting for its node to confirm the removal of deleted topics.
 pub(super) fn retire_disk(state: &mut State, node_id: NodeId, disk: NodeUuid) {
     state.retired_disks.insert(disk);
     let unconfirmed: Vec<_> = state.to_delete_on(node_id).collect();

@@ -22,8 +22,8 @@ use crate::{GroupRecord, MembershipReport, Replica, State};
 
 /// The jump of every 64-bit counter.
 const IDS_AHEAD: u64 = 1 << 32;
-/// The jump of the producer id counter. It is smaller because producer ids must be unique in their
-/// low 32 bits.
+/// The amount by which disaster recovery advances the producer id counter. It is smaller than for the other counters,
+/// because producer ids must be unique in their low 32 bits.
 const PRODUCER_IDS_AHEAD: i64 = 1 << 28;
 /// The amount by which a consumer group's generation, which has 31 bits, is advanced.
 const GENERATIONS_AHEAD: i32 = 1_000_000;
@@ -41,8 +41,9 @@ impl State {
         }
     }
 
-    /// Removes all members from all consumer groups, and skips the generations and fencing tokens that lost
-    /// commands may have used. `fenced` has the generations in the offsets logs, which can be ahead of this state.
+    /// Removes all members from all consumer groups, and skips the generations and fencing tokens that lost commands
+    /// may have used. `fenced` holds each group's generation as recorded in its offsets partition, which can be higher
+    /// than the generation in this metadata.
     pub fn evict_all_members(&mut self, fenced: &BTreeMap<GroupName, Generation>) {
         let mut names = fenced.clone();
         for name in self.groups.keys().chain(self.retired_groups.keys()) {
@@ -75,9 +76,9 @@ impl State {
         }
     }
 
-    /// Assigns a replica of a Raft group to the surviving disk, unless one is already assigned, and
-    /// returns its id. `stored` is the replica found on the disk. If there is none, a new id is
-    /// allocated.
+    /// Assigns a replica of a Raft group to the surviving disk, and returns the replica's id. An existing assignment to
+    /// that disk is kept. `stored` is the id of the replica that was found on the disk. If `stored` is `None`, a new id
+    /// is allocated.
     pub fn assign_to_survivor(
         &mut self,
         raft_group: RaftGroupId,
@@ -85,7 +86,8 @@ impl State {
         stored: Option<ReplicaId>,
     ) -> ReplicaId {
         let replica_id = stored.unwrap_or(self.next_replica);
-        // An interrupted recovery may have stored a replica that this state has not allocated.
+        // An interrupted disaster recovery may have written a replica to disk whose id this metadata has not allocated
+        // yet, so advance the counter past that id.
         self.next_replica = self
             .next_replica
             .max(ReplicaId(replica_id.0.saturating_add(1)));

@@ -15,7 +15,8 @@ pub(super) fn leaders(
     for &(raft_group, report) in leaders {
         let known = state.replica_set(raft_group);
         let newer = |set: &crate::ReplicaSet| set.leader.is_none_or(|led| report.epoch > led.epoch);
-        // Check before taking mutable access, because that copies a record that readers share.
+        // Check that the report is newer before calling `report_leader`, because mutable access copies the record,
+        // which is shared with readers of the metadata.
         if known.is_some_and(newer) && state.report_leader(raft_group, report) {
             reach = Reach::Facts;
         }

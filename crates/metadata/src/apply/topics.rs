@@ -26,8 +26,8 @@ pub(super) fn create(
 ) -> Change {
     let topic_id = new.topic_id;
     if let Some(existing) = state.topic_named(&new.name) {
-        // An earlier attempt of this request created the topic, and its outcome is no longer
-        // remembered.
+        // If the ids match, an earlier attempt of this same request created the topic, and the outcome of that attempt
+        // is no longer cached.
         let is_ours = existing.topic_id == topic_id;
         if new.if_not_exists || is_ours {
             let topic_id = existing.topic_id;
@@ -82,15 +82,15 @@ pub(super) fn create(
     ))
 }
 
-/// Returns the effective replication factor for `given`, and the highest one that the cluster
-/// allows.
+/// Returns the replication factor to use (`given`, or else the default), and the highest replication factor that the
+/// cluster allows.
 fn replication_of(state: &State, given: Option<u32>) -> (u32, u32) {
     let max = REPLICATION_MAX.min(staying_nodes(state).count() as u32);
     (given.unwrap_or(REPLICATION_DEFAULT.min(max)), max)
 }
 
-/// Changes a topic's settings and adds partitions. If `nodes` is given, it assigns the new
-/// replicas.
+/// Changes a topic's settings and adds partitions. If `nodes` is given, it is the replica assignment of the new
+/// partitions.
 pub(super) fn alter(
     state: &mut State,
     topic_id: TopicId,
@@ -183,8 +183,8 @@ fn holders(state: &State, set: &ReplicaSet) -> BTreeSet<NodeId> {
         .collect()
 }
 
-/// Increases a topic's partition count to `count`. If `nodes` is given, it assigns the new
-/// replicas.
+/// Increases a topic's partition count to `count`. If `nodes` is given, it is the replica assignment of the new
+/// partitions.
 fn extend(
     state: &mut State,
     topic: &mut Topic,
@@ -212,7 +212,7 @@ fn extend(
     grow_at(state, topic, nodes)
 }
 
-/// Adds automatically placed partitions to a topic until it has `count`.
+/// Adds partitions to a topic until it has `count` partitions, and chooses the nodes for their replicas automatically.
 fn grow(state: &mut State, topic: &mut Topic, count: u32) -> Result<(), MetadataRefusal> {
     let first = topic.partitions.len() as u32;
     let raft_groups = next_raft_groups(state, count - first)?;
@@ -221,7 +221,7 @@ fn grow(state: &mut State, topic: &mut Topic, count: u32) -> Result<(), Metadata
     Ok(())
 }
 
-/// Adds one partition to a topic per list of nodes.
+/// Adds one partition to a topic for each element of `nodes`, which lists the nodes of that partition's replicas.
 fn grow_at(
     state: &mut State,
     topic: &mut Topic,

@@ -25,7 +25,7 @@ use super::cluster_view::{
 use super::constraints::replaced;
 use super::counts::Counts;
 
-/// Disks count as equally full if their usage differs by at most this many millionths.
+/// Disks count as equally full if their usage, in millionths of each disk's size, differs by at most this value.
 pub(super) const EVEN: u64 = 20_000;
 /// Replicas smaller than this are ignored when disk usage is balanced.
 pub(super) const BYTES_MIN: u64 = 1 << 20;
@@ -45,8 +45,8 @@ impl ClusterView {
         }
     }
 
-    /// The group's nodes after moving one replica to a rack that holds at least two fewer of its
-    /// replicas.
+    /// Looks for a replica that can move to a rack with at least two fewer of the Raft group's replicas than its
+    /// current rack. Returns the group's nodes after that move.
     fn over_racks(&self, group: &RaftGroupPlacement) -> Option<Vec<NodeId>> {
         let beside = |node: NodeId| {
             let others = group.nodes.iter().copied().filter(|&one| one != node);
@@ -66,8 +66,8 @@ impl ClusterView {
         Some(replaced(&group.nodes, source, target))
     }
 
-    /// Moves replicas off the fullest disk, largest first, as long as that narrows the gap to an
-    /// emptier disk. Each replica is considered once.
+    /// Moves replicas off the fullest disk, largest replica first, as long as a move reduces the difference in usage
+    /// between that disk and an emptier disk. Each replica is considered once.
     fn even_disks(&mut self) {
         let mut left: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
         let mut indexes: Vec<usize> = (0..self.groups.len()).collect();

@@ -16,15 +16,15 @@ use crate::{DesiredNodeState, Replica, ReplicaSet, State};
 const WHOLE: u64 = 1_000_000;
 /// Replicas are moved off a disk that is fuller than this, and no move may fill a disk beyond it.
 pub(super) const NEARLY_FULL: u64 = WHOLE / 100 * 90;
-/// An optional move may fill the target disk up to this level.
+/// A reassignment that is not mandatory, such as one for balancing, may fill the destination disk up to this usage.
 pub(super) const OPTIONAL_MOVE_MAX: u64 = WHOLE / 100 * 80;
 /// Below this disk usage, balancing gives replica counts priority over disk usage.
 pub(super) const HALF_FULL: u64 = WHOLE / 2;
-/// When the target disk of a move gets fuller than this, the move is redirected.
+/// If the disk that a replica is moving to gets fuller than this, the replica is sent to another node instead.
 pub(super) const FULL: u64 = WHOLE / 100 * 95;
 
-/// The limit on a node's concurrent reassignments: two large replicas or eight small ones. Even a
-/// small one costs a few synced writes and elections, which delay producers.
+/// The limit on the load that concurrent reassignments put on one node. It allows moving two large replicas or eight
+/// small replicas. Even moving a small replica costs a few synced writes and elections, which delay producers.
 const LOAD_MAX: u32 = 8;
 const SMALL_BYTES: u64 = 64 << 20;
 
@@ -84,8 +84,8 @@ impl Node {
         parts(used.saturating_sub(self.outgoing_bytes), self.size_bytes)
     }
 
-    /// Whether the disk usage stays within `limit` after adding `bytes`, ignoring pending
-    /// deletions.
+    /// Whether the disk usage stays within `limit` after adding `bytes`. Space that pending deletions will free is not
+    /// counted as available.
     pub(super) fn has_space(&self, bytes: u64, limit: u64) -> bool {
         let used = self.used_bytes + self.incoming_bytes + bytes;
         parts(used, self.size_bytes) <= limit
@@ -239,7 +239,7 @@ impl ClusterView {
         std::mem::take(&mut self.planned)
     }
 
-    /// The reassignments that were already in progress when this view was built.
+    /// The reassignments that were already in progress when the planner built this model of the cluster.
     pub(super) fn under_way(&self) -> Vec<Move> {
         let moving = self.groups.iter().filter_map(|group| {
             let under_way = group.under_way.as_ref()?;
@@ -264,7 +264,8 @@ impl ClusterView {
         self.is_reachable(node) && !group.incomplete.contains(&node)
     }
 
-    /// Plans a reassignment of the group at `index`, unless one of its nodes is too busy.
+    /// Plans a reassignment of the Raft group at `index` to the nodes `to`. The reassignment is postponed if a node
+    /// that would send or receive data is too busy.
     pub(super) fn begin(&mut self, index: usize, to: Vec<NodeId>, cause: Cause) {
         let group = &self.groups[index];
         let added = to.iter().filter(|node| !group.nodes.contains(node));
@@ -306,8 +307,8 @@ impl ClusterView {
         self.charge(index);
     }
 
-    /// Whether both the node and the group's leader, which sends the data, have capacity for
-    /// another move.
+    /// Whether `node`, which would receive a replica, and the Raft group's leader, which would send the data, both have
+    /// capacity for another reassignment.
     pub(super) fn can_take(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
         let mut busy = [Some(node), group.leader].into_iter().flatten();
         !self.is_paced
@@ -317,8 +318,8 @@ impl ClusterView {
             })
     }
 
-    /// Accounts for a reassignment's disk space and load. If its target is unreachable, only the
-    /// space counts.
+    /// Adds the disk space and the load of a reassignment to the totals of the nodes involved. If a node that receives
+    /// a replica is unreachable, only the disk space is added.
     fn charge(&mut self, index: usize) {
         let group = &self.groups[index];
         for id in group.added() {
@@ -348,7 +349,7 @@ impl ClusterView {
         }
     }
 
-    /// Simulates the completion of all reassignments, except those whose target is unreachable.
+    /// Simulates the completion of all reassignments, except those that move a replica to an unreachable node.
     pub(super) fn settle(&mut self) {
         for index in 0..self.groups.len() {
             let group = &self.groups[index];

@@ -12,7 +12,8 @@ use super::{Cause, Move, Obstacle, StuckReplica};
 
 /// The replication factor of an offsets partition, once the cluster has enough nodes.
 pub(super) const COORDINATOR_REPLICAS: usize = 3;
-/// Target disks are compared in steps of 10%, so that similarly full disks share the new replicas.
+/// When a node is chosen for a new replica, disk usage is compared in steps of 10%, so that similarly full disks share
+/// the new replicas.
 const TENTH: u64 = 100_000;
 
 impl ClusterView {
@@ -38,8 +39,8 @@ impl ClusterView {
         self.take_planned()
     }
 
-    /// The nodes that hold replicas and have been unreachable for at least `after`. Returns none if
-    /// there are several and they are not all in one rack.
+    /// The nodes that count as failed: they hold replicas and have been unreachable for at least `after`. If several
+    /// nodes qualify, they are returned only if they are all in one rack. Otherwise the result is empty.
     fn gone(&self, after: Duration, coordinators: bool) -> BTreeSet<NodeId> {
         let is_host = |id: &NodeId| {
             let groups = self.groups.iter();
@@ -74,8 +75,9 @@ impl ClusterView {
         }
     }
 
-    /// Whether the replicas on `left` may be moved. A majority of the group must be available. If
-    /// any of those replicas is still available, all remaining replicas must be available too.
+    /// Whether the Raft group's replicas on the nodes in `left` may be moved away. A majority of the group's replicas
+    /// must be available. If a replica that would move is still available, all replicas that stay must be available
+    /// too.
     fn may_move(&self, group: &RaftGroupPlacement, left: &[NodeId]) -> bool {
         let is_up = |node: &&NodeId| self.is_up(group, **node);
         let up = group.nodes.iter().filter(is_up).count();
@@ -104,8 +106,8 @@ impl ClusterView {
         to
     }
 
-    /// The best node for a new replica, given the replicas on `others`. It prefers the rack with
-    /// the fewest of those replicas, and then the emptiest disk.
+    /// The best node for a new replica of a Raft group whose other replicas are on the nodes `others`. Prefers the rack
+    /// with the fewest of those replicas, and then the emptiest disk.
     pub(super) fn target(
         &self,
         group: &RaftGroupPlacement,
@@ -174,8 +176,8 @@ impl ClusterView {
         }
     }
 
-    /// Redirects reassignments whose target is unreachable, full or draining, if they are still
-    /// needed.
+    /// Chooses a new destination for each reassignment that is still needed but is moving a replica to an unreachable,
+    /// full or draining node.
     fn redirect(&mut self) {
         for index in 0..self.groups.len() {
             let group = &self.groups[index];
@@ -241,8 +243,7 @@ impl ClusterView {
         })
     }
 
-    /// Whether the group has a replica on `node`, all its replicas are available, and it is not
-    /// being reassigned.
+    /// Whether the Raft group has a replica on `node`, has all of its replicas available, and is not being reassigned.
     pub(super) fn is_whole_on(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
         let mut nodes = group.nodes.iter();
         group.nodes.contains(&node)

@@ -25,7 +25,8 @@ const LEADER_CHANGES_MAX: usize = 64;
 /// Replicas or preferred leaderships per node.
 #[derive(Default)]
 pub(super) struct Counts {
-    /// The count per node, kept separately for offsets partitions (`true`) and topic partitions.
+    /// The number of replicas or preferred leaderships on each node. The `bool` in the key is `true` for offsets
+    /// partitions and `false` for topic partitions, which are counted separately.
     totals: BTreeMap<(bool, NodeId), i64>,
     by_topic: BTreeMap<(Option<TopicId>, NodeId), i64>,
 }
@@ -35,7 +36,8 @@ impl Counts {
         Self::of_first(groups, usize::MAX)
     }
 
-    /// Counts only the first `positions` nodes of each group.
+    /// Counts the replicas per node, including only the first `positions` replicas of each Raft group. With a value of
+    /// 1, this counts preferred leaders.
     fn of_first(groups: &[RaftGroupPlacement], positions: usize) -> Self {
         let mut counts = Self::default();
         for group in groups {
@@ -51,8 +53,8 @@ impl Counts {
         *self.by_topic.entry((group.topic, node)).or_default() += change;
     }
 
-    /// The node's count among offsets partitions if `group` is one, and otherwise among topic
-    /// partitions.
+    /// The number of replicas or preferred leaderships that `node` has among the partitions of the same kind as
+    /// `group`. The two kinds are offsets partitions and topic partitions.
     pub(super) fn total(&self, group: &RaftGroupPlacement, node: NodeId) -> i64 {
         self.of_kind(group.is_coordinator, node)
     }
@@ -67,8 +69,9 @@ impl Counts {
         count.copied().unwrap_or(0)
     }
 
-    /// Chooses the source and target pair whose counts differ most. Within the group's topic, their
-    /// counts must differ by at least `topic_gap_min`.
+    /// Chooses, from `pairs` of a source node and a target node, the pair whose numbers of replicas or preferred
+    /// leaderships differ most. Counting only the topic of `group`, the source must have at least `topic_gap_min` more
+    /// than the target.
     fn best(
         &self,
         group: &RaftGroupPlacement,
@@ -89,8 +92,9 @@ impl Counts {
     }
 }
 
-/// The minimum gap within a topic for each of three passes. The first pass allows only moves that
-/// even the topic out, the second also neutral moves, and the third any move.
+/// For each of three balancing passes, how many more of a topic's replicas or leaderships the source node must have
+/// than the target node. The first pass allows only moves that spread the topic more evenly, the second pass also
+/// allows moves that leave the topic equally even, and the third pass allows any move.
 const TOPIC_GAPS: [i64; 3] = [2, 1, i64::MIN];
 
 impl ClusterView {
@@ -217,8 +221,9 @@ impl ClusterView {
         self.begin(index, to, Cause::Leaders);
     }
 
-    /// Finds a chain of leader changes for the case that the busiest and the idlest node share no
-    /// group. The change that gives the idlest node a leadership comes first.
+    /// Finds a chain of preferred leader changes that shifts one leadership from a node that leads many Raft groups to
+    /// a node that leads few. A chain is needed when no group has replicas on both nodes. The change that gives the
+    /// less loaded node a leadership comes first in the result.
     fn leader_chain(&self, counts: &Counts, is_coordinator: bool) -> Vec<(usize, NodeId)> {
         let mut edges: BTreeMap<NodeId, BTreeMap<NodeId, usize>> = BTreeMap::new();
         let groups = self.groups.iter().enumerate();
@@ -229,8 +234,8 @@ impl ClusterView {
         }
         let led = |node| counts.of_kind(is_coordinator, node);
         for &start in edges.keys() {
-            // For each visited node, the group that it would take over and that group's preferred
-            // leader.
+            // For each node that the search has visited: the Raft group whose leadership the node would take over, and
+            // the current preferred leader of that group.
             let mut reached: BTreeMap<NodeId, (usize, NodeId)> = BTreeMap::new();
             let mut queue = VecDeque::from([start]);
             while let Some(mut node) = queue.pop_front() {

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Outcome, encode_outcome};
 
-/// The number of remembered outcomes. It far exceeds the requests made while one attempt can be
-/// delayed.
+/// The number of request outcomes that are remembered in order to detect retries. It far exceeds the number of requests
+/// that can be applied while one attempt of a request is delayed.
 const KEPT: usize = 1024;
-/// The maximum encoded size of a remembered outcome. Only a refusal that quotes an overlong setting
-/// is larger, and a retry of that request is refused again anyway.
+/// The maximum encoded size of an outcome that is remembered for retries. The only larger outcome is an error that
+/// quotes an overlong setting. That error need not be remembered, because a retry of the request fails again anyway.
 const ANSWER_BYTES_MAX: usize = 512;
 
 /// The most recent outcomes, with the newest at the back.

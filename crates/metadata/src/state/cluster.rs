@@ -13,9 +13,10 @@ pub struct Formation {
     pub cluster_id: ClusterId,
     /// Its configured name.
     pub name: String,
-    /// The seeds, sorted by node id. The i-th seed, counting from 1, had metadata replica id i.
+    /// The seed nodes (the cluster's initial members), sorted by node id. The i-th seed node, counting from 1, had
+    /// replica id i in the metadata group.
     pub seeds: Vec<(NodeId, NodeUuid)>,
-    /// The number of initial metadata voters (1, 3 or 5), which were the first seeds.
+    /// The initial number of voters in the metadata group (1, 3 or 5). The voters were the first nodes in `seeds`.
     pub voters: u32,
     /// Time of the proposal.
     pub formed_at_ms: i64,
@@ -34,9 +35,9 @@ pub struct NodeRegistration {
     pub client_addr: String,
     /// `host:port` for other nodes.
     pub peer_addr: String,
-    /// `host:port` for Kafka clients, if it listens for them.
+    /// The `host:port` for Kafka clients, if the node has a Kafka listener.
     pub kafka_addr: Option<String>,
-    /// `host:port` of metrics and health, if it serves them.
+    /// The `host:port` of the HTTP endpoints for metrics and health checks, if the node serves them.
     pub http_addr: Option<String>,
     /// Failure domain for placement.
     pub rack: Option<String>,

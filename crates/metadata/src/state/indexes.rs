@@ -29,7 +29,8 @@ pub struct NodeLoad {
 pub(crate) struct Indexes {
     pub(crate) topic_by_name: RedBlackTreeMapSync<TopicName, TopicId>,
     pub(crate) partition_by_group: RedBlackTreeMapSync<RaftGroupId, TopicIdPartition>,
-    /// The tombstone of each Raft group whose deletion is not confirmed by all of its nodes.
+    /// For each Raft group of a deleted topic, the topic's id, which is the key of its tombstone. An entry remains
+    /// until all of the group's nodes have confirmed the deletion.
     pub(crate) tombstone_by_group: RedBlackTreeMapSync<RaftGroupId, TopicId>,
     dead_by_group: RedBlackTreeSetSync<(RaftGroupId, ReplicaId)>,
     /// No entry is all zeros.
@@ -55,7 +56,8 @@ impl Indexes {
         self.led_elsewhere.remove_mut(&set.raft_group);
     }
 
-    /// Applies `step` to every total that the replica set of a partition contributes to.
+    /// Calls `step`, which increments or decrements a counter, on every total that a partition's replica set
+    /// contributes to.
     fn adjust(&mut self, set: &ReplicaSet, step: fn(&mut u64)) {
         for replica in &set.replicas {
             step(&mut self.load.entry(replica.node_id).or_default().replicas);
@@ -69,7 +71,7 @@ impl Indexes {
         }
     }
 
-    /// Adds a topic, with its partitions from index `first` on.
+    /// Adds a topic to the indexes, together with its partitions numbered `first` and higher.
     fn add_partitions(&mut self, topic: &Topic, first: usize) {
         let topic_id = topic.topic_id;
         self.topic_by_name.insert_mut(topic.name.clone(), topic_id);
@@ -159,8 +161,8 @@ impl State {
         Some(outcome)
     }
 
-    /// Stores the leader of a Raft group if the report is newer, and returns whether it was. A new leader is not
-    /// a change of the layout.
+    /// Stores the reported leader of a Raft group if the report is newer than the stored one, and returns whether it
+    /// was stored. A new leader does not increase `layout_version`.
     pub(crate) fn report_leader(&mut self, raft_group: RaftGroupId, report: LeaderReport) -> bool {
         self.update_unlogged(raft_group, |set| set.report_leader(report)) == Some(true)
     }
@@ -225,7 +227,8 @@ impl State {
         by_group.insert_mut((dead.raft_group, replica));
     }
 
-    /// Forgets the dead replicas of one Raft group, except those that `is_member` accepts.
+    /// Forgets the Raft group's dead replicas (replicas on lost disks), except those for which `is_member` returns
+    /// `true`.
     pub(crate) fn retain_dead_replicas(
         &mut self,
         raft_group: RaftGroupId,

@@ -1,6 +1,7 @@
 //! A bounded log of the topics and Raft groups that recent layout versions changed.
 //!
-//! A task that follows the layout keeps a [`LayoutCursor`] and examines only what changed since its last pass.
+//! The *layout* is the part of the metadata that consists of the Raft groups, their replicas and the topic settings. A
+//! task that follows the layout keeps a [`LayoutCursor`] and examines only what changed since its last pass.
 //!
 //! Invariants:
 //! - The log is local to one replica of the state. It is not part of a snapshot, and no command reads it.
@@ -14,8 +15,8 @@ use rpds::RedBlackTreeMapSync;
 
 use crate::{State, Topic};
 
-/// The maximum number of entries. A task whose cursor lags further behind must scan the whole
-/// state.
+/// The maximum number of entries in the log of recent changes to topics and Raft groups. A task that has missed more
+/// changes than this must scan the whole metadata.
 pub(crate) const ENTRIES_MAX: usize = 8192;
 
 #[derive(Clone, Debug)]
@@ -26,15 +27,15 @@ enum Entry {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LayoutLog {
-    /// The log has every change after this layout version.
+    /// The log contains every change that was made after this value of `State::layout_version`.
     complete_after: u64,
     /// By layout version, then by sequence number.
     entries: RedBlackTreeMapSync<(u64, u64), Entry>,
     next_sequence: u64,
 }
 
-/// Layout logs always compare as equal, so that the equality of states does not depend on their
-/// history.
+/// Any two `LayoutLog` values compare as equal, so that two `State` values with the same content are equal even if
+/// different changes led to them.
 impl PartialEq for LayoutLog {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -71,7 +72,7 @@ impl State {
         self.layout_log.push(version, Entry::Group(raft_group));
     }
 
-    /// Logs a topic and its partitions from index `first` on as changed by the current command.
+    /// Records that the command that is being applied changed a topic and its partitions numbered `first` and higher.
     pub(crate) fn log_topic(&mut self, topic: &Topic, first: usize) {
         let entry = Entry::Topic(topic.topic_id, topic.name.clone());
         self.layout_log.push(self.layout_version + 1, entry);
@@ -95,18 +96,20 @@ pub enum LayoutChanges {
     },
 }
 
-/// The layout version that a task has processed. A new cursor has processed nothing.
+/// Remembers up to which `layout_version` a task has processed the changes to topics, Raft groups and replicas. A new
+/// cursor has processed nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LayoutCursor(Option<u64>);
 
 impl LayoutCursor {
-    /// Whether the cursor has processed the layout of `state`.
+    /// Whether the cursor has already processed all changes to topics, Raft groups and replicas in `state`.
     #[must_use]
     pub fn is_at(self, state: &State) -> bool {
         self.0 == Some(state.layout_version)
     }
 
-    /// Moves the cursor to `state` and returns what changed on the way.
+    /// Advances the cursor to the `layout_version` of `state`, and returns the topics and Raft groups that changed
+    /// since the cursor's previous position.
     pub fn advance(&mut self, state: &State) -> LayoutChanges {
         let log = &state.layout_log;
         let covered = log.complete_after..=state.layout_version;

@@ -17,7 +17,8 @@ pub struct Operations {
     pub raised_at_ms: i64,
     /// The number of metadata voters, or `None` for the number with which the cluster was founded.
     pub voters: Option<u32>,
-    /// The desired state of each node. A node without an entry stays.
+    /// For each node, whether the operator wants it to stay, be drained or be removed. A node without an entry stays in
+    /// the cluster.
     pub desired_states: BTreeMap<NodeId, DesiredNodeState>,
     /// Whether replicas are to be spread evenly over racks and disks.
     pub is_balancing: bool,

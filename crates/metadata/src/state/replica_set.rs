@@ -65,8 +65,8 @@ pub struct ReplicaSet {
     pub replicas: Vec<Replica>,
     /// The newest known leader.
     pub leader: Option<LeaderReport>,
-    /// The newest reported membership. Until the first report it is `None`, and the members are
-    /// `founding`.
+    /// The newest Raft membership that a leader has reported. It is `None` until a leader reports a membership, and
+    /// until then the members are the initial replicas in `founding`.
     pub membership: Option<MembershipReport>,
     /// The move under way.
     pub moving: Option<ReplicaMove>,
@@ -116,8 +116,8 @@ impl ReplicaSet {
         self.moving.as_ref().is_some_and(is_new) && self.replica_on(node).is_some()
     }
 
-    /// Replaces the replica on `node` with `successor` and returns the old one. A leaving replica
-    /// is removed without a replacement.
+    /// Replaces the replica on `node` with `successor`, and returns the old replica. If a reassignment is already
+    /// moving the old replica off `node`, the old replica is removed and `successor` is not added.
     pub(crate) fn replace_on(&mut self, node: NodeId, successor: Replica) -> Option<Replica> {
         let mut replicas = self.replicas.iter_mut();
         if let Some(wanted) = replicas.find(|replica| replica.node_id == node) {

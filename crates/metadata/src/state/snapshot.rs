@@ -19,8 +19,8 @@ use crate::{Operations, State};
 
 /// Largest snapshot, bytes.
 const BYTES_MAX: usize = 256 << 20;
-/// The first byte of a snapshot that ends with the answered requests. Older snapshots start with
-/// their format version.
+/// The first byte of a snapshot in the format that ends with the outcomes of recent requests. Older snapshots start
+/// with their format version.
 const WITH_ANSWERS: u8 = 2;
 /// First byte of a snapshot in sections.
 const IN_SECTIONS: u8 = 3;

@@ -57,8 +57,8 @@ pub struct Partition {
 pub struct OffsetsPartition {
     /// Its Raft group.
     pub replica_set: ReplicaSet,
-    /// The epoch of the newest coordinator, or 0 before the first. Only that coordinator may change
-    /// the groups.
+    /// The leader epoch of the newest group coordinator, or 0 if no coordinator has registered yet. Only that
+    /// coordinator may change the consumer groups that belong to this offsets partition.
     pub coordinator_epoch: LeaderEpoch,
 }
 

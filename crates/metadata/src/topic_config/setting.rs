@@ -58,7 +58,7 @@ pub enum Effect {
 pub struct Setting {
     /// Kafka's key.
     pub key: &'static str,
-    /// The key of the node-wide default in Kafka, if there is one.
+    /// The name of the Kafka broker setting that provides the default for this topic setting, if there is one.
     pub node_key: Option<&'static str>,
     /// Its type and range.
     pub kind: SettingKind,

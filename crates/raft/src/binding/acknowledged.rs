@@ -3,9 +3,9 @@
 //! Raft assumes that a replica never loses what it acknowledged, but a disk can be damaged or
 //! restored from a backup. These records detect that case when a replica restarts.
 //!
-//! The records also confirm linearizable reads. Openraft credits a reply with the send time of the
-//! newest request that ends at the same entry, even if that request was never sent, so its own
-//! confirmation can be stale. Each read therefore starts a new round.
+//! The records also confirm linearizable reads. Openraft's own confirmation can be stale, because openraft attributes a
+//! reply to the newest request that ends at the same entry, even if that request was never sent. Each read therefore
+//! increments a counter, the *round*, and each request records the round in which it was sent.
 //!
 //! Invariants:
 //! - A healthy replica's term never decreases, and within one term its log never gets shorter. A
@@ -32,10 +32,11 @@ pub(crate) struct Acknowledgements {
     round_answered: Notify,
 }
 
-/// The counters at the time when a request was sent to a replica.
+/// The values of two counters at the time when a request was sent to a replica. They show whether the reply is outdated
+/// when it arrives.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestStamp {
-    /// The number of times that the replica's log had been checked after a restart.
+    /// How often this node had checked, after a restart of the replica, that the replica's log had lost no data.
     checks: u64,
     round: u64,
 }
@@ -47,18 +48,18 @@ struct Acknowledgement {
     term: Term,
     /// The last entry that the replica acknowledged in that term, if this node was the leader.
     end: Option<LogId>,
-    /// The end of the replica's log when it voted for this node in that term, if the local log has
-    /// that entry. If another candidate wins the term, the voter may have to truncate the entry.
+    /// The last entry that the replica had when it voted for this node in `term`, if the local log has that entry too.
+    /// If another candidate wins the term, the replica may have to truncate the entry.
     voted_at: Option<LogId>,
     checks: u64,
-    /// The term and read round of the newest append in which the replica accepted this node as
-    /// leader.
+    /// Identifies the newest append for which the replica accepted this node as leader: the append's term, and its
+    /// round (a counter that each linearizable read increments).
     followed: (Term, u64),
 }
 
 impl Acknowledgements {
-    /// Captures the current counters. Call this before sending a vote request or an append to
-    /// `replica`.
+    /// Captures the counters that later show whether a reply from `replica` is outdated. Call this before sending a
+    /// vote request or an append to `replica`.
     pub(crate) fn ask(&self, replica: ReplicaId) -> RequestStamp {
         let replicas = self.replicas.lock();
         let known = replicas.iter().find(|known| known.replica == replica);
@@ -83,8 +84,8 @@ impl Acknowledgements {
         }
     }
 
-    /// Waits until a majority, as defined by `is_majority`, has accepted this node as the leader of
-    /// `term` in replies to requests of `round` or later.
+    /// Waits until a majority, as defined by `is_majority`, has accepted this node as the leader of `term`. Only
+    /// replies to requests that were sent after `begin_round` returned `round` are counted.
     pub(crate) async fn confirmed(
         &self,
         round: u64,

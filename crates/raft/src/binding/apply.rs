@@ -31,14 +31,14 @@ use crate::{AppliedEntry, CorruptState, StateMachine};
 /// The maximum bytes of entries per read when the log is replayed.
 const REPLAY_BYTES: usize = 4 << 20;
 
-/// The next snapshot is due after one applied entry per this many bytes of the last snapshot. A
-/// large state is thus saved less often, and the average cost of an entry does not grow with it.
+/// For every this many bytes in the last snapshot, one entry must be applied before the next snapshot is due. A large
+/// state machine is thus saved less often, and the average cost of an entry does not grow with its size.
 const SNAPSHOT_BYTES_PER_ENTRY: u64 = 256;
 
 /// The delay before a snapshot is saved again after the disk was full.
 const FULL_RETRY: Duration = Duration::from_millis(500);
 
-/// Is notified of every applied entry, in order to detect when a new leader is ready to serve.
+/// An observer that is notified of every applied entry, in order to detect when a new leader is ready to serve.
 pub(crate) trait ApplyWatch: Send + Sync + 'static {
     /// The entry `id` is applied.
     fn applied(&self, id: LogId);
@@ -67,8 +67,8 @@ pub(crate) enum RestoreError {
 }
 
 impl Applier {
-    /// Restores `machine` from the newest state file, then replays the log up to the applied
-    /// position that the journal has recorded.
+    /// Restores `machine` from the newest snapshot on disk, and then replays the log up to the last applied index that
+    /// the journal (the node's write-ahead log) has recorded.
     pub(crate) async fn restore(
         log: RaftGroupLog,
         mut machine: Box<dyn StateMachine>,
@@ -123,8 +123,8 @@ impl Applier {
     /// Applies one entry and reports it to the journal. Returns the state machine's result.
     fn apply_one(&mut self, entry: &Entry) -> io::Result<Bytes> {
         let id = entry.log_id();
-        // If a trim has removed all records, close the segment so that it can be deleted. This
-        // happens at the next entry, because a log always keeps the segment that holds its last
+        // If all records of the partition have been deleted, close the active segment so that its file can be deleted
+        // too. Closing had to wait for this new entry, because a log always keeps the segment that holds its last
         // entry.
         if !matches!(entry.body, EntryBody::Data(_)) && self.machine.get_mut().is_emptied() {
             self.close_segment();
@@ -254,11 +254,11 @@ impl RaftStateMachine<Types> for Applier {
         let state = layout::decode_state(&snapshot).map_err(invalid_data)?;
         let starts_there = self.log.log_start() == Some(id);
         if !starts_there && self.log.log_id_at(id.index) == Some(id) {
-            // The log already contains the snapshot's last entry. Applying the log up to there
-            // gives the same state, and keeps the later entries that this replica has acknowledged.
+            // The local log already contains the snapshot's last entry. Applying the log up to that entry gives the
+            // same state as installing the snapshot, and keeps the later entries that this replica has acknowledged.
             return self.apply_log(id.index.0 + 1).await;
         }
-        // If the log already starts at the snapshot, it holds this state and needs no reset.
+        // Reset the log so that it starts at the snapshot. Skip the reset if the log already starts there.
         if !starts_there {
             let reset = self.log.reset(id, state.next_offset, snapshot).await;
             reset.map_err(io::Error::other)?;
@@ -295,7 +295,8 @@ fn snapshot_of(id: LogId, bytes: Bytes) -> io::Result<SnapshotOf<Types, Bytes>> 
 /// Builds one snapshot from the state that was captured when the snapshot was requested.
 pub(crate) struct SnapshotBuilder {
     log: RaftGroupLog,
-    /// The full state of a `State` group, with the id of the last applied entry.
+    /// The id of the last applied entry, and the encoded state machine at that entry. Only the metadata group and
+    /// offsets partitions (`LogKind::State`) set this field.
     state: Option<(LogId, Bytes)>,
 }
 
@@ -307,7 +308,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
         let (id, bytes) = match self.state.take() {
             Some((id, bytes)) => match self.save(id, &bytes).await {
                 Ok(_) => (id, bytes),
-                // A newer state has already been saved, so use that one.
+                // A newer snapshot has already been saved, so return the newer snapshot.
                 Err(StoreError::StateBehind { .. }) => self.log.latest_state().ok_or_else(none)?,
                 Err(error) => return Err(io::Error::other(error)),
             },
@@ -318,7 +319,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
 }
 
 impl SnapshotBuilder {
-    /// Saves a state, retrying while the disk is full, because an error would stop the replica.
+    /// Saves a snapshot to disk. Retries while the disk is full, because returning an error would stop the replica.
     async fn save(&self, id: LogId, bytes: &Bytes) -> Result<SyncReceipt, StoreError> {
         loop {
             match self.log.save_state(id, bytes.clone()).await {

@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 
 /// The maximum number of tasks per group. Additional tasks are spawned on the Tokio runtime.
 const TASKS_MAX: usize = 63;
-/// The bit that signals newly spawned tasks, which do not have their own bit yet.
+/// The bit in the `ready` mask that signals newly spawned tasks, which have not been assigned their own bit yet.
 const SPAWNED: u64 = 1 << TASKS_MAX;
 /// The number of polling rounds after which the group yields to other Tokio tasks.
 const ROUNDS_MAX: usize = 32;
@@ -94,7 +94,8 @@ struct TaskScheduler {
     rng: Rng,
     /// One bit for each task that has been woken.
     ready: AtomicU64,
-    /// Whether the group is being polled. If so, it checks `ready` again before it returns.
+    /// Whether the Raft group's tasks are being polled right now. If so, the polling loop checks `ready` again before
+    /// it returns.
     is_polled: AtomicBool,
     whole: AtomicWaker,
     spawned: Mutex<Vec<BoxFuture<'static, ()>>>,
@@ -154,7 +155,8 @@ impl Drop for CurrentRaftGroup {
 }
 
 impl RaftGroupTasks {
-    /// Creates an empty task set and wraps `opening`, so that the tasks it spawns join the set.
+    /// Creates an empty set of tasks for a Raft group. Also wraps `opening`, the future that opens the group, so that
+    /// the tasks that `opening` spawns join the set.
     pub(crate) fn new<F: Future>(rng: Rng, opening: F) -> (Self, OpeningFuture<F>) {
         let shared = Arc::new(TaskScheduler {
             rng,
@@ -180,7 +182,7 @@ impl RaftGroupTasks {
         spawn_alone(self.boxed());
     }
 
-    /// Assigns a bit to each newly spawned task, and returns the mask of these bits.
+    /// Assigns a bit of the `ready` mask to each newly spawned task, and returns the assigned bits.
     fn adopt(&mut self) -> u64 {
         let mut bits = 0;
         for task in std::mem::take(&mut *self.shared.spawned.lock()) {

@@ -94,8 +94,8 @@ pub(crate) fn encode_membership(membership: &RaftMembership) -> Bytes {
     out.into()
 }
 
-/// Counts fit into 16 bits: a group has at most `limits::REPLICATION_MAX` replicas, or one per node
-/// for the metadata.
+/// Converts a number of replicas to 16 bits. The number always fits: a Raft group has at most `limits::REPLICATION_MAX`
+/// replicas, except the metadata group, which has one replica per node.
 fn count16(count: usize) -> u16 {
     u16::try_from(count).unwrap_or(u16::MAX)
 }

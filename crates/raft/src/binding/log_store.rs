@@ -58,9 +58,10 @@ impl LogStore {
         &self.log
     }
 
-    /// Reads entries for a follower, starting exactly at `range.start`. After a disk error, the
-    /// next call of `limited_get_log_entries` stops this replica, so that a healthy one becomes
-    /// leader.
+    /// Reads the entries that a follower needs, starting exactly at `range.start`.
+    ///
+    /// If the read hits a disk error, the next call of `limited_get_log_entries` stops this replica, so that a replica
+    /// with a healthy disk becomes leader.
     ///
     /// # Errors
     /// See [`RaftGroupLog::read_entries`].
@@ -77,11 +78,11 @@ impl LogStore {
         read
     }
 
-    /// Writes the founding membership as the first entry of an empty log, and waits until it is
-    /// durable.
+    /// Writes the Raft group's initial membership, `founders`, as the first entry of an empty log, and waits until the
+    /// entry is durable.
     ///
-    /// Every founding replica writes an identical entry before it starts. Each replica therefore
-    /// knows all members, and any majority can elect a leader.
+    /// Each of the initial replicas writes an identical entry before it starts. Each replica therefore knows all
+    /// members, and any majority can elect a leader.
     pub(crate) async fn found(&self, founders: &[Voter]) -> io::Result<()> {
         if self.last_log_id().is_some() {
             return Ok(());
@@ -178,7 +179,8 @@ impl RaftLogReader<Types> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // Clamp the range to the log. The reads for replication and apply fail instead.
+        // Clamp the range to the entries that the log has. In contrast, the reads for replication and for applying
+        // entries fail if an entry is missing.
         let start = self.start_of(&range).max(self.first_index());
         let end = self.end_of(&range);
         let mut entries = Vec::new();
@@ -214,9 +216,9 @@ impl RaftLogReader<Types> for LogStore {
         Box::pin(futures::StreamExt::flat_map(runs, stream::iter))
     }
 
-    /// Returns entries for a follower. If they are no longer in memory, this returns placeholders
-    /// for the first and the last entry. The disk is read later, and only if the follower needs the
-    /// entries.
+    /// Returns the entries to send to a follower. If the entries are no longer cached in memory, returns only
+    /// placeholders for the first and the last entry. The real entries are read from disk later, and only if the
+    /// follower needs them.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         if start >= end {
             return Ok(Vec::new());
@@ -378,8 +380,8 @@ impl RaftLogStorage<Types> for LogStore {
         }
         let purged = self.log.purge(upto);
         if purged.is_err() && self.log.log_id_at(upto.index) == Some(upto) {
-            // No state file covers these entries yet. They are all still present, and keeping them
-            // is harmless.
+            // No saved snapshot covers the entries to purge yet, so skip the purge. The entries are all still present,
+            // and keeping them is harmless.
             return Ok(());
         }
         purged.map_err(|error| {

@@ -3,8 +3,8 @@
 //! Appends to a replica are pipelined; see [`appends`]. While a link is down, the append stream
 //! waits instead of failing, so a failed node causes no retries in its groups.
 //!
-//! Invariant: a waiting stream does not block a log purge indefinitely. Openraft keeps the entries
-//! that a stream may be sending, so the stream fails when a purge is overdue.
+//! Invariant: a stream that waits for its link does not block a log purge indefinitely. Openraft does not purge entries
+//! that a stream may be sending, so a waiting stream returns an error when a purge is overdue.
 
 mod appends;
 mod commit_delay;
@@ -50,7 +50,8 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// The timeout for sending one snapshot chunk. For the last chunk it includes the installation.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often a stream that waits for its link checks whether it is blocking a purge.
+/// How often a replication stream that waits for a connection to its follower checks whether it is blocking a purge of
+/// the log.
 const PARKED_CHECK: Duration = Duration::from_secs(3);
 
 /// A condition on the local replica that is evaluated on demand.
@@ -115,11 +116,11 @@ pub(crate) struct ReplicaClient {
     acknowledged: Arc<Acknowledgements>,
     store: LogStore,
     clock: Arc<dyn Clock>,
-    /// The log index up to which openraft's probes were answered locally, without asking the
-    /// replica.
+    /// The log index up to which this leader has answered openraft's probes itself, without asking the follower. A
+    /// probe is an append with which openraft searches for the end of the follower's log.
     probed: AtomicU64,
-    /// Set when the replica reports a conflict, after which its earlier acknowledgements are not
-    /// trusted.
+    /// Set when the follower reports a log conflict. The leader then no longer trusts the follower's earlier
+    /// acknowledgements.
     is_doubted: AtomicBool,
     may_request_votes: Predicate,
     need_of: NeedOf,
@@ -149,14 +150,14 @@ impl ReplicaClient {
         }
     }
 
-    /// Whether the local log has the entry `id` while this replica is still in `term`. If so, any
-    /// other log with that entry is identical up to it (Raft paper, section 5.3).
+    /// Whether the local log has the entry `id` and this replica is still in `term`. If so, any other log with that
+    /// entry is identical to the local log up to that entry (Raft paper, section 5.3).
     fn has_in_term(&self, id: LogId, term: Term) -> bool {
         self.store.log().log_id_at(id.index) == Some(id) && self.is_still_in(term)
     }
 
-    /// Whether the saved vote is still in `term`. If so, earlier reads saw the log of `term`,
-    /// because a later leader's vote is saved before that leader changes the log.
+    /// Whether this replica's saved vote is still for `term`. If so, all log reads before this call saw the log as it
+    /// was in `term`, because a replica saves the vote of a later leader before that leader can change the log.
     fn is_still_in(&self, term: Term) -> bool {
         let vote = self
             .store
@@ -174,7 +175,8 @@ impl ReplicaClient {
             .filter(|_| !is_doubted)
     }
 
-    /// Records a probe for the entry `prev`. Returns whether it goes beyond all earlier probes.
+    /// Records that openraft is probing whether the follower's log has the entry `prev`. Returns whether `prev` has a
+    /// higher index than the entries of all earlier probes.
     fn note_probe(&self, prev: Option<LogId>) -> bool {
         let next = prev.map_or(0, |prev| prev.index.0 + 1);
         self.probed.fetch_max(next, Ordering::Relaxed) < next
@@ -182,9 +184,9 @@ impl ReplicaClient {
 
     /// The commit position to send with an append.
     ///
-    /// Openraft sends no commit position until a majority has an entry of the new leader's term. A
-    /// follower that is far behind could apply nothing and would run out of memory before reaching
-    /// that entry. Locally applied entries are committed, so the applied position is sent instead.
+    /// Openraft sends no commit position until a majority has an entry of the new leader's term. A follower that is far
+    /// behind could therefore apply nothing, and would run out of memory before it reached that entry. To prevent this,
+    /// the leader sends its own last applied position instead, which is always committed.
     fn commit_to_send(&self, commit: Option<LogId>, term: Term) -> Option<LogId> {
         if commit.is_some_and(|commit| commit.term == term) {
             return commit;
@@ -194,7 +196,7 @@ impl ReplicaClient {
         commit.max(applied.filter(|_| self.is_still_in(term)))
     }
 
-    /// Queues an append on `link` before it returns.
+    /// Sends an append over `link`. The append is already queued on the link when this function returns.
     fn send(
         &self,
         link: &PeerLink,
@@ -241,8 +243,8 @@ impl ReplicaClient {
             last_log_id: request.last_log_id.as_ref().map(from_raft),
             leadership_transfer: request.leadership_transfer,
         };
-        // Openraft's election timer does not know that a restarted replica must have its log
-        // checked first.
+        // A restarted replica may request votes only after its peers have checked that its log has lost no data.
+        // Openraft's election timer does not know this rule, so enforce it here.
         if !(self.may_request_votes)() {
             return Err(unreachable(&AnyError::error("log check pending")));
         }

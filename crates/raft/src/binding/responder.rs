@@ -1,7 +1,7 @@
 //! Delivers the outcome of a proposal from openraft to the proposer.
 //!
-//! A proposal holds its share of the byte budgets until it is answered. If the replica stops, the
-//! responder is dropped: the share is released and the proposer sees an unknown outcome.
+//! Until a proposal is answered, its size counts against the limits on in-flight proposal bytes. If the replica stops,
+//! the responder is dropped, which releases those bytes, and the proposer sees an unknown outcome.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -25,7 +25,8 @@ pub(crate) enum Outcome {
     Unknown,
 }
 
-/// A proposal's permits from its group's byte budget and, for records, from the node's budget.
+/// The semaphore permits with which a proposal counts against the limits on in-flight bytes: the limit of its Raft
+/// group and, if the proposal contains records, the limit of the node.
 pub(crate) type Share = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 /// Answers one proposal.
@@ -47,8 +48,8 @@ impl<T> ProposalResponder<T> {
 
 impl<T: Send + 'static> Responder<Types, T> for ProposalResponder<T> {
     fn on_complete(self, result: T) {
-        // Openraft requires a responder for any result type, but uses this one only for write
-        // results.
+        // Openraft requires a responder to be generic over the result type, but sends only a `ClientWriteResult`
+        // through this responder. Downcast to that type.
         let mut result = Some(result);
         let result =
             (&mut result as &mut dyn Any).downcast_mut::<Option<ClientWriteResult<Types>>>();

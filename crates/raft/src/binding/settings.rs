@@ -4,8 +4,9 @@
 //! is disabled for them, and their leases last a day, so that an idle leader keeps accepting
 //! writes.
 //!
-//! Groups with timers (the metadata group) use ordinary Raft timers, pre-vote and leases. The
-//! node's own tick sends their heartbeats, and it pauses openraft's tick while the leader is heard.
+//! Groups with timers (the metadata group) use ordinary Raft timers, pre-vote and leases. Their heartbeats are sent by
+//! the node's own periodic task, not by openraft. That task also pauses openraft's tick on a follower for as long as
+//! messages from the leader arrive.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 
 use crate::RaftConfig;
 
-/// The lease of leaders and followers in groups without timers.
+/// The duration of openraft's leader lease (one day) in Raft groups without election timers, on leaders and followers
+/// alike.
 const LEASE_MS: u64 = 86_400_000;
 
 pub(crate) fn openraft_config(config: &RaftConfig, kind: LogKind, timers: bool) -> Config {
@@ -44,8 +46,8 @@ pub(crate) fn openraft_config(config: &RaftConfig, kind: LogKind, timers: bool) 
     };
     if timers {
         Config {
-            // The node's own tick sends the heartbeats. `heartbeat_interval` only sets openraft's
-            // tick (13/64 of the interval), and thus the precision of election timeouts.
+            // The node's own periodic task sends the heartbeats, not openraft. `heartbeat_interval` therefore only sets
+            // the period of openraft's tick (13/64 of the interval), and thus the precision of election timeouts.
             enable_heartbeat: false,
             heartbeat_interval: millis(config.suspect_after) * 3 / 4,
             election_timeout_min: millis(config.suspect_after),
@@ -58,9 +60,9 @@ pub(crate) fn openraft_config(config: &RaftConfig, kind: LogKind, timers: bool) 
             enable_tick: false,
             enable_heartbeat: false,
             enable_elect: false,
-            // With ticks disabled, this is only the timeout of an append call.
+            // Openraft's timers are disabled, so this value is only the timeout of an append request.
             heartbeat_interval: 1000,
-            // With ticks disabled, this is only the timeout of a vote call.
+            // Openraft's timers are disabled, so this value is only the timeout of a vote request.
             election_timeout_min: 2000,
             election_timeout_max: LEASE_MS,
             ..base

@@ -112,7 +112,8 @@ impl RaftEntry for LogEntry {
     fn new(log_id: RaftLogId, payload: Self::Payload) -> Self {
         let appended_at_ms = match &payload {
             EntryPayload::Normal(command) => command.appended_at_ms,
-            // The journal replaces 0 with the append time of the previous entry.
+            // These entries have no append time of their own. The journal (the write-ahead log) replaces the 0 with the
+            // append time of the previous entry.
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         };
         Self {

@@ -1,8 +1,7 @@
 //! A lightweight watch channel for the tasks of one replica.
 //!
-//! Openraft publishes about twenty values per entry, most of which have no waiting receiver.
-//! Tokio's watch channel is designed for thousands of receivers and takes eight locks to wake them.
-//! This channel takes one.
+//! Openraft publishes about twenty values per entry, most of which have no waiting receiver. Tokio's watch channel is
+//! designed for thousands of receivers and takes eight locks to wake them. This channel takes only one lock.
 //!
 //! Invariant: a receiver registers for a wake-up before it reads the version, so it misses no
 //! change.

@@ -1,6 +1,7 @@
 //! Leader transfer: moves the leadership of a Raft group to another replica.
 //!
-//! Openraft accepts no writes during a transfer and never aborts one, so this module must end it.
+//! Openraft accepts no writes during a transfer and never aborts a transfer, so this module must ensure that every
+//! transfer ends.
 //!
 //! Invariants:
 //! - A transfer always ends, even if the caller stops waiting: either the target is elected or the
@@ -24,9 +25,10 @@ use crate::{ChangeError, Role, RoleState, Voter};
 const TRANSFER_RETRY: Duration = Duration::from_millis(100);
 /// The number of transfer requests after which the leader gives up and steps down.
 const TRANSFER_TRIES: u32 = 10;
-/// The number of attempts to step down. The first may be rejected for an outdated last log id.
+/// The maximum number of attempts that a leader makes to step down. An attempt is a vote request, which openraft may
+/// reject if the request's last log id is outdated.
 const STEP_DOWN_TRIES: u32 = 5;
-/// A replica id that is never assigned. The leader steps down by voting for it.
+/// A replica id that no replica ever has. A leader steps down by voting for this id in the next term.
 const NOBODY: ReplicaId = ReplicaId(0);
 
 impl RaftGroup {
@@ -77,8 +79,8 @@ impl RaftGroup {
         let beat = self.replica.raft.trigger().heartbeat().await;
         beat.map_err(|_| ChangeError::ShuttingDown)?;
         for _ in 0..TRANSFER_TRIES {
-            // Repeat the request: openraft sends it only once, and a follower whose log lags
-            // ignores it.
+            // Repeat the transfer request in each iteration, because openraft sends the request only once, and a
+            // follower whose log lags ignores the request.
             let asked = self.replica.raft.trigger();
             let asked = asked.transfer_leader(voter.replica_id.0).await;
             asked.map_err(|_| ChangeError::ShuttingDown)?;
@@ -113,10 +115,11 @@ impl RaftGroup {
 
     /// Ends this replica's leadership after a failed transfer.
     ///
-    /// Openraft refuses writes once a transfer has started, and a leader never starts a new
-    /// election. It does follow a higher vote, however, so this casts a vote for [`NOBODY`] in the
-    /// next term. Naming a real replica would make that replica consider itself a candidate, and a
-    /// former leader in that state would never start another election.
+    /// Openraft refuses writes once a transfer has started, and a leader never starts a new election. A leader does
+    /// yield to a vote in a higher term, however, so this function casts a vote for [`NOBODY`] in the next term.
+    ///
+    /// The vote cannot name a real replica. That replica would consider itself a candidate, and a former leader that
+    /// considers itself a candidate never starts another election.
     async fn step_down(&self) -> Result<(), ChangeError> {
         let mut vote = self.replica.raft.metrics().borrow_watched().vote;
         let mut last = self.replica.log.last_log_id().map(to_raft);

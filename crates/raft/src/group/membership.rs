@@ -32,7 +32,8 @@ impl RaftGroup {
             .collect()
     }
 
-    /// The sets of voters of which a quorum needs a majority each: two in a joint membership, otherwise one.
+    /// The voters of each Raft configuration. There are two configurations during joint consensus, and otherwise one. A
+    /// quorum needs a majority of every configuration.
     #[must_use]
     pub fn voter_sets(&self) -> Vec<Vec<Voter>> {
         let metrics = self.replica.raft.metrics();
@@ -108,9 +109,9 @@ impl RaftGroup {
         })
     }
 
-    /// Makes exactly these replicas the voters, and removes the other voters from the group. Each
-    /// new voter must already be a member, and the leader must be among them. Nothing changes
-    /// unless this replica is the leader in `epoch`.
+    /// Changes the membership so that exactly the replicas in `voters` vote, and removes the other voters from the
+    /// group. Each new voter must already be a member, and `voters` must include the leader. The change is made only if
+    /// this replica is the leader in `epoch`.
     ///
     /// # Errors
     /// See [`ChangeError`].

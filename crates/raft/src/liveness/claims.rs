@@ -1,7 +1,7 @@
 //! Tracks leadership claims: the groups that this node and each of its peers say they lead.
 //!
-//! Claims travel in liveness beats, which are numbered per peer. Beat 0 carries all claims and
-//! later beats only the changes, so thousands of idle groups add no traffic.
+//! Claims travel in the periodic liveness messages (beats), which are numbered per peer. Beat 0 carries all claims and
+//! later beats carry only the changes, so thousands of idle groups add no traffic.
 //!
 //! A claim ends when its node withdraws it or restarts.
 
@@ -16,8 +16,8 @@ use floe_rpc::{Beat, BeatReply, Claim};
 pub(crate) struct OwnClaims {
     version: u64,
     leading: BTreeMap<RaftGroupId, LeaderEpoch>,
-    /// The group that each version changed. Only a group's newest change is kept; `changed_at` is
-    /// the reverse index.
+    /// For each value of `version`, the Raft group whose leadership claim changed in that version. Only the newest
+    /// change of each group is kept. `changed_at` is the reverse index.
     changes: BTreeMap<u64, RaftGroupId>,
     changed_at: BTreeMap<RaftGroupId, u64>,
 }
@@ -30,8 +30,8 @@ pub(crate) struct PeerKnowledge {
 }
 
 impl OwnClaims {
-    /// Claims `group` in `epoch`, or withdraws the claim if `epoch` is `None`. Returns whether
-    /// anything changed.
+    /// Records that this node claims to lead `group` in `epoch`, or withdraws the claim if `epoch` is `None`. Returns
+    /// whether anything changed.
     pub(crate) fn set(&mut self, group: RaftGroupId, epoch: Option<LeaderEpoch>) -> bool {
         let before = match epoch {
             Some(epoch) => self.leading.insert(group, epoch),
@@ -52,13 +52,14 @@ impl OwnClaims {
         self.leading.len()
     }
 
-    /// Whether a peer that has received `told` knows all current claims.
+    /// Whether a peer knows all of this node's current leadership claims. `told` describes what the peer has received
+    /// so far.
     pub(crate) fn is_known(&self, told: PeerKnowledge) -> bool {
         told.seq > 0 && told.version == self.version
     }
 
-    /// Builds the next beat for a peer, and returns it with what the peer will know after receiving
-    /// it.
+    /// Builds the next liveness message (beat) for a peer. Returns the message, and what the peer will know of this
+    /// node's leadership claims after receiving the message.
     pub(crate) fn frame(
         &self,
         told: PeerKnowledge,
@@ -101,14 +102,14 @@ pub(crate) struct PeerClaims {
     leading: BTreeMap<RaftGroupId, LeaderEpoch>,
     /// When the peer's last beat was answered.
     answered_at: Option<Duration>,
-    /// When a beat last proved that the peer had received the previous reply.
+    /// When a liveness message (beat) from the peer last proved that the peer had received this node's previous reply.
     confirmed_at: Option<Duration>,
 }
 
 impl PeerClaims {
-    /// Records that `beat` is answered at `now`. A peer sends its next beat only after it has
-    /// received the previous reply, so this returns the send time of the reply that is now known to
-    /// have arrived.
+    /// Records that this node replies to the peer's liveness message `beat` at `now`. Returns the send time of this
+    /// node's previous reply if that reply is now known to have arrived. A peer sends its next beat only after it has
+    /// received the previous reply.
     pub(crate) fn answered(
         &mut self,
         beat: &Beat,
@@ -128,8 +129,9 @@ impl PeerClaims {
         self.confirmed_at
     }
 
-    /// Applies the claims in a beat. Groups that the peer has withdrawn, explicitly or by omitting
-    /// them from beat 0, are added to `withdrawn`.
+    /// Updates the Raft groups that the peer claims to lead from the liveness message `beat`. Groups that the peer no
+    /// longer claims are added to `withdrawn`. The peer withdraws a claim either explicitly or by omitting it from beat
+    /// 0, which lists all claims.
     pub(crate) fn take(&mut self, beat: &Beat, withdrawn: &mut Vec<RaftGroupId>) -> BeatReply {
         if beat.seq == 0 {
             let all = beat.claims.iter().map(|claim| (claim.group, claim.epoch));
@@ -153,7 +155,7 @@ impl PeerClaims {
         BeatReply::Heard
     }
 
-    /// The epoch in which the peer claims `group`.
+    /// The leader epoch in which the peer claims to lead `group`, if it claims the group.
     pub(crate) fn epoch(&self, group: RaftGroupId) -> Option<LeaderEpoch> {
         self.leading.get(&group).copied()
     }

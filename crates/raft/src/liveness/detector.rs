@@ -15,13 +15,14 @@ use floe_model::{Incarnation, NodeId, NodeUuid};
 
 use crate::RaftConfig;
 
-/// A peer that has answered no beat for this long is not expected to answer soon.
+/// A peer that has answered no liveness message (beat) for this long is not expected to answer soon.
 const ANSWERLESS_AFTER: Duration = Duration::from_secs(4);
 
 /// What is known of one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeHealth {
-    /// The peer's current incarnation, or `None` until it has been heard from.
+    /// The number that identifies the current start of the peer's process, or `None` until a message from the peer has
+    /// arrived.
     pub incarnation: Option<Incarnation>,
     /// Whether the peer is suspected of having failed.
     pub suspected: bool,
@@ -32,12 +33,12 @@ pub struct NodeHealth {
 #[derive(Debug)]
 struct Peer {
     health: NodeHealth,
-    /// The peer's disk. Incarnations are comparable only on the same disk.
+    /// The id of the peer's disk. Incarnations (the numbers of process starts) are comparable only on the same disk.
     disk: Option<NodeUuid>,
     heard: Duration,
     reached: Option<Duration>,
-    /// How long the peer has been sending messages without answering any beat. Time in which this
-    /// process got no CPU does not count.
+    /// How long the peer has been sending messages without answering any of this node's liveness messages (beats). Time
+    /// in which this process got no CPU does not count.
     answerless: Duration,
     /// When the peer last became suspected.
     suspected_at: Duration,
@@ -62,7 +63,7 @@ pub(crate) enum HealthChange {
     Heard(NodeId),
     /// The peer has restarted.
     Restarted(NodeId),
-    /// A peer has started or stopped answering beats.
+    /// A peer has started or stopped answering this node's liveness messages (beats).
     Reach,
 }
 
@@ -97,7 +98,7 @@ impl Detector {
         self.peers.remove(&node);
     }
 
-    /// A node that is not a peer cannot be reached and counts as suspected.
+    /// Whether `node` is suspected of having failed. A node that is not a known peer is always suspected.
     pub(crate) fn suspects(&self, node: NodeId) -> bool {
         self.peers
             .get(&node)
@@ -110,7 +111,8 @@ impl Detector {
             .is_some_and(|peer| peer.health.reached)
     }
 
-    /// Whether the peer has answered no beat for a long time. Its own messages may still arrive.
+    /// Whether the peer has answered none of this node's liveness messages (beats) for a long time. Messages that the
+    /// peer sends on its own may still arrive.
     pub(crate) fn is_answerless(&self, node: NodeId) -> bool {
         let peer = self.peers.get(&node);
         peer.is_none_or(|peer| peer.answerless >= ANSWERLESS_AFTER)
@@ -127,7 +129,8 @@ impl Detector {
         peers.map(|(&node, peer)| (node, peer.health)).collect()
     }
 
-    /// Records the disk of `node`. If the disk has changed, the known incarnation is reset.
+    /// Records the id of the disk that `node` runs on. If the disk has changed, forgets the node's incarnation (the
+    /// number of its process start).
     pub(crate) fn runs_on(&mut self, node: NodeId, disk: NodeUuid) -> Vec<HealthChange> {
         let Some(peer) = self.peers.get_mut(&node) else {
             return Vec::new();
@@ -140,8 +143,9 @@ impl Detector {
         }
     }
 
-    /// Accepts a lower incarnation of `node` on the same disk, which means that the disk was
-    /// restored from a backup. The latest handshake always comes from the newest process.
+    /// Lowers the known incarnation (the number of the process start) of `node` to `to`. A lower incarnation on the
+    /// same disk means that the disk was restored from a backup. The lower number can be trusted because the latest
+    /// handshake always comes from the newest process.
     pub(crate) fn went_back(&mut self, node: NodeId, to: Incarnation) -> Vec<HealthChange> {
         let peer = self.peers.get_mut(&node);
         let known = peer.and_then(|peer| peer.health.incarnation.replace(to));
@@ -181,8 +185,8 @@ impl Detector {
         changes
     }
 
-    /// Records that `node` answered a beat that was sent at `sent`. If the beat was sent after the
-    /// peer became suspected, the answer clears the suspicion.
+    /// Records that `node` answered a liveness message (beat) that this node sent at the time `sent`. If the peer was
+    /// already suspected of having failed at that time, the answer clears the suspicion.
     pub(crate) fn reached(&mut self, node: NodeId, sent: Duration) -> Vec<HealthChange> {
         let mut changes = Vec::new();
         let Some(peer) = self.peers.get_mut(&node) else {

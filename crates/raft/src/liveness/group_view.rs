@@ -46,7 +46,7 @@ impl RaftGroupFacts {
         })
     }
 
-    /// Whether the replicas for which `counts` holds are a majority of every config.
+    /// Whether the voters on the nodes for which `counts` returns `true` are a majority of every Raft configuration.
     pub(crate) fn is_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         !self.configs.is_empty()
             && self.configs.iter().all(|config| {
@@ -61,8 +61,8 @@ impl RaftGroupFacts {
         self.epoch == LeaderEpoch(0)
     }
 
-    /// All voters, in the order in which they start elections. A new group sorts them by replica
-    /// id, so the preferred leader is first. Later the order is a hash that differs between groups,
+    /// All voters, in the order in which they start elections. In a new group the voters are sorted by replica id, so
+    /// the preferred leader is first. After the first election they are sorted by a hash that differs between groups,
     /// so that a failed node's leaderships spread evenly over the remaining nodes.
     pub(crate) fn order(&self, group: RaftGroupId) -> Vec<Voter> {
         let is_voter =
@@ -88,15 +88,17 @@ fn mixed(id: u64) -> u64 {
 #[derive(Debug)]
 pub(crate) struct RaftGroupView {
     pub(crate) facts: RaftGroupFacts,
-    /// When this node learned of the current leader. The next field is the leader's incarnation at
-    /// that time.
+    /// When this node learned of the current leader. `leader_incarnation` identifies the process that was running on
+    /// the leader's node at that time.
     pub(crate) since: Duration,
     pub(crate) leader_incarnation: Option<Incarnation>,
     /// When the group's leadership is next checked, if it is in the election queue.
     pub(crate) queued: Option<Duration>,
-    /// How often the other voters have replied that the leader is alive since the group was queued.
+    /// How often the other voters have rejected an election by replying that the leader is alive, counted since the
+    /// group entered the election queue.
     pub(crate) refusals: u32,
-    /// Whether this replica left its last turn to a voter with a longer log.
+    /// Whether this replica skipped its last opportunity to start an election, so that a voter with a longer log could
+    /// go first.
     pub(crate) has_yielded: bool,
     /// When the group's next heartbeat is due.
     pub(crate) heartbeat_at: Option<Duration>,
@@ -108,8 +110,9 @@ pub(crate) struct RaftGroupView {
     pub(crate) stuck: bool,
     /// This replica considers itself the leader, but a voter has entries of a later epoch.
     pub(crate) superseded: bool,
-    /// No facts have been reported since the group was opened.
+    /// Whether the replica has not yet reported its Raft state (`facts`) since it was opened.
     pub(crate) fresh: bool,
-    /// The end of the log at opening, if the log existed before this process started.
+    /// The end of the replica's log when the replica was opened. It is set only if the log existed before this process
+    /// started.
     pub(crate) restarted_with: Option<LogEnd>,
 }

@@ -1,8 +1,8 @@
 //! Checks that a restarted replica still has the votes and entries that it acknowledged.
 //!
-//! A replica whose log existed before the restart reports its log end to every peer. It includes
-//! non-members, because an old disk may not know the current members. A peer that received an
-//! acknowledgement beyond that end answers that the replica is damaged.
+//! A replica whose log existed before the restart reports the end of its log to every peer. Peers outside the replica's
+//! Raft group are asked too, because an old disk may not know the current members. If a peer has received an
+//! acknowledgement beyond the reported end, the peer answers that the replica is damaged.
 //!
 //! Invariants:
 //! - The replica does not vote until every reachable peer has checked its log.
@@ -18,8 +18,9 @@ use floe_rpc::LogEnd;
 use super::Liveness;
 
 impl Liveness {
-    /// Whether every reachable peer has checked this replica's log end. A peer that sends messages
-    /// but cannot be called is skipped, so that one wrong address does not block all elections.
+    /// Whether the local replica of `group` may vote. After a restart, every reachable peer must first check that the
+    /// replica's log has lost no acknowledged data. A peer that sends messages but answers no requests is skipped, so
+    /// that one wrong address does not block all elections.
     pub(crate) fn may_vote(&self, group: RaftGroupId) -> bool {
         let unchecked_by = |(node, groups): (&NodeId, &BTreeSet<RaftGroupId>)| {
             groups.contains(&group) && !self.suspects(*node) && !self.detector.is_answerless(*node)
@@ -29,18 +30,18 @@ impl Liveness {
         can_persist && self.groups.contains_key(&group) && !self.unchecked.iter().any(unchecked_by)
     }
 
-    /// Whether this replica may vote for a candidate on `node`. That node must have checked the log
-    /// even if it is otherwise unreachable, because a check after the vote would wrongly report
-    /// lost data.
+    /// Whether this replica may vote for a candidate on `node`. After a restart, `node` must first check this replica's
+    /// log for lost data, even if `node` would otherwise be skipped as unreachable. A check after the vote would
+    /// wrongly report lost data.
     pub(crate) fn may_vote_for(&mut self, group: RaftGroupId, node: NodeId) -> bool {
         self.may_vote(group) && self.may_accept_from(group, node)
     }
 
     /// Whether this replica may accept entries, a snapshot or a vote request from `node`.
     ///
-    /// Normally `node` must have checked the log first, which requires it to be a known peer. The
-    /// metadata group also accepts from unknown nodes, because this node learns its peers from the
-    /// metadata. The check by such a node is then skipped.
+    /// After a restart, `node` must first check that this replica's log has lost no data, and only a known peer can do
+    /// that. The metadata group is an exception: it also accepts messages from unknown nodes, without a check, because
+    /// this node learns its peers from the metadata.
     pub(crate) fn may_accept_from(&mut self, group: RaftGroupId, node: NodeId) -> bool {
         if self.met.contains(&node) {
             return !self.is_unchecked(group, node);
@@ -56,22 +57,22 @@ impl Liveness {
         is_needed
     }
 
-    /// The log ends that `node` must check, at most `max`.
+    /// The ends of up to `max` local logs that `node` has yet to check for data lost in this node's restart.
     pub(crate) fn logs_to_check(&self, node: NodeId, max: usize) -> Vec<LogEnd> {
         let groups = self.unchecked.get(&node).into_iter().flatten();
         let ends = groups.filter_map(|group| self.groups.get(group)?.restarted_with);
         ends.take(max).collect()
     }
 
-    /// Whether `node` has yet to check this replica's log end.
+    /// Whether `node` has yet to check that the local replica of `group` lost no acknowledged data in the restart.
     pub(super) fn is_unchecked(&self, group: RaftGroupId, node: NodeId) -> bool {
         let groups = self.unchecked.get(&node);
         groups.is_some_and(|groups| groups.contains(&group))
     }
 
-    /// The groups in `asked` that `node` has not checked yet and whose reported log ends still
-    /// apply. When a link is replaced, the request can be sent twice, and the second reply must be
-    /// ignored.
+    /// Given the log ends that `node` was `asked` to check for lost data, returns the Raft groups that still need that
+    /// check and whose log end in `asked` still applies. This filters out a duplicate reply, which can arrive because
+    /// the request may be sent twice when a link is replaced.
     pub(crate) fn still_unchecked(&self, node: NodeId, asked: &[LogEnd]) -> Vec<RaftGroupId> {
         let is_open = |end: &&LogEnd| {
             let view = self.groups.get(&end.group);

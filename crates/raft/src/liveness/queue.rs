@@ -1,7 +1,8 @@
 //! The election queue, which decides when this node starts an election for a leaderless group.
 //!
-//! Only groups whose leadership is in doubt are queued, ordered by the time of their next check. A
-//! group is settled when its known leader is alive and claims it, and no former leader claims it.
+//! Only groups whose leadership is in doubt are queued, ordered by the time of their next check. A group's leadership
+//! is no longer in doubt when its known leader is alive and claims to lead the group, and no former leader makes the
+//! same claim.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,9 +19,9 @@ use super::{
 enum Doubt {
     /// A live leader.
     None,
-    /// The leader is alive, but a former leader on this node still claims the group.
+    /// The leader is alive, but a former leader on the given node still claims to lead the Raft group.
     Outdated(NodeId),
-    /// The leader has until this time to claim the group.
+    /// The leader has until this time to announce that it leads the Raft group.
     Until(Duration),
     /// No leader.
     Leaderless,
@@ -37,7 +38,8 @@ impl Liveness {
         self.leadership_doubt(group, view, now) == Doubt::Leaderless
     }
 
-    /// Whether a candidate on `node` may bypass this replica's leader lease.
+    /// Whether this replica may vote for a candidate on `node` although the lease of the current leader has not
+    /// expired.
     pub(crate) fn may_bypass_lease(&self, group: RaftGroupId, node: NodeId, now: Duration) -> bool {
         let leader = self.groups.get(&group).and_then(|view| view.facts.leader);
         // The current leader may always be re-elected, because that displaces no other leader.
@@ -56,7 +58,7 @@ impl Liveness {
             return former.map_or(Doubt::None, Doubt::Outdated);
         }
         if self.claimed_by_a_live_peer(group, epoch) {
-            // A peer claims the group, but its first append has not reached this replica yet.
+            // A peer claims to lead the group, but that peer's first append has not reached this replica yet.
             return Doubt::Until(now + self.config.claim_grace);
         }
         let gone = match view.facts.leader {
@@ -74,7 +76,7 @@ impl Liveness {
             // A new group has never had a leader, so there is no reason to wait.
             None => view.facts.is_new(),
         };
-        // After a recent vote or leader change, give the new leader time to claim the group.
+        // After a recent vote or leader change, give the new leader time to announce its leadership.
         if gone || now >= settled {
             Doubt::Leaderless
         } else {
@@ -90,17 +92,16 @@ impl Liveness {
         claimed >= Some(epoch) && !self.suspects(node)
     }
 
-    /// Whether a live peer claims the group in `epoch` or later. Claims of older epochs are
-    /// ignored.
+    /// Whether a live peer claims to lead the Raft group in `epoch` or later. Claims of older epochs are ignored.
     fn claimed_by_a_live_peer(&self, group: RaftGroupId, epoch: LeaderEpoch) -> bool {
         self.peer_claims
             .keys()
             .any(|&node| self.claims(node, group, epoch))
     }
 
-    /// Finds a live peer that still claims the group in an older epoch. This can last if the new
-    /// leader cannot reach that peer, because an idle leader sends nothing and so never learns of
-    /// the new term.
+    /// Finds a live peer that still claims to lead the Raft group in an epoch older than `epoch`. Such a claim can
+    /// persist if the new leader cannot reach the former leader: an idle former leader sends no Raft messages, and so
+    /// never learns of the new term.
     fn claimed_by_a_former_leader(&self, group: RaftGroupId, epoch: LeaderEpoch) -> Option<NodeId> {
         let mut live = self
             .peer_claims
@@ -127,7 +128,7 @@ impl Liveness {
         };
         let at = match self.leadership_doubt(group, view, now) {
             Doubt::None => return,
-            // The former leader may already have withdrawn its claim, so wait for its next beat.
+            // The former leader may already have given up its leadership, so wait for its next liveness message.
             Doubt::Outdated(_) => now + self.config.claim_grace,
             Doubt::Until(at) => at + turn,
             Doubt::Leaderless => now + turn,
@@ -157,8 +158,8 @@ impl Liveness {
         stagger.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX))
     }
 
-    /// Returns up to `max` actions that are due. Groups that are still in doubt stay queued for a
-    /// retry.
+    /// Returns up to `max` actions, such as elections and heartbeats, that are due at `now`. Groups whose leadership is
+    /// still in doubt stay queued for a retry.
     pub(crate) fn due(&mut self, now: Duration, max: usize) -> Vec<DueAction> {
         let mut due = Vec::new();
         while due.len() < max
@@ -176,8 +177,8 @@ impl Liveness {
         {
             self.heartbeats.pop_first();
             if let Some(view) = self.groups.get_mut(&group) {
-                // A superseded leader retries soon, because the voter that knows the new leader may
-                // be unreachable now.
+                // A leader that knows it has been replaced sends its next heartbeat soon, because the voter that knows
+                // the new leader may be unreachable right now.
                 let half = if view.superseded {
                     self.config.election_retry
                 } else {
@@ -212,8 +213,8 @@ impl Liveness {
                 retry,
                 self.may_vote(group).then_some(DueAction::Campaign(group)),
             ),
-            // The group is queued again when its facts change, for example when this replica
-            // becomes a voter.
+            // This replica may not start an election. The group is queued again when its Raft state changes, for
+            // example when this replica becomes a voter.
             Doubt::Leaderless => return None,
         };
         if let Some(view) = self.groups.get_mut(&group) {
@@ -222,13 +223,14 @@ impl Liveness {
         due
     }
 
-    /// Decides whether this replica starts an election, given the nodes that agreed and whether another voter
-    /// reported a longer log. Otherwise it schedules the next attempt.
+    /// Decides whether this replica starts an election now. If not, schedules the next attempt. `agreeing` are the
+    /// nodes that also consider the group leaderless, and `is_log_shorter` says whether another voter reported a longer
+    /// log than this replica's.
     ///
-    /// A voter with a longer log campaigns as soon as it is asked. If this replica does too, the two split the
-    /// vote, and they would do so forever if the voter that agreed cannot persist its vote. After a failed
-    /// election this replica therefore yields every other time. It must not always yield, because the voter
-    /// with the longer log may be the one that cannot win.
+    /// A voter with a longer log starts its own election as soon as this replica asks it. If this replica starts one
+    /// too, the two candidates split the vote. They would split it forever if the voter that agreed cannot persist its
+    /// vote. After a failed election, this replica therefore skips every second attempt. It must not skip all attempts,
+    /// because the voter with the longer log may be the candidate that cannot win.
     pub(crate) fn decide_candidacy(
         &mut self,
         group: RaftGroupId,
@@ -260,9 +262,8 @@ impl Liveness {
         }
     }
 
-    /// Schedules a retry after too few voters agreed that the group is leaderless. The first retry
-    /// is quick, because the others may be about to notice the failure. Later retries back off
-    /// exponentially.
+    /// Schedules a retry after too few voters agreed that the group is leaderless. The first retry is quick, because
+    /// the other voters may be about to notice the leader's failure. Later retries back off exponentially.
     pub(crate) fn ask_again(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group)
             && let Some(queued) = view.queued

@@ -1,18 +1,20 @@
 //! Informs former leaders that they have been replaced.
 //!
-//! If no node can open a connection to a former leader, its own liveness beats are still answered,
-//! and it would keep serving stale data. The reply to a beat therefore names the newer epochs.
+//! A former leader to which no node can open a connection still gets replies to its own liveness messages (beats), so
+//! it would keep serving stale data. The reply to a beat therefore lists the newer leader epochs of the Raft groups
+//! that the sender no longer leads.
 
 use floe_model::{NodeId, RaftGroupId};
 use floe_rpc::Claim;
 
 use super::Liveness;
 
-/// The maximum number of replaced leaderships in one reply. The rest follow in later replies.
+/// The maximum number of Raft groups for which one reply tells a former leader that it has been replaced. The remaining
+/// groups follow in later replies.
 const SUCCESSORS_MAX: usize = 1000;
 
 impl Liveness {
-    /// Notes which peers claim a group in an earlier epoch than the one known here.
+    /// Records which peers claim to lead `group` in an earlier epoch than the newest epoch that this node knows.
     pub(super) fn note_former_leaders(&mut self, group: RaftGroupId) {
         let Some(view) = self.groups.get(&group) else {
             return;
@@ -25,7 +27,7 @@ impl Liveness {
         }
     }
 
-    /// The newer epochs of the groups that `former` still claims.
+    /// The newer leader epochs of the Raft groups that the replaced leader `former` still claims to lead.
     pub(super) fn successors_of(&mut self, former: NodeId) -> Vec<Claim> {
         let (first, last) = (RaftGroupId(0), RaftGroupId(u64::MAX));
         let noted = self.former_leaders.range((former, first)..=(former, last));

@@ -1,4 +1,4 @@
-//! Sends liveness beats to the peers and drives the failure detector.
+//! Sends periodic liveness messages (beats) to the peers and drives the failure detector.
 //!
 //! One task per peer sends a beat every interval over the control connection. The beat lists the
 //! groups that this node leads, and the reply proves that the peer is reachable. While nothing
@@ -21,17 +21,17 @@ use super::core::NodeCore;
 use crate::RoleState;
 use crate::liveness::PeerKnowledge;
 
-/// A beat without an answer for this long has failed.
+/// The timeout for a peer's reply to a liveness message (beat).
 const BEAT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout of a request to check log ends.
+/// The timeout for asking a peer to check that this node's logs lost no acknowledged data in a restart.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// The minimum time between beats that are sent ahead of the regular interval.
+/// The minimum time between liveness messages (beats) that are sent ahead of the regular interval.
 const EARLY_PACE: Duration = Duration::from_millis(10);
 /// Logs checked in one call.
 const CHECK_MAX: usize = 1000;
 
-/// Runs the node's tick until the node stops. Each tick drives the failure detector and triggers
-/// the beats.
+/// Runs the node's periodic timer until the node stops. Each tick drives the failure detector and triggers the liveness
+/// messages (beats) to the peers.
 pub(crate) async fn run_ticks(core: Arc<NodeCore>) {
     let period = core.config.beat_interval;
     let mut ticks = tokio::time::interval(period);
@@ -57,9 +57,10 @@ pub(crate) async fn run_ticks(core: Arc<NodeCore>) {
     }
 }
 
-/// Sends the heartbeats of the groups with timers that this node leads. On followers, it enables
-/// openraft's election timer only if the leader was not heard since the last call. The timer thus
-/// resumes within two heartbeat intervals of the leader's last message, before the leader's lease
+/// Drives the Raft groups that use election timers. If this node leads such a group, sends a heartbeat.
+///
+/// On a follower, enables openraft's election timer only if no message from the leader has arrived since the previous
+/// call. The timer thus resumes within two heartbeat intervals of the leader's last message, before the leader's lease
 /// ends.
 fn tick_timed_groups(core: &NodeCore) {
     for replica in core.timed() {
@@ -76,7 +77,7 @@ fn tick_timed_groups(core: &NodeCore) {
     }
 }
 
-/// Sends beats to one peer until its link is replaced or the node stops.
+/// Sends liveness messages (beats) to one peer until the link to that peer is replaced or this node stops.
 pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
     let mut turns = core.beat_turn.subscribe();
     let mut state = link.state();
@@ -90,7 +91,8 @@ pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
                 if changed.is_err() {
                     return;
                 }
-                // Send a beat on a new connection at once: the peer counts as reached only after it answers one.
+                // On a new connection, send a liveness message at once, because the peer counts as reachable only after
+                // it has answered such a message.
                 told = PeerKnowledge::default();
                 note_link(&core, node, &state);
             }
@@ -99,8 +101,8 @@ pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
                     continue;
                 }
             }
-            // A replica was opened. The peer must check its log end before it can append to that
-            // log.
+            // A local replica was opened. Contact the peer early, because the peer may append to that replica's log
+            // only after checking that the log has lost no data.
             _ = early.changed() => {
                 early.borrow_and_update();
                 tokio::time::sleep(EARLY_PACE).await;
@@ -163,7 +165,8 @@ async fn beat(
     next
 }
 
-/// Asks `node` to check the ends of the local logs that existed before this process started.
+/// Asks `node` to check that the local logs from before this process started still contain everything that this node
+/// had acknowledged to `node`.
 async fn check_logs(core: &NodeCore, node: NodeId, link: &PeerLink) {
     let open = core.liveness.lock().logs_to_check(node, CHECK_MAX);
     if open.is_empty() {

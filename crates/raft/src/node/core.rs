@@ -27,7 +27,7 @@ use crate::recovery::Recovery;
 use crate::replica::Replica;
 use crate::{RaftConfig, RoleState, StartError};
 
-/// The number of locks that serialize opening and closing. Groups that map to different locks open
+/// The number of locks that serialize the opening and closing of replicas. Raft groups that map to different locks open
 /// concurrently.
 const OPENING_LOCKS: usize = 32;
 
@@ -168,10 +168,10 @@ impl NodeCore {
         self.replicas.lock().len()
     }
 
-    /// How much the commits of a group that this node leads depend on its replica on `node`.
+    /// For a Raft group that this node leads, how much the leader needs the replica on `node` in order to commit.
     pub(crate) fn need_of(&self, group: RaftGroupId, node: NodeId) -> Need {
-        // A leader accepts no writes during a transfer until the target has the whole log, so every
-        // voter counts as essential.
+        // During a leadership transfer, the leader accepts no writes until the new leader has the whole log. Every
+        // voter therefore counts as needed for commits.
         let is_transferring = self
             .replica(group)
             .is_some_and(|replica| replica.transfer.available_permits() == 0);

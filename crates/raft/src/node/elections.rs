@@ -21,10 +21,11 @@ use super::core::NodeCore;
 use crate::liveness::DueAction;
 use crate::{RoleState, Voter};
 
-/// The number of groups that are handled together, with one request per peer for all of them.
+/// The number of Raft groups for which this node asks the other voters together whether the leader has failed. One
+/// request per peer covers all of these groups.
 const WAVE: usize = 16;
-/// The maximum number of concurrent elections. This is enough to keep the journals busy. If
-/// thousands ran at once, all of them would finish late.
+/// The maximum number of concurrent elections. This many are enough to keep the nodes' write-ahead logs busy. If
+/// thousands of elections ran at once, all of them would finish late.
 const AT_ONCE: usize = 128;
 /// The timeout for asking a voter whether a group is leaderless.
 const AGREE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -87,7 +88,7 @@ async fn heartbeat(core: &NodeCore, group: RaftGroupId) {
     }
 }
 
-/// Asks a majority whether this node is still the leader, and lifts the group's fence if so.
+/// Asks a majority whether this node is still the leader of `group`. If so, the fenced leader serves requests again.
 async fn confirm(core: &NodeCore, group: RaftGroupId) {
     let Some(replica) = core.replica(group) else {
         return;
@@ -100,8 +101,8 @@ async fn confirm(core: &NodeCore, group: RaftGroupId) {
     }
 }
 
-/// Informs a former leader that it has been replaced, by asking whether its group is leaderless.
-/// The request carries this replica's last log id, which shows the newer epoch.
+/// Informs the node `former` that it is no longer the leader of `group`. This reuses the request that asks whether a
+/// group is leaderless: the request carries this replica's last log id, which shows `former` the newer epoch.
 async fn notify(core: &NodeCore, group: RaftGroupId, former: NodeId) {
     let mut requests = leaderless_requests(core, group).into_iter();
     if let Some((node, request)) = requests.find(|(node, _)| *node == former) {

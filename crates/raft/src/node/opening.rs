@@ -56,8 +56,8 @@ impl NodeCore {
         self.run(spec, log, existed, machine).await
     }
 
-    /// Opens a replica that replaces an earlier replica of the group on this disk. The earlier
-    /// replica's files are set aside, and it receives no more messages.
+    /// Opens a replica that replaces an earlier replica of the same Raft group on this disk. The earlier replica
+    /// receives no more messages, and its files are set aside.
     pub(crate) async fn open_successor(
         self: &Arc<Self>,
         spec: RaftGroupSpec,

@@ -26,10 +26,11 @@ use super::service::PeerService;
 
 /// Time to wait before accepting again after the listener failed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// The maximum number of connections that have not completed the handshake, which takes at most two
-/// seconds. At the limit, the oldest one is closed.
+/// The maximum number of connections that have not completed the handshake. At the limit, the oldest such connection is
+/// closed. A handshake takes at most two seconds.
 const UNIDENTIFIED_MAX: usize = 256;
-/// The maximum number of connections. Each peer needs three, so this allows a few hundred nodes.
+/// The maximum number of connections from other nodes. Each peer needs three connections, so the limit allows a few
+/// hundred nodes.
 const CONNECTIONS_MAX: usize = 1024;
 
 /// The accepted connections.
@@ -57,7 +58,8 @@ impl PeerConnections {
         }
     }
 
-    /// Admits a new connection if the connection limit allows it, and registers it as unidentified.
+    /// Admits a new connection if the connection limit allows it, and counts the connection among those that have not
+    /// completed the handshake.
     fn admit(
         &self,
         stop: CancellationToken,
@@ -132,7 +134,8 @@ async fn serve(
         drop(unidentified);
         core.connections.identified(&peer, channel, &stop);
         core.links.note_caller(&peer);
-        // A handshake is a sign of life, and it reveals a restart earlier than the first beat does.
+        // A handshake proves that the peer is alive, and reveals a restart of the peer earlier than its first liveness
+        // message does.
         let now = core.now();
         let effects = core.liveness.lock().met(&peer, now);
         core.carry_out(&effects);
@@ -167,9 +170,9 @@ async fn serve(
 impl NodeCore {
     /// Decides whether a peer may connect.
     ///
-    /// The peer's disk must be the one that the metadata records for its node id, or else the one
-    /// that is currently connected under that id. A second process on a copy of a disk is refused
-    /// while the original process is alive.
+    /// The peer must present the disk id that the metadata records for its node id, or else the disk id of the process
+    /// that is currently connected under that node id. A second process on a copy of a disk is refused while the
+    /// original process is alive.
     fn admit(&self, peer: &PeerIdentity) -> Result<(), Refusal> {
         let node_id = peer.node_id;
         let known = self
@@ -187,8 +190,8 @@ impl NodeCore {
                 actual: peer.node_uuid,
             });
         }
-        // After a power loss the old connection still looks open, so also require that the old
-        // process is not suspected.
+        // After the peer loses power, its old connection still looks open. So treat the new process as a duplicate only
+        // if the failure detector also considers the old process alive.
         let is_copy = running.is_some_and(|running| {
             running.incarnation != peer.incarnation
                 && self.liveness.lock().hears(node_id, running.incarnation)

@@ -1,8 +1,8 @@
-//! Fences leaders whose proposals make no progress.
+//! Fences leaders whose proposals make no progress, so that they stop serving.
 //!
-//! If a leader's data link or journal hangs while its control connections work, it would keep
-//! claiming the group although nothing commits. Only groups with unanswered proposals are checked,
-//! so idle groups cost nothing.
+//! A leader's replication connection or write-ahead log can hang while its liveness messages still get through. Its
+//! peers would then keep treating it as a healthy leader although nothing commits. Only groups with unanswered
+//! proposals are checked, so idle groups cost nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use crate::replica::Replica;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A leader counts as stuck if it has unanswered proposals and applies nothing for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// The same limit while a link is saturated. Appends then wait in its queue for many seconds, and
-/// an election would only discard that work.
+/// Replaces `STUCK_AFTER` while a network link to a peer is saturated. Appends then wait in the link's send queue for
+/// many seconds, and an election would only discard that work.
 const STUCK_AFTER_SATURATED: Duration = Duration::from_secs(30);
-/// A link counts as saturated for this long after its last slow call.
+/// A link to a peer counts as saturated for this long after the last slow request on that link.
 const SATURATED_FOR: Duration = Duration::from_secs(5);
 
 /// How long a leader may go without applying anything.
@@ -112,7 +112,8 @@ fn check_progress(
         marks.remove(&group);
         core.waiting.lock().remove(&group);
         replica.signals.watched.store(false, Ordering::Release);
-        // A proposal may have arrived between the check and the store above, so check again.
+        // A proposal may have arrived after the last check but before `watched` was cleared above, so check for
+        // unanswered proposals again.
         if !core.is_quiet(&replica) {
             core.note_waiting(&replica);
         }

@@ -29,8 +29,8 @@ use crate::binding::layout::{self, LayoutError};
 use crate::binding::type_config::{LogEntry, Types, from_raft, to_raft};
 use crate::replica::Replica;
 
-/// The timeout for an append to become durable. It is shorter than the leader's timeout for the
-/// call.
+/// The timeout for an append to become durable on this follower. It is shorter than the timeout that the leader applies
+/// to the append request.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// An append counts as replica recovery if it ends more than this many entries before the leader's
 /// commit position.
@@ -160,8 +160,8 @@ impl PeerService {
         (ours && replica.spec.replica_id == route.to).then_some(replica)
     }
 
-    /// The addressed replica, if it may vote for this peer: it must be running and its log must
-    /// have been checked.
+    /// The replica that `route` addresses, if that replica may vote for the requesting peer. The replica must be
+    /// running and, after a restart, its peers must have checked that its log has lost no data.
     fn voter(&self, route: &Route) -> Result<Arc<Replica>, VoteReply> {
         let replica = self.replica(route).ok_or(VoteReply::UnknownReplica)?;
         let checked = self
@@ -192,8 +192,8 @@ impl PeerService {
             .liveness
             .lock()
             .may_bypass_lease(group, self.peer.node_id, now);
-        // The transfer flag bypasses the day-long leader lease. Raft's checks of log and term still
-        // apply.
+        // Setting `leadership_transfer` makes openraft ignore the current leader's lease, which lasts a day. Raft's
+        // checks of the candidate's log and term still apply.
         vote_request.leadership_transfer = request.leadership_transfer || passes;
         let decision = if pre_vote {
             replica.raft.pre_vote(vote_request).await
@@ -280,9 +280,9 @@ impl PeerService {
         let Ok(response) = replica.raft.install_full_snapshot(vote, snapshot).await else {
             return SnapshotReply::Failed;
         };
-        // Openraft accepts a snapshot at once if the log has the same entries, even if they are not
-        // synced yet. The leader would count them as durable and, after a crash, report this
-        // replica as damaged.
+        // If the local log already has the snapshot's entries, openraft accepts the snapshot at once, even if those
+        // entries are not synced yet. Report a failure in that case. Otherwise the leader would count the entries as
+        // durable and, if this node crashed, would report this replica as damaged.
         let is_durable = replica.log.durable_log_id() >= Some(chunk.last_log_id);
         if response.vote.leader_id.term == term && !is_durable {
             return SnapshotReply::Failed;

@@ -18,15 +18,16 @@ const STALLED_AFTER: Duration = Duration::from_millis(300);
 #[derive(Default)]
 pub(crate) struct LogGrowth {
     log_bytes: Option<u64>,
-    /// How many bytes may still be sent to the replica without throttling: the growth of the log, minus the bytes
-    /// already sent on this credit. The value is negative if a chunk was larger than the remaining credit, and later
-    /// growth then repays the difference.
+    /// The number of bytes that may still be sent to the lagging replica without throttling. Each byte by which the
+    /// leader's log grows adds one, and each byte sent in return subtracts one. The value is negative if the last chunk
+    /// of entries was larger than the remaining amount.
     credit_bytes: i64,
 }
 
 impl LogGrowth {
-    /// Adds the log's growth since the previous call to the credit, given the log's current size `log_bytes`. Returns
-    /// whether the credit is large enough to send the next chunk without throttling.
+    /// Returns whether the next chunk of entries may bypass the recovery throttle because it only makes up for new
+    /// writes. `log_bytes` is the log's current size. The log's growth since the previous call is added to
+    /// `credit_bytes`, the number of bytes that may be sent without throttling.
     pub(crate) fn covers_chunk(&mut self, log_bytes: u64) -> bool {
         let before = self.log_bytes.replace(log_bytes).unwrap_or(log_bytes);
         let grown_bytes = log_bytes.saturating_sub(before);
@@ -34,8 +35,9 @@ impl LogGrowth {
         self.credit_bytes >= CHUNK_BYTES as i64
     }
 
-    /// Subtracts an unthrottled chunk of `size_bytes` from the credit. If the credit was too small for a chunk, the
-    /// chunk bypassed the throttle for another reason, such as stalled commits, and the credit is left unchanged.
+    /// Subtracts a sent chunk of `size_bytes` from `credit_bytes`, the number of bytes that may bypass the recovery
+    /// throttle. If `credit_bytes` was too small for a chunk, it is left unchanged, because the chunk then bypassed the
+    /// throttle for another reason, such as stalled commits.
     pub(crate) fn spend(&mut self, size_bytes: u64) {
         if self.credit_bytes >= CHUNK_BYTES as i64 {
             self.credit_bytes = self.credit_bytes.saturating_sub_unsigned(size_bytes);

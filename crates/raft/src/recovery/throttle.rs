@@ -41,7 +41,8 @@ const NO_PRODUCERS_AFTER: Duration = Duration::from_secs(2);
 /// recovery can be measured.
 const PERIOD: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(500);
-/// If no chunk has been sent for this long, the throttle assumes that the recovery has ended.
+/// If no entries have been sent to a recovering replica for this long, the throttle assumes that the recovery has
+/// ended.
 const ENDED_AFTER: Duration = Duration::from_secs(5);
 /// If a chunk is sent late, the next chunk may be sent earlier by up to this much. Timers that fire late therefore do
 /// not lower the rate.
@@ -50,7 +51,7 @@ const BURST: Duration = Duration::from_millis(2);
 /// The throttle of one node.
 pub(crate) struct Throttle {
     clock: Arc<dyn Clock>,
-    /// Held by the first waiting chunk, so that chunks are sent in order.
+    /// Held by the task whose chunk of entries is next to pass the throttle, so that chunks are sent in order.
     queue: tokio::sync::Mutex<()>,
     /// The lock is held only briefly, and never across an await.
     state: Mutex<State>,
@@ -75,7 +76,8 @@ struct State {
     bytes_per_s: f64,
     /// The operator's limit in bytes per second.
     ceiling: Option<f64>,
-    /// When the next chunk may be sent. `None` if no chunk has been sent since the limit was last changed.
+    /// The earliest time at which the rate limit allows the next chunk of entries to be sent. `None` if no chunk has
+    /// been sent since the limit was last changed.
     free_at: Option<Duration>,
     committed_at: Option<Duration>,
     adjusted_at: Duration,
@@ -104,7 +106,8 @@ impl Throttle {
         let ceiling = bytes_per_s.map(|bytes| bytes.max(1) as f64);
         let mut state = self.state.lock();
         if state.ceiling != ceiling {
-            // The old limit may have scheduled the next chunk days ahead, so that schedule is discarded.
+            // Under the old rate limit, the next chunk of entries may have been scheduled days ahead, so clear its send
+            // time, `free_at`.
             (state.ceiling, state.free_at) = (ceiling, None);
             self.ceiling_change.notify_waiters();
         }
@@ -147,7 +150,8 @@ impl Throttle {
 }
 
 impl Turn<'_> {
-    /// Ends the turn. The next chunk must wait for as long as sending `size_bytes` takes at the current rate.
+    /// Records that a chunk of `size_bytes` has passed the throttle, and lets the next waiting chunk take its turn. The
+    /// next chunk must wait for as long as sending `size_bytes` takes at the current rate.
     pub(super) fn charge(self, size_bytes: u64) {
         let now = self.throttle.clock.now();
         self.throttle.state.lock().charge(size_bytes, now);
@@ -182,7 +186,8 @@ impl State {
     /// The time until the next chunk may be sent.
     fn wait(&self, moment: Moment) -> Duration {
         let paid = self.free_at.unwrap_or_default().saturating_sub(moment.now);
-        // The first chunk of a recovery ignores the periodic pause, so that a short recovery is not delayed.
+        // Recovery pauses periodically so that the commit latency can be measured without it. The first chunk of a
+        // recovery ignores this pause, so that a short recovery is not delayed.
         match self.has_producers(moment.now) && self.is_recovering(moment.now) {
             true => paid.max(PAUSE.saturating_sub(moment.in_period)),
             false => paid,

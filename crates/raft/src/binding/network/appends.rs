@@ -30,10 +30,11 @@ use crate::binding::type_config::{LogEntry, RaftVote, Types, from_raft};
 use crate::liveness::Need;
 use crate::recovery::{Chunk, CommitStall, LogGrowth, size_bytes};
 
-/// The maximum number of unacknowledged appends from memory, per group and replica. Appends read
-/// from disk are limited in bytes instead, by the peer's recovery window.
+/// The maximum number of unacknowledged appends to one follower, for entries that are cached in memory. Appends whose
+/// entries are read from disk have a limit in bytes per peer instead.
 const WINDOW: usize = 8;
-/// How often a throttled read checks whether commits have started to wait for its replica.
+/// While the recovery throttle delays entries for a lagging replica, the leader checks at this interval whether it now
+/// needs that replica in order to commit.
 const RECHECK_THROTTLE: Duration = Duration::from_millis(100);
 
 type Reply = RpcResult<StreamAppendResult<Types>>;
@@ -56,7 +57,8 @@ struct AppendRead {
 }
 
 impl AppendRead {
-    /// Starts reading the next chunk of the entries up to `last`, as soon as the throttle permits.
+    /// Starts reading the next chunk of entries for a lagging replica, as soon as the recovery throttle permits. The
+    /// chunk ends at `last` or earlier.
     fn new(client: &ReplicaClient, append: Append, last: LogId, is_throttled: bool) -> Self {
         let next = append.prev.map_or(LogIndex(0), |prev| prev.index.next());
         let (store, recovery) = (client.store.clone(), client.recovery.clone());
@@ -80,7 +82,8 @@ pub(super) struct Appends<S: Stream> {
     in_flight: FuturesOrdered<BoxFuture<'static, Reply>>,
     link: Option<PeerLink>,
     open: bool,
-    /// An append with only a commit, held back until entries can carry the commit or the timer fires.
+    /// A delayed append that has no entries and only advances the commit position, with the timer at which it is sent.
+    /// If new entries are sent first, they carry the commit position instead.
     commit: Option<(Append, Pin<Box<Sleep>>)>,
     commit_delay: CommitDelay,
     reading: Option<AppendRead>,
@@ -147,9 +150,11 @@ where
         link: &PeerLink,
         request: AppendEntriesRequest<Types>,
     ) {
-        // The new request carries the newest commit position, so a delayed one is obsolete.
+        // The new request carries the newest commit position, so discard any delayed append that only carries an older
+        // commit position.
         self.commit = None;
-        // A request that is the only one in its stream is a heartbeat or a probe.
+        // If openraft's request stream contains only this request, the request is a heartbeat or a probe for the end of
+        // the follower's log.
         let is_alone = self.is_last();
         let mut append = Append {
             prev: request.prev_log_id.as_ref().map(from_raft),
@@ -168,8 +173,9 @@ where
         };
         let known = client.known_end(Term(append.vote.leader_id.term));
         if is_alone && known >= Some(last) && client.note_probe(append.prev) {
-            // The replica is known to have the previous entry, so answer the probe locally. This
-            // answer does not count as a sign of life from the replica.
+            // Openraft is probing whether the follower has the entry `prev`, and the follower is known to have it.
+            // Answer the probe without contacting the follower. This answer does not count as proof that the follower
+            // is alive.
             let matches = Ok(Ok(request.prev_log_id));
             self.in_flight.push_back(Box::pin(ready(matches)));
             return;
@@ -243,8 +249,8 @@ where
         });
     }
 
-    /// Whether the next chunk must wait for the throttle. Metadata and committed offsets are never
-    /// throttled, because they are small and everything else depends on them.
+    /// Whether the next chunk of entries for a lagging replica must wait for the recovery throttle. The logs of
+    /// metadata and committed offsets are never throttled, because they are small and everything else depends on them.
     fn is_throttled(&mut self, client: &ReplicaClient) -> bool {
         let log = client.store.log();
         if log.kind() != LogKind::Data || self.growth.covers_chunk(log.size_bytes()) {
@@ -272,8 +278,8 @@ where
     }
 }
 
-/// Waits for the chunk that is being read. Returns `None` when it is time to check the throttle
-/// again.
+/// Waits for the chunk of entries that is being read from disk. Returns `None` early when it is time to check whether
+/// the read should still be throttled.
 async fn chunk_of(reading: &mut Option<AppendRead>) -> Option<Result<Chunk, ReadError>> {
     let Some(AppendRead { chunk, recheck, .. }) = reading else {
         return std::future::pending().await;

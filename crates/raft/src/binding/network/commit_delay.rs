@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-/// Delayed commit positions are sent at multiples of this period, so that all groups send together.
+/// Appends that carry only a new commit position are delayed until a multiple of this period, so that all Raft groups
+/// send them at the same time.
 const PERIOD: Duration = Duration::from_millis(200);
 /// A partition counts as steadily written if its entries are less than this far apart.
 const STEADY_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -27,7 +28,8 @@ impl CommitDelay {
         self.gap = steady.map_or(Duration::ZERO, |gap| gap.max(self.gap / 2));
     }
 
-    /// The time from `now` until the commit position must be sent without entries.
+    /// How long after `now` the leader may wait for new entries to carry its commit position. After that time, the
+    /// leader sends the commit position in an append without entries.
     pub(super) fn left(&self, now: Duration) -> Duration {
         let overdue_at = self.sent_at.unwrap_or(now) + (2 * self.gap).min(STEADY_WAIT_MAX);
         let earliest = overdue_at.max(now);
