@@ -46,8 +46,8 @@ impl Broker {
     pub fn readiness(&self) -> Vec<NotReadyReason> {
         let core = &self.core;
         let mut reasons = Vec::new();
-        // Compare the whole registration, because metadata that is still being replayed may show an earlier
-        // start of this node.
+        // Compare the node's whole registration, because metadata that is still being replayed may contain the
+        // registration from an earlier start of this node.
         let state = core.metadata.state();
         let recorded = state.node(core.config.node_id);
         if recorded.is_none_or(|node| node.registration != core.lifecycle.registration) {
@@ -141,9 +141,9 @@ impl Broker {
         Ok(())
     }
 
-    /// Whether clients must get their metadata from another node. A node whose disk hangs cannot follow the
-    /// metadata log, so it would name outdated leaders until the disk recovers. It keeps answering if no other
-    /// node could.
+    /// Whether clients must get their metadata from another node. This is the case when this node's disk hangs and a
+    /// healthy peer is reachable. A node whose disk hangs cannot follow the metadata log, so it would report outdated
+    /// leaders until the disk recovers.
     #[must_use]
     pub fn is_metadata_frozen(&self) -> bool {
         let core = &self.core;
@@ -164,8 +164,8 @@ impl Broker {
         }
     }
 
-    /// The start of an admin operation: checks that the node is serving, and returns metadata that
-    /// includes every change acknowledged before this call.
+    /// Checks that the node is serving, and returns metadata that includes every change that the controller
+    /// acknowledged before this call. Admin operations call this method first.
     pub(crate) async fn confirmed_metadata(&self) -> Result<Arc<State>, Error> {
         self.check_serving_metadata()?;
         self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await
@@ -198,8 +198,8 @@ impl Broker {
         }
     }
 
-    /// Finds the local replica of a partition. Before it reports that the partition does not exist, it
-    /// confirms with the controller that the local metadata is current.
+    /// Finds the local replica of a partition. If the partition is missing from the local metadata, this method
+    /// confirms with the controller that the metadata is current before it reports the partition as unknown.
     pub(crate) async fn resolve(&self, key: PartitionKey) -> Result<Arc<Partition>, Error> {
         match self.locate(key) {
             Location::Here(partition) => return Ok(partition),
@@ -222,7 +222,8 @@ impl Broker {
         }
     }
 
-    /// The partition and its leader epoch, if this node is its leader and is ready to serve.
+    /// Returns the local replica of a partition and its leader epoch, if this node leads the partition and is ready to
+    /// serve.
     pub(crate) async fn led(
         &self,
         key: PartitionKey,
@@ -273,8 +274,8 @@ impl Core {
         })
     }
 
-    /// Reports a problem only if none of this node's partitions has a leader. A node that can serve some
-    /// partitions should receive traffic for them.
+    /// Returns a reason for this node to report itself as not ready if all of the partitions that it hosts lack a
+    /// leader. A node that can serve at least some partitions should still receive traffic for those partitions.
     fn lacks_leaders(&self, state: &State) -> Option<NotReadyReason> {
         let partitions = self.partitions.all();
         let sets = partitions.iter().map(|partition| partition.group());

@@ -17,13 +17,13 @@ use floe_rpc::PeerGuard;
 pub struct NodeConfig {
     /// The node id, in `1..=i32::MAX`.
     pub node_id: NodeId,
-    /// The name of the cluster, which must be equal on all nodes. It separates clusters that share a network.
+    /// The name of the cluster, which must be equal on all nodes. The name separates clusters that share a network.
     pub cluster_name: String,
     /// The directory that holds all data of the node.
     pub data_dir: PathBuf,
-    /// The `host:port` to listen on for native clients. Port 0 selects a free port.
+    /// The `host:port` to listen on for clients of Floe's own (native) protocol. Port 0 selects a free port.
     pub client_listen: String,
-    /// The address advertised to native clients. Defaults to the bound address.
+    /// The address advertised to clients of Floe's own (native) protocol. Defaults to the bound address.
     pub client_advertised: Option<String>,
     /// The `host:port` to listen on for other nodes. Port 0 selects a free port.
     pub peer_listen: String,
@@ -39,12 +39,12 @@ pub struct NodeConfig {
     pub commit: &'static str,
     /// The node's rack. Replicas of a partition are placed in different racks where possible.
     pub rack: Option<String>,
-    /// Whether a request for an unknown topic creates it. If unset, topics are created for Kafka clients,
-    /// whose users expect that, but not for native clients.
+    /// Whether a request for an unknown topic creates the topic. If unset, topics are created for Kafka clients, whose
+    /// users expect that, but not for clients of Floe's own (native) protocol.
     pub auto_create_topics: Option<bool>,
     /// The number of partitions of an automatically created topic.
     pub default_partitions: u32,
-    /// The storage settings. `data_dir` overrides the directory in them.
+    /// The storage settings. The directory in these settings is ignored, and `data_dir` is used instead.
     pub journal: JournalConfig,
     /// The settings of failure detection.
     pub raft: RaftTimings,
@@ -60,7 +60,8 @@ pub struct NodeConfig {
     pub produce_bytes_max: usize,
     /// The memory limit for fetch responses that have not been sent yet. Further fetches wait.
     pub answer_bytes_max: usize,
-    /// The limit on native client connections. Further connections are closed at once.
+    /// The maximum number of connections from clients of Floe's own (native) protocol. Further connections are closed
+    /// at once.
     pub client_connections_max: usize,
     /// The limit on Kafka connections from one IP address. `None` means no limit.
     pub connections_per_address: Option<usize>,
@@ -70,14 +71,15 @@ pub struct NodeConfig {
     pub level_newest: Level,
     /// Whether the cluster's feature level is raised only at an operator's request.
     pub is_upgrade_manual: bool,
-    /// How the peer listener is protected from other clients. A cluster that requires authentication refuses
-    /// nodes without such protection.
+    /// How the port for traffic between nodes is protected from clients that are not cluster nodes. A cluster that
+    /// requires authentication accepts only nodes that protect this port.
     pub peer_guard: PeerGuard,
     /// Whether a cluster formed by this node requires authentication and enforces ACLs from the start.
     pub starts_closed: bool,
     /// Whether this node's console accepts changes and is reachable from other machines.
     pub is_console_exposed: bool,
-    /// The edits that create the first superuser. They apply only if the cluster has never had a user.
+    /// The changes to users and ACLs that create the first superuser. They are applied only if the cluster has never
+    /// had a user.
     pub first_user: Vec<AccessEdit>,
     /// How long a client stays authenticated. `None` means for the life of its connection.
     pub session_lifetime: Option<Duration>,
@@ -97,8 +99,8 @@ pub struct Seed {
 /// How long the controller waits before it reacts to nodes that fail or return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ControllerTimings {
-    /// How long a node must be unreachable before its metadata vote and its replicas of offsets partitions
-    /// move to another node.
+    /// How long a node must be unreachable before another node replaces it as a voter in the metadata quorum and as a
+    /// replica of the offsets partitions (Floe's equivalent of `__consumer_offsets`).
     pub succeeded_after: Duration,
     /// How long a node must have been running before it gets its preferred leaderships back. The wait grows
     /// for a node that keeps restarting.
@@ -120,7 +122,7 @@ impl Default for ControllerTimings {
     }
 }
 
-/// The timings of failure detection, and the window of replica recovery.
+/// The timings of failure detection, and the limit on data in flight when a lagging replica catches up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftTimings {
     /// The interval between heartbeats.
@@ -131,7 +133,7 @@ pub struct RaftTimings {
     pub fence_after: Duration,
     /// How long one journal write may take before the node treats its disk as hanging.
     pub disk_hangs_after: Duration,
-    /// The limit on unacknowledged bytes of replica recovery to one peer.
+    /// The maximum number of unacknowledged bytes that this node sends to one peer whose replicas are catching up.
     pub recovery_window_bytes: usize,
 }
 

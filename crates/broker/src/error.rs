@@ -66,11 +66,11 @@ pub enum Error {
     UnknownGroup,
     /// The operation requires a consumer group without members.
     GroupNotEmpty,
-    /// A member of a native consumer group no longer owns the partition.
+    /// The member no longer owns the partition. Occurs only in consumer groups that use Floe's own protocol.
     FencedToken {
         /// The token that the member presented.
         given: FencingToken,
-        /// The token of the current owner, if the partition has one.
+        /// The fencing token of the member that owns the partition now, if the partition has an owner.
         owner: Option<FencingToken>,
     },
     /// A consumer group refused the request of a member.
@@ -92,7 +92,7 @@ pub enum Error {
         /// The node's budget for produce requests.
         limit_bytes: usize,
     },
-    /// A queue or the journal is full. Nothing was written.
+    /// A queue or the journal (the node's write-ahead log) is full. Nothing was written.
     Busy,
     /// The disk is full. Nothing was written.
     DiskFull,
@@ -100,7 +100,7 @@ pub enum Error {
     StorageFailed,
     /// The outcome of the request is unknown, because it timed out or the leader changed.
     Timeout,
-    /// Like [`Error::Timeout`], where it is known what the request was waiting for.
+    /// Like [`Error::Timeout`], but also reports what the request was waiting for when it timed out.
     WaitTimeout {
         /// What the request was waiting for.
         what: WaitTarget,
@@ -177,7 +177,8 @@ impl Error {
     }
 }
 
-/// Logs and the clients of both protocols get the same message.
+/// Formats the error. The same message is written to the log and sent to clients of both the Kafka protocol and Floe's
+/// own protocol.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&Failure::from(self.clone()), f)

@@ -98,7 +98,8 @@ impl Core {
         node == self.config.node_id || !self.raft.suspects(node)
     }
 
-    /// Whether the journal has waited so long for one write that this node has given up its leaderships.
+    /// Whether one write to the journal (the node's write-ahead log) has been pending for so long that this node has
+    /// stopped leading its Raft groups.
     pub(crate) fn is_disk_hanging(&self) -> bool {
         self.journal.writing_for() >= self.config.raft.disk_hangs_after
     }
@@ -114,7 +115,8 @@ impl Core {
         led.count()
     }
 
-    /// Whether a replica is an undamaged voter on a running node. It may still lag.
+    /// Whether a replica is a Raft voter, is undamaged, and is on a running node. Such a replica may still lag behind
+    /// the leader.
     pub(crate) fn is_healthy_voter(&self, set: &ReplicaSet, replica: &Replica) -> bool {
         is_voter(set, replica)
             && self.is_running(replica.node_id)
@@ -131,9 +133,11 @@ impl Core {
         self.is_healthy_voter(set, replica) && !self.is_out_of_sync(set, replica.node_id, leader)
     }
 
-    /// The replicas on which a Raft group currently depends. The group is under-replicated if one of them is not in
-    /// sync. As in Kafka, a reassignment alone never causes that: a new replica is included only once it is in sync,
-    /// and an old one until it has left the group.
+    /// The replicas on which a Raft group currently depends. The group is under-replicated if one of these replicas is
+    /// out of sync.
+    ///
+    /// As in Kafka, a reassignment alone never makes a group under-replicated: a new replica is included only once it
+    /// is in sync, and an old replica is included until it has left the group.
     pub(crate) fn current_replicas<'a>(
         &'a self,
         set: &'a ReplicaSet,
@@ -153,8 +157,8 @@ impl Core {
         })
     }
 
-    /// The leader of a Raft group according to the local replica or the metadata, whichever is newer. That node may
-    /// have failed.
+    /// The leader of a Raft group according to the local replica or the metadata, whichever has the newer information.
+    /// The returned node may have failed since it was elected.
     pub(crate) fn newest_leader(&self, set: &ReplicaSet) -> (Option<NodeId>, LeaderEpoch) {
         let role = self.raft.group(set.raft_group).map(|group| group.role());
         let role = role.map(|role| unless_cut_off(self.config.node_id, role));
@@ -162,7 +166,7 @@ impl Core {
         newest(role.as_ref(), set.leader, may_lead)
     }
 
-    /// The leader of a group, if it is running. This node may be unable to reach it.
+    /// The leader of a Raft group, if the leader's node is running. This node may be unable to reach the leader.
     pub(crate) fn live_leader(&self, set: &ReplicaSet) -> Option<NodeId> {
         let (leader, _) = self.newest_leader(set);
         leader.filter(|&leader| self.is_running(leader))
@@ -181,9 +185,10 @@ impl Core {
         role.leader.filter(|&leader| self.is_running(leader))
     }
 
-    /// Whether the replica on `node` lags too much to take over. A transfer to it would block writes until it timed
-    /// out, and then leave the group without a leader. The lag report can be a second old, so the replica's current
-    /// progress is checked too.
+    /// Whether the replica on `node` lags too much to become the leader. A leadership transfer to such a replica would
+    /// block writes until the transfer timed out, and would then leave the Raft group without a leader.
+    ///
+    /// The periodic report of lagging replicas can be a second old, so the replica's current progress is checked too.
     fn is_far_behind(&self, raft: &RaftGroup, node: NodeId) -> bool {
         let lagging = self.health.report_of(self.config.node_id).lagging;
         let end = raft.log().last_log_id().unwrap_or_default().index;
@@ -219,7 +224,7 @@ impl Core {
     }
 }
 
-/// Whether a replica votes according to the last membership that its leader reported.
+/// Whether a replica is a Raft voter, according to the last membership that the leader of its Raft group reported.
 fn is_voter(set: &ReplicaSet, replica: &Replica) -> bool {
     match &set.membership {
         Some(reported) => reported.voters.contains(&replica.replica_id),
@@ -227,7 +232,8 @@ fn is_voter(set: &ReplicaSet, replica: &Replica) -> bool {
     }
 }
 
-/// A full journal counts as healthy, because it frees space by itself without any action by an operator.
+/// Converts the storage status to a health value. A full journal (write-ahead log) counts as healthy, because the
+/// journal frees space by itself without any action by an operator.
 fn health_of(status: &StoreStatus) -> StoreHealth {
     match status {
         StoreStatus::Healthy | StoreStatus::Full { disk: false, .. } => StoreHealth::Healthy,
@@ -236,17 +242,19 @@ fn health_of(status: &StoreStatus) -> StoreHealth {
     }
 }
 
-/// Clears the leader if it is this node but can no longer serve. A replica that lost its majority or has stopped
-/// still names itself as the leader.
+/// Returns `role` with the leader cleared if `role` names this node as the leader although this node no longer leads.
+/// This is needed because a replica that has lost its majority or has stopped still names itself as the leader.
 fn unless_cut_off(me: NodeId, role: Role) -> Role {
     let leads = matches!(role.state, RoleState::Leader { .. });
     let leader = role.leader.filter(|&leader| leads || leader != me);
     Role { leader, ..role }
 }
 
-/// Chooses the newer of the leader known to the local replica and the leader in the metadata. A replica that lost
-/// an election knows the new epoch but not its leader. The metadata's leader for that epoch is then used, if it
-/// passes `may_lead`.
+/// Returns the leader and epoch known to the local replica (`role`) or those stored in the metadata (`reported`),
+/// whichever are newer.
+///
+/// A replica that lost an election knows the new epoch but not who won. In that case the leader that the metadata
+/// stores for the same epoch is used, if `may_lead` returns true for that node.
 fn newest(
     role: Option<&Role>,
     reported: Option<LeaderReport>,

@@ -20,11 +20,12 @@ use crate::error::Error;
 const FRESH: Duration = Duration::from_secs(2);
 /// The timeout of a request to one node.
 const ANSWER: Duration = Duration::from_secs(2);
-/// The maximum number of replicas in one response, which then fills about half of the message size limit.
+/// The maximum number of replicas in one response. A response with this many replicas is about half as large as the
+/// message size limit.
 const PART: usize = 32_768;
 
-/// Runs a planning function on a current inventory. It runs on a blocking thread, because planning for a large
-/// cluster is slow.
+/// Collects the current disk usage and replica sizes of all nodes, and passes them to a function that plans
+/// reassignments. The function runs on a blocking thread, because planning for a large cluster is slow.
 pub(crate) async fn plan<T: Send + 'static>(
     core: &Core,
     state: &Arc<State>,
@@ -76,7 +77,7 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
     }
 }
 
-/// Queries all reachable nodes, unless a recent inventory exists.
+/// Collects the disk usage and replica sizes of all reachable nodes. A recent result is reused if there is one.
 async fn take(core: &Core, state: &State) -> Arc<Inventory> {
     let now = core.env.clock.now();
     let last = core.cluster.last_inventory.lock().clone();
@@ -106,7 +107,7 @@ async fn take(core: &Core, state: &State) -> Arc<Inventory> {
     inventory
 }
 
-/// All replicas on one node, or `None` if it does not respond.
+/// Asks `node` for all replicas that it stores. Returns `None` if the node does not respond.
 async fn ask(core: &Core, node: NodeId) -> Option<StoredReplicas> {
     let mut all = StoredReplicas::default();
     let mut from = Some(RaftGroupId::METADATA);
@@ -120,7 +121,7 @@ async fn ask(core: &Core, node: NodeId) -> Option<StoredReplicas> {
                 return None;
             }
         };
-        // Require progress, so that a faulty response cannot cause an endless loop.
+        // Each page must start after the previous page, so that a faulty response cannot cause an endless loop.
         from = part.next.filter(|&next| next > first);
         (all.disk_size_bytes, all.disk_free_bytes) = (part.disk_size_bytes, part.disk_free_bytes);
         all.replicas.extend(part.replicas);

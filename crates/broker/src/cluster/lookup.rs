@@ -16,7 +16,7 @@ pub struct LogEnds {
     pub log_start_offset: Offset,
     /// First uncommitted offset.
     pub high_watermark: Offset,
-    /// The epoch in which this node leads, if it does.
+    /// The leader epoch if this node leads the partition, and `None` otherwise.
     pub serving_epoch: Option<LeaderEpoch>,
 }
 
@@ -29,7 +29,7 @@ pub struct KnownNode {
     pub advertised: Option<String>,
     /// Its failure domain.
     pub rack: Option<String>,
-    /// Whether this node or one of its peers receives its heartbeats.
+    /// Whether the local node or one of its peers receives heartbeats from the node described here.
     pub is_alive: bool,
 }
 
@@ -44,8 +44,10 @@ impl Broker {
         self.core.config.node_id
     }
 
-    /// All registered nodes, ordered by id. If this node cannot reach a majority, it reports all nodes as alive: it
-    /// is probably the one that is isolated, and its clients need other nodes to try.
+    /// All registered nodes, ordered by id.
+    ///
+    /// If this node cannot reach a majority, it reports all nodes as alive. In that case this node is probably isolated
+    /// itself, and its clients need other nodes to try.
     #[must_use]
     pub fn nodes(&self, listener: ClientListener) -> Vec<KnownNode> {
         let state = self.core.metadata.state();
@@ -69,7 +71,7 @@ impl Broker {
             .collect()
     }
 
-    /// The cluster, once the node belongs to one.
+    /// The id of this node's cluster, or `None` if the node has not joined a cluster yet.
     #[must_use]
     pub fn cluster_id(&self) -> Option<ClusterId> {
         let state = self.core.metadata.state();
@@ -101,13 +103,14 @@ impl Broker {
         drop(tokio::time::timeout(limit, led).await);
     }
 
-    /// All topics ordered by name, without partitions that have never had a leader. A client that requested all
-    /// topics would treat such a partition as a failure of the whole response.
+    /// All topics ordered by name. Partitions that have never had a leader are omitted, because a client that requested
+    /// all topics would treat such a partition as a failure of the whole response.
     #[must_use]
     pub fn led_topics(&self) -> Vec<TopicInfo> {
         let state = self.core.metadata.state();
         let topics = state.topics_by_name().filter_map(|topic| {
-            // Keep only a contiguous prefix, because clients use the partition count to assign keys to partitions.
+            // Keep only the partitions before the first one that has never had a leader. The list must have no gaps,
+            // because clients use the partition count to assign keys to partitions.
             let partitions = topic.partitions.iter();
             let led = partitions.take_while(|one| has_been_led(one)).count();
             let mut info = (led > 0).then(|| self.topic_info(&state, topic))?;

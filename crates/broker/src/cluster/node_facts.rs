@@ -15,14 +15,17 @@ use crate::leadership::fitness;
 
 /// The interval between exchanges with one peer.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The interval while any peer is unreachable, because the other peers' reports show whether it is still running.
+/// The shorter interval between status exchanges that applies while any peer is unreachable. The reports of the other
+/// peers then show whether the unreachable peer is still running.
 const INTERVAL_DEGRADED: Duration = Duration::from_secs(1);
-/// A peer whose facts are newer than this is skipped, because it has started an exchange itself.
+/// This node skips the status exchange with a peer whose last status is more recent than this, because that peer has
+/// started an exchange itself.
 const RECENT: Duration = Duration::from_secs(4);
 /// The timeout of one exchange.
 const ANSWER: Duration = Duration::from_secs(2);
 
-/// Exchanges facts with all peers. Runs until it is dropped.
+/// Periodically exchanges this node's status (feature levels, clock, disk usage) with all peers. Runs until the future
+/// is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut healths = core.raft.watch_nodes();
     let mut has_news = false;
@@ -52,7 +55,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Sends this node's facts to all peers immediately.
+/// Sends this node's status (feature levels, clock, disk usage, fitness to lead) to all peers immediately.
 pub(crate) async fn broadcast(core: &Core) {
     let peers: Vec<NodeId> = core.raft.watch_nodes().borrow().keys().copied().collect();
     join_all(peers.into_iter().map(|peer| exchange(core, peer))).await;
@@ -72,7 +75,7 @@ async fn exchange(core: &Core, peer: NodeId) {
     }
 }
 
-/// Stores the facts and the health report that a peer sent.
+/// Stores the status (feature levels, clock, disk usage) and the health report that a peer sent.
 pub(crate) fn note(core: &Core, peer: NodeId, facts: &Payload) {
     let clock = &core.env.clock;
     let report = HealthReport::decode(facts);
@@ -83,7 +86,7 @@ pub(crate) fn note(core: &Core, peer: NodeId, facts: &Payload) {
         .note(peer, facts, clock.now(), clock.wall_ms());
 }
 
-/// This node's facts and health report, as they are sent.
+/// Encodes this node's status (feature levels, clock, disk usage) and health report for sending to a peer.
 pub(crate) fn encoded(core: &Core) -> Payload {
     core.health_report().append_to(&own(core).encode())
 }

@@ -15,7 +15,8 @@ use crate::operations::upgrade;
 /// The state that is kept between steps.
 #[derive(Default)]
 pub(super) struct AutoUpgrade {
-    /// The obstacles that were logged last, so that they are not logged again.
+    /// The reasons preventing an upgrade that were logged most recently. They are kept so that the same reasons are not
+    /// logged again.
     logged: upgrade::Obstacles,
 }
 

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use crate::core::Core;
 
-/// The minimum interval between steps, and the maximum interval while the metadata does not change.
+/// The minimum interval between two steps of the controller loop. `STEP_MAX` is the maximum interval, which applies
+/// while the metadata does not change.
 const STEP_MIN: Duration = Duration::from_millis(100);
 const STEP_MAX: Duration = Duration::from_secs(1);
 
@@ -24,7 +25,8 @@ const STEP_MAX: Duration = Duration::from_secs(1);
 pub(crate) async fn run(core: Arc<Core>) {
     loop {
         while !core.controller.is_here() {
-            // The wait needs a timeout, because it misses a role change that happened just before it began.
+            // Wait for this node's role in the metadata Raft group to change. The timeout is needed because a role
+            // change that happened just before this call would be missed.
             drop(tokio::time::timeout(STEP_MAX, core.controller.role_changed()).await);
         }
         let mut upgrade = auto_upgrade::AutoUpgrade::default();

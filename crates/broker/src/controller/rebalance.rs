@@ -32,7 +32,8 @@ async fn move_replicas(core: &Core, state: &Arc<State>) {
         return;
     };
     let is_over = moves.is_empty() && !plan::is_moving(state, &inventory::facts(core, state));
-    // Spread the reassignments over the interval, so that only a few of them delay producers at the same time.
+    // Spread the reassignments over the controller's step interval (`STEP_MAX`), so that only a few reassignments delay
+    // producers at the same time.
     let pause = STEP_MAX / u32::try_from(moves.len().max(1)).unwrap_or(u32::MAX);
     for one in moves {
         if !begin(core, one).await {
@@ -65,7 +66,7 @@ async fn begin(core: &Core, one: Move) -> bool {
         to,
     };
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
-        // If the replicas have moved already, an earlier attempt or another request moved them.
+        // `ReplicasElsewhere` counts as success: an earlier attempt or another request has already moved the replicas.
         Ok(_) | Err(ProposalError::Refused(MetadataRefusal::ReplicasElsewhere { .. })) => true,
         Err(error) => {
             tracing::info!(%raft_group, %error, "could not start the reassignment; retrying");
@@ -74,7 +75,8 @@ async fn begin(core: &Core, one: Move) -> bool {
     }
 }
 
-/// Removes decommissioned nodes from the metadata once they have no replicas and no metadata vote.
+/// Removes decommissioned nodes from the metadata once they host no replicas and are no longer voters in the metadata
+/// quorum.
 async fn remove_nodes(core: &Core) {
     let state = core.metadata.state();
     let is_empty = |node: &&NodeRecord| {

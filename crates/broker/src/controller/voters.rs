@@ -10,9 +10,9 @@ pub(super) async fn step(core: &Core, state: &State) {
     if state.level() < Level::OPERATIONS || !is_metadata_settled(core, state) {
         return;
     }
-    // With fewer than three voters the quorum tolerates no failure, so new nodes become voters immediately.
-    // Otherwise a node must first run for a probation period, unless a voter is being drained and no other node can
-    // replace it.
+    // A node normally becomes a voter only after it has been running for a probation period. The probation is skipped
+    // in two cases: the quorum has fewer than three voters and so tolerates no failure, or a voter is being drained and
+    // only a node on probation can replace it.
     let next = |skips_probation| voters::next(state, &candidates(core, state, skips_probation));
     let mut nodes = state.nodes().map(|node| node.registration.node_id);
     let is_voter_leaving = nodes.any(|node| {

@@ -8,7 +8,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// semaphore.
 const BYTES_PER_PERMIT: usize = 64;
 
-/// A memory budget. A request that exceeds the whole budget reserves all of it.
+/// A limit on memory, from which requests reserve bytes. A request for more than the whole limit reserves the whole
+/// limit.
 pub(crate) struct ByteBudget {
     permits: Arc<Semaphore>,
     permits_max: usize,

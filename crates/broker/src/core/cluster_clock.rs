@@ -23,7 +23,7 @@ use super::PeerFacts;
 /// Clocks that differ by less than this count as equal. A few seconds do no harm, and messages take time to
 /// arrive.
 const TOLERANCE_MS: u64 = 10_000;
-/// The number of clocks that is needed to outvote a wrong one.
+/// The minimum number of nodes whose clocks must be known so that a majority can overrule one wrong clock.
 const MAJORITY_MIN: usize = 3;
 /// The interval between comparisons of the clocks.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -37,13 +37,14 @@ pub(crate) struct ClusterClock {
     median: Mutex<Option<MedianTime>>,
 }
 
-/// The median of all known clocks. An even number of clocks has two in the middle, and either may be right.
+/// The median of the wall clocks of all known nodes. With an even number of nodes there are two middle clocks, and
+/// either may be right, so both are stored.
 #[derive(Clone, Copy)]
 struct MedianTime {
-    /// The time of the earlier median clock when monotonic time was zero. In this form it is unaffected by a
-    /// jump of this node's wall clock.
+    /// The earlier of the two middle clocks, stored as the wall time at which this node's monotonic clock was zero. A
+    /// value in this form is unaffected by a jump of this node's wall clock.
     earlier_ms: i64,
-    /// The time of the later median clock, in the same form.
+    /// The later of the two middle clocks, stored as the wall time at which this node's monotonic clock was zero.
     later_ms: i64,
     /// How many clocks are known.
     clocks: usize,
@@ -55,7 +56,7 @@ pub(crate) struct DeletionTime {
     /// Monotonic time of the reading.
     pub(crate) read_at: Duration,
     pub(crate) wall_ms: i64,
-    /// Whether enough clocks are known to outvote a wrong one.
+    /// Whether the clocks of enough nodes are known for a majority to overrule one wrong clock.
     pub(crate) is_of_majority: bool,
 }
 
@@ -64,7 +65,7 @@ pub(crate) struct DeletionTime {
 pub(crate) struct ClockDifference {
     /// How far this node's clock is ahead of the cluster's time.
     pub(crate) ahead_ms: i64,
-    /// Whether no majority exists to decide which clock is wrong.
+    /// True if the nodes' clocks disagree and there is no majority to decide which clock is wrong.
     pub(crate) is_disputed: bool,
 }
 
@@ -128,8 +129,8 @@ impl ClusterClock {
         self.median.lock().is_some()
     }
 
-    /// Reads the time for retention. Of two median clocks it uses the earlier one, so that nothing is deleted
-    /// too early.
+    /// Returns the time that retention uses to decide what has expired. If an even number of nodes gives two median
+    /// clocks, the earlier clock is used, so that nothing is deleted too early.
     pub(crate) fn deletion_time(&self) -> DeletionTime {
         let (read_at, own_ms) = (self.own.now(), self.own.wall_ms());
         let median = *self.median.lock();
@@ -186,7 +187,8 @@ impl Clock for ClusterClock {
 /// The state that is kept between comparisons.
 struct Comparison {
     own_origin_ms: i64,
-    /// Until this time, the offsets of the other clocks may predate a jump of this node's clock.
+    /// Until this time, the stored differences between the peers' clocks and this node's clock are unreliable, because
+    /// they may have been measured before this node's clock jumped.
     reliable_at: Duration,
     reported: Verdict,
 }
@@ -200,19 +202,20 @@ impl Comparison {
         }
     }
 
-    /// Compares this node's clock with the others. Returns the verdict if it differs from the one returned last.
+    /// Compares this node's clock with the clocks of its peers. Returns the result only if it differs from the result
+    /// that this method last returned.
     fn advance(&mut self, clock: &ClusterClock, offsets_ms: &[i64]) -> Option<Verdict> {
         let (now, former_ms) = (clock.now(), self.own_origin_ms);
         self.own_origin_ms = clock.own_origin_ms();
         if former_ms.abs_diff(self.own_origin_ms) >= TOLERANCE_MS {
-            // This node's clock jumped, so the stored offsets of the other clocks are outdated.
+            // This node's clock jumped, so the stored differences to the peers' clocks are outdated.
             self.reliable_at = now + REPORTED_AGAIN_WITHIN;
         }
         if now >= self.reliable_at {
             clock.compare(offsets_ms);
         }
         let verdict = clock.verdict();
-        // Without another clock there is nothing to report.
+        // If no peer's clock is known, there is no comparison to report.
         let is_new = !offsets_ms.is_empty() && verdict != self.reported;
         is_new.then(|| {
             self.reported = verdict;
@@ -236,8 +239,8 @@ fn log_verdict(verdict: Verdict, offsets_ms: &[i64]) {
     }
 }
 
-/// The two median clocks, as offsets from this node's clock, which takes part with offset 0. `None` if no
-/// other clock is known.
+/// Returns the two middle values of all nodes' clocks, in milliseconds relative to this node's clock. This node's own
+/// clock is included with the value 0. Returns `None` if no peer's clock is known.
 fn median_of(offsets_ms: &[i64]) -> Option<(i64, i64)> {
     let mut all = offsets_ms.to_vec();
     all.push(0);

@@ -20,7 +20,8 @@ pub(crate) enum CoordinatorRequest {
         request: Box<MemberRequest>,
         reply: MemberReply,
     },
-    /// Responds once the group is certainly empty, so that a client that is not a member may commit offsets.
+    /// Asks whether a client that is not a member of the consumer group may commit offsets. The coordinator responds
+    /// once it is certain that the group has no members.
     Standalone { group: GroupName, reply: Reply<()> },
     /// Describes the group and its members.
     Describe {
@@ -41,7 +42,7 @@ pub(crate) enum CoordinatorRequest {
 
 /// Which topics the members of a group subscribe to.
 pub struct Readership {
-    /// The generation that the result applies to; `None` if the group has no members.
+    /// The group generation in which the subscriptions were read, or `None` if the group has no members.
     pub(crate) generation: Option<Generation>,
     /// Whether a member subscribes to the topic, for each requested topic in the order of the request.
     pub is_read: Vec<bool>,
@@ -52,7 +53,7 @@ pub struct Readership {
 pub struct ListedGroup {
     /// The group.
     pub group: GroupName,
-    /// The group's protocol. An empty group shows the protocol that it used last.
+    /// The group's membership protocol. For a group without members, this is the protocol that the group used last.
     pub kind: MembershipKind,
     /// The protocol type, such as `consumer`. Empty if no member has declared one.
     pub protocol_type: String,

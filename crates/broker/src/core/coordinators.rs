@@ -23,10 +23,12 @@ use crate::offsets_partition::OffsetsReplica;
 /// How many requests can wait for one coordinator. Further requests fail with `Busy`.
 const MAILBOX: usize = 4096;
 
-/// The coordinator of the consumer groups that hash to one offsets partition.
+/// The coordinator of the consumer groups that hash to one offsets partition (the equivalent of one partition of
+/// Kafka's `__consumer_offsets`).
 pub(crate) struct Coordinator {
     pub(crate) replica: Arc<OffsetsReplica>,
-    /// The committed offsets and fences. Only the state machine changes them.
+    /// The committed offsets of each consumer group, and each group's fence (the list of members that may commit). Only
+    /// the Raft state machine changes this value.
     pub(crate) state: Arc<Mutex<OffsetsState>>,
     mailbox: mpsc::Sender<CoordinatorRequest>,
 }

@@ -56,7 +56,7 @@ pub(crate) struct Counters {
     pub(crate) throttled: Counter<f64, AtomicU64>,
     pub(crate) leader_changes: Counter,
     pub(crate) group_rebalances: Counter,
-    /// The latency from proposing an entry of records to its commit.
+    /// The time from proposing a Raft entry that contains records until the entry is committed.
     pub(crate) append_seconds: Histogram,
     pub(crate) gateway: GatewayMetrics,
     denied: Family<OperationLabel, Counter>,

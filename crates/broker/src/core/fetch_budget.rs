@@ -39,7 +39,8 @@ impl FetchBudget {
         (self.budget.bytes_max() / 2).saturating_sub(self.budget.bytes_in_use())
     }
 
-    /// Reserves `bytes`. Reuses the reservation `waited_for` if it is large enough.
+    /// Reserves `bytes` of memory for a fetch response. `waited_for` is a reservation that the caller obtained earlier
+    /// by waiting, and is reused if it is large enough.
     pub(crate) fn take(
         &self,
         waited_for: Option<OwnedSemaphorePermit>,
@@ -74,7 +75,7 @@ impl FetchBudget {
     }
 }
 
-/// Counts one waiting fetch until it is dropped.
+/// A guard that adds one to the number of fetches waiting for memory, until the guard is dropped.
 struct WaitingReader<'a>(&'a watch::Sender<usize>);
 
 impl<'a> WaitingReader<'a> {
@@ -90,10 +91,11 @@ impl Drop for WaitingReader<'_> {
     }
 }
 
-/// Attaches a reservation to `batches`, so that it is released when they have been sent and dropped. The part
-/// that exceeds their size is released at once.
+/// Attaches the memory reservation `permit` to `batches`, so that the memory is released when the batches have been
+/// sent and dropped. Any reserved memory beyond the size of the batches is released at once.
 pub(crate) fn hold(mut permit: OwnedSemaphorePermit, batches: &mut Vec<StampedBatch>) {
-    // A batch can exceed its reservation if the topic allowed larger batches when it was written.
+    // The batches can be larger than the reserved memory, if the topic's batch size limit was higher when they were
+    // written.
     shrink(
         &mut permit,
         batches.iter().map(StampedBatch::size_bytes).sum(),

@@ -23,15 +23,16 @@ pub(crate) struct ReceivedReport {
 pub(crate) struct Health {
     /// By reporting node, including this one.
     pub(crate) reports: RwLock<BTreeMap<NodeId, ReceivedReport>>,
-    /// Notified when this node's own report changes, so that its peers receive it at once.
+    /// Notified when this node's own health report changes, so that the new report is sent to the peers at once.
     pub(crate) own_report_changed: Notify,
-    /// Replicas here that have not caught up since the restart; `None` before the first check.
+    /// The number of replicas on this node that have not caught up with their leaders since the node restarted. `None`
+    /// until the node has counted them for the first time.
     pub(crate) recovering_replicas: Mutex<Option<usize>>,
     /// Consumer groups coordinated here that have a committed offset beyond the end of a log.
     pub(crate) groups_beyond_end: Mutex<Vec<GroupName>>,
     /// Whether produce requests have been waiting for memory for many seconds.
     pub(crate) has_back_pressure: AtomicBool,
-    /// Seeds that did not answer the last probe.
+    /// The seed nodes (the configured initial members of the cluster) that did not answer this node's last probe.
     pub(crate) missing_seeds: Mutex<BTreeMap<NodeId, MissingSeed>>,
     /// Disconnected peers whose host name does not resolve.
     pub(crate) unresolved_peers: Mutex<BTreeMap<NodeId, UnresolvedName>>,
@@ -61,7 +62,7 @@ impl Health {
         self.reports.write().insert(node, received);
     }
 
-    /// The latest report of a node; empty if there is none.
+    /// The latest health report of `node`, or an empty report if that node has not sent one.
     pub(crate) fn report_of(&self, node: NodeId) -> HealthReport {
         let reports = self.reports.read();
         let received = reports.get(&node);

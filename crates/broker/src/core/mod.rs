@@ -75,7 +75,8 @@ const FOUNDING_LASTS: Duration = Duration::from_secs(60);
 /// The state that all tasks and request handlers of a node share.
 pub(crate) struct Core {
     pub(crate) config: NodeConfig,
-    /// The machine's clock, disk and network. This clock is the one that the node reports to its peers.
+    /// The machine's clock, disk and network. The node reports the time of this machine clock to its peers, not the
+    /// time of the cluster-wide `clock` below.
     pub(crate) env: Env,
     /// The cluster's wall clock, which is used for record timestamps and for retention.
     pub(crate) clock: Arc<ClusterClock>,
@@ -97,7 +98,7 @@ pub(crate) struct Core {
     pub(crate) leadership: LeadershipState,
     pub(crate) security: SecurityState,
     pub(crate) health: Health,
-    /// Set to the reason when the node must stop.
+    /// The reason why the node has failed and must stop, or `None` while the node has not failed.
     pub(crate) failure: watch::Sender<Option<NodeFailure>>,
     /// Cancelled when the node stops accepting new requests.
     pub(crate) draining: CancellationToken,
@@ -211,7 +212,8 @@ impl Core {
             .is_some_and(|(node_id, _)| *node_id == self.config.node_id)
     }
 
-    /// The addresses of the other seeds, for use until the metadata lists the peers.
+    /// The addresses of the other seed nodes from the configuration. They are used until the metadata lists this node's
+    /// peers.
     pub(crate) fn seed_peers(&self) -> BTreeMap<NodeId, PeerAddr> {
         let callers = self.lifecycle.callers.lock().clone();
         let others = self
@@ -225,7 +227,8 @@ impl Core {
             let peer = PeerAddr {
                 addr,
                 other_addr: None,
-                // The peer may have any disk, as in the reconciler's list of peers.
+                // Accept the peer whatever the UUID of its data directory is, as `peers_of` in `replicas/reconciler.rs`
+                // does.
                 node_uuid: None,
             };
             (node_id, peer)

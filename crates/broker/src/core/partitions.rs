@@ -8,7 +8,8 @@ use parking_lot::RwLock;
 
 use crate::partition::Partition;
 
-/// The open partition replicas. Only the reconciler adds and removes them.
+/// The partition replicas that are open on this node. Only the reconciler (the task that opens and deletes replicas to
+/// match the metadata) adds and removes entries.
 #[derive(Default)]
 pub(crate) struct Partitions {
     open: RwLock<OpenPartitions>,

@@ -9,10 +9,10 @@ use super::byte_budget::ByteBudget;
 use crate::NodeConfig;
 
 pub(crate) struct ProduceState {
-    /// Limits the memory of produce requests in progress. A request counts from its arrival until its
-    /// last batch has an outcome, even if the client disconnects earlier.
+    /// Limits the memory of produce requests in progress. A request counts against the limit from its arrival until its
+    /// last batch has succeeded or failed, even if the client disconnects earlier.
     pub(crate) budget: ByteBudget,
-    /// The rest of the block of producer ids that this node reserved in the metadata.
+    /// The unused ids in the block of producer ids that this node reserved in the metadata.
     pub(crate) producer_ids: Mutex<Range<i64>>,
     /// The high bits of the producer ids that this process issues: random, positive and below 2^31.
     pub(crate) producer_id_prefix: i64,

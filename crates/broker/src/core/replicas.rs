@@ -6,9 +6,11 @@ use tokio::sync::{Notify, watch};
 
 #[derive(Default)]
 pub(crate) struct ReplicasState {
-    /// How many replicas are assigned to this node but not open yet; `None` before the reconciler's first pass.
+    /// How many replicas are assigned to this node but not open yet. `None` until the task that opens replicas (the
+    /// reconciler) has run once.
     pub(crate) unopened: watch::Sender<Option<usize>>,
-    /// Wakes the reconciler when a replica is damaged or must be reopened, or when a peer changed its address.
+    /// Wakes the task that opens and deletes replicas (the reconciler). Notified when a replica is damaged or must be
+    /// reopened, or when a peer has changed its address.
     pub(crate) changed: Notify,
     /// How many topics, Raft groups and consumer groups were examined because the metadata changed.
     pub(crate) examined: AtomicUsize,

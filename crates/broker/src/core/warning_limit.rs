@@ -22,8 +22,8 @@ struct Period {
 }
 
 impl WarningLimit {
-    /// Returns `None` if the warning must be suppressed. Otherwise returns how many were suppressed since the
-    /// last one.
+    /// Decides whether a warning may be logged now. Returns `None` if the warning must be suppressed. Otherwise returns
+    /// how many warnings were suppressed since the last logged warning.
     pub fn allow(&self, now: Duration) -> Option<u64> {
         let mut period = self.period.lock();
         if now >= period.end {

@@ -49,13 +49,13 @@ pub struct FetchPart {
     pub key: PartitionKey,
     /// The first offset to read.
     pub offset: Offset,
-    /// The size limit for this partition. Its first batch may exceed the limit.
+    /// The size limit for the records of this partition. The first batch returned may exceed the limit.
     pub bytes_max: u32,
     /// If set, records are returned only while this group member owns the partition.
     pub owner: Option<Ownership>,
 }
 
-/// The proof that a member of a native consumer group owns a partition.
+/// The proof that a consumer group member owns a partition. Only groups that use Floe's own protocol have such proofs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ownership {
     /// The consumer group.
@@ -116,8 +116,8 @@ impl Broker {
             tokio::select! {
                 biased;
                 reserved = memory => permit = Some(reserved),
-                // A fetch that waits for memory ignores new records, so that it keeps its position in the
-                // queue.
+                // New records end the wait only if the fetch is not waiting for memory. A fetch that waits for memory
+                // ignores new records, so that it keeps its position in the queue for memory.
                 () = changes, if lacking_bytes.is_none() => {}
                 () = &mut end => expired = true,
                 () = self.core.draining.cancelled() => expired = true,
@@ -134,8 +134,8 @@ impl Broker {
         Ok(replies)
     }
 
-    /// Refuses a member whose fencing token is older than the one in the local metadata. Tokens only grow, so
-    /// stale metadata never refuses the real owner.
+    /// Refuses a fetch from a consumer group member whose fencing token for the partition is older than the token in
+    /// the local metadata. Tokens only increase, so stale metadata never causes the real owner to be refused.
     fn check_owner(&self, part: &FetchPart) -> Result<(), Error> {
         let Some(owner) = &part.owner else {
             return Ok(());
@@ -150,7 +150,8 @@ impl Broker {
         }
     }
 
-    /// Replaces the records with an error unless the controller confirms that the member owns the partition.
+    /// Confirms with the controller that the fetching group member still owns each partition. For a partition whose
+    /// ownership is not confirmed, the records are replaced with an error.
     async fn confirm_owners(&self, request: &Fetch, pass: ReadPass) -> Vec<PartitionRead> {
         let mut replies = pass.replies;
         let owned = |reply: &PartitionRead| reply.outcome.as_ref().is_ok_and(|b| !b.is_empty());
@@ -196,7 +197,7 @@ fn watch_changes(
             let mut role = partition.raft().watch_role();
             high_watermark.mark_unchanged();
             role.mark_unchanged();
-            // An error means that the replica closed, which is a change as well.
+            // A receive error means that the replica has closed, which also counts as a change that wakes the fetch.
             [
                 Either::Left(async move { drop(high_watermark.changed().await) }),
                 Either::Right(async move { drop(role.changed().await) }),
@@ -211,7 +212,8 @@ fn watch_changes(
     }
 }
 
-/// Converts a failed read of the log into an error for the client. A damaged replica gives up its leadership.
+/// Converts a failed read of the log into an error for the client. If the read failed because the replica is damaged,
+/// the replica also gives up its leadership.
 pub(crate) fn read_failure(partition: &Partition, error: &ReadError) -> Error {
     match error {
         ReadError::OffsetOutOfRange { .. } | ReadError::Purged { .. } => Error::OffsetRemoved,

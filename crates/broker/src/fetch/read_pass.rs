@@ -15,21 +15,22 @@ use crate::core::{Core, hold};
 use crate::error::{Error, out_of_range};
 use crate::partition::Partition;
 
-/// The size limit of a response, whatever the client asks for. The response must fit into one frame.
+/// The size limit of a fetch response, whatever the client asks for. The response must fit into one network frame.
 const BYTES_MAX: usize = 12 << 20;
 
 /// The result of one pass.
 pub(super) struct ReadPass {
     pub(super) replies: Vec<PartitionRead>,
     pub(super) bytes: usize,
-    /// The size from which the response is sent without further waiting.
+    /// Once the response has this many bytes, it is sent without waiting for more records.
     min_bytes: usize,
     failed: bool,
-    /// The memory that the next batch needs, if the fetch budget could not provide it.
+    /// The number of bytes that the next batch needs, if the node's memory limit for fetch responses prevented reading
+    /// that batch.
     pub(super) lacking_bytes: Option<usize>,
 }
 
-/// What a leader may return from one partition in this pass.
+/// The range of offsets that the leader may currently return from one partition.
 #[derive(Clone, Copy)]
 struct ReadBounds {
     leader_epoch: LeaderEpoch,
@@ -53,8 +54,8 @@ impl ReadBounds {
 }
 
 impl ReadPass {
-    /// Reads all partitions once. `waited_for` is the memory for one batch, if the previous pass had to wait
-    /// for it. `is_last` means that the long poll has ended.
+    /// Reads each partition of the fetch request once. `waited_for` is memory that is already reserved for one batch,
+    /// if the previous attempt had to wait for memory. `is_last` means that the fetch's maximum wait time has passed.
     pub(super) async fn run(
         core: &Core,
         request: &Fetch,
@@ -70,7 +71,8 @@ impl ReadPass {
         let mut pass = Self {
             replies: Vec::with_capacity(found.len()),
             bytes: 0,
-            // Whole batches seldom fill a response exactly, so a minimum near the maximum would never be reached.
+            // Cap `min_bytes` at half of the size limit. Whole batches seldom fill a response exactly, so a minimum
+            // near the limit would never be reached.
             min_bytes: (bytes_max / 2).max(1).min(request.min_bytes as usize),
             failed: false,
             lacking_bytes: None,
@@ -148,7 +150,8 @@ async fn read(
         let end = log.next_offset();
         Err(out_of_range(part.offset, log_start_offset, end))
     } else if part.offset > log.next_offset() {
-        // A deposed leader may lack records that its successor has, so the leadership is confirmed first.
+        // A deposed leader may lack records that the new leader has, so confirm that this node still leads before
+        // reporting the offset as out of range.
         let certain = partition.leads_for_certain(bounds.leader_epoch).await;
         let end = log.next_offset();
         Err(if certain && part.offset > end {

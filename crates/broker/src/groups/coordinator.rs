@@ -36,7 +36,8 @@ use crate::error::Error;
 use crate::metadata::ProposalError;
 use crate::offsets_partition::OffsetsReplica;
 
-/// Starts the group coordinator of a replica. It runs until the node stops or the replica is reopened.
+/// Starts the group coordinator task for this node's replica of an offsets partition (the equivalent of a
+/// `__consumer_offsets` partition). The task runs until the node stops or the replica is reopened.
 pub(crate) fn start(
     core: &Arc<Core>,
     replica: Arc<OffsetsReplica>,
@@ -50,7 +51,8 @@ pub(crate) fn start(
     });
 }
 
-/// Coordinates whenever the replica leads, and refuses requests in between.
+/// Acts as the group coordinator while the local replica leads its offsets partition, and refuses requests at all other
+/// times.
 async fn run(
     core: Arc<Core>,
     coordinator: Arc<Coordinator>,
@@ -63,7 +65,7 @@ async fn run(
             end = serve(&core, &coordinator, epoch, &mut requests) => end,
         };
         match end {
-            // The replica has not learned yet that it no longer leads.
+            // A newer coordinator exists, but the local replica has not learned yet that it has lost the leadership.
             End::Fenced => refuse_until(replica.leadership_ends(epoch), &mut requests).await,
             End::Again => {}
             End::Closed => return,
@@ -85,12 +87,12 @@ async fn refuse_until<T>(
     }
 }
 
-/// Why the coordinator stopped being active although its replica still leads.
+/// Why the group coordinator stopped serving although the local replica still leads the offsets partition.
 enum End {
-    /// The metadata has the epoch of a newer coordinator.
+    /// The metadata contains a newer coordinator epoch, so another coordinator has taken over.
     Fenced,
-    /// A proposal was refused as outdated. Committing the epoch again shows whether this coordinator was
-    /// replaced.
+    /// One of this coordinator's proposals was refused as outdated. The coordinator must commit its epoch to the
+    /// metadata again, to find out whether another coordinator has replaced it.
     Again,
     /// The mailbox is closed.
     Closed,
@@ -177,9 +179,11 @@ struct ActiveCoordinator {
     epoch: LeaderEpoch,
     groups: LoadedGroups,
     layout: LayoutCursor,
-    /// The pending proposals to the metadata and the offsets log. Each ends with an event for its group.
+    /// The pending proposals to the metadata log and to the log of committed offsets. Each future returns the name of a
+    /// consumer group and the event to pass to that group.
     proposals: FuturesUnordered<BoxFuture<'static, (GroupName, Event)>>,
-    /// Commits from non-members, which wait until their group is certainly empty.
+    /// Offset commits from clients that are not group members. Each commit waits until the coordinator is certain that
+    /// the consumer group has no members.
     standalone: BTreeMap<GroupName, Vec<Reply<()>>>,
     /// The requests of members that are waiting for a response.
     waiting: BTreeMap<Ticket, MemberReply>,
@@ -289,7 +293,8 @@ impl ActiveCoordinator {
         }
     }
 
-    /// Informs the groups of topics that were created, deleted or given more partitions since the last call.
+    /// Informs the consumer groups about the topics that were created, deleted or given more partitions since the last
+    /// call.
     fn follow_topics(&mut self, state: &State) {
         let mut topics = Topics::clone(self.groups.topics());
         let mut names: Vec<TopicName> = match self.layout.advance(state) {
@@ -341,8 +346,9 @@ impl ActiveCoordinator {
             } => drop(reply.send(self.readership(&group, &topics))),
             CoordinatorRequest::List { reply } => drop(reply.send(Ok(self.list()))),
             CoordinatorRequest::Forget { group } => {
-                // Keep the group if a member has joined since. Its next proposal is refused, and it then reads
-                // the new generation.
+                // Unload the deleted group, unless a member has joined since the deletion. If the group stays loaded,
+                // the controller refuses the group's next proposal, and the group then reads its new generation from
+                // the metadata.
                 if self.is_vacant(&group) {
                     self.groups.remove(&group);
                 }
@@ -355,14 +361,15 @@ impl ActiveCoordinator {
         group.is_some_and(|group| group.is_vacant())
     }
 
-    /// Unloads an empty group that is stored nowhere, so that a refused join leaves nothing behind.
+    /// Removes a consumer group from memory if the group is empty and has no stored state, so that a refused join
+    /// leaves nothing behind.
     fn unload_if_unused(&mut self, name: &GroupName) {
         if self.is_vacant(name) && !self.standalone.contains_key(name) && !self.is_recorded(name) {
             self.groups.remove(name);
         }
     }
 
-    /// Whether the group is loaded, or is stored in the metadata or the offsets log.
+    /// Whether the consumer group is in memory, in the metadata, or in the log of committed offsets.
     fn is_known(&self, name: &GroupName) -> bool {
         self.groups.contains(name) || self.is_recorded(name)
     }
@@ -372,13 +379,14 @@ impl ActiveCoordinator {
             || self.coordinator.state.lock().fenced(name).is_some()
     }
 
-    /// Loads the group with the kind that it had last, unless it is already loaded.
+    /// Loads a consumer group into memory with the membership protocol that the group used last. Does nothing if the
+    /// group is already loaded.
     fn load_as_recorded(&mut self, name: &GroupName) -> Result<(), Error> {
         if self.groups.contains(name) {
             return Ok(());
         }
         let state = self.core.metadata.state();
-        // Kafka treats a group that only stores offsets as a classic group without a type.
+        // Kafka treats a group that only stores offsets as a classic group with an empty protocol type.
         let kind = state
             .group(name)
             .map_or(MembershipKind::Classic, |record| record.kind);
@@ -389,7 +397,8 @@ impl ActiveCoordinator {
     }
 
     fn standalone(&mut self, name: &GroupName, reply: Reply<()>) {
-        // An interrupted deletion can leave a loaded group whose fence is gone, so unload such a group first.
+        // An interrupted deletion can leave a group in memory although its fence (the stored list of members that may
+        // commit offsets) has been deleted. Unload such a group first.
         self.unload_if_unused(name);
         if let Err(failure) = self.load_as_recorded(name) {
             return drop(reply.send(Err(failure)));

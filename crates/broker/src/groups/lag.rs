@@ -13,12 +13,14 @@ use crate::groups::offsets::committed;
 use crate::groups::wire_phase;
 use crate::list_offsets::search::time_of;
 
-/// A page ends after the group that reaches this many offsets, so that the response fits into one frame.
+/// The number of committed offsets at which a page of results is full. The page ends after the consumer group that
+/// reaches this number, so that the response fits into one network frame.
 const POSITIONS_MAX: usize = 50_000;
 
 impl Broker {
-    /// One page of the committed offsets of the groups that this node coordinates and `is_shown` allows.
-    /// Hidden groups are filtered out before paging, so they cause no empty page.
+    /// Returns one page of the committed offsets of the consumer groups that this node coordinates. Only groups for
+    /// which `is_shown` returns true are included. The filter is applied before paging, so hidden groups never cause an
+    /// empty page.
     ///
     /// # Errors
     /// The node is stopping, or one of its coordinators is not ready yet.

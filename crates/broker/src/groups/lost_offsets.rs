@@ -12,9 +12,9 @@ use floe_rpc::CommitOffsets;
 use crate::core::Core;
 use crate::error::Error;
 
-/// Moves a committed offset back to the end of its leader epoch, if a disaster recovery truncated that epoch
-/// below the offset. This works only if the commit names the epoch and this node has a replica of the
-/// partition.
+/// Lowers an offset that a consumer commits to the end of the offset's leader epoch, if a disaster recovery (a restart
+/// of the cluster from one surviving disk) lost the records after that end. The check is possible only if the commit
+/// includes the leader epoch and this node has a replica of the partition.
 pub(crate) fn limit_to_log(
     core: &Core,
     group: &GroupName,
@@ -33,14 +33,16 @@ pub(crate) fn limit_to_log(
 /// The offset at which `epoch` ends, if the partition has been through a disaster recovery since that epoch.
 fn end_at_recovery(core: &Core, key: &TopicIdPartition, epoch: LeaderEpoch) -> Option<Offset> {
     let partition = core.partitions.get(key)?;
-    // Only a disaster recovery advances the term this far. Half of its jump is used, because the lost replicas
-    // may have reached later terms than the surviving one.
+    // A disaster recovery raises the Raft term by `TERMS_AHEAD`, far more than elections do, so a term that is this
+    // much higher than `epoch` reveals a recovery. The threshold is half of `TERMS_AHEAD`, because `epoch` may come
+    // from a lost replica that had reached a later term than the surviving replica.
     let recovered = u64::try_from(epoch.0).ok()? + TERMS_AHEAD / 2;
     let log = partition.log().progress();
     if log.last?.term.0 < recovered {
         return None;
     }
-    // The coordinator can serve before the partition has its first leader, so its state may not be current yet.
+    // The group coordinator can serve before the partition has elected its first leader after the recovery. The
+    // partition's list of leader epochs may then be outdated, so use the end of the log.
     if log.applied.is_none_or(|applied| applied.term.0 < recovered) {
         return Some(partition.log().next_offset());
     }
@@ -52,8 +54,9 @@ fn end_at_recovery(core: &Core, key: &TopicIdPartition, epoch: LeaderEpoch) -> O
     Some(end.max(state.log_start_offset))
 }
 
-/// Refuses a native commit from a non-member whose fencing token equals the current owner's. That can happen
-/// because a group that was lost issues its tokens from 1 again.
+/// Refuses an offset commit over Floe's own protocol if the sender is not a member of the consumer group but presents
+/// the fencing token of the partition's current owner. This can happen after a disaster recovery, because a group whose
+/// state was lost issues tokens from 1 again.
 pub(crate) fn check_token_holder(
     stored: &OffsetsState,
     request: &CommitOffsets,

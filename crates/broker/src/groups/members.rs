@@ -60,7 +60,8 @@ impl Broker {
         }
     }
 
-    /// Serves SyncGroup: waits until the group leader has sent the assignments, and returns the member's.
+    /// Serves `SyncGroup`: waits until the group leader has sent the assignments, and returns the assignment of the
+    /// calling member.
     ///
     /// # Errors
     /// The group refuses the member, or this node is not its coordinator.
@@ -103,8 +104,8 @@ impl Broker {
         }
     }
 
-    /// Serves a KIP-848 heartbeat, with which a member joins, stays or leaves. It responds only when the
-    /// result is stored, so that any later coordinator agrees with it.
+    /// Serves a KIP-848 heartbeat, with which a member joins, stays in or leaves a group. The response is sent only
+    /// after the result has been stored, so that any later coordinator sees the same result.
     ///
     /// # Errors
     /// The group refuses the member, or this node is not its coordinator.
@@ -120,7 +121,8 @@ impl Broker {
         }
     }
 
-    /// Joins or rejoins a native group. It responds at once, and assignments follow in heartbeat responses.
+    /// Joins or rejoins a consumer group that uses Floe's own protocol. The call returns at once, and the member
+    /// receives its assignments later in heartbeat responses.
     ///
     /// # Errors
     /// This node is not the group's coordinator, or the request is invalid.
@@ -153,7 +155,8 @@ impl Broker {
         }
     }
 
-    /// Keeps the session of a native group's member alive, and returns its current assignment.
+    /// Serves a heartbeat in a consumer group that uses Floe's own protocol. Keeps the member's session alive, and
+    /// returns the member's current assignment.
     ///
     /// # Errors
     /// This node is not the group's coordinator, or the group has no such member.
@@ -180,7 +183,7 @@ impl Broker {
         }
     }
 
-    /// Leaves a native group.
+    /// Removes a member from a consumer group that uses Floe's own protocol.
     ///
     /// # Errors
     /// This node is not the group's coordinator, or the group has no such member.

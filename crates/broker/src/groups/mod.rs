@@ -27,8 +27,9 @@ use crate::core::{Coordinator, Core, ListedGroup, METADATA_TIMEOUT};
 use crate::error::Error;
 use crate::groups::offsets::committed;
 
-/// Deletes a group without members, first from the metadata and then from the offsets log. `command` builds
-/// the offsets command for the generation that the deletion received.
+/// Deletes a consumer group that has no members, first from the metadata and then from the log of committed offsets.
+/// Deleting the group from the metadata yields a generation number, from which `command` builds the command for the
+/// offsets log.
 pub(crate) async fn delete(
     core: &Core,
     coordinator: &Coordinator,
@@ -45,14 +46,14 @@ pub(crate) async fn delete(
     let generation = core.metadata.state().generation_of(&group);
     let command = command(group.clone(), generation);
     let applied = coordinator.command(epoch, &command).await;
-    // The group's generation has ended even if the offsets were not deleted, so its in-memory state is
-    // outdated.
+    // Make the coordinator drop the group from memory. The deletion from the metadata has ended the group's generation,
+    // even if deleting the committed offsets failed.
     coordinator.forget(group).await;
     let OffsetsEffect::Done = applied?;
     Ok(())
 }
 
-/// Fails if neither the metadata nor the offsets log knows the group.
+/// Checks that a consumer group exists, either in the metadata or in the log of committed offsets.
 pub(crate) fn check_known(
     core: &Core,
     coordinator: &Coordinator,
@@ -66,7 +67,7 @@ pub(crate) fn check_known(
 }
 
 impl Broker {
-    /// The node that coordinates a group, with its address for native clients.
+    /// The node that coordinates a consumer group, with the address at which that node serves Floe's own protocol.
     ///
     /// # Errors
     /// No coordinator is known at the moment.
@@ -95,7 +96,7 @@ impl Broker {
         Ok(self.find_coordinator(group).await?.node)
     }
 
-    /// The groups of every kind that this node coordinates.
+    /// The consumer groups that this node coordinates, whichever membership protocol they use.
     ///
     /// # Errors
     /// The node is stopping, or one of its coordinators is not ready yet.
@@ -114,7 +115,7 @@ impl Broker {
         Ok(groups)
     }
 
-    /// Like [`Broker::listed_groups`], in the format of the native protocol.
+    /// Like [`Broker::listed_groups`], but in the format of Floe's own (native) protocol.
     ///
     /// # Errors
     /// The node is stopping, or one of its coordinators is not ready yet.
@@ -138,7 +139,7 @@ impl Broker {
         coordinator.describe(group).await
     }
 
-    /// Describes a group and its committed offsets in the format of the native protocol.
+    /// Describes a consumer group and its committed offsets in the format of Floe's own (native) protocol.
     ///
     /// # Errors
     /// The group does not exist, or this node is not its coordinator.
@@ -163,7 +164,8 @@ impl Broker {
 
     fn group_member(&self, member: MemberDescription) -> GroupMember {
         let state = self.core.metadata.state();
-        // A classic assignment is opaque bytes. If it has the consumer format, it refers to topics by name.
+        // In a classic group, an assignment is opaque bytes. If the bytes are in Kafka's consumer protocol format, they
+        // refer to topics by name.
         let named = assigned_partitions(&member.assignment).unwrap_or_default();
         let named = named.into_iter().filter_map(|(topic, partitions)| {
             let topic_id = state.topic_named(&TopicName::new(topic).ok()?)?.topic_id;

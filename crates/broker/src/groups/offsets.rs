@@ -21,7 +21,7 @@ use crate::groups::check_known;
 use crate::groups::lost_offsets::{check_token_holder, limit_to_log};
 use crate::groups::members::{ask, unexpected};
 
-/// The leader epoch that the native protocol uses for "unknown".
+/// The value that Floe's own (native) protocol uses for an unknown leader epoch.
 const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
 /// How many times a commit is tried while its group is rebalancing.
 const COMMIT_TRIES: u32 = 3;
@@ -36,7 +36,8 @@ pub enum Claimant {
 }
 
 impl Broker {
-    /// Commits offsets for a native group, atomically. A single outdated fencing token fails the whole commit.
+    /// Atomically commits offsets for a consumer group that uses Floe's own protocol. If the sender's fencing token
+    /// (its proof of ownership) is outdated for any one partition, the whole commit fails.
     ///
     /// # Errors
     /// The sender may not commit, this node is not the group's coordinator, or the request timed out.
@@ -121,7 +122,7 @@ impl Broker {
         }
     }
 
-    /// Reads committed offsets for a native client. The read is linearizable.
+    /// Reads committed offsets for a client of Floe's own protocol. The read is linearizable.
     ///
     /// # Errors
     /// This node is not the group's coordinator.
@@ -215,8 +216,8 @@ impl Broker {
     }
 }
 
-/// Asks the coordinator whether the sender may commit these offsets, and returns the identity that the offsets
-/// log checks again.
+/// Asks the group coordinator whether the sender may commit these offsets. Returns the sender's identity, which the
+/// state machine of the offsets log checks again when it applies the commit.
 async fn committer(
     coordinator: &Coordinator,
     group: &GroupName,
@@ -246,14 +247,15 @@ async fn committer(
     }
 }
 
-/// Whether the offsets log refused a command because the group rebalanced after the coordinator had checked it.
+/// Whether `error` means that the consumer group rebalanced between the coordinator's check of a command and the moment
+/// when the command was applied.
 fn is_stale(error: &Error) -> bool {
     use offsets::OffsetsRefusal::{StaleGeneration, StaleMemberEpoch};
     matches!(error, Error::Offsets(refusal)
         if matches!(**refusal, StaleGeneration { .. } | StaleMemberEpoch { .. }))
 }
 
-/// Translates a refusal of the offsets log into the one that a KIP-848 consumer expects.
+/// Translates an error from the state machine of committed offsets into the error that a KIP-848 consumer expects.
 fn consumer_refusal(error: Error) -> Error {
     match &error {
         _ if is_stale(&error) => MemberRefusal::StaleMemberEpoch.into(),
@@ -266,7 +268,7 @@ fn consumer_refusal(error: Error) -> Error {
     }
 }
 
-/// The committed offsets of a group, in the format of the native protocol.
+/// The committed offsets of a consumer group, in the format of Floe's own (native) protocol.
 pub(crate) fn committed(
     coordinator: &Coordinator,
     group: &GroupName,

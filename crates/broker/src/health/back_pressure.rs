@@ -6,7 +6,8 @@ use std::collections::VecDeque;
 const WINDOW_SAMPLES: usize = 10;
 /// Back pressure is sustained if producers waited in at least this many samples of the window.
 const WAITING_SAMPLES_MIN: usize = 8;
-/// A sample counts only if produce requests waited at least this many seconds in total.
+/// A sample counts as showing back pressure only if produce requests waited for at least this many seconds in total
+/// since the previous sample.
 const WAITED_MIN_S: f64 = 0.2;
 
 /// Tracks in which of the latest samples produce requests had to wait.
@@ -17,7 +18,8 @@ pub(super) struct BackPressure {
 }
 
 impl BackPressure {
-    /// Takes the total waiting time since the node started. Returns whether back pressure is sustained.
+    /// Records one sample, and returns whether back pressure is sustained. `waited_total_s` is the total time that
+    /// produce requests have waited since the node started.
     pub(super) fn sample(&mut self, waited_total_s: f64) -> bool {
         let waited_s = waited_total_s - self.waited_total_s;
         self.waited_total_s = waited_total_s;

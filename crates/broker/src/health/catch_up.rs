@@ -22,13 +22,15 @@ use crate::core::Core;
 
 /// The interval between checks while the node is not ready.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval between checks while only partitions without a leader remain.
+/// The interval between checks when the only replicas that still have to catch up belong to partitions without a
+/// leader.
 const LEADERLESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The replicas that have not caught up.
 #[derive(Default)]
 struct Recovery {
-    /// The replicas whose leader has not returned its commit index yet.
+    /// The local replicas that do not know yet how far they must catch up, because their leader has not returned its
+    /// commit index.
     without_target: BTreeSet<RaftGroupId>,
     targets: BTreeMap<RaftGroupId, LogId>,
 }
@@ -36,8 +38,8 @@ struct Recovery {
 /// Runs until every replica has caught up.
 pub(super) async fn run(core: Arc<Core>) {
     let publish = |remaining| *core.health.recovering_replicas.lock() = Some(remaining);
-    // A new disk has nothing to recover: its replicas are either founding members or learners, which vote only
-    // after catching up.
+    // A node with a new disk has nothing to catch up on. Each of its replicas is either an initial member of a new Raft
+    // group or a learner, and a learner becomes a voter only after catching up.
     if core.lifecycle.identity.cluster_id.is_none() {
         publish(0);
         return;
@@ -47,8 +49,9 @@ pub(super) async fn run(core: Arc<Core>) {
     loop {
         let state = core.metadata.state();
         recovery.forget_recovered(&core, &state);
-        // If a partition elects its leader after the node became ready, the node becomes unready again only if that
-        // replica takes more than one interval to catch up.
+        // Count the lagging replicas before asking the leaders for more commit indexes. If a partition elects its
+        // leader after this node became ready, the local replica thus has one check interval to catch up before the
+        // node reports itself as not ready again.
         let overdue = recovery.led_targets(&core, &state);
         let unanswered = recovery.learn_targets(&core, &state).await;
         recovery.forget_recovered(&core, &state);
@@ -84,7 +87,8 @@ impl Recovery {
         // The sender lives in the core.
         drop(unopened.wait_for(|count| *count == Some(0)).await);
         let state = core.metadata.state();
-        // Nothing depends on a replica that is still being moved here.
+        // Skip replicas that a reassignment is still adding to this node, because their Raft groups do not depend on
+        // them yet.
         let sets = state.hosted_by(me).filter(|set| !set.is_adding(me));
         Self {
             without_target: sets.map(|set| set.raft_group).collect(),
@@ -92,7 +96,8 @@ impl Recovery {
         }
     }
 
-    /// Forgets the replicas that reached their target, lead their group, or were removed from this node.
+    /// Stops tracking each replica that has caught up, has become the leader of its Raft group, or was removed from
+    /// this node.
     fn forget_recovered(&mut self, core: &Core, state: &State) {
         let follows = |group: RaftGroupId| {
             let set = state.replica_set(group);
@@ -108,14 +113,15 @@ impl Recovery {
         });
     }
 
-    /// How many replicas have a target and a leader from which they can reach it.
+    /// The number of local replicas that know the commit index they must reach, and have a leader to replicate from.
     fn led_targets(&self, core: &Core, state: &State) -> usize {
         let groups = self.targets.keys();
         let led = groups.filter_map(|&group| reachable_leader(core, state, group));
         led.count()
     }
 
-    /// Requests the missing targets from the peers. Returns the number of replicas whose leader did not respond.
+    /// Asks the peers for the commit index that each local replica must reach, for the replicas that do not know that
+    /// index yet. Returns the number of replicas whose leader did not respond.
     async fn learn_targets(&mut self, core: &Core, state: &State) -> usize {
         // Every peer with a replica is asked, because the leader may have changed a moment ago.
         let mut by_peer: BTreeMap<NodeId, Vec<RaftGroupId>> = BTreeMap::new();
@@ -151,7 +157,8 @@ fn reachable_leader(core: &Core, state: &State, group: RaftGroupId) -> Option<No
     leader.filter(|&leader| core.is_alive(leader))
 }
 
-/// The targets of the groups that `peer` leads; `None` while they are unknown.
+/// Asks `peer` for the commit indexes of the Raft groups that it leads, which the local replicas must reach to count as
+/// caught up. Returns `None` if the indexes are not known yet.
 async fn ask_for_targets(
     core: &Core,
     state: &State,
@@ -162,7 +169,8 @@ async fn ask_for_targets(
         let positions = log_positions::ask(core, peer, groups).await?.into_iter();
         return Some(positions.map(|one| (one.group, one.commit)).collect());
     }
-    // An older build reports only whether any replica on this node lags, and the first release reports nothing.
+    // Older versions of Floe cannot return commit indexes. Such a peer reports only whether any replica on this node
+    // lags, and a peer that runs the first release reports nothing.
     if core.raft.process_at(peer)?.levels.newest >= Level::OPERATIONS {
         let request = ClusterRequest::NodesBehind;
         let reply = core.raft.cluster_call(peer, request, log_positions::ANSWER);

@@ -21,7 +21,8 @@ use crate::core::{Coordinator, Core};
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A committed offset that must be checked with the partition's leader, because no local replica has reached it.
+/// A committed offset that may be beyond the end of the partition's log. No local replica has reached the offset, so
+/// the offset must be compared with the high watermark of the partition's leader.
 struct UnprovenOffset {
     group: GroupName,
     raft_group: RaftGroupId,

@@ -39,7 +39,8 @@ impl Finding {
 }
 
 impl Broker {
-    /// The findings of this node about itself and the cluster, errors first.
+    /// The problems that this node detects in itself and in the cluster, as `floe doctor` reports them. Errors come
+    /// before warnings.
     #[must_use]
     pub fn findings(&self) -> NodeFindings {
         let core = &self.core;

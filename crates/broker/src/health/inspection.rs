@@ -20,7 +20,8 @@ pub struct ReplicatedState {
     pub replica_id: ReplicaId,
     /// The index of the last applied entry.
     pub applied: LogIndex,
-    /// The encoded state. It must be identical on all replicas that have applied the same index.
+    /// The encoded contents of the replica's state machine. The bytes must be identical on all replicas that have
+    /// applied the same log index.
     pub bytes: Vec<u8>,
 }
 
@@ -37,7 +38,7 @@ impl Broker {
         self.core.metadata.state()
     }
 
-    /// How many topics, Raft groups and consumer groups this node has examined to follow the metadata.
+    /// How many topics, Raft groups and consumer groups this node has examined in reaction to metadata changes.
     #[must_use]
     pub fn examined(&self) -> usize {
         self.core.replicas.examined.load(Ordering::Relaxed)
@@ -48,7 +49,8 @@ impl Broker {
     pub fn replicated_states(&self) -> Vec<ReplicatedState> {
         let state_of = |raft: &RaftGroup, bytes: Vec<u8>| {
             let progress = raft.log().progress();
-            // While a snapshot is being installed, the log has already moved past it but the state machine has not.
+            // While a snapshot is being installed, the log already starts after the snapshot, but the state machine has
+            // not been restored from the snapshot yet.
             let is_installing = progress.start.is_some() && progress.durable.is_none();
             let is_whole = !progress.is_damaged && !is_installing;
             Some(ReplicatedState {

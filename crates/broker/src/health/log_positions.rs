@@ -15,7 +15,7 @@ pub(super) const ANSWER: Duration = Duration::from_secs(2);
 /// The maximum number of groups in one request, so that the response fits in a control message.
 const GROUPS_MAX: usize = 8192;
 
-/// The log positions of the given groups that this node leads.
+/// Returns the commit index and high watermark of each Raft group in `groups` that this node leads.
 pub(crate) fn led_here(core: &Core, groups: &[RaftGroupId]) -> Vec<LogPosition> {
     let position = |&group: &RaftGroupId| {
         let raft = core.raft.group(group)?;
@@ -44,7 +44,8 @@ pub(super) fn is_supported_by(core: &Core, node: NodeId) -> bool {
     node == core.config.node_id || process().is_some_and(|it| it.levels.newest >= Level::FIFTH)
 }
 
-/// The log positions of the given groups that `node` leads, or `None` if it does not respond.
+/// Asks `node` for the commit index and high watermark of each given Raft group that it leads. Returns `None` if the
+/// node does not respond.
 pub(super) async fn ask(
     core: &Core,
     node: NodeId,

@@ -35,11 +35,11 @@ pub(crate) use self::log_positions::led_here as log_positions;
 use self::replica_lag::LagTracker;
 use crate::core::Core;
 
-/// The interval between samples. Thresholds count samples instead of time, so that a pause of this process does not
-/// make its peers look unhealthy.
+/// The interval at which this node samples the health of its peers and followers. The health thresholds are numbers of
+/// samples rather than durations, so that a pause of this process does not make its peers look unhealthy.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// A link is reported as down after this many samples without a connection, in addition to the failure detector's
-/// timeout.
+/// The link to a peer is reported as down after the failure detector's timeout has passed and this many further health
+/// samples have found no connection.
 const LINK_DOWN_SAMPLES: u64 = 3;
 /// A report older than this no longer proves that a node is running.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
@@ -99,7 +99,7 @@ impl Core {
         self.is_alive(peer) && self.raft.process_at(peer).is_some()
     }
 
-    /// This node's report, as it is sent to a peer.
+    /// This node's health report, in the form in which it is sent to a peer.
     pub(crate) fn health_report(&self) -> HealthReport {
         let peers = self.peers().into_iter();
         HealthReport {
@@ -108,15 +108,16 @@ impl Core {
         }
     }
 
-    /// Whether this node or one of its peers receives heartbeats from `node`. This is what clients and operators
-    /// see. Code that must reach the node from here uses `is_alive` instead.
+    /// Whether this node or one of its peers receives heartbeats from `node`. Responses to clients and operators use
+    /// this definition of a running node. Code that needs a direct connection from this node to `node` uses `is_alive`
+    /// instead.
     pub(crate) fn is_running(&self, node: NodeId) -> bool {
         if self.is_alive(node) {
             return true;
         }
         let now = self.env.clock.now();
         let silence = self.cluster.peer_facts.silence(node, now);
-        // After this time, every peer would also have noticed a real failure.
+        // If `node` had really failed, every peer would have noticed the failure within this time.
         let noticed_after = 2 * self.config.raft.suspect_after;
         let reports = self.health.reports.read();
         reports.iter().any(|(&witness, received)| {
@@ -153,7 +154,8 @@ impl Core {
             let lags = lagging.contains(&(set.raft_group, node));
             match leader == Some(reporter) {
                 true => lags || (unreachable.contains(&node) && self.is_alive(reporter)),
-                // Use a former leader's report until its successor has taken a sample.
+                // This report is from a node that no longer leads the group. The report is still used, to cover the
+                // time until the new leader has measured the lag of its followers.
                 false => lags && self.is_alive(reporter),
             }
         })

@@ -25,13 +25,14 @@ const MISSES_MAX_UNAVAILABLE: u32 = 2;
 /// A lagging follower counts as in sync again when it needs fewer than this many extra samples to replicate up to
 /// `Follower::target`, the index at which the leader's log ended at an earlier sample.
 const MISSES_TO_REJOIN: u32 = 2;
-/// For how many samples a former leader keeps reporting, which gives its successor time to take over.
+/// For how many samples (one per second) a former leader keeps reporting its lagging followers. This gives the new
+/// leader time to start its own reports.
 const HANDOVER_SAMPLES: u32 = 2;
 
 /// The progress of one follower.
 #[derive(Clone, Copy, Debug)]
 struct Follower {
-    /// The end of the leader's log at an earlier sample.
+    /// The log index that the follower must reach: the index at which the leader's log ended at an earlier sample.
     target: LogIndex,
     /// The number of samples since `target` was set in which the follower had not reached it.
     misses: u32,
@@ -65,9 +66,10 @@ impl Follower {
 struct LedGroup {
     epoch: LeaderEpoch,
     followers: Vec<(NodeId, Follower)>,
-    /// The end of the log, if every follower had reached it at the last sample.
+    /// The index at which the leader's log ended, if every follower had reached that index at the last sample. `None`
+    /// if some follower had not.
     complete_at: Option<LogIndex>,
-    /// Samples since this node last led the group.
+    /// The number of samples taken since this node stopped leading the Raft group.
     samples_unled: u32,
 }
 
@@ -78,7 +80,7 @@ pub(super) struct LagTracker {
 }
 
 impl LagTracker {
-    /// Takes a sample and returns the lagging replicas.
+    /// Samples the progress of the followers in the Raft groups that this node leads, and returns the lagging replicas.
     pub(super) fn sample(&mut self, core: &Core) -> BTreeSet<(RaftGroupId, NodeId)> {
         for led in self.groups.values_mut() {
             led.samples_unled += 1;
@@ -116,7 +118,8 @@ impl LedGroup {
     fn sample(&mut self, core: &Core, group: &RaftGroup) {
         self.samples_unled = 0;
         let end = group.log().last_log_id().unwrap_or_default().index;
-        // Skip idle groups, which are the majority in a large cluster.
+        // Skip a Raft group whose log has not grown since all followers caught up. Most groups in a large cluster are
+        // idle like this.
         if self.complete_at == Some(end) {
             return;
         }

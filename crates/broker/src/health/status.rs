@@ -9,13 +9,14 @@ use serde::Serialize;
 pub enum NotReadyReason {
     /// The node has not joined a cluster.
     NotJoined,
-    /// The cluster is not founded yet, which needs every seed.
+    /// The cluster has not been created yet, because creating it requires a response from every seed node (every
+    /// configured initial member).
     WaitingForSeed {
         /// The seed.
         seed: NodeId,
         /// Its peer address.
         address: String,
-        /// Why this node is still waiting for it.
+        /// Why this node is still waiting for the seed node.
         why: String,
     },
     /// The handshake between this node and a seed was refused.

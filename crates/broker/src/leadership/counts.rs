@@ -35,7 +35,7 @@ impl Core {
         counts
     }
 
-    /// The Raft groups whose local replica knows a different leader than the metadata.
+    /// The Raft groups for which the local replica and the metadata name different leaders.
     pub(crate) fn unreported_leaders(&self, state: &State) -> Vec<RaftGroupId> {
         self.leadership.role_changes.unconfirmed(|group| {
             state.replica_set(group).is_some_and(|set| {

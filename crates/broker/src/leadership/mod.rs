@@ -30,8 +30,8 @@ const RETRY: Duration = Duration::from_millis(50);
 /// Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut unreported: BTreeSet<RaftGroupId> = BTreeSet::new();
-    // At most one report is in flight. Role changes are still handled meanwhile, so that no client request waits
-    // for a report.
+    // At most one leadership report to the controller is in flight at a time. This loop keeps handling Raft role
+    // changes during a report, so that no client request has to wait for the report.
     let mut reporting = FuturesUnordered::new();
     loop {
         let is_waiting = !unreported.is_empty() && reporting.is_empty();
@@ -66,7 +66,8 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Sends one report, and returns the groups to retry if it fails.
+/// Reports to the controller, in one request, that this node leads the given Raft groups. If the request fails, returns
+/// the groups to report again.
 async fn report_all(core: &Core, leaders: Vec<(RaftGroupId, LeaderReport)>) -> Vec<RaftGroupId> {
     let groups = leaders.iter().map(|(group, _)| *group).collect();
     let command = Command::ReportLeaders { leaders };
@@ -80,9 +81,13 @@ async fn report_all(core: &Core, leaders: Vec<(RaftGroupId, LeaderReport)>) -> V
     }
 }
 
-/// Handles a role change. A partition that lost leadership fails its pending appends, because their outcome may
-/// never be known. A replica that stopped because of an error is reopened, or replaced if it is damaged. If the
-/// metadata replica stops, the node fails.
+/// Handles a change of this node's role in a Raft group.
+///
+/// If this node has lost the leadership of a partition, the partition's pending appends fail, because their outcome may
+/// never be known.
+///
+/// If the replica has stopped because of an error, it is reopened, or replaced if it is damaged. The exception is the
+/// metadata replica: if that replica stops, the whole node fails.
 fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
     let role = core.raft.group(group).map(|raft| raft.role());
     if role.is_some_and(|role| role.state == RoleState::Stopped) && !core.stop.is_cancelled() {
@@ -111,7 +116,8 @@ fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
     }
 }
 
-/// The report for a Raft group, if this node leads it and the metadata does not show that yet.
+/// Builds the report that tells the controller that this node leads `group`. Returns `None` if this node is not the
+/// leader, or if the metadata already shows this leadership.
 fn report(core: &Core, state: &State, group: RaftGroupId) -> Option<LeaderReport> {
     if group == RaftGroupId::METADATA {
         return None;

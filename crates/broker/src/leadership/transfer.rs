@@ -28,9 +28,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between transfers that are not urgent. Each transfer blocks writes to its group for a few
 /// milliseconds.
 const MOVE_PAUSE: Duration = Duration::from_millis(50);
-/// The pauses are shortened if many groups are transferred, so that they add up to at most this time.
+/// The maximum total time of the pauses between leadership transfers. If many Raft groups are transferred, each pause
+/// is shortened to stay within this time.
 const ALL_MOVED_WITHIN: Duration = Duration::from_secs(3);
-/// How many leaderships a draining node transfers per check. Moving its replicas takes longer anyway.
+/// How many leaderships a node that is being drained transfers in each periodic check. There is no need to go faster,
+/// because moving the node's replicas takes longer anyway.
 const DRAINED_PER_CHECK: usize = 20;
 
 /// Runs until it is dropped.
@@ -40,8 +42,8 @@ pub(crate) async fn run(core: Arc<Core>) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = fitness(&core);
         if std::mem::replace(&mut before, now) != now {
-            // Notify the peers first, because they would transfer leadership back to a node that they still
-            // consider fit.
+            // Tell the peers first whether this node is able to lead. Otherwise they would transfer leadership back to
+            // this node, based on its outdated status.
             node_facts::broadcast(&core).await;
         }
         if now != Fitness::Fit {
@@ -60,14 +62,15 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Transfers the groups one at a time, so that only one of them blocks its producers at any moment. Stops early if
-/// this node's fitness changes.
+/// Transfers the leadership of the Raft groups one at a time, so that only one group blocks its producers at any
+/// moment. Stops early if this node's ability to lead changes from the value in `begun`.
 async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
     let count = u32::try_from(moves.len()).unwrap_or(u32::MAX);
     let pause = MOVE_PAUSE.min(ALL_MOVED_WITHIN / count);
     let mut moved = 0;
     for (group, _) in moves {
-        // Check again: the target may have fallen behind, or an operator may have chosen a leader in the meantime.
+        // Choose the new leader again: the node chosen earlier may have fallen behind, or an operator may have elected
+        // a leader in the meantime.
         let node = target_leader(core, &core.metadata.state(), group, begun);
         let still_due = Vec::from_iter(node.map(|node| (group, node)));
         let transfer = core.transfer_leaders(still_due);
@@ -83,7 +86,7 @@ async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId
 fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
     let state = core.metadata.state();
     let groups: BTreeSet<RaftGroupId> = match fitness {
-        // A fit node gives up only the groups whose preferred leader is another node.
+        // A healthy node gives up leadership only of the Raft groups whose preferred leader is another node.
         Fitness::Fit => {
             let offsets = state.offsets_partitions();
             let offsets = offsets.map(|one| one.replica_set.raft_group);
@@ -135,7 +138,8 @@ fn first_fit(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> 
     others.find(|&node| can_lead(core, raft, node))
 }
 
-/// The first node that precedes this one in the replica list, can lead the group, and has been running long enough.
+/// Returns the first node in the Raft group's replica list that comes before this node, is able to lead the group, and
+/// has been running long enough since its last restart.
 fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
     let me = core.config.node_id;
     let is_chosen = core
@@ -161,9 +165,11 @@ fn next_controller(core: &Core, state: &State) -> Option<NodeId> {
     first_fit(core, set, raft)
 }
 
-/// A metadata voter that more nodes can reach than this controller. A node that is cut off from the controller
-/// cannot serve new clients, and cannot win an election while the other nodes still reach the controller. Only a
-/// strictly better voter is chosen, so that the role does not move back and forth.
+/// Returns a metadata voter that more nodes can reach than can reach the current controller (this node). The voter must
+/// be strictly better connected, so that the controller role does not move back and forth.
+///
+/// The role is moved because a node that is cut off from the controller cannot serve new clients. That node also cannot
+/// win an election while the other nodes still reach the controller.
 fn better_connected_voter(core: &Core) -> Option<NodeId> {
     let controller = &core.controller;
     let raft = controller.group().filter(|_| controller.is_here())?;
@@ -173,7 +179,8 @@ fn better_connected_voter(core: &Core) -> Option<NodeId> {
         links.iter().filter(ends_here).count()
     };
     let own = broken_at(core.config.node_id);
-    // A node of an older build sends no report, so its links are unknown.
+    // A node that runs an older version of Floe sends no health report, so it is unknown which peers that node can
+    // reach.
     let reports = |node| !core.health.report_of(node).connected.is_empty();
     let voters = raft.voters().into_iter().map(|voter| voter.node_id);
     voters
@@ -187,7 +194,8 @@ fn has_settled(core: &Core, node: NodeId) -> bool {
     known.is_some_and(|known| known.has_settled(probation, core.env.clock.now()))
 }
 
-/// Whether a node is reachable, has not reported itself as unfit, and has nearly caught up with the group's log.
+/// Whether `node` can take over as the leader of the Raft group: the node is reachable, reports itself as able to lead,
+/// and has nearly caught up with the group's log.
 fn can_lead(core: &Core, raft: &RaftGroup, node: NodeId) -> bool {
     let report = core.cluster.peer_facts.get(node);
     let is_fit = core.is_alive(node) && report.is_none_or(|report| report.facts.is_fit);

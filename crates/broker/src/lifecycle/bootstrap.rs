@@ -20,12 +20,12 @@ use crate::metadata::{MetadataMachine, MetadataPublisher, ProposalError};
 use crate::replicas::reconciler;
 use crate::replicas::reconfiguration;
 
-/// The interval between attempts to record the founding of the cluster.
+/// The interval between attempts to write the creation of a new cluster to the metadata log.
 const RETRY: Duration = Duration::from_millis(10);
 /// The interval between attempts to register.
 const REGISTER_RETRY: Duration = Duration::from_millis(100);
-/// A shorter registration timeout, used while this node may be in the wrong cluster so that it detects that
-/// quickly.
+/// A shorter timeout for registering with the controller. It applies while this node may be connected to the wrong
+/// cluster, so that the node detects such a mistake quickly.
 const REGISTER_FIRST: Duration = Duration::from_secs(2);
 
 /// Joins the cluster, then starts the background tasks that follow its metadata.
@@ -47,8 +47,9 @@ pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
     }
 }
 
-/// Checks whether the seeds belong to a different cluster than this data directory. The check must come before the
-/// stored metadata is used, because that would connect the node to the peers of the stored cluster instead.
+/// Checks whether the seed nodes belong to a different cluster than this node's data directory does. The check must run
+/// before the metadata in the directory is used, because that metadata would make the node connect to the peers of the
+/// directory's cluster instead of to the seeds.
 async fn foreign_disk(core: &Core) -> Option<NodeFailure> {
     core.lifecycle.identity.cluster_id?;
     seeds::check(core).await
@@ -71,8 +72,8 @@ async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailu
     }
 }
 
-/// If this node is the first controller, writes the founding of the cluster to the metadata log. This needs a
-/// response from every seed.
+/// If this node is the first controller of a new cluster, writes the creation of the cluster to the metadata log.
+/// Writing that entry requires a response from every seed node.
 async fn complete_founding(core: Arc<Core>) {
     loop {
         if core.metadata.state().formation().is_some() {
@@ -99,7 +100,8 @@ async fn complete_founding(core: Arc<Core>) {
             tokio::time::sleep(RETRY).await;
             continue;
         }
-        // Wait until another node has recorded the founding, or until this node becomes the controller.
+        // Wait until another node has written the creation of the cluster to the metadata log, or until this node
+        // becomes the controller.
         let formed = core
             .metadata
             .wait_for(|view| view.state.formation().is_some());
@@ -115,8 +117,8 @@ async fn founding_command(core: &Core) -> Option<Command> {
     for peer in core.other_seeds() {
         seeds.push(ask_registration(core, peer).await?);
     }
-    // The founding must name the disks that hold the initial metadata replicas. If a seed has a new disk by now,
-    // that disk replaces the old one when the seed registers.
+    // The entry that records the creation of the cluster must name the disks that hold the initial metadata replicas.
+    // If a seed node has had its disk replaced in the meantime, the metadata is updated when that node registers.
     let voters = core.controller.group()?.voters();
     for seed in &mut seeds {
         let voter = voters.iter().find(|voter| voter.node_id == seed.node_id);
@@ -173,8 +175,8 @@ async fn register(core: &Core) -> Result<(), NodeFailure> {
         if let Some(failure) = seeds::check(core).await {
             return Err(failure);
         }
-        // If this disk was replaced, its metadata is no longer updated and may name no controller, so also ask the
-        // seeds.
+        // Also try to register through the seed nodes. If the cluster has replaced this node's disk with another, the
+        // local metadata is no longer updated and may name no controller.
         ask_for_replica(core).await?;
         limit = match reaches_nobody(core) || core.lifecycle.objections.count() > 0 {
             true => REGISTER_FIRST,

@@ -23,7 +23,8 @@ pub(crate) async fn check(config: &NodeConfig, env: &Env) -> Result<(), StartErr
     let (vfs, dir) = (env.vfs.clone(), config.data_dir.clone());
     let node_id = config.node_id;
     let stored = env.spawn.blocking(move || {
-        // If the directory is in use or belongs to another node, opening it later reports that.
+        // Ignore errors here. If the data directory is in use or belongs to another node, the error is reported later,
+        // when the node opens its storage.
         let _lock = vfs.lock(&dir).ok()?;
         let identity = stored_identity(&*vfs, &dir).ok()??;
         if identity.node_id != node_id {
@@ -31,7 +32,8 @@ pub(crate) async fn check(config: &NodeConfig, env: &Env) -> Result<(), StartErr
         }
         Some((identity.cluster_id?, stored_cluster_name(&*vfs, &dir).ok()?))
     });
-    // If the directory cannot be read, opening it later reports the reason.
+    // Ignore errors here. If the data directory cannot be read, the error is reported later, when the node opens its
+    // storage.
     let Ok(Some((ours, name))) = stored.await else {
         return Ok(());
     };
@@ -46,7 +48,8 @@ pub(crate) async fn check(config: &NodeConfig, env: &Env) -> Result<(), StartErr
     }
 }
 
-/// The id of a different cluster, if more than half of the seeds do not belong to `ours`.
+/// Asks the seed nodes which cluster they belong to. If more than half of them report a cluster other than `ours`,
+/// returns that cluster's id.
 async fn cluster_of_most(config: &NodeConfig, env: &Env, ours: ClusterId) -> Option<ClusterId> {
     let others = config.seeds.iter();
     let others = others.filter(|seed| seed.node_id != config.node_id);
@@ -54,7 +57,8 @@ async fn cluster_of_most(config: &NodeConfig, env: &Env, ours: ClusterId) -> Opt
         .map(|seed| connect_client_at(env, Port::Peer, &seed.peer_addr, Some(ours)))
         .collect();
     let mut foreign = 0;
-    // Every other response counts in favor of the directory, including the refusal of a client on the peer port.
+    // Only a `WrongCluster` refusal counts as evidence of a different cluster. Any other response is ignored, including
+    // a seed's refusal to accept a client connection on its peer port.
     while 2 * (foreign + asked.len()) > config.seeds.len() {
         if let Err(ConnectError::Refused(Refusal::WrongCluster { ours: theirs, .. })) =
             asked.next().await?

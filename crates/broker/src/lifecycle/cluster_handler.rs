@@ -20,8 +20,9 @@ use crate::error::Error;
 use crate::health;
 use crate::operations::upgrade;
 
-/// Handles the requests that the Raft layer passes on. It refuses them while the node is starting and after it has
-/// stopped. The reference is weak because the node owns the Raft layer.
+/// Handles the requests from other nodes that are not Raft messages, which the Raft layer passes on. The requests are
+/// refused while the node is starting and after it has stopped. The handler holds only a weak reference to the node,
+/// because the node owns the Raft layer and thus the handler.
 #[derive(Clone, Default)]
 pub(crate) struct PeerRequestHandler {
     core: Arc<OnceLock<Weak<Core>>>,
@@ -99,8 +100,8 @@ impl ClusterHandler for PeerRequestHandler {
     }
 }
 
-/// Proposes a peer's metadata command. An unregistered peer may not know the controller, so its command is
-/// forwarded.
+/// Proposes a metadata command that a peer sent. A peer that has not registered yet may not know which node is the
+/// controller, so this node forwards the commands of such a peer to the controller.
 async fn propose(
     core: &Core,
     from: &PeerIdentity,
@@ -155,8 +156,9 @@ fn seed_state(core: &Core, asked_seeds: &[(floe_model::NodeId, String)]) -> Seed
     }
 }
 
-/// The founding record of this node's cluster, taken from memory, the metadata or the stored metadata replica. It
-/// must be available even during a restart, so that another seed does not found a second cluster.
+/// Returns the record that describes how this node's cluster was created. The record is taken from memory, from the
+/// metadata, or from the metadata replica on disk. It must be available even while this node is restarting, so that
+/// another seed node does not create a second cluster.
 fn founding(core: &Core) -> Option<FoundingRecord> {
     let told = core.lifecycle.founding.lock().clone();
     if told.is_some() {

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::OffsetsMachine;
 
-/// Which data survives on the disk, and which is lost.
+/// The result of restarting a cluster from one surviving disk: which data is kept, and which is lost.
 #[derive(Clone, Debug, Default)]
 pub struct Survival {
     /// The node that the disk belongs to.
@@ -36,8 +36,8 @@ pub struct Survival {
     pub kept: Vec<KeptPartition>,
     /// The partitions without a readable replica on the disk. Their records are lost, and they restart empty.
     pub lost: Vec<(TopicName, PartitionIndex)>,
-    /// The number of offsets partitions that are lost, together with the committed offsets of their consumer
-    /// groups.
+    /// The number of lost offsets partitions (the equivalent of `__consumer_offsets` partitions). The committed offsets
+    /// stored in those partitions are lost too.
     pub coordinators_lost: usize,
     /// Committed offsets that were beyond the end of the surviving log, and are reset to that end.
     pub reset_offsets: Vec<ResetOffset>,
@@ -54,7 +54,7 @@ pub struct ResetOffset {
     pub partition: PartitionIndex,
     /// The offset that the group had committed.
     pub committed: Offset,
-    /// The log end offset, where the group continues.
+    /// The log end offset of the surviving replica, from which the consumer group continues reading.
     pub end: Offset,
 }
 
@@ -107,7 +107,8 @@ pub async fn survive(dir: &Path, env: &Env, is_dry_run: bool) -> Result<Survival
             .iter()
             .any(|&(_, is_recorded)| !is_recorded)
     {
-        // A damaged replica can be replaced only after a checkpoint has recorded the damage, as a shutdown does.
+        // Shut the journal (the write-ahead log) down, which records any detected damage on disk. A damaged replica can
+        // be replaced only after its damage has been recorded.
         journal.shutdown().await?;
         journal = open_stopped(dir, env).await?;
     }
@@ -189,7 +190,8 @@ fn inventory(journal: &Journal, state: &State) -> Survival {
     survival
 }
 
-/// Makes this disk the only member of a partition or an offsets partition, with an empty log if it has none.
+/// Makes the replica on this disk the only member of the Raft group of a partition or an offsets partition. If the disk
+/// has no log for that group, the replica starts with an empty log.
 async fn take_over(
     journal: &Journal,
     state: &mut State,

@@ -97,7 +97,8 @@ pub enum NodeFailure {
         /// The peer's cluster name.
         theirs: String,
     },
-    /// This disk is outdated, because the node has since registered with a different one.
+    /// This node's data directory is outdated, because the same node id has since registered with a different data
+    /// directory.
     #[error(
         "node {node_id} is now registered with disk {theirs}, which replaced this disk, {ours}"
     )]
@@ -108,8 +109,8 @@ pub enum NodeFailure {
         ours: NodeUuid,
         /// The disk that is currently registered for the node.
         theirs: NodeUuid,
-        /// When the current disk was registered, in milliseconds since the Unix epoch. It is unknown if only peers
-        /// reported the conflict.
+        /// When the node's current disk was registered, in milliseconds since the Unix epoch. `None` if this node
+        /// learned of the conflict only from its peers.
         since_ms: Option<i64>,
     },
     /// This disk is new, and another node with the same id is running.
@@ -126,7 +127,7 @@ pub enum NodeFailure {
         /// This node.
         node_id: NodeId,
     },
-    /// The cluster is not founded yet, and a peer is configured with different seeds.
+    /// The cluster has not been created yet, and a peer is configured with a different list of seed nodes.
     #[error("node {peer} is configured with different seeds")]
     SeedsDiffer {
         /// The peer.
@@ -150,7 +151,8 @@ pub enum NodeFailure {
         /// Why.
         refusal: floe_metadata::MetadataRefusal,
     },
-    /// This node lost its disk and founded a new cluster, but members of its former cluster are trying to reach it.
+    /// This node lost its disk and created a new, empty cluster, but members of its former cluster are trying to reach
+    /// it.
     #[error(
         "this node founded an empty cluster, but members of cluster {theirs} expect one of their nodes at its address"
     )]

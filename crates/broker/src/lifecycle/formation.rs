@@ -19,15 +19,18 @@ use crate::NodeFailure;
 use crate::core::Core;
 use crate::lifecycle::seeds;
 
-/// The maximum number of metadata voters. With fewer seeds, the largest possible odd number of them vote.
+/// The maximum number of voters in the metadata quorum. If there are fewer seed nodes than this, the number of voters
+/// is the largest odd number that the seeds can provide.
 const VOTERS_MAX: usize = 5;
 /// The interval between rounds of seed probes.
 const POLL: Duration = Duration::from_millis(10);
 /// The timeout of a request to one node.
 const ANSWER: Duration = Duration::from_secs(1);
-/// How long a node without other seeds waits to be contacted by an existing cluster before it founds a new one.
+/// How long a node that is configured without other seed nodes waits to be contacted by an existing cluster. After this
+/// time, the node creates a new cluster.
 const CALL_LIMIT: Duration = Duration::from_secs(2);
-/// How long the founder waits until the other seeds are ready to vote for it.
+/// How long the node that creates a new cluster waits for the other seed nodes to be ready to vote in the first
+/// election.
 const READY: Duration = Duration::from_secs(1);
 
 /// Founds or joins the cluster, and returns this node's replica of the metadata group.
@@ -77,8 +80,11 @@ async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
     Ok(None)
 }
 
-/// A node without other seeds may have belonged to a cluster before it lost its disk. That cluster's nodes
-/// reconnect at least once a second, so the node waits for them and joins instead of founding a second cluster.
+/// Waits briefly for a member of an existing cluster to contact this node.
+///
+/// A node that is configured without other seed nodes may have belonged to a cluster before it lost its disk. The
+/// members of that cluster try to reconnect at least once a second, so waiting lets the node rejoin instead of creating
+/// a second cluster.
 async fn wait_for_caller(core: &Core) {
     let mut caller = core.raft.caller();
     let called = caller.wait_for(Option::is_some);
@@ -96,9 +102,9 @@ async fn wait_for_caller(core: &Core) {
     core.raft.set_peers(core.seed_peers());
 }
 
-/// Stops a node that has just founded a single-node cluster if members of another cluster try to reach it. The node
-/// has then lost its disk, and clients could mistake the new, empty cluster for the real one. The node stops only
-/// while the new cluster has no data.
+/// Stops this node if it has just created a single-node cluster and members of another cluster try to reach it. Such
+/// attempts mean that the node belonged to the other cluster and lost its disk, so clients could mistake the new, empty
+/// cluster for the real one. The node is stopped only while the new cluster has no data.
 pub(crate) async fn watch_for_seekers(core: Arc<Core>) {
     if !core.other_seeds().is_empty() {
         return;
@@ -106,7 +112,8 @@ pub(crate) async fn watch_for_seekers(core: Arc<Core>) {
     let ours = core.journal.identity().cluster_id;
     let (mut sought_by, mut caller) = (core.raft.sought_by(), core.raft.caller());
     while core.has_just_founded() {
-        // A peer that connected before this node had a cluster id was accepted, so check its cluster id too.
+        // A peer that connected before this node had a cluster id was accepted without a comparison of cluster ids, so
+        // compare that peer's cluster id now.
         let called = caller
             .borrow_and_update()
             .as_ref()
@@ -193,8 +200,9 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<RaftGroup
         founders,
     };
     *core.lifecycle.founding.lock() = Some(founding.clone());
-    // The other seeds learn of the founding with their next probe. An election that starts before they can vote
-    // wastes one election timeout, so wait for them, but no longer than that.
+    // Wait until the other seed nodes have learned of the new cluster, which they do the next time they probe this
+    // node. An election that starts before they can vote wastes one election timeout, so this wait is limited to that
+    // same time.
     drop(tokio::time::timeout(READY, others_ready(core, &founding)).await);
     Ok(spec(core, ReplicaId(1), &founding))
 }

@@ -150,7 +150,7 @@ impl Node {
             .map(|failure| failure.clone());
         match failed {
             Ok(Some(failure)) => failure,
-            // The channel cannot close, because this node holds the core that owns the sender.
+            // The channel cannot close, because `self` keeps alive the `Core` that owns the sender.
             Ok(None) | Err(_) => std::future::pending().await,
         }
     }
@@ -229,7 +229,10 @@ fn check(config: &NodeConfig) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Returns the listener, unless binding failed or its address is a wildcard without an advertised address.
+/// Checks that others can connect to a newly bound listener, and returns the listener.
+///
+/// Returns an error if binding failed. A listener on a wildcard address such as `0.0.0.0` needs an `advertised`
+/// address, so a missing one is an error too.
 fn reachable(
     bound: io::Result<Box<dyn Listener>>,
     addr: &str,
@@ -248,8 +251,9 @@ fn reachable(
     Ok(listener)
 }
 
-/// The node's registration. Each address is the advertised one if set, otherwise the configured one, or the bound
-/// one if the configured port is 0.
+/// Builds the registration that this node sends to the controller. For each listener, the registration contains the
+/// advertised address if one is set, and otherwise the configured listen address. If the configured port is 0, the
+/// address that was actually bound is used.
 fn registration(
     config: &NodeConfig,
     stored: &NodeIdentity,

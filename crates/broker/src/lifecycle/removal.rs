@@ -29,7 +29,8 @@ async fn removed_from_metadata(core: &Core) -> NodeFailure {
     NodeFailure::Removed { node_id, node_uuid }
 }
 
-/// Registers again whenever the local metadata cannot be confirmed, and returns when the registration is refused.
+/// Returns once the cluster refuses this node's registration. The node tries to register again whenever it fails to
+/// confirm with the controller that its local metadata is current.
 async fn registration_refused(core: &Core) -> NodeFailure {
     loop {
         tokio::time::sleep(core.config.controller.succeeded_after).await;

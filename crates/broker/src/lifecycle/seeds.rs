@@ -16,13 +16,13 @@ use crate::{NodeFailure, NotReadyReason};
 
 /// The timeout of a probe.
 const ANSWER: Duration = Duration::from_secs(1);
-/// How long a conflict with another process of this node is tolerated. Peers consider a process that has just
-/// exited to be running until its connections time out.
+/// How long this node tolerates reports that another process is running with its node id. Such reports are expected
+/// just after a restart, because peers consider the old process to be running until its connections time out.
 const REPLACED_LIMIT: Duration = Duration::from_secs(3);
 /// Missing seeds are logged only after this delay, because nodes that start together need a moment to connect.
 const MISSING_LOGGED_AFTER: Duration = Duration::from_secs(2);
 
-/// A seed that this node needs in order to found or join a cluster.
+/// A seed node (a configured initial member) whose response this node needs in order to create or join a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AwaitedSeed {
     pub(crate) seed: NodeId,
@@ -53,7 +53,8 @@ pub(crate) async fn ask(core: &Core, seed: NodeId) -> Option<SeedState> {
     state
 }
 
-/// Records whether a seed responded. While the founding waits for the seed, each new cause is logged once.
+/// Records whether a seed node responded to a probe. While the creation of the cluster is waiting for that seed, each
+/// new reason for the missing response is logged once.
 fn note_answer(core: &Core, seed: NodeId, has_answered: bool) {
     let missing_seeds = &core.health.missing_seeds;
     if has_answered {
@@ -76,9 +77,10 @@ fn note_answer(core: &Core, seed: NodeId, has_answered: bool) {
     }
 }
 
-/// The seeds that keep this node from founding or joining a cluster.
+/// The seed nodes that this node is still waiting for before it can create or join a cluster.
 pub(crate) fn awaited(core: &Core) -> Vec<AwaitedSeed> {
-    // The first controller needs another response from every seed in order to record the founding.
+    // The first controller of a new cluster needs one more response from every seed node before it can write the
+    // creation of the cluster to the metadata log.
     let is_founding = core.controller.is_here() && core.metadata.state().formation().is_none();
     if core.journal.identity().cluster_id.is_some() && !is_founding {
         return Vec::new();
@@ -124,7 +126,8 @@ pub(crate) async fn check(core: &Core) -> Option<NodeFailure> {
     None
 }
 
-/// The failure with which this node must stop, if the latest responses of a majority of the seeds refuse it.
+/// Returns the error with which this node must stop, if a majority of the seed nodes refused this node in their latest
+/// responses.
 pub(crate) fn verdict(core: &Core) -> Option<NodeFailure> {
     let now = core.env.clock.now();
     let by_seed = core.lifecycle.objections.all();
@@ -142,7 +145,8 @@ pub(crate) fn verdict(core: &Core) -> Option<NodeFailure> {
     failures.pop().filter(|_| is_most)
 }
 
-/// Refusals and missing seeds, as reasons not to be ready.
+/// The reasons why this node is not ready that concern seed nodes: seeds that refuse this node, and seeds that do not
+/// respond.
 pub(crate) fn reasons(core: &Core) -> Vec<NotReadyReason> {
     let by_seed = core.lifecycle.objections.all();
     let reason = |(seed, Objection { refusal, .. }): (NodeId, Objection)| {
@@ -158,8 +162,9 @@ pub(crate) fn reasons(core: &Core) -> Vec<NotReadyReason> {
     refusals.chain(awaited.into_iter().map(waiting)).collect()
 }
 
-/// The failure that a refused handshake means for this node, or `None` if the refusal does not indicate a fault of
-/// this node. Either side may have refused the handshake.
+/// Converts a refused handshake between this node and `seed` into the error with which this node should stop. Returns
+/// `None` if the refusal does not indicate a fault of this node. The refusal may have come from either of the two
+/// nodes.
 fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> {
     let node_id = core.config.node_id;
     match refusal {
@@ -228,7 +233,8 @@ pub(crate) fn rejected(core: &Core, refusal: floe_metadata::MetadataRefusal) -> 
             theirs: current,
             since_ms: Some(since_ms),
         },
-        // The disk was retired without a replacement, so its node was removed.
+        // The metadata lists this node's disk as retired and names no replacement disk, which means that the node was
+        // removed from the cluster.
         floe_metadata::MetadataRefusal::RetiredDisk { .. } => {
             NodeFailure::Removed { node_id, node_uuid }
         }

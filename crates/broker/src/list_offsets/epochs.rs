@@ -20,9 +20,10 @@ pub struct EpochEnd {
 }
 
 impl Broker {
-    /// Where the epoch `asked` ended; `None` if it is newer than the leader's epoch. The result is never below
-    /// an offset that a consumer has received, because the leader has applied all earlier commits and confirms
-    /// its leadership first.
+    /// Returns the end offset of the leader epoch `asked`, or `None` if `asked` is newer than the leader's epoch.
+    ///
+    /// The result is never below an offset that a consumer has received, because the leader has applied all earlier
+    /// commits and confirms its leadership before it responds.
     ///
     /// # Errors
     /// This node is not the confirmed leader of the partition, or `current` is not its epoch.
@@ -38,9 +39,11 @@ impl Broker {
         Ok(end_of_epoch(&partition.epochs(), epoch, end, asked))
     }
 
-    /// Where a consumer's log diverges from the leader's, given that its last record before `offset` has the
-    /// epoch `last`. Returns `None` if they agree, which needs no confirmation because the leader's epochs are
-    /// committed. A divergence is reported only after a majority has confirmed the leadership.
+    /// Returns the point at which the records that a consumer has read diverge from the leader's log. `last` is the
+    /// leader epoch of the consumer's last record before `offset`.
+    ///
+    /// Returns `None` if there is no divergence. That result is based only on committed epochs, so the leadership is
+    /// not confirmed for it. A divergence is reported only after a majority has confirmed that this node still leads.
     ///
     /// # Errors
     /// This node is not the confirmed leader of the partition, or `last` is newer than its epoch.

@@ -118,8 +118,8 @@ async fn first_kept_at(
     }
 }
 
-/// Finds the first record with the largest timestamp. It starts from the largest timestamp in the written
-/// segments and searches for later ones until there is none.
+/// Finds the first record with the largest timestamp in the log. The search starts with the largest timestamp in the
+/// segment files, and then looks for records with later timestamps until it finds no more.
 pub(super) async fn largest(partition: &Partition) -> Result<Option<FoundOffset>, Error> {
     let mut sought_ms = latest_written(partition).await?;
     let mut largest = None;
@@ -143,8 +143,8 @@ pub(super) async fn largest(partition: &Partition) -> Result<Option<FoundOffset>
     Ok(largest)
 }
 
-/// The largest timestamp in the written segments, ignoring deleted records. If the log starts inside a
-/// segment, the rest of that segment is scanned.
+/// The largest timestamp in the partition's segment files, ignoring records below the log start offset. If the log
+/// start offset lies inside a segment, the remaining records of that segment are scanned.
 async fn latest_written(partition: &Partition) -> Result<i64, Error> {
     let (log, start) = (partition.log(), partition.log_start_offset());
     let segments = log.segments();

@@ -17,14 +17,16 @@ use super::controller_client::ControllerClient;
 use crate::error::Error;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
-/// A round that takes longer than this fails, and its callers can retry.
+/// The timeout of one round trip to the controller that confirms the local metadata is current. After a timeout, the
+/// waiting callers get an error and can retry.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default)]
 struct Rounds {
     /// Number of rounds begun.
     begun: u64,
-    /// The number of the last finished round. `state` is its result.
+    /// The sequence number of the last finished round trip to the controller. `state` holds the result of that round
+    /// trip.
     ended: u64,
     state: Option<Arc<State>>,
 }
@@ -54,7 +56,8 @@ impl Confirmer {
             Ok(Err(_)) | Err(_) => Err(Error::NotController(None)),
         }
     }
-    /// Runs a round whenever a caller is waiting. Runs until it is dropped.
+    /// Makes a round trip to the controller whenever a caller is waiting for confirmation that the local metadata is
+    /// current. Runs until the future is dropped.
     pub(crate) async fn run(&self, controller: &ControllerClient) {
         loop {
             self.wanted.notified().await;

@@ -117,8 +117,9 @@ impl ControllerClient {
         self.propose_encoded(bytes.into(), timeout).await
     }
 
-    /// Refuses a command above the cluster's feature level before it is sent. A controller that runs an older build
-    /// could not decode the command, and so could not explain why it refuses it.
+    /// Refuses a command that requires a higher feature level than the cluster has, before the command is sent. The
+    /// check is made on the sending node because a controller that runs an older build could not decode the command,
+    /// and so could not report a useful error.
     async fn check_level(&self, command: &Command, timeout: Duration) -> Result<(), ProposalError> {
         let wanted = command.level();
         if wanted <= self.view.state().level() {
@@ -153,7 +154,7 @@ impl ControllerClient {
         }
     }
 
-    /// Proposes an encoded command until its outcome is known; the caller bounds the time.
+    /// Proposes an encoded metadata command, and retries until the outcome is known. The caller must apply a timeout.
     pub(crate) async fn propose_bytes(&self, command: &Bytes) -> Result<(LogIndex, Bytes), Error> {
         loop {
             match self.propose_once(command).await {
@@ -217,7 +218,7 @@ impl ControllerClient {
         }
     }
 
-    /// The metadata group as its leader sees it.
+    /// Asks the controller for the state of the metadata Raft group.
     pub(crate) async fn describe(&self) -> Result<MetadataGroup, Error> {
         let leader = self.leader().ok_or(Error::NotController(None))?;
         if leader == self.node_id {

@@ -1,4 +1,5 @@
-//! Connects the metadata state machine to Raft, and publishes a new view after every applied entry.
+//! Connects the metadata state machine to Raft, and publishes the updated metadata to the node's other tasks after
+//! every applied entry.
 
 use std::sync::Arc;
 
@@ -11,8 +12,9 @@ use floe_record::{Entry, EntryBody};
 use super::sessions::{extend_to_deleted_users, requested_revocations, snapshot_revocations};
 use super::view::{MetadataPublisher, MetadataWatch};
 
-/// Handles an entry that this build cannot decode. At feature level 1 the entry is skipped, as in the first
-/// release. At higher levels it was written by a newer build, and a replica that skipped it would silently diverge.
+/// Handles a log entry that this build cannot decode. At feature level 1 the entry is skipped, as in the first release
+/// of Floe. At higher feature levels the replica must stop instead: a newer build wrote the entry, and skipping it
+/// would make this replica silently diverge from the others.
 ///
 /// # Errors
 /// The replica must stop before the entry.
@@ -30,8 +32,9 @@ fn skip_or_stop_at(level: Level, entry: &Entry, reason: &str) -> Result<(), Unre
     Ok(())
 }
 
-/// Like `skip_or_stop_at`, for Raft groups other than the metadata group. Their logs do not record the feature
-/// level, so the current one is used.
+/// Skips a log entry that this build cannot decode, or returns an error to stop the replica, as `skip_or_stop_at` does.
+/// This variant is for Raft groups other than the metadata group. The logs of those groups do not record the feature
+/// level, so the cluster's current level is used.
 pub(crate) fn skip_or_stop(
     metadata: &MetadataWatch,
     entry: &Entry,
@@ -88,7 +91,7 @@ impl StateMachine for MetadataMachine {
             EntryBody::Data(_) | EntryBody::Blank | EntryBody::Membership(_) => Bytes::new(),
         };
         let publish = || self.publisher.applied(entry.index, Arc::clone(&self.state));
-        // A refused or repeated command leaves the version unchanged.
+        // The version of the users and ACLs is unchanged if the command was refused or was a repetition.
         if self.state.access().version() == access_version {
             publish();
         } else {

@@ -16,10 +16,11 @@ use floe_access::{Access, AccessEdit, Mechanism, Session, UserName};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// A session and the way to notify its connection.
+/// An authenticated client session, with the means to notify the client's connection when the session ends.
 pub(crate) struct TrackedSession {
     pub(crate) session: Arc<Session>,
-    /// The SASL mechanism whose credential must continue to exist, if the client chose one.
+    /// The SASL mechanism that the client authenticated with, if the client chose one. The session ends when the user's
+    /// credential for this mechanism is deleted.
     pub(crate) mechanism: Option<Mechanism>,
     pub(crate) ended: CancellationToken,
 }
@@ -31,7 +32,8 @@ impl TrackedSession {
     }
 }
 
-/// A user's sessions that must end: those of one mechanism, or all.
+/// Identifies the sessions of a user that must end: the sessions that authenticated with the given SASL mechanism, or
+/// all sessions if the mechanism is `None`.
 pub(crate) type Revocation = (UserName, Option<Mechanism>);
 
 /// The open sessions of this node.
@@ -84,8 +86,8 @@ impl Sessions {
     }
 }
 
-/// The sessions that `edits` revoke. Removing a credential as part of a password change revokes none, because a
-/// password change leaves connections open.
+/// Returns the client sessions that must end because of `edits`. Removing a credential as part of a password change
+/// ends no sessions, because a password change leaves connections open.
 pub(crate) fn requested_revocations(edits: &[AccessEdit]) -> Vec<Revocation> {
     let with_new_password = edits.iter().filter_map(|edit| match edit {
         AccessEdit::SetPassword { user, .. } => Some(user),
@@ -102,7 +104,8 @@ pub(crate) fn requested_revocations(edits: &[AccessEdit]) -> Vec<Revocation> {
     revocations.collect()
 }
 
-/// Extends revocations to all sessions of users who have no credential left. Kafka's API deletes a user that way.
+/// Widens each revocation to all of the user's sessions if the user has no credential left in `after`. Kafka's API
+/// deletes a user by deleting all of the user's credentials.
 pub(crate) fn extend_to_deleted_users(revocations: &mut [Revocation], after: &Access) {
     for (user, mechanism) in revocations {
         if after.user(user).is_none_or(|user| user.records.is_empty()) {
@@ -111,7 +114,8 @@ pub(crate) fn extend_to_deleted_users(revocations: &mut [Revocation], after: &Ac
     }
 }
 
-/// The users who may have been deleted between two states.
+/// Returns the sessions to end when a snapshot replaces the users in `before` with those in `after`: the sessions of
+/// every user who may have been deleted in between.
 pub(crate) fn snapshot_revocations(before: &Access, after: &Access) -> Vec<Revocation> {
     let changed = before.users().filter(|(name, user)| {
         let now = after.user(name);

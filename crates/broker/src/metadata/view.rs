@@ -19,14 +19,15 @@ pub(crate) struct MetadataView {
     pub(crate) state: Arc<State>,
 }
 
-/// The sending side, which the metadata state machine owns.
+/// The sending side of the channel that publishes the local metadata to other tasks. The metadata state machine owns
+/// this value.
 pub(crate) struct MetadataPublisher {
     view: watch::Sender<MetadataView>,
     access: Arc<KnownPhase>,
     pub(super) sessions: Arc<Sessions>,
 }
 
-/// Reads the newest view. Clones are independent readers.
+/// Reads the newest metadata that this node has applied. Clones are independent readers.
 #[derive(Clone)]
 pub(crate) struct MetadataWatch(
     watch::Receiver<MetadataView>,
@@ -34,9 +35,11 @@ pub(crate) struct MetadataWatch(
     Arc<Sessions>,
 );
 
-/// The access phase and whether any quota is set, cached because every request needs them. The phase is unknown
-/// until the local metadata is known to be current, because authentication may have become required while this node
-/// was offline.
+/// Caches two values that every request needs: the access phase (whether the cluster requires authentication and
+/// enforces ACLs), and whether any quota is set.
+///
+/// After a start, the phase counts as unknown until the local metadata is known to be current, because authentication
+/// may have become required while this node was offline.
 #[derive(Default)]
 struct KnownPhase {
     phase: AtomicU8,
@@ -50,7 +53,8 @@ impl KnownPhase {
     const OPEN: u8 = 1;
     const PREPARED: u8 = 2;
     const CLOSED: u8 = 3;
-    /// A flag that is combined with one of the phases above.
+    /// The bit that means that at least one quota is set. It is stored in `phase` together with one of the values
+    /// above.
     const HAS_QUOTAS: u8 = 4;
 
     fn set(&self, state: &State) {
@@ -85,7 +89,8 @@ impl KnownPhase {
     }
 }
 
-/// A publisher with an empty state and its first reader.
+/// Creates the channel that publishes the local metadata, starting with empty metadata. Returns the sending side and
+/// the first reader.
 pub(crate) fn publisher() -> (MetadataPublisher, MetadataWatch) {
     let (view, receiver) = watch::channel(MetadataView::default());
     let access = Arc::new(KnownPhase::default());
@@ -106,8 +111,8 @@ impl MetadataPublisher {
         self.view.send_replace(MetadataView { applied, state });
     }
 
-    /// Publishes a state that was restored from a snapshot. The applied index is updated only with the next entry,
-    /// so tasks that wait for an index keep waiting until then.
+    /// Publishes metadata that was restored from a Raft snapshot. The published applied index is updated only when the
+    /// next entry is applied, so tasks that wait for an index keep waiting until then.
     pub(crate) fn restored(&self, state: Arc<State>) {
         self.access.set(&state);
         self.view.send_modify(|view| view.state = state);
@@ -115,7 +120,8 @@ impl MetadataPublisher {
 }
 
 impl MetadataWatch {
-    /// Whether the cluster is open, prepared or closed, or `None` while that is unknown.
+    /// The cluster's access control mode: open (ACLs are not checked), prepared (ACLs are checked but not enforced) or
+    /// closed (authentication and ACLs are enforced). `None` while the mode is unknown.
     pub(crate) fn access_phase(&self) -> Option<Phase> {
         self.1.get()
     }
@@ -130,7 +136,8 @@ impl MetadataWatch {
         self.1.has_quotas()
     }
 
-    /// Marks the local users and ACLs as current, so that `access_phase` starts returning the phase.
+    /// Marks the local copy of the users and ACLs as current. From then on, `access_phase` returns the cluster's access
+    /// control mode instead of `None`.
     pub(crate) fn trust_access(&self) {
         self.1.is_trusted_flag.store(true, Ordering::Release);
         self.1.is_trusted.send_replace(true);
@@ -159,12 +166,13 @@ impl MetadataWatch {
         self.0.borrow().clone()
     }
 
-    /// Returns the newest state and marks it as seen by this reader.
+    /// Returns the newest local metadata, and marks that version as seen by this reader.
     pub(crate) fn seen(&mut self) -> Arc<State> {
         Arc::clone(&self.0.borrow_and_update().state)
     }
 
-    /// Waits for a view that this reader has not seen. It never completes after the publisher is dropped.
+    /// Waits for a version of the metadata that this reader has not seen. The future never completes if the publisher
+    /// has been dropped.
     pub(crate) async fn changed(&mut self) -> Arc<State> {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;
@@ -172,8 +180,8 @@ impl MetadataWatch {
         Arc::clone(&self.0.borrow_and_update().state)
     }
 
-    /// Waits until `wanted` returns true. It never completes after the publisher is dropped, so callers must apply
-    /// a timeout.
+    /// Waits until `wanted` returns true for the local metadata. The future never completes if the publisher has been
+    /// dropped, so callers must apply a timeout.
     pub(crate) async fn wait_for(&self, wanted: impl Fn(&MetadataView) -> bool) -> MetadataView {
         let mut receiver = self.0.clone();
         let found = receiver

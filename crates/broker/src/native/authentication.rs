@@ -1,4 +1,5 @@
-//! Authenticates one native connection: finds the credential for its claim, audits failures, and opens the session.
+//! Authenticates one connection of Floe's own (native) protocol: finds the credential of the identity that the client
+//! claims, writes failures to the audit log, and opens the session.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +19,8 @@ use crate::security::authentication::found;
 
 /// How long an anonymous client waits for this node to learn whether the cluster requires authentication.
 const PHASE_LIMIT: Duration = Duration::from_secs(1);
-/// Nodes send their status every few seconds, so an older console credential belongs to a node that is gone.
+/// The maximum age at which the credential of another node's web console is accepted. Each node sends that credential
+/// with its status every few seconds, so an older credential belongs to a node that is gone.
 const CONSOLE_RECORD_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The authentication state of one connection.
@@ -40,7 +42,8 @@ impl ConnectionGate {
         }
     }
 
-    /// Creates the service for a client that passed the handshake. `ended` is cancelled when its session ends.
+    /// Creates the request handler for a client that passed the handshake. The token `ended` is cancelled when the
+    /// client's session ends.
     pub(crate) fn admit(
         &self,
         caller: Caller,
@@ -62,7 +65,8 @@ impl ConnectionGate {
         let is_failure = match error {
             HandshakeError::Refused(Refusal::LoginRequired | Refusal::TlsRequired)
             | HandshakeError::Tls(TlsError::Certificate(_)) => true,
-            // A wrong proof was audited when it was checked.
+            // If a credential was looked up, the client's wrong SCRAM proof was already written to the audit log when
+            // the proof was checked.
             HandshakeError::Refused(Refusal::LoginFailed) => self.credential.get().is_none(),
             _ => false,
         };
@@ -76,7 +80,8 @@ impl ConnectionGate {
         broker.audit_failed_authentication(Protocol::Native, self.address, user, reason);
     }
 
-    /// The SCRAM record of a node's console secret, if that node is a current member of the cluster.
+    /// The SCRAM record that verifies the secret with which the web console of `node` authenticates. Returns `None`
+    /// unless `node` is a current member of the cluster.
     fn console_record(&self, node: NodeId) -> Option<ScramRecord> {
         let core = &self.broker.core;
         if node == core.config.node_id {
@@ -101,7 +106,8 @@ impl ClientGate for ConnectionGate {
             let phase = tokio::time::timeout(PHASE_LIMIT, self.broker.known_access_phase());
             match phase.await {
                 Ok(phase) => Some(phase != Phase::Closed),
-                // Until the phase is known, the client may only describe the cluster.
+                // This node does not know yet whether the cluster requires authentication. Until it knows, an anonymous
+                // client may at most describe the cluster.
                 Err(_) => self.broker.allows_anonymous_describe().then_some(true),
             }
         })
@@ -122,7 +128,7 @@ impl ClientGate for ConnectionGate {
                 let is_known = true;
                 (Mechanism::ScramSha256, FoundRecord { record, is_known })
             }
-            // No user can have this name, so the lookup returns a decoy record.
+            // No user can have this name, so the lookup returns a fake SCRAM record, as it does for any unknown user.
             None => of_user(UserName::ANONYMOUS),
         };
         let (mechanism, found) = match claim {
@@ -161,7 +167,8 @@ impl ClientGate for ConnectionGate {
                     let reason = format!("the console secret of node {node} is wrong or unknown");
                     self.audit(Some(user), &reason);
                     self.broker.pause().await;
-                    // The node may have restarted, and its new record may arrive in a moment.
+                    // The rejection is not final: the console's node may have restarted with a new secret, and the
+                    // SCRAM record for that secret may arrive in a moment.
                     false
                 }
             }

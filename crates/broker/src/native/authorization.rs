@@ -28,7 +28,8 @@ use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
 use crate::{AuditedChange, Authorization, Broker, OpenSession, ProducerAccount, SESSION_ENDED};
 
-/// The service of one native connection, with the principal that it authenticated as.
+/// Handles the requests of one connection of Floe's own (native) protocol, on behalf of the principal that the client
+/// authenticated as.
 #[derive(Clone)]
 pub(crate) struct ClientService {
     broker: Broker,
@@ -40,7 +41,7 @@ pub(crate) struct ClientService {
     pub(crate) producer: Arc<ProducerAccount>,
     pub(crate) read_gate: ReadGate,
     session: Option<Arc<OpenSession>>,
-    /// The port's TLS settings, if the user authenticated without TLS.
+    /// The TLS settings of the listener, if the listener offers TLS but the user authenticated without it.
     unused_tls: Option<Arc<dyn Tls>>,
 }
 
@@ -101,7 +102,7 @@ impl ClientService {
         AuditedChange::begin(&self.principal, action, resource)
     }
 
-    /// A topic as the audit log names it.
+    /// The name under which a topic appears in the audit log.
     pub(crate) fn topic_resource(&self, id: TopicId) -> String {
         match self.broker.core.metadata.state().topic(&id) {
             Some(topic) => Resource::Topic(topic.name.as_str()).to_string(),
@@ -109,8 +110,8 @@ impl ClientService {
         }
     }
 
-    /// Runs a long poll, and withholds the records of topics that the client lost the permission to read
-    /// during the wait.
+    /// Runs a fetch that may wait for new records. If the client loses the permission to read a topic during the wait,
+    /// the records of that topic are withheld.
     pub(crate) async fn while_readable(
         &self,
         keys: Vec<PartitionKey>,
@@ -145,7 +146,7 @@ impl ClientService {
         self.principal.name()
     }
 
-    /// Returns the broker for a request that every admitted client may make.
+    /// Returns the broker without an ACL check, for requests that every client with an accepted connection may make.
     pub(crate) fn for_all(&self) -> &Broker {
         &self.broker
     }
@@ -197,8 +198,8 @@ impl ClientService {
         Ok(&self.broker)
     }
 
-    /// Returns the broker and the principal for changes of users and ACLs, which the broker authorizes edit by
-    /// edit.
+    /// Returns the broker and the client's principal without an ACL check, for requests that change users and ACLs. The
+    /// broker itself authorizes each change in such a request.
     pub(crate) fn for_edits(&self) -> (&Broker, &Principal) {
         (&self.broker, &self.principal)
     }
@@ -299,8 +300,8 @@ impl ClientService {
         Ok(&self.broker)
     }
 
-    /// Serves the parts of a request for whose topics the client is authorized, and builds the replies to the
-    /// others with `refuse`. The replies are in the order of the parts.
+    /// Serves a request that has several parts, each for one topic. Parts whose topic the client is authorized for are
+    /// served normally. For every other part, `refuse` builds the reply. The replies are in the order of the parts.
     pub(crate) async fn by_part<P, R, F>(
         &self,
         operation: Operation,
@@ -456,7 +457,8 @@ pub(crate) fn to_create(name: &TopicName) -> [RequiredPermission<'_>; 2] {
     ]
 }
 
-/// The permissions that allow requesting a producer id. One is enough, and a denial names the first.
+/// The permissions that allow requesting a producer id. Any one of them is enough. If the client has none, the error
+/// names the first permission in this list.
 pub(crate) const TO_PRODUCE: [RequiredPermission<'static>; 2] = [
     RequiredPermission::OnAny(Operation::Write, ResourceKind::Topic),
     RequiredPermission::On(Operation::IdempotentWrite, Resource::Cluster),

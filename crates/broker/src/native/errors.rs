@@ -12,7 +12,8 @@ use floe_rpc::{Excerpt, Failure, FailureDetail, RecordPlaces};
 use crate::error::{BatchFault, Error, RecordFault};
 
 impl Error {
-    /// The error code that native clients receive. The metrics use it as a label for all protocols.
+    /// The error code that clients of Floe's own (native) protocol receive. The metrics use this code as a label for
+    /// errors of all protocols.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -53,7 +54,7 @@ impl From<Error> for Failure {
         let (code, leader) = (error.code(), error.leader().cloned());
         let detail = match error {
             Error::FromPeer(failure) => return failure,
-            // Released clients recognize a denial by the prefix that this constructor adds.
+            // Released clients recognize an authorization error by the message prefix that `denied` adds.
             Error::Denied(text) => return Self::denied(text),
             Error::InvalidTopicName(text) => Some(reason(text)),
             Error::InvalidRequest(text) => text.map(reason),
@@ -163,7 +164,7 @@ fn metadata_detail(refusal: &MetadataRefusal) -> Option<FailureDetail> {
         MetadataRefusal::UnknownMember { member_id } => FailureDetail::Member {
             member_id: Excerpt::new(member_id.as_str()),
         },
-        // The error code says everything: the client knows which name it asked for.
+        // These errors need no detail beyond the error code, because the client knows which name it asked for.
         MetadataRefusal::TopicExists { .. }
         | MetadataRefusal::UnknownTopic { .. }
         | MetadataRefusal::UnknownGroup { .. }

@@ -92,8 +92,8 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
     }
 }
 
-/// Stops the connection after its session has ended. This future never returns, so that the connection can
-/// join its handlers first.
+/// Cancels `stop` to close the connection after the client's session has ended. This future never completes, so that
+/// the connection can wait for its request handlers to finish before it closes.
 async fn stop_after(session_ended: &CancellationToken, stop: &CancellationToken) -> Infallible {
     session_ended.cancelled().await;
     tokio::time::sleep(SESSION_END_GRACE).await;
@@ -101,8 +101,8 @@ async fn stop_after(session_ended: &CancellationToken, stop: &CancellationToken)
     std::future::pending().await
 }
 
-/// Serves one request and records its latency. `hang_up` disconnects a client that is no longer admitted; the
-/// client learns the reason when it reconnects.
+/// Serves one request and records its latency. `hang_up` is used to disconnect a client that may no longer stay
+/// connected, for example because its user was deleted. The client learns the reason when it reconnects.
 fn answer(
     core: &Arc<Core>,
     service: &ClientService,

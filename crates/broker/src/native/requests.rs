@@ -78,7 +78,7 @@ impl From<PartitionRead> for wire::FetchPartReply {
     }
 }
 
-/// Looks up the offsets of a native request, one partition after another.
+/// Serves a list-offsets request of Floe's own (native) protocol, looking up one partition after another.
 pub(super) async fn list_offsets(
     broker: &Broker,
     parts: Vec<wire::ListOffsetsPart>,

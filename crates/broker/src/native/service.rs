@@ -120,7 +120,8 @@ impl ClientApi for ClientService {
             timeout_ms,
             parts,
         } = request;
-        // Later requests stay in the socket until this one is queued, which keeps their order.
+        // Stop reading from the connection until this request's batches are queued. Later requests stay in the socket
+        // meanwhile, which preserves the order of the requests.
         let not_reading = self.read_gate.close().await;
         let (broker, size_bytes) = (self.for_all(), produced_bytes(&parts));
         let admitting = broker.admit_produce(&self.producer, size_bytes, timeout_ms, || usize::MAX);

@@ -19,9 +19,10 @@ use crate::error::Error;
 use crate::native::authorization::ClientService;
 use crate::native::requests::produced_bytes;
 
-/// The client id for quota lookups. Native clients do not send one.
+/// The client id used to look up quotas for clients of Floe's own (native) protocol, which do not send a client id.
 const CLIENT_ID: &str = "";
-/// The longest delay, which is half of a client's timeout for an ordinary request.
+/// The longest time for which a response is delayed to enforce a quota. This is half of a client's timeout for an
+/// ordinary request.
 const HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// Serves a request, charges it to the client's quotas, and delays the response if they are exceeded.
@@ -47,7 +48,8 @@ pub(crate) async fn answer(
             );
         }
         ClientApiRequest::Fetch { request } => {
-            // Wait before reading, because delayed records would hold memory that other fetches need.
+            // Apply the quota delay before reading the records. Records that were read first and then delayed would
+            // hold memory that other fetches need.
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
             hold(wait).await;
             if wait > HOLD_MAX {

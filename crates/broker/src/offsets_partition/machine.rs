@@ -13,12 +13,14 @@ use parking_lot::Mutex;
 
 use crate::metadata::{MetadataWatch, skip_or_stop};
 
-/// The first byte of a consumer group command. It is the version byte of that encoding.
+/// The first byte of every log command that concerns consumer groups. The same byte is the version number of the
+/// encoding of those commands.
 const GROUP_COMMAND: u8 = 1;
 
 /// Applies the committed entries of one offsets partition.
 pub(crate) struct OffsetsMachine {
-    /// Shared with the group coordinator, which only reads it.
+    /// The committed offsets of the consumer groups, and the lists of members that may commit. The value is shared with
+    /// the group coordinator, which only reads it.
     groups: Arc<Mutex<OffsetsState>>,
     metadata: MetadataWatch,
 }

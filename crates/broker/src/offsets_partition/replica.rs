@@ -20,7 +20,8 @@ use crate::metadata::METADATA_TIMEOUT;
 pub(crate) struct OffsetsReplica {
     pub(crate) index: u32,
     pub(crate) raft: RaftGroup,
-    /// Cancelled when the replica has been reopened, so that the tasks of this instance end.
+    /// Cancelled when the replica has been reopened as a new `OffsetsReplica`, so that the tasks that use this old
+    /// value end.
     pub(crate) replaced: CancellationToken,
 }
 

@@ -64,8 +64,9 @@ impl Broker {
         Ok(self.node_infos(&state).into_iter().map(state_of).collect())
     }
 
-    /// Starts a drain, removal or rebalance unless some replica cannot be moved, and returns the planned
-    /// reassignments. A dry run of an operation that is already in progress returns the remaining ones.
+    /// Starts a node drain, a node removal or a cluster rebalance, and returns the planned reassignments. The operation
+    /// is started only if every affected replica can be moved. A dry run of an operation that is already in progress
+    /// returns the remaining reassignments.
     ///
     /// # Errors
     /// The node does not exist, or the controller did not respond.
@@ -83,7 +84,8 @@ impl Broker {
         apply(&mut wanted, command.clone())?;
         let wanted = Arc::new(wanted);
         let mut forecast = inventory::plan(core, &wanted, plan::forecast).await?;
-        // The controller executes the plan, and an older build does not balance replica and leader counts.
+        // A controller that runs an older version of Floe does not balance replica and leader counts. The controller
+        // executes the plan, so in that case omit the balancing moves from the returned plan.
         let controller = core
             .live_controller()
             .and_then(|it| core.raft.process_at(it));
@@ -108,7 +110,8 @@ impl Broker {
         Ok(())
     }
 
-    /// Removes an unreachable node that has no replicas and no metadata vote (Kafka's UnregisterBroker).
+    /// Removes an unreachable node that hosts no replicas and is not a voter in the metadata quorum (Kafka's
+    /// `UnregisterBroker`).
     ///
     /// # Errors
     /// The node is unknown, is running, or still has replicas or a vote, or the controller did not respond.
@@ -153,7 +156,8 @@ fn order_of(desired: DesiredNodeState) -> NodeOrder {
     }
 }
 
-/// Converts a forecast to a plan that contains only the reassignments caused by this request.
+/// Converts the simulated reassignments in `forecast` to the plan that is returned to the client. The plan contains
+/// only the reassignments that the client's request causes.
 fn described(state: &State, what: MoveOrder, forecast: Forecast) -> MovePlan {
     let Forecast {
         mut moves,

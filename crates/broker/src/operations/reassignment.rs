@@ -70,8 +70,8 @@ impl Broker {
     }
 }
 
-/// The reassignment of a partition, if any. A canceled reassignment is reported as finished even before the leader
-/// has undone it.
+/// The reassignment of a partition that is in progress, if any. A canceled reassignment is reported as finished at
+/// once, even before the partition's leader has reverted the replica changes.
 fn moving(topic: &Topic, partition: &Partition) -> Option<PartitionMove> {
     let set = &partition.replica_set;
     let leaving = &set.moving.as_ref()?.leaving;

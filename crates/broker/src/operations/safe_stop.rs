@@ -24,12 +24,14 @@ const ANSWER: Duration = Duration::from_secs(2);
 const VERDICT: Duration = Duration::from_secs(5);
 /// How many entries a replica may lack and still count as in sync, because some entries are always in flight.
 const LAG_MAX: u64 = 100;
-/// A Raft group with fewer replicas is unavailable whenever one of its nodes stops, so it never blocks a stop.
+/// The minimum number of replicas that a Raft group needs in order to be considered when deciding whether a node may
+/// stop. A smaller group becomes unavailable whenever one of its nodes stops, so waiting would not help.
 const REPLICAS_MIN: usize = 3;
 
 impl Broker {
-    /// Asks the controller whether this node can stop now. With `takes_turn`, a positive response also reserves the
-    /// turn, so that other nodes are refused.
+    /// Asks the controller whether this node can stop now without making a partition unavailable. If `takes_turn` is
+    /// set, a positive response also reserves the permission to stop for this node, so that other nodes that ask are
+    /// refused.
     ///
     /// # Errors
     /// The controller is not known or did not answer.
@@ -82,7 +84,8 @@ impl Core {
             incarnation: principal.incarnation,
             since: now,
         };
-        // Take the turn before querying the other nodes, so that only one of several concurrent requests proceeds.
+        // Reserve the permission to stop before querying the other nodes, so that only one of several concurrent
+        // requests proceeds.
         if takes_turn && let Err(other) = self.cluster.stop_turn.take(turn) {
             return Ok(of_another(other));
         }
@@ -142,8 +145,8 @@ impl Core {
         }
     }
 
-    /// The nodes with an out-of-sync replica in a Raft group that this node leads. The list includes this node
-    /// while it is opening replicas, has damaged ones, or is stopping.
+    /// The nodes that have an out-of-sync replica in a Raft group that this node leads. The list also includes this
+    /// node itself while it is opening replicas, has damaged replicas, or is stopping.
     pub(crate) fn nodes_behind(&self) -> Vec<NodeId> {
         let state = self.metadata.state();
         let groups = self.raft.groups().into_iter();
@@ -170,7 +173,7 @@ impl Core {
             let Some(set) = state.replica_set(group.id()) else {
                 return Vec::new();
             };
-            // The group does not depend yet on a replica that a reassignment is adding.
+            // Ignore replicas that a reassignment is still adding, because the Raft group does not depend on them yet.
             let kept = set
                 .replicas
                 .iter()
@@ -178,7 +181,8 @@ impl Core {
             let place = |one: &Replica| (one.replica_id, one.node_id);
             kept.map(place).collect()
         };
-        // Also use the time-based lag report, because `LAG_MAX` large entries can take many seconds to replicate.
+        // Also check this node's health report, which measures follower lag in time. A follower within `LAG_MAX`
+        // entries of the leader can still be many seconds behind if the entries are large.
         let lagging = self.health.report_of(self.config.node_id).lagging;
         let is_whole = |replica: ReplicaId, node: NodeId| {
             let member = members.iter().find(|one| one.replica.replica_id == replica);

@@ -22,10 +22,11 @@ use crate::core::{Core, METADATA_TIMEOUT};
 use crate::error::Error;
 use crate::{Broker, NodeFailure};
 
-/// The timeout for a node to mark its data directory.
+/// How long a node may take to record a new feature level in its data directory.
 const SEAL_LIMIT: Duration = Duration::from_secs(10);
 
-/// Marks the data directory whenever a peer is marked for a higher feature level. Runs until it is dropped.
+/// Records a higher feature level in this node's data directory whenever a peer has recorded that level in its own
+/// directory. Runs until the future is dropped.
 pub(crate) async fn follow(core: Arc<Core>) {
     let mut met = core.raft.level_met();
     let stored = core.journal.level();
@@ -41,7 +42,8 @@ pub(crate) async fn follow(core: Arc<Core>) {
     }
 }
 
-/// Marks the data directory for a feature level, and disconnects the peers that do not support it.
+/// Records a feature level in the data directory, so that builds without support for the level refuse to open the
+/// directory. Also disconnects the peers that do not support the level.
 pub(crate) async fn seal(core: &Core, level: Level) -> Result<(), NodeFailure> {
     let newest = core.config.level_newest;
     if level > newest {
@@ -62,7 +64,7 @@ pub(crate) enum Obstacle {
     Unreachable,
     /// The node's build supports only up to this level.
     Reads(Level),
-    /// The node failed to mark its data directory.
+    /// The node failed to record the new feature level in its data directory.
     Unsealed,
 }
 
@@ -91,7 +93,8 @@ impl fmt::Display for Obstacles {
     }
 }
 
-/// The nodes that are not known to support a feature level, except those in `without`.
+/// Returns the nodes that prevent raising the feature level, because their support for the new level is missing or
+/// unknown. The nodes listed in `without` are ignored.
 pub(crate) fn obstacles(
     core: &Core,
     state: &State,
@@ -116,8 +119,8 @@ fn obstacle(core: &Core, node: NodeId, level: Level) -> Option<Obstacle> {
 }
 
 impl Broker {
-    /// Raises the feature level to the highest that this node supports, unless the request is a dry run. Returns
-    /// the resulting level.
+    /// Raises the cluster's feature level to the highest level that this node supports, and returns the resulting
+    /// level. A dry run changes nothing.
     ///
     /// # Errors
     /// Some nodes prevent the upgrade. The error names them.
@@ -191,7 +194,8 @@ pub(crate) async fn raise(
     }
     let nodes = state.nodes().map(|node| node.registration.node_id);
     let mut nodes: Vec<NodeId> = nodes.filter(|node| !without.contains(node)).collect();
-    // Mark the controller first, so that its log entries no longer reach any older build.
+    // Record the new feature level on the controller first. The controller then refuses connections from older builds,
+    // so its log entries no longer reach them.
     let controller = core.controller.leader();
     nodes.sort_by_key(|&node| Some(node) != controller);
     for node in nodes {

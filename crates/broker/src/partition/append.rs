@@ -19,7 +19,8 @@ use super::Partition;
 use super::sequencer::{NewBatch, SequencedBatch, Sequencer};
 use crate::error::Error;
 
-/// How long requests are held for a new leader that is not ready. After that, clients look for another leader.
+/// How long produce requests are held while a newly elected leader is not ready to serve. After this time the requests
+/// are refused, and the clients look for another leader.
 const EARLY_LIMIT: Duration = Duration::from_millis(500);
 
 /// The batches of one request on their way into the log of a partition.
@@ -31,12 +32,14 @@ pub(crate) struct PendingAppend {
 }
 
 enum Stage {
-    /// The leader is not ready yet. The sender is dropped without a result only when the node stops.
+    /// The request is held because the new leader is not ready to serve yet. The channel delivers the result later, and
+    /// closes without a result only when the node stops.
     Early(oneshot::Receiver<Sequenced>),
     Sequenced(Sequenced),
 }
 
-/// The batches that the sequencer accepted, and the reason why it refused the next one, if it did.
+/// The result of checking the producer sequence numbers of a request: the batches that were accepted, and the error for
+/// the first refused batch, if any.
 struct Sequenced {
     accepted: Vec<SequencedBatch>,
     refusal: Option<Error>,
@@ -58,7 +61,7 @@ pub(super) struct EarlyRequest {
 }
 
 impl PendingAppend {
-    /// Whether it is already known that a batch was refused.
+    /// Whether one of the request's batches is already known to have been refused.
     pub(crate) fn is_refused(&self) -> bool {
         matches!(&self.stage, Stage::Sequenced(sequenced) if sequenced.refusal.is_some())
     }
@@ -89,8 +92,9 @@ impl PendingAppend {
         let Some(refusal) = refusal else {
             return Ok(appended);
         };
-        // A deposed leader does not know what its successor appended. If it reported a sequence error, the
-        // producer would resend, under a new identity, records that are already in the log.
+        // Report a sequence error only after confirming that this node still leads. A deposed leader does not know what
+        // the new leader has appended. A wrong sequence error would make the producer resend, under a new producer
+        // identity, records that are already in the log.
         let is_sequence_error =
             matches!(refusal, Error::OutOfOrderSequence | Error::ProducerFenced);
         if is_sequence_error && !self.partition.leads_for_certain(self.epoch).await {
@@ -133,7 +137,8 @@ impl Partition {
             let release = async move {
                 let mut role = partition.raft.watch_role();
                 let ready = role.wait_for(|role| role.state != RoleState::Leader { ready: false });
-                // After a timeout the leader is still not ready, so the held requests are refused.
+                // The result of the wait can be ignored. If the wait timed out, the leader is still not ready, and the
+                // held requests are refused below.
                 drop(tokio::time::timeout(EARLY_LIMIT, ready).await);
                 let mut sequencer = partition.sequencer.lock();
                 partition.sequence_early(&mut sequencer);

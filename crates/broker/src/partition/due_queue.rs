@@ -12,22 +12,24 @@ use parking_lot::Mutex;
 /// The partitions that need a retention check now or later. Clones share the same queue.
 #[derive(Clone, Default)]
 pub(crate) struct DueQueue {
-    /// The wall time at which each partition is due.
+    /// For each queued partition, the wall time at which its next retention check is due.
     due_ms: Arc<Mutex<BTreeMap<RaftGroupId, i64>>>,
 }
 
 impl DueQueue {
-    /// Makes a partition due at once, after a change that its schedule did not account for.
+    /// Schedules an immediate retention check for a partition, after a change that may make its records expire earlier
+    /// than expected.
     pub(crate) fn add(&self, group: RaftGroupId) {
         self.due_ms.lock().insert(group, i64::MIN);
     }
 
-    /// Schedules the partition for `at_ms`, unless it was queued again meanwhile.
+    /// Schedules the partition's next retention check for `at_ms`. If the partition has been queued again in the
+    /// meantime, the existing entry is kept.
     pub(crate) fn postpone(&self, group: RaftGroupId, at_ms: i64) {
         self.due_ms.lock().entry(group).or_insert(at_ms);
     }
 
-    /// Removes and returns the partitions that are due at `now_ms`.
+    /// Removes and returns the partitions whose retention check is due at `now_ms`.
     pub(crate) fn take(&self, now_ms: i64) -> Vec<RaftGroupId> {
         let mut taken = Vec::new();
         self.due_ms.lock().retain(|&group, at_ms| {

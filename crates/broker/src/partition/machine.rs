@@ -21,7 +21,8 @@ use crate::metadata::{MetadataWatch, skip_or_stop};
 /// The state machine of one partition replica.
 pub(crate) struct PartitionMachine {
     group: RaftGroupId,
-    /// Shared with the partition's leader logic, which only reads it.
+    /// The partition's replicated state (producers, leader epochs and log start offset). It is shared with the code
+    /// that serves requests on the leader, which only reads it.
     state: Arc<Mutex<PartitionState>>,
     due: DueQueue,
     metadata: MetadataWatch,

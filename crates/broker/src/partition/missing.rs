@@ -16,13 +16,15 @@ use floe_model::{LeaderEpoch, ProducerId};
 
 use super::producer::BatchIdentity;
 
-/// The limit on tracked producers. Further producers are told to retry, and are tracked once an entry is free.
+/// The maximum number of producers for which the leader tracks a missing batch. Further producers are told to retry,
+/// and are tracked once the table has space again.
 const PRODUCERS_MAX: usize = 8192;
-/// How long to wait for a missing batch. It covers the longest request timeout of common clients, one minute,
-/// after which they resend.
+/// How long the leader waits for an idempotent producer to resend a missing batch. The time exceeds the longest request
+/// timeout of common clients (one minute), after which those clients resend.
 const RETRY_WAIT: Duration = Duration::from_secs(65);
-/// How long to wait for the earlier batches of an unknown producer in a partition's first leader epoch. No
-/// earlier leader can have received them, so they arrive within the client's retry interval.
+/// How long the leader waits for the earlier batches of an unknown producer during a partition's first leader epoch.
+/// The wait is short because there was no previous leader that could have received those batches, so they arrive within
+/// the client's retry interval.
 const FIRST_EPOCH_RETRY_WAIT: Duration = Duration::from_secs(3);
 /// The epoch of a partition's first leader, if the first election had a winner.
 const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(1);
@@ -42,7 +44,7 @@ struct MissingBatch {
 #[derive(Default)]
 pub(crate) struct MissingBatches {
     by_producer: BTreeMap<ProducerId, MissingBatch>,
-    /// The same producers, ordered by the time when they were last seen.
+    /// The tracked producers, ordered by the time when each was last seen.
     by_time: BTreeSet<(Duration, ProducerId)>,
 }
 
@@ -88,7 +90,8 @@ impl MissingBatches {
         }
     }
 
-    /// Records that `batch` is in the log or on its way there, so neither it nor an earlier batch is missing.
+    /// Records that `batch` is in the log or has been queued for appending. The leader then stops waiting for this
+    /// batch and for the producer's earlier batches.
     pub(crate) fn appended(&mut self, batch: &BatchIdentity) {
         let known = self.of_same_epoch(batch);
         if known.is_some_and(|one| {
@@ -106,8 +109,8 @@ impl MissingBatches {
         })
     }
 
-    /// Whether to accept `batch` in `epoch` as the next batch of an unknown producer, because the leader has
-    /// waited long enough for any earlier batch.
+    /// Whether to accept `batch` although the leader does not know its producer. Returns true once the leader has
+    /// waited long enough for any earlier batch of that producer. `epoch` is the current leader epoch.
     pub(crate) fn may_be_next(
         &self,
         batch: &BatchIdentity,
@@ -131,8 +134,8 @@ impl MissingBatches {
     }
 }
 
-/// Whether `one` precedes `other`. Sequence numbers wrap around, so this means less than half of their range
-/// earlier.
+/// Whether batch `one` precedes batch `other` in their producer's sequence. Sequence numbers wrap around, so `one`
+/// counts as earlier if it is behind `other` by less than half of the range of sequence numbers.
 fn is_before(one: &BatchIdentity, other: &BatchIdentity) -> bool {
     let distance = other.base_sequence.0.wrapping_sub(one.base_sequence.0) & i32::MAX;
     distance > 0 && distance < i32::MAX / 2

@@ -51,7 +51,7 @@ pub(crate) use sequencer::NewBatch;
 use sequencer::Sequencer;
 pub(crate) use state::PartitionState;
 
-/// How long to wait until a control entry is applied.
+/// How long to wait until a control entry (a log entry with a command, such as moving the log start offset) is applied.
 const CONTROL_LIMIT: Duration = Duration::from_secs(10);
 
 /// An idempotent producer that has written to a partition.
@@ -72,14 +72,16 @@ pub(crate) struct Partition {
     pub(crate) key: TopicIdPartition,
     pub(crate) topic: TopicName,
     raft: RaftGroup,
-    /// Only the state machine changes this. The lock is never held across a call to other code.
+    /// The replicated state of the partition: its producers, leader epochs and log start offset. Only the Raft state
+    /// machine changes this value. The lock is never held across a call to other code.
     state: Arc<Mutex<PartitionState>>,
-    /// Locked while batches are checked, queued and proposed, so that the log has them in the order of the
-    /// queue.
+    /// The leader's queue of produced batches. The lock is held while batches are checked, queued and proposed, so that
+    /// they reach the log in the order of the queue.
     sequencer: Mutex<Sequencer>,
-    /// Wakes the proposer when another entry can be proposed.
+    /// Wakes the task that proposes queued batches to Raft, when another entry can be proposed.
     queued: Notify,
-    /// The cached produce policy, with the layout version of the metadata that it was built from.
+    /// A cache of the topic settings that produced batches must satisfy. The number is the metadata's layout version
+    /// when the cache was filled. That version changes with every change of topic settings.
     policy: Mutex<Option<(u64, Arc<ProducePolicy>)>>,
     env: Env,
     tasks: TaskTracker,
@@ -111,8 +113,8 @@ impl Partition {
         })
     }
 
-    /// The topic's requirements for produced batches. They are cached until the metadata's layout version
-    /// changes, which includes every change of topic settings.
+    /// The topic settings that produced batches must satisfy. The result is cached until the metadata's layout version
+    /// changes, which happens on every change of topic settings or replica assignments.
     pub(crate) fn produce_policy(&self, state: &State) -> Arc<ProducePolicy> {
         let version = state.layout_version();
         let mut known = self.policy.lock();
@@ -187,15 +189,15 @@ impl Partition {
         }
     }
 
-    /// Confirms with a majority that this replica is still the leader of `epoch`. If so, it has led without a
-    /// break since that epoch began.
+    /// Confirms with a majority of the replicas that this replica is still the leader in `epoch`. A result of true
+    /// implies that the replica has led without interruption since that epoch began.
     pub(crate) async fn leads_for_certain(&self, epoch: LeaderEpoch) -> bool {
         let confirmed = self.raft.read_index().await.is_ok();
         confirmed && self.serving_epoch().is_ok_and(|now| now == epoch)
     }
 
-    /// Records that these batches were refused with a retriable error before they reached the sequencer. Later
-    /// batches of their producers must then wait for the retry.
+    /// Records that these batches were refused with a retriable error before their sequence numbers were checked. Later
+    /// batches of the same producers must then wait until the refused batches are retried.
     pub(crate) fn remember_refused(&self, identities: impl Iterator<Item = BatchIdentity>) {
         let now = self.env.clock.now();
         let mut sequencer = self.sequencer.lock();
@@ -214,8 +216,8 @@ impl Partition {
         self.sequencer.lock().batches_waiting()
     }
 
-    /// Appends a control entry and waits until it is applied. After a timeout the entry may still be applied,
-    /// for example when the partition regains its majority.
+    /// Appends a control entry (a command such as moving the log start offset) to the log, and waits until the entry is
+    /// applied. After a timeout the entry may still be applied, for example when the partition regains its majority.
     pub(crate) async fn control(&self, control: Control) -> Result<(), Error> {
         let epoch = self.serving_epoch()?;
         let proposal = Proposal::Control(control.encode());

@@ -19,9 +19,10 @@ pub struct ProducerAccount {
     released: Notify,
 }
 
-/// One request's share of the node's memory, which is released when this is dropped.
+/// The memory that one produce request has reserved from the node's budget. Dropping this value releases the memory.
 pub(crate) struct ProduceMemory {
-    // Dropped first, so that the connection that is woken finds the memory free.
+    // This field must be dropped before `_charge`. Dropping `_charge` wakes the connection, which must then find the
+    // memory already released.
     _permit: OwnedSemaphorePermit,
     _charge: Charge,
 }
@@ -42,7 +43,8 @@ impl Drop for Charge {
 }
 
 impl ProducerAccount {
-    /// Waits until this connection holds no more memory than is still free for other connections.
+    /// Waits until the produce requests of this connection hold at most as much memory as is still free for other
+    /// connections.
     pub(crate) async fn wait_for_own_requests(&self, free_bytes: impl Fn() -> usize) {
         while self.held_bytes.load(Ordering::Acquire) > free_bytes() {
             self.released.notified().await;

@@ -14,9 +14,10 @@ pub(crate) struct ProducePolicy {
     /// The size limit for a record in a compressed batch, if the topic has one.
     pub(crate) decompressed_record_bytes_max: Option<usize>,
     pub(crate) requires_keys: bool,
-    /// How far a timestamp may be behind and ahead of the broker's clock, if the topic limits either.
+    /// The maximum time by which a record's timestamp may be behind and ahead of the broker's clock, in that order.
+    /// `None` if the topic sets neither limit.
     pub(crate) timestamp_bounds_ms: Option<(Option<i64>, Option<i64>)>,
-    /// The compression that batches are stored with. `None` keeps the producer's.
+    /// The compression codec that batches are stored with. `None` keeps the codec that the producer used.
     pub(crate) compression: Option<Compression>,
     /// Whether the broker replaces the timestamps with its own (`LogAppendTime`).
     pub(crate) stamps_append_time: bool,

@@ -13,12 +13,13 @@ use floe_model::limits::PRODUCER_BATCHES_KEPT;
 use floe_model::{Offset, ProducerEpoch, ProducerId, Sequence};
 use floe_record::BatchHeader;
 
-/// A producer expires after this long without a batch, as by default in Kafka. It is not configurable, because
-/// replicas with different values would disagree about duplicates.
+/// A producer expires after this long without a batch, which matches Kafka's default. The time is not configurable,
+/// because replicas with different values would disagree about which batches are duplicates.
 pub(crate) const PRODUCER_EXPIRATION_MS: i64 = 24 * 3_600_000;
 
-/// The time between two entries adds at most this much to a producer's idle time. Otherwise one entry from a
-/// leader whose clock is days ahead would expire all producers, and their retries would be duplicated.
+/// The maximum amount that the time between two consecutive log entries adds to a producer's idle time. Without this
+/// limit, one entry from a leader whose clock is days ahead would expire all producers, and their retries would be
+/// appended as duplicates.
 pub(crate) const IDLE_STEP_MAX_MS: i64 = 3_600_000;
 
 /// The producer and the sequence numbers of a batch.
@@ -74,7 +75,7 @@ pub(crate) struct Producer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers {
     by_id: BTreeMap<ProducerId, Producer>,
-    /// The same producers, ordered by the time of their last batch.
+    /// The ids of all known producers, ordered by the time of each producer's last batch.
     by_time: BTreeSet<(i64, ProducerId)>,
 }
 
@@ -150,7 +151,7 @@ impl Producers {
     }
 }
 
-/// A batch that the sequencer has accepted but Raft has not applied yet.
+/// A batch that has passed the leader's sequence number check, but that Raft has not applied yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnappliedBatch<Id> {
     pub(crate) id: Id,
@@ -174,8 +175,8 @@ pub(crate) enum Verdict<Id> {
     UnknownProducer,
 }
 
-/// Checks the sequence number of `batch` against its producer's applied batches and the `unapplied` ones that
-/// follow them.
+/// Checks the sequence number of `batch` against the earlier batches of the same producer: first those that Raft has
+/// applied, and then those in `unapplied`, which are accepted but not applied yet.
 pub(crate) fn check_sequence<Id: Copy>(
     batch: &BatchIdentity,
     applied: Option<&Producer>,

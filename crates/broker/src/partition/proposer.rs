@@ -25,7 +25,8 @@ struct EntryInFlight {
     ids: Vec<BatchId>,
     epoch: LeaderEpoch,
     proposed_at: Duration,
-    /// Signalled when the entry is on this node's disk. It is set only if a producer uses acks=1.
+    /// Signalled when the entry is on this node's disk. The field is `Some` only if a producer with acks=1 is waiting
+    /// for the entry.
     local: Option<oneshot::Receiver<LocallyDurableEntry>>,
     committed: BoxFuture<'static, Result<AppliedEntry, ProposeError>>,
 }
@@ -35,14 +36,14 @@ enum Attempt {
     InFlight(EntryInFlight),
     /// The outcome was known at once and has been sent to the producers.
     Settled,
-    /// The journal has no space, so the entry's batches were put back into the queue.
+    /// The journal (the node's write-ahead log) has no space, so the entry's batches were put back into the queue.
     JournalFull {
         size_bytes: usize,
     },
 }
 
 impl Partition {
-    /// Starts or wakes the proposer task if the sequencer has an entry to propose.
+    /// If the queued batches are ready to be proposed as a Raft entry, starts or wakes the task that proposes them.
     pub(super) fn propose_soon(self: &Arc<Self>, sequencer: &mut Sequencer) {
         if !sequencer.has_next_entry() {
             return;
@@ -53,7 +54,8 @@ impl Partition {
         }
         sequencer.has_proposer = true;
         let propose_all = Arc::clone(self).propose_all();
-        // The task ends with its last outcome, which Raft always delivers. The task tracker joins it.
+        // The join handle is not needed, because the node's task tracker joins the task. The task ends once Raft has
+        // reported the outcome of its last proposal, and Raft always reports one.
         drop(self.env.spawn.task(self.tasks.track_future(propose_all)));
     }
 
@@ -82,7 +84,8 @@ impl Partition {
                 Some(size_bytes) if in_flight.is_empty() => {
                     self.raft.wait_for_capacity(size_bytes).await
                 }
-                // This partition's entries in flight may be using the space, so wait for one of them.
+                // The journal (the write-ahead log) is full. This partition's own entries in flight may be using the
+                // space, so wait until one of those entries completes.
                 Some(_) => drop(in_flight.next().await),
                 None => tokio::select! {
                     biased;

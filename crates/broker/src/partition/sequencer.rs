@@ -28,8 +28,8 @@ use super::produce_memory::ProduceMemory;
 use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, check_sequence};
 use crate::error::Error;
 
-/// The limit on proposed entries without an outcome. Several are allowed, so that under load the disk does not
-/// wait for the network.
+/// The maximum number of Raft entries that are proposed but have no outcome yet. Several are allowed, so that under
+/// load the disk does not wait for the network.
 pub(crate) const ENTRIES_IN_FLIGHT_MAX: usize = 3;
 /// While an entry is in flight, the next one is proposed only when this many bytes are queued. An entry has
 /// the same overhead for one batch as for a hundred.
@@ -65,8 +65,8 @@ pub(crate) struct NewBatch {
     pub(crate) batch: StampedBatch,
     pub(crate) identity: Option<BatchIdentity>,
     pub(crate) acks: Acks,
-    /// The request's share of the node's memory budget. It is released when the request's last batch has an
-    /// outcome.
+    /// The memory that the batch's produce request has reserved. The memory is released when the request's last batch
+    /// has succeeded or failed.
     pub(crate) admitted: Arc<ProduceMemory>,
 }
 
@@ -74,7 +74,8 @@ pub(crate) struct NewBatch {
 #[derive(Debug)]
 pub(crate) struct NextEntry {
     pub(crate) epoch: LeaderEpoch,
-    /// Whether a producer with acks=1 waits only for this node's disk.
+    /// Whether the entry has a batch with acks=1, whose producer gets a response as soon as the entry is on this node's
+    /// disk.
     pub(crate) wants_local: bool,
     pub(crate) ids: Vec<BatchId>,
     pub(crate) batches: Vec<StampedBatch>,
@@ -98,7 +99,8 @@ pub(crate) struct Sequencer {
     /// Requests that arrived before the leader was ready to serve. They have not been checked yet.
     pub(super) early: VecDeque<EarlyRequest>,
     epoch: LeaderEpoch,
-    /// Set when the outcome of an entry is unknown. No more batches are accepted in this epoch.
+    /// Set when the outcome of a proposed entry is unknown. No more batches are then accepted in the current leader
+    /// epoch.
     closed: bool,
     /// Set when an entry was refused. No batches are accepted until all entries in flight have an outcome.
     paused: bool,
@@ -114,11 +116,12 @@ pub(crate) struct Sequencer {
 }
 
 impl Sequencer {
-    /// Switches to `epoch`, and fails if no batches can be accepted now. Batches queued in an earlier epoch
-    /// are refused, because another leader may have changed the producer state since.
+    /// Switches to the leader epoch `epoch`, and returns an error if no batches can be accepted now. Batches that were
+    /// queued in an earlier epoch are refused, because another leader may have changed the producer state in the
+    /// meantime.
     pub(crate) fn enter(&mut self, epoch: LeaderEpoch, now: Duration) -> Result<(), Error> {
         if epoch < self.epoch {
-            // The caller read this epoch before the leadership changed.
+            // The caller's leader epoch is outdated, because the leadership changed after the caller read it.
             return Err(Error::NotLeader(None));
         }
         if epoch > self.epoch {
@@ -178,8 +181,8 @@ impl Sequencer {
         self.missing.refused(identity, now);
     }
 
-    /// Handles a batch of an unknown producer that does not start at sequence 0. It is refused until the
-    /// leader has waited long enough for the earlier batches.
+    /// Handles a batch that comes from an unknown producer and has a first sequence number other than 0. The batch is
+    /// refused until the leader has waited long enough for the producer's earlier batches.
     fn wait_for_predecessor(
         &mut self,
         identity: &BatchIdentity,
@@ -260,8 +263,8 @@ impl Sequencer {
         }
     }
 
-    /// Responds to the producers of an entry that is committed and applied. Outcomes can be reported out of
-    /// order, but all earlier batches are applied too.
+    /// Responds to the producers of an entry that is committed and applied. Raft can report the outcomes of entries out
+    /// of order, but once this entry is applied, all earlier batches are applied too.
     pub(crate) fn committed(&mut self, ids: &[BatchId], base_offset: Offset, epoch: LeaderEpoch) {
         let mut base_offset = base_offset;
         self.leave_flight(epoch);
@@ -276,8 +279,8 @@ impl Sequencer {
         }
     }
 
-    /// Fails an entry that was certainly not appended. All queued batches fail too, because they were checked
-    /// on the assumption that it would be.
+    /// Fails the batches of an entry that was certainly not appended to the log. All queued batches fail too, because
+    /// their sequence numbers were checked on the assumption that the entry would be appended.
     pub(crate) fn refused(
         &mut self,
         ids: &[BatchId],
@@ -298,7 +301,8 @@ impl Sequencer {
         }
     }
 
-    /// Fails an entry whose outcome is unknown because the leadership was lost, and closes the epoch.
+    /// Fails the batches of an entry whose outcome is unknown because the leadership was lost. No more batches are
+    /// accepted in that leader epoch.
     pub(crate) fn unknown(
         &mut self,
         ids: &[BatchId],
@@ -320,9 +324,9 @@ impl Sequencer {
         }
     }
 
-    /// Fails all pending batches because the replica has stopped leading. Queued batches are refused, and
-    /// those in flight have an unknown outcome. The same epoch accepts no batches until Raft has reported on
-    /// all entries in flight.
+    /// Fails all pending batches because the replica has stopped leading. Queued batches are refused, and batches that
+    /// were already proposed fail with an unknown outcome. New batches in the same leader epoch are refused until Raft
+    /// has reported the outcome of every proposed entry.
     pub(crate) fn fail_pending(&mut self, now: Duration) {
         self.refuse_queue(&Error::NotLeader(None), now);
         for accepted in std::mem::take(&mut self.accepted).into_values() {
@@ -360,13 +364,15 @@ impl Sequencer {
         waiting
     }
 
-    /// Makes a retry wait for the outcome of the same batch that is already on its way.
+    /// Handles a retry of the batch `id`, which is still queued or being replicated. The retry waits for the outcome of
+    /// the original batch.
     fn join(&mut self, id: BatchId, acks: Acks) -> Result<SequencedBatch, Error> {
-        // The original is gone if its outcome is unknown. The epoch is then closed, and the producer must
-        // retry.
+        // The original batch has been removed if its outcome is unknown. No more batches are accepted in this leader
+        // epoch in that case, so the producer must retry.
         let accepted = self.accepted.get_mut(&id).ok_or(Error::NotLeader(None))?;
         let (answer, waiting) = oneshot::channel();
-        // The local write may already have been signalled, so wait for the commit instead.
+        // A retry with acks=1 waits for the commit, because the notification that the original batch is on the local
+        // disk may already have been sent.
         let acks = if acks == Acks::None {
             acks
         } else {

@@ -65,7 +65,7 @@ impl PartitionState {
             return;
         };
         if self.epochs.last().is_none_or(|&(last, _)| last < epoch) {
-            // Drop the previous epoch if it has no records, because the new one starts at the same offset.
+            // Drop the previous leader epoch if it has no records, because the new epoch starts at the same offset.
             if self
                 .epochs
                 .last()

@@ -56,7 +56,8 @@ pub struct ProducePart {
 pub struct ProducePartReply {
     /// The partition.
     pub key: PartitionKey,
-    /// An error applies to the first batch that failed and to all later batches of the part.
+    /// The result for this partition. An error applies to the first batch that failed and to all later batches for the
+    /// same partition.
     pub outcome: Result<ProduceReceipt, Error>,
 }
 
@@ -87,16 +88,18 @@ enum PendingPart {
     Unknown,
 }
 
-/// The result of a request's wait for the node's memory.
+/// The result of a produce request's wait for space in the node's memory budget.
 pub struct ProduceAdmission {
     memory: Result<ProduceMemory, Error>,
     waited: Duration,
 }
 
 impl Broker {
-    /// Waits until a produce request of `size_bytes` fits into the node's memory budget, or until the request
-    /// times out. The caller must not start another request of the same connection meanwhile.
-    /// `free_elsewhere_bytes` returns how much of the caller's own request budget is free.
+    /// Waits until a produce request of `size_bytes` fits into the node's memory budget, or until the request times
+    /// out. During the wait, the caller must not start another request from the same connection.
+    ///
+    /// The caller may have a separate memory budget for requests. `free_elsewhere_bytes` returns how much of that
+    /// budget is free.
     pub async fn admit_produce(
         &self,
         account: &Arc<ProducerAccount>,
@@ -287,14 +290,16 @@ impl Broker {
                 Ok(ProduceReceipt {
                     base_offsets: appended.base_offsets,
                     leader_epoch: appended.leader_epoch,
-                    // A duplicate keeps the timestamp of the original, which is not known here.
+                    // Report no append time if a batch was a duplicate. A duplicate keeps the timestamp of the original
+                    // batch, which is not known here.
                     append_time_ms: append_time_ms.filter(|_| !appended.has_duplicate),
                 })
             }
             PendingPart::Refused(error) => Err(error),
             PendingPart::Unknown => {
                 self.resolve(key).await?;
-                // The partition exists after all. Its batches were dropped, so the client must retry.
+                // The partition was missing from the stale local metadata, but does exist. The request's batches for it
+                // were dropped, so the client must retry.
                 Err(Error::NotLeader(None))
             }
         }

@@ -16,8 +16,8 @@ use crate::error::Error;
 /// How many ids are reserved at a time. Ids that are left when the node stops are never used.
 const BLOCK: u32 = 1000;
 
-/// How long to wait for the controller. It is less than the native client's timeout of 2 s per node, so that
-/// the client receives the reason for a failure.
+/// How long to wait for the controller to reserve a block of producer ids. Floe's own client waits 2 s per node, and
+/// this timeout is shorter so that the client receives the reason for a failure.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Broker {
@@ -38,8 +38,8 @@ impl Broker {
                 let MetadataEffect::ProducerIds { first, count } = block else {
                     return Err(Error::Internal);
                 };
-                // Two requests may reserve a block at the same time. The rest of the replaced block is never
-                // used.
+                // Two requests may each reserve a block of ids at the same time. The second block then replaces the
+                // first, and the remaining ids of the first block are never used.
                 *ids.lock() = first.0 + 1..first.0 + i64::from(count);
                 first.0
             }

@@ -53,8 +53,8 @@ impl BatchValidator {
         Some((earliest, latest))
     }
 
-    /// Validates a batch and returns it in its stored form. `index` is its position in the request, for
-    /// errors.
+    /// Validates a batch and returns it in the form in which it is stored. `index` is the batch's position in the
+    /// request, and is used in error messages.
     pub(crate) fn validate(
         &self,
         index: usize,
@@ -75,7 +75,8 @@ impl BatchValidator {
             .filter(|&wanted| header.compression().ok() != Some(wanted));
         let mut batch = batch.held_in(self.buffer_bytes);
         if batch.header().max_timestamp_ms != header.max_timestamp_ms {
-            // Retention and searches by timestamp rely on this header field, so correct it.
+            // The header's largest timestamp is wrong. Correct it, because retention and searches by timestamp rely on
+            // that field.
             batch = batch.with_max_timestamp(header.max_timestamp_ms);
         }
         if policy.requires_keys

@@ -22,7 +22,8 @@ use crate::replicas::throttle;
 
 pub(crate) use self::opening::reopen;
 
-/// How many Raft groups are opened or deleted concurrently, so that they share journal writes.
+/// How many replicas are opened or deleted concurrently. Concurrent operations share writes to the journal (the node's
+/// write-ahead log).
 const CONCURRENT: usize = 128;
 /// The interval between attempts after an error.
 const RETRY: Duration = Duration::from_secs(1);
@@ -51,7 +52,8 @@ pub(crate) async fn run(core: Arc<Core>) {
         let changed = async {
             match is_done {
                 true => drop(metadata.changed().await),
-                // The pass failed. Retry after a delay, or earlier only if the assignment of replicas changes.
+                // Some replicas could not be opened or deleted. Retry after a delay, or as soon as the assignment of
+                // replicas changes.
                 false => {
                     let other =
                         metadata.wait_for(|view| view.state.layout_version() != examined_version);
@@ -70,8 +72,8 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// The size in bytes and the age in milliseconds at which a segment is rolled. `None` means the node's default.
 type Roll = (Option<u64>, Option<i64>);
 
-/// The addresses of the other nodes. Each has its registered address, and an alternative if the node has announced
-/// a new address or the configuration lists a different one.
+/// The addresses of the other nodes. Each node has the address registered in the metadata. A node also has an
+/// alternative address if it has announced a new one, or if the configuration lists a different one.
 fn peers_of(core: &Core, state: &State) -> BTreeMap<NodeId, PeerAddr> {
     let mut peers = core.seed_peers();
     let registrations = state.nodes().map(|node| &node.registration);
@@ -85,8 +87,8 @@ fn peers_of(core: &Core, state: &State) -> BTreeMap<NodeId, PeerAddr> {
                 .filter(|other| *other != addr)
                 .map(|other| (other, registration.node_uuid)),
             addr,
-            // The connection accepts any disk of the node, because a replacement disk could otherwise never
-            // register. Each Raft message still checks the disk of its replica.
+            // Accept connections from this peer whatever the UUID of its disk is, because a node with a replacement
+            // disk could otherwise never register. The disk UUID is still checked for each Raft message.
             node_uuid: None,
         };
         peers.insert(registration.node_id, peer);
@@ -142,7 +144,8 @@ impl Reconciler {
                     self.reported_damaged.remove(&assigned.group);
                     remaining -= 1;
                     core.replicas.unopened.send_replace(Some(remaining));
-                    // Opening many replicas takes a while, and nodes that have joined meanwhile need to connect.
+                    // Update the list of peers now. Opening many replicas takes a while, and nodes that have joined in
+                    // the meantime need to connect.
                     follow_peers(core);
                 }
                 Err(OpenRaftGroupError::ShuttingDown) => return false,
@@ -173,8 +176,8 @@ impl Reconciler {
         groups.chain(self.core.journal.groups()).collect()
     }
 
-    /// The replicas that are assigned to this disk but not open yet. Damaged replicas that were already reported
-    /// are omitted until they have a successor.
+    /// The replicas that are assigned to this node's disk but not open yet. A damaged replica that was already reported
+    /// to the controller is omitted until the controller has assigned a new replica to replace it.
     fn wanted(&mut self, state: &State, groups: &BTreeSet<RaftGroupId>) -> Vec<AssignedReplica> {
         let core = &self.core;
         let (node_id, disk) = (core.config.node_id, core.lifecycle.identity.node_uuid);
@@ -196,7 +199,8 @@ impl Reconciler {
         });
         missing
             .map(|(group, replica)| {
-                // A lost replica has no stored id, so prefer the id that this process reported as damaged.
+                // Determine the id of the group's previous replica on this node. Prefer the id that this process
+                // reported as damaged, because a replica whose data is lost has no id stored on disk.
                 let reported_damaged = self.reported_damaged.get(&group).copied();
                 let stored = || core.raft.stored_spec(group).map(|spec| spec.replica_id);
                 AssignedReplica {
@@ -250,7 +254,8 @@ impl Reconciler {
     }
 }
 
-/// Whether the journal has deleted the replica. A restarted node sees this while it replays older metadata.
+/// Whether `error` means that the replica has already been deleted from this node's storage. A restarted node gets this
+/// error while it replays older metadata that still assigns the replica to the node.
 fn is_deleted(error: &OpenRaftGroupError) -> bool {
     matches!(
         error,

@@ -28,10 +28,10 @@ const CONCURRENT: usize = 32;
 /// is unreachable.
 const PROGRESS: Duration = Duration::from_millis(100);
 const PROGRESS_MAX: Duration = Duration::from_secs(2);
-/// The delay after this node becomes a leader. Many groups change leaders together when a node fails or returns,
-/// and one check then covers them all.
+/// How long this node waits after becoming the leader of a Raft group before it checks the group's membership. Many
+/// groups change leaders together when a node fails or returns, and the delay lets one check cover them all.
 const ELECTION_BATCH_DELAY: Duration = Duration::from_millis(50);
-/// A step that takes longer than this is canceled and retried.
+/// The timeout of one step of a Raft membership change. A step that takes longer is canceled and retried.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many entries a learner may still lack when it is promoted to a voter.
 const CAUGHT_UP_ENTRIES: u64 = 100;
@@ -40,11 +40,12 @@ const CAUGHT_UP_ENTRIES: u64 = 100;
 pub(crate) async fn run(core: Arc<Core>) {
     let mut metadata = core.metadata.clone();
     let mut cursor = LayoutCursor::default();
-    // The groups whose membership may differ from the target.
+    // The Raft groups whose membership may differ from the membership that the metadata requires.
     let mut suspects = BTreeSet::new();
     let mut pause = PROGRESS;
     loop {
-        // Collect the groups before reading the metadata, so that the metadata contains all of them.
+        // Collect the Raft groups that this node has begun to lead before reading the metadata, so that the metadata is
+        // recent enough to contain all of those groups.
         suspects.extend(core.leadership.role_changes.take_newly_led());
         let state = metadata.seen();
         match cursor.advance(&state) {
@@ -80,8 +81,10 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// The groups led by this node that need work, with tsuccessor leader epochs. A group needs work if its actual or
-/// reported membership differs from the target, or if a change is unfinished.
+/// Returns the Raft groups that this node leads and whose membership needs work, each with its leader epoch.
+///
+/// A group needs work if a membership change is unfinished. A group also needs work if the membership that the metadata
+/// requires differs from the actual membership, or from the membership last reported to the controller.
 fn pending_groups(
     core: &Core,
     state: &State,
@@ -139,8 +142,8 @@ struct TargetMembership {
 }
 
 impl TargetMembership {
-    /// Damaged replicas are excluded if the other voters form a majority. The controller assigns a successor after
-    /// the damaged replica has been removed.
+    /// Computes the required membership of a Raft group. Damaged replicas are excluded if the other voters form a
+    /// majority. The controller assigns a replacement after a damaged replica has been removed.
     fn of(state: &State, set: &ReplicaSet) -> Self {
         let voting = if set.raft_group == RaftGroupId::METADATA {
             state.metadata_votes()
@@ -183,7 +186,8 @@ fn is_reported(wanted: &TargetMembership, set: &ReplicaSet) -> bool {
     voters == wanted.voters && learners == wanted.learners()
 }
 
-/// Whether the metadata group has reached its target membership. Only its leader can tell.
+/// Whether the metadata Raft group has the voters and learners that the metadata requires. Only the leader of that
+/// group can determine this.
 pub(crate) fn is_metadata_settled(core: &Core, state: &State) -> bool {
     let group = core.controller.group();
     let Some((raft, set)) = group.zip(state.replica_set(RaftGroupId::METADATA)) else {
@@ -206,7 +210,8 @@ pub(crate) fn not_voting_yet(state: &State, node: NodeId) -> usize {
             Some(reported) => reported.voters.contains(&mine),
             None => set.founding.iter().any(|one| one.replica_id == mine),
         };
-        // A node that is taking a replica over from another node stays ready meanwhile.
+        // Do not count a replica that a reassignment is still moving to this node, so that the node stays ready during
+        // the reassignment.
         !votes && !set.is_adding(node) && TargetMembership::of(state, set).voters.contains(&mine)
     };
     sets.filter(is_short).count()
@@ -245,8 +250,8 @@ async fn step(core: &Core, state: &State, group: RaftGroupId, epoch: LeaderEpoch
     match outcome {
         Ok(is_done) => is_done,
         Err(ChangeError::ShuttingDown) => true,
-        // The change is also refused while leadership is only in doubt. No role change follows then, so the step
-        // must be retried.
+        // Raft also returns `NotLeader` while this node's leadership is merely in doubt. If this node still leads in
+        // the same epoch, no role change will trigger another check, so the step must be retried.
         Err(ChangeError::NotLeader { .. }) => raft.role().serving_epoch() != Some(epoch),
         Err(error) => {
             tracing::info!(%group, %error, "could not change the membership; retrying");
@@ -308,7 +313,7 @@ async fn change(
     Ok(Progress::Reached)
 }
 
-/// Transfers leadership to the first target voter that is reachable.
+/// Transfers leadership to the first reachable replica among those that remain voters after the membership change.
 async fn hand_over(
     core: &Core,
     raft: &RaftGroup,
@@ -330,7 +335,8 @@ pub(crate) fn is_caught_up(member: &Member, end: LogIndex) -> bool {
         .is_some_and(|at| at.index.0 + CAUGHT_UP_ENTRIES >= end.0)
 }
 
-/// Reports the membership to the controller. If `moved` is set, also reports that reassignment as complete.
+/// Reports the Raft group's current membership to the controller. If `moved` identifies a reassignment, also reports
+/// that reassignment as complete.
 async fn report(
     core: &Core,
     raft: &RaftGroup,

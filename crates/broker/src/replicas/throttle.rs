@@ -24,8 +24,8 @@ impl Broker {
         configured_rate(&self.core.metadata.state(), node)
     }
 
-    /// Changes the throttles of a node, or the cluster default. Without a limit, only the adaptive throttle
-    /// applies.
+    /// Changes the replication throttles of a node, or the cluster default. If no limit is set, replica recovery is
+    /// limited only by the adaptive throttle that each sending node computes itself.
     ///
     /// # Errors
     /// The node does not exist, or the controller did not respond.
@@ -56,8 +56,9 @@ fn configured_rate(state: &State, node: Option<NodeId>) -> MoveRate {
     rates.get(&node).copied().unwrap_or_default()
 }
 
-/// The maximum rate in bytes per second at which a node may send recovery traffic. A sender cannot see what other
-/// nodes send to the same receiver, so it uses the lowest receive limit of any other node.
+/// The maximum rate, in bytes per second, at which node `me` may send records to replicas that are catching up. A
+/// sender cannot see what other nodes send to the same receiver, so the sender uses the lowest receive limit of any
+/// other node.
 pub(crate) fn ceiling(state: &State, me: NodeId) -> Option<u64> {
     let sent = state.move_rate(me).and_then(|rate| rate.sent_bytes);
     let others = state.nodes().map(|node| node.registration.node_id);

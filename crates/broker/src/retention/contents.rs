@@ -6,7 +6,7 @@ use floe_model::Offset;
 use crate::core::Moment;
 use crate::partition::Partition;
 
-/// The check time that makes a partition due at once.
+/// A time in the distant past, which schedules a partition's retention check to run immediately.
 const NOW: i64 = i64::MIN;
 
 /// The retention limits of a topic, with the current time.
@@ -61,8 +61,8 @@ impl Contents {
 
     /// When to check this partition again. `None` if no check is needed until the partition changes.
     pub(super) fn next_check_ms(&self, keep: &RetentionBounds) -> Option<i64> {
-        // Check again at once if a trim is still outstanding, or if a segment below the log start has not been
-        // deleted yet.
+        // Check again at once if the log start offset still has to advance, or if a segment below the log start offset
+        // has not been deleted yet.
         let is_gone = |one: &SegmentInfo| {
             one.base_offset < one.next_offset && one.next_offset <= self.log_start
         };
@@ -101,8 +101,9 @@ impl RetentionBounds {
     }
 }
 
-/// The largest timestamp in a segment. If the records have no timestamps or one lies in the future, the time
-/// of the last append is used instead. An empty segment counts as infinitely old.
+/// The timestamp from which retention computes the age of a segment. This is normally the largest record timestamp in
+/// the segment. If the records have no timestamps, or the largest timestamp lies in the future, the time of the last
+/// append is used instead. An empty segment counts as infinitely old.
 fn newest_ms(segment: &SegmentInfo, now_ms: i64) -> i64 {
     match segment.max_timestamp_ms {
         i64::MIN => i64::MIN,

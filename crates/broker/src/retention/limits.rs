@@ -4,7 +4,7 @@ use floe_metadata::{LayoutChanges, LayoutCursor, Topic};
 
 use crate::core::Core;
 
-/// Makes the local replicas of every topic that changed since the last call due for a check.
+/// Schedules an immediate retention check for the local replicas of every topic that has changed since the last call.
 pub(super) fn follow(core: &Core, cursor: &mut LayoutCursor) {
     let state = core.metadata.state();
     let topics: Vec<&Topic> = match cursor.advance(&state) {

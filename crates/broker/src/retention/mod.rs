@@ -18,7 +18,7 @@ use crate::core::{Core, Moment};
 use crate::error::Error;
 use crate::partition::{Control, Partition};
 
-/// Periodically checks the partitions that are due. Runs until it is dropped.
+/// Periodically enforces retention on the partitions whose retention check is due. Runs until the future is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let (mut timer, mut layout) = (core.expiry_timer(), LayoutCursor::default());
     loop {
@@ -65,8 +65,8 @@ async fn trim(partition: &Partition, keep: &RetentionBounds) -> Result<(), Error
     if let Some(start) = Contents::of(partition).next_start(keep) {
         partition.control(Control::TrimBefore(start)).await?;
     }
-    // The active segment is closed only when the next entry arrives, and an idle partition gets none. Append a
-    // second trim entry so that the segment can be deleted.
+    // The active segment is closed only when the next log entry arrives, and an idle partition gets no more entries.
+    // Append the entry that moves the log start offset a second time, so that the segment is closed and can be deleted.
     let start = partition.log_start_offset();
     let is_emptied = partition.state().lock().is_empty();
     if is_emptied && partition.log().growing_from() < start {

@@ -13,7 +13,7 @@ use crate::Broker;
 use crate::core::{AuditLine, Core, Origin, Rejection};
 use crate::error::Error;
 
-/// Reports how many lines the rate limits suppressed. Runs until it is dropped.
+/// Periodically logs how many audit lines were suppressed by rate limits. Runs until the future is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     core.security.audit_log.run().await;
 }
@@ -43,7 +43,7 @@ impl AuditedChange {
         }
     }
 
-    /// Adds a parameter of the change. It must not be a secret.
+    /// Adds a parameter of the change to the audit record. `value` is written to the log, so it must not be a secret.
     pub fn with(mut self, name: &str, value: impl Debug) -> Self {
         if !self.details.is_empty() {
             self.details.push(' ');
@@ -52,7 +52,7 @@ impl AuditedChange {
         self
     }
 
-    /// Adds a parameter if the request has it.
+    /// Adds a parameter of the change to the audit record, if `value` is `Some`.
     pub fn with_some(self, name: &str, value: Option<impl Debug>) -> Self {
         match value {
             Some(value) => self.with(name, value),
@@ -79,7 +79,7 @@ impl AuditedChange {
         self
     }
 
-    /// Logs the result and passes it on.
+    /// Writes the audit record with `result` as its outcome, and returns `result` unchanged.
     ///
     /// # Errors
     /// The error of `result`.
@@ -88,7 +88,8 @@ impl AuditedChange {
         result
     }
 
-    /// Logs the result. After a retriable error the change may still take effect.
+    /// Writes the audit record with `result` as its outcome. If `result` is a retriable error, the change may still
+    /// take effect.
     pub fn record_ref<T, E: Clone + Into<Error>>(self, result: &Result<T, E>) {
         match result.as_ref().map_err(|error| error.clone().into()) {
             Ok(_) => self.succeeded(),
@@ -152,7 +153,8 @@ impl Broker {
             .write_rejection(Rejection::Denial, &line);
     }
 
-    /// Logs a failed authentication. `claimed_user` is the name that the client sent, if it got that far.
+    /// Logs a failed authentication. `claimed_user` is the user name that the client sent, if the client sent one
+    /// before the failure.
     pub fn audit_failed_authentication(
         &self,
         protocol: Protocol,

@@ -41,8 +41,9 @@ impl Broker {
         drop(self.core.security.logins.local.set(record));
     }
 
-    /// The secret with which this node's console authenticates on behalf of users whose certificates it has
-    /// verified. It never leaves this process: other nodes receive only its SCRAM record, over peer connections.
+    /// The secret with which this node's web console authenticates on behalf of users whose client certificates the
+    /// console has verified. The secret never leaves this process: other nodes receive only the SCRAM record derived
+    /// from it, over peer connections.
     #[must_use]
     pub fn console_secret(&self) -> &Secret {
         let rng = &self.core.env.rng;
@@ -55,8 +56,8 @@ impl Broker {
         secret
     }
 
-    /// Records that a user authenticated without TLS on a port that offers it. `floe access status` lists such
-    /// users if closing the cluster would make the port require TLS.
+    /// Records that a user authenticated without TLS on a port that offers TLS. `floe access status` lists such users
+    /// if requiring authentication (`floe access close`) would make TLS mandatory on that port.
     pub fn note_plaintext_login(&self, principal: &Principal, port: &dyn Tls) {
         if port.is_required_when_closed() && self.access_phase() != Some(Phase::Closed) {
             let wall_ms = self.core.env.clock.wall_ms();
@@ -108,8 +109,9 @@ impl Broker {
         !is_newer
     }
 
-    /// Confirmed users, on which a rejection can be based. Returns `None` if the controller is unreachable, or if
-    /// this node is about to create the first user.
+    /// Returns the users after confirming with the controller that they are current, so that a failed authentication
+    /// can be rejected for certain. Returns `None` if the controller is unreachable, or if this node is about to create
+    /// the first user.
     async fn settled_access(&self) -> Option<Arc<Access>> {
         let newest = self.newest_access().await.ok()?;
         (newest.had_users() || self.core.config.first_user.is_empty()).then_some(newest)

@@ -15,7 +15,8 @@ use crate::Broker;
 use crate::core::LetThroughRequest;
 use crate::error::Error;
 
-/// How long a denial waits for the controller to confirm the metadata.
+/// Before denying a request, the node confirms with the controller that its ACLs are current. This is the timeout of
+/// that confirmation.
 pub(crate) const CONFIRM_LIMIT: Duration = Duration::from_millis(2_500);
 
 /// A permission that a principal lacks.
@@ -62,9 +63,11 @@ impl Broker {
         Arc::clone(self.core.metadata.state().access())
     }
 
-    /// Whether the cluster is open, prepared or closed, or `None` while this node waits for current metadata. A
-    /// node without a cluster counts as open unless it is configured to start closed. It has no data to protect,
-    /// and can then tell any client why it is not ready.
+    /// The cluster's access control mode: open (ACLs are not checked), prepared (ACLs are checked but not enforced) or
+    /// closed (authentication and ACLs are enforced). `None` while this node waits for current metadata.
+    ///
+    /// A node that has not joined a cluster counts as open, unless it is configured to start closed. Such a node has no
+    /// data to protect, and being open lets it tell any client why it is not ready.
     #[must_use]
     pub fn access_phase(&self) -> Option<Phase> {
         let core = &self.core;
@@ -74,7 +77,8 @@ impl Broker {
         known.or_else(|| is_without_cluster().then_some(Phase::Open))
     }
 
-    /// Waits until the access phase is known. Callers must apply a timeout.
+    /// Waits until this node knows whether the cluster requires authentication and enforces ACLs, and returns that
+    /// mode. Callers must apply a timeout.
     pub async fn known_access_phase(&self) -> Phase {
         match self.access_phase() {
             Some(phase) => phase,
@@ -91,7 +95,7 @@ impl Broker {
         Ok(Arc::clone(state.access()))
     }
 
-    /// Checks that the principal may perform an operation on a resource. Open and prepared clusters allow
+    /// Checks that the principal may perform an operation on a resource. A cluster that does not enforce ACLs allows
     /// everything.
     ///
     /// # Errors
@@ -193,9 +197,11 @@ impl Broker {
         }
     }
 
-    /// Checks a permission against the local metadata only, for callers that cannot wait. If the result is false,
-    /// the caller must confirm the denial with [`authorize`](Self::authorize). A prepared cluster counts the denial
-    /// and returns true.
+    /// Checks a permission against the local metadata only, for callers that cannot wait. If the result is false, the
+    /// caller must confirm the denial with [`authorize`](Self::authorize).
+    ///
+    /// If the cluster checks ACLs but does not enforce them yet (`Phase::Prepared`), a missing permission is counted
+    /// and the result is true.
     #[must_use]
     pub fn allows_for_now(&self, principal: &Principal, required: RequiredPermission<'_>) -> bool {
         match self.acls_in_force() {
@@ -209,8 +215,8 @@ impl Broker {
         }
     }
 
-    /// Whether a resource appears in a listing for this principal. This uses the local metadata and does not count
-    /// as a denial.
+    /// Whether a resource should appear in a listing for this principal. The check uses the local metadata, and a
+    /// hidden resource is not recorded as a denied request.
     #[must_use]
     pub fn sees(
         &self,
@@ -228,24 +234,26 @@ impl Broker {
         }
     }
 
-    /// The ACLs and whether they are enforced, or `None` in an open cluster.
+    /// The ACLs and whether they are enforced, or `None` if the cluster does not check ACLs at all.
     fn acls_in_force(&self) -> Option<(Arc<Access>, bool)> {
         match self.access_phase() {
             Some(Phase::Open) => None,
             Some(Phase::Prepared) => Some((self.access(), false)),
-            // While the phase is unknown, assume that the cluster is closed.
+            // While this node does not know whether the cluster enforces ACLs, assume that the cluster does.
             Some(Phase::Closed) | None => Some((self.access(), true)),
         }
     }
 
-    /// Whether any client may describe the cluster while this node does not know the current access phase. The last
-    /// known phase decides, because operators need the status most when there is no controller.
+    /// Whether anonymous clients may describe the cluster while this node cannot tell if authentication is currently
+    /// required. The last known setting decides, because operators need the cluster status most when there is no
+    /// controller.
     #[must_use]
     pub fn allows_anonymous_describe(&self) -> bool {
         self.access_phase().is_none() && !self.was_closed()
     }
 
-    /// Whether the cluster is closed, or was when this node last knew.
+    /// Whether the cluster requires authentication and enforces ACLs, according to the latest information that this
+    /// node has.
     #[must_use]
     pub fn seems_closed(&self) -> bool {
         self.access_phase()
@@ -307,8 +315,8 @@ impl Broker {
     }
 }
 
-/// Whether the ACLs grant a permission. The connection of a deleted user has none, even if the name has been
-/// reused.
+/// Whether the ACLs grant a permission to a principal. A connection whose user was deleted has no permissions, even if
+/// a new user with the same name has been created.
 fn is_granted(access: &Access, principal: &Principal, required: RequiredPermission<'_>) -> bool {
     !principal.has_session_ended() && access.grants(principal, required)
 }

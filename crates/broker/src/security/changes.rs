@@ -60,8 +60,8 @@ impl Broker {
         self.await_level(Level::ACCESS).await;
         let confirmed = self.confirmed_for(principal, &edits).await;
         let access = confirmed.inspect_err(|failure| {
-            // Any client can cause this failure, so it is audited only if the local metadata authorizes the
-            // principal.
+            // Any client can cause this failure to confirm the metadata. The failure is therefore written to the audit
+            // log only for changes that the principal may make according to the local metadata.
             let local = self.access();
             let allowed = edits
                 .iter()
@@ -71,7 +71,7 @@ impl Broker {
             }
         })?;
         let own_password = self.authorize_edits(&access, principal, &edits)?;
-        // An empty list needs no permission, so it must not be written to the metadata log.
+        // An empty list of changes passes authorization for any client, so it must not be written to the metadata log.
         if edits.is_empty() {
             return Ok(());
         }
@@ -87,9 +87,11 @@ impl Broker {
         result
     }
 
-    /// Returns confirmed users and ACLs. Any client can trigger a confirmation, so confirmations are normally
-    /// shared and rate-limited. A principal that the local metadata authorizes gets its own, so that consecutive
-    /// changes are fast.
+    /// Returns the users and ACLs after confirming with the controller that they are current.
+    ///
+    /// Any client can trigger this round trip, so it is normally shared between requests and rate-limited. If the local
+    /// metadata already authorizes the principal, the request gets its own round trip, so that consecutive changes are
+    /// fast.
     async fn confirmed_for(
         &self,
         principal: &Principal,
@@ -104,8 +106,8 @@ impl Broker {
         self.newest_access().await
     }
 
-    /// Authorizes the edits. If they are allowed only because they change the principal's own password, returns the
-    /// user and its current credential.
+    /// Checks that the principal may make these changes to users, ACLs and quotas. If the changes are allowed only
+    /// because they change the principal's own password, returns the user and the user's current credential.
     fn authorize_edits(
         &self,
         access: &Access,
@@ -147,7 +149,8 @@ impl Broker {
                 edits,
             },
             (Some(edits), None) => Command::AlterAccess { edits, seed },
-            // A change of the principal's own password consists of plain edits only.
+            // The changes include an ACL for an address range. They cannot be a change of the principal's own password,
+            // so `own_password` is ignored.
             (None, _) => Command::AlterAccessWithRanges {
                 changes: edits,
                 seed,
@@ -173,7 +176,8 @@ impl Broker {
     }
 }
 
-/// The user and its credential, if it authenticated with a password and the edits only change that password.
+/// Returns the principal's user name and current credential, if the principal authenticated with a password and the
+/// edits change only that password.
 fn own_password_change(
     principal: &Principal,
     edits: &[AccessChange],

@@ -22,19 +22,22 @@ use crate::core::Core;
 use crate::error::Error;
 use crate::{AuditedChange, Broker, NodeFailure};
 
-/// How long a node without a controller waits before it trusts its own metadata, if that metadata has no users.
+/// How long a starting node waits for the controller to confirm its metadata, if that metadata has no users. After this
+/// time the node trusts its local metadata.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The interval between attempts.
 const RETRY: Duration = Duration::from_millis(200);
-/// A node that restarts within this time after the founding still completes the initial setup.
+/// A node that restarts within this time after the cluster was created still completes the initial setup of
+/// authentication.
 const FOUNDING_MS: i64 = 600_000;
 /// An `AccessReport` cannot represent an address range. Omitting such an ACL, or showing only its network address,
 /// would misstate who has access, so the request fails instead.
 const RANGES_NOT_LISTED: &str = "the cluster has ACLs for address ranges, which this request cannot list: \
                                  upgrade floe, or use Admin::acls and Admin::quotas in floe-client";
 
-/// Determines the access phase at startup and creates the first user of a new cluster. Afterwards, stops the node
-/// if the cluster is closed while its peer port is unprotected. Runs until it is dropped.
+/// At startup, determines whether the cluster requires authentication, and creates the first user of a new cluster.
+/// Afterwards, stops the node if the cluster requires authentication while this node's peer port is unprotected. Runs
+/// until the future is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let formed = core
         .metadata
@@ -77,7 +80,7 @@ fn is_founding(core: &Core) -> bool {
     core.config.starts_closed && is_new && state.access().version() == 0
 }
 
-/// Creates the first superuser, and also closes the cluster if `closes` is set.
+/// Creates the first superuser. If `closes` is set, also turns on mandatory authentication and ACL enforcement.
 async fn set_up(broker: &Broker, closes: bool) {
     let core = &broker.core;
     let can_be_written = |level: Level| level >= Level::ACCESS;
@@ -121,7 +124,8 @@ fn owner() -> Principal {
 }
 
 impl Broker {
-    /// Waits until the cluster is closed if `is_closed` is true, or until it is not closed otherwise.
+    /// Waits until the cluster's access control matches `is_closed`. A closed cluster requires authentication and
+    /// enforces ACLs, so `true` waits until enforcement is on and `false` waits until it is off.
     pub async fn until_closed(&self, is_closed: bool) {
         let metadata = &self.core.metadata;
         let holds = |phase: Phase| (phase == Phase::Closed) == is_closed;
@@ -130,7 +134,8 @@ impl Broker {
             .await;
     }
 
-    /// Describes the access phase and the users, and optionally the ACLs and quotas.
+    /// Describes the users and whether the cluster enforces authentication and ACLs. Optionally also lists the ACLs and
+    /// quotas.
     ///
     /// # Errors
     /// The node is stopping.
@@ -208,8 +213,8 @@ impl Broker {
         })
     }
 
-    /// Changes users, ACLs and quotas for a native client. Only an authenticated user can close the cluster, so
-    /// that the operator is not locked out.
+    /// Changes users, ACLs and quotas for a client of Floe's own protocol. Only an authenticated user can turn on
+    /// mandatory authentication ("close" the cluster), so that the operator is not locked out.
     ///
     /// # Errors
     /// The errors of [`Broker::alter_access`], or an unprotected peer port.
@@ -254,8 +259,8 @@ pub(crate) fn refused(reason: impl Into<String>) -> Error {
 }
 
 impl Core {
-    /// How this node's peer port is protected. A certificate that other nodes would reject is no protection,
-    /// because the node then communicates without TLS.
+    /// How this node's peer port is protected from clients that are not cluster nodes. A certificate that other nodes
+    /// would reject does not count as protection, because this node then communicates without TLS.
     pub(crate) fn peer_guard(&self) -> PeerGuard {
         let tls = self.env.net.tls(Port::Peer);
         let has_tls = tls.is_some_and(|tls| tls.is_offered());
@@ -280,7 +285,8 @@ impl Core {
         alive.map(|node| (node, guard(node))).collect()
     }
 
-    /// Live nodes that accept any connection to their peer port as a node.
+    /// The live nodes whose peer port is unprotected, so that they treat anyone who connects to that port as a cluster
+    /// node.
     fn unguarded(&self) -> Vec<NodeId> {
         let guards = self.guards().into_iter();
         let open = guards.filter(|(_, guard)| *guard == PeerGuard::Nothing);

@@ -54,8 +54,9 @@ impl Broker {
         (outcome, busy)
     }
 
-    /// Charges a new connection to its address's quota, and returns how long the address must wait if it exceeds
-    /// the rate. A delayed connection is not charged, so that a client that keeps retrying is eventually accepted.
+    /// Counts a new connection against the connection rate quota of its IP address. Returns how long the connection
+    /// must wait if the address exceeds the quota. A delayed connection is not counted, so that a client that keeps
+    /// retrying is eventually accepted.
     #[must_use]
     pub fn charge_connection(&self, address: IpAddr) -> Duration {
         let share = QuotaShare {

@@ -50,9 +50,11 @@ impl Drop for OpenSession {
 }
 
 impl Broker {
-    /// Opens a session for a principal that was authenticated against `credential`, or by a certificate. The
-    /// session ends, and `ended` is cancelled, when the user or the credential of `mechanism` is deleted. It has
-    /// already ended if `credential` was replaced during authentication. A session without a user never ends.
+    /// Opens a session for a principal that was authenticated against `credential`, or by a certificate.
+    ///
+    /// The session ends, and `ended` is cancelled, when the user or the user's credential for `mechanism` is deleted.
+    /// If `credential` was replaced during authentication, the returned session has already ended. A session without a
+    /// user never ends.
     #[must_use]
     pub fn open_session(
         &self,

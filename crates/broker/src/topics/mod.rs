@@ -146,8 +146,9 @@ impl Broker {
         }
     }
 
-    /// Assigns new partitions to reachable nodes only, if some node is unreachable and enough others remain. A
-    /// partition that starts with a missing replica may be unable to elect a leader.
+    /// Assigns the replicas of new partitions to reachable nodes only. This applies when some node is unreachable and
+    /// enough reachable nodes remain. A partition that starts with a replica on an unreachable node may be unable to
+    /// elect a leader.
     fn assign_to_reachable_nodes(
         &self,
         state: &State,
@@ -215,8 +216,8 @@ impl Broker {
                 continue;
             }
             let set = &partition.replica_set;
-            // Skip an unreachable target, because the partition would be unavailable while it waited for the
-            // transfer.
+            // Skip the partition if the intended leader is unreachable, because the partition would be unavailable
+            // while it waited for the transfer.
             let target = request.to.or_else(|| set.preferred_leader());
             let target = target.filter(|&target| self.core.is_alive(target));
             let Some((target, leader)) = target.zip(self.leader_of(&state, set.raft_group)) else {
@@ -242,8 +243,8 @@ impl Broker {
         Ok(moved)
     }
 
-    /// Tells a node that an operator chose it to lead these groups. Otherwise it would return them to their
-    /// preferred leaders.
+    /// Tells `node` that an operator chose it to lead these Raft groups. Otherwise `node` would transfer the
+    /// leaderships back to the preferred leaders.
     async fn keep_on(&self, node: NodeId, groups: Vec<RaftGroupId>) {
         let process = self.core.raft.process_at(node);
         if node == self.core.config.node_id {
@@ -271,7 +272,8 @@ impl Broker {
         }
     }
 
-    /// Confirms with the controller that topics unknown here do not exist, and creates them if `create` is set.
+    /// Asks the controller whether the topics that are missing from the local metadata really do not exist. If `create`
+    /// is set, creates those topics.
     async fn find_missing(&self, names: &[TopicName], create: bool) -> Result<(), Error> {
         let state = self.core.metadata.state();
         if names.iter().all(|name| state.topic_named(name).is_some()) {
@@ -314,9 +316,11 @@ impl Broker {
         Ok(self.native_topic_info(&state, topic))
     }
 
-    /// Describes a topic without the replicas that a reassignment is still adding. Native clients cannot list
-    /// reassignments, so they would report such a partition as under-replicated. Kafka's tools subtract these
-    /// replicas themselves, and expect them in the metadata.
+    /// Describes a topic for clients of Floe's own protocol, omitting the replicas that a reassignment is still adding.
+    /// Those clients cannot list reassignments, so they would otherwise report the partition as under-replicated.
+    ///
+    /// Kafka clients do receive the added replicas, because Kafka's tools expect them in the metadata and subtract
+    /// them.
     fn native_topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
         let mut info = self.topic_info(state, topic);
         for (partition, info) in topic.partitions.iter().zip(&mut info.partitions) {

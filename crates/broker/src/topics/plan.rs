@@ -78,8 +78,8 @@ impl Broker {
         state.topic_named(name).map(|topic| topic.config.clone())
     }
 
-    /// The settings of a topic from confirmed metadata, or from the local metadata if the controller is
-    /// unreachable.
+    /// The settings of a topic, after confirming with the controller that the local metadata is current. If the
+    /// controller is unreachable, the local metadata is used as it is.
     ///
     /// # Errors
     /// The topic does not exist.
@@ -233,8 +233,8 @@ impl Broker {
         Ok(topic.name.clone())
     }
 
-    /// The id of a topic according to confirmed metadata, for callers that are about to change it. Stale metadata
-    /// could name a deleted topic of the same name instead.
+    /// The id of a topic, for callers that are about to change the topic. The local metadata is first confirmed with
+    /// the controller, because stale metadata could return the id of a deleted topic with the same name.
     pub(crate) async fn current_topic(&self, name: &TopicName) -> Result<TopicId, Error> {
         let state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
         let topic = state
@@ -243,7 +243,8 @@ impl Broker {
         Ok(topic.topic_id)
     }
 
-    /// Proposes `command`, or applies it to a copy in a dry run, and returns the resulting metadata.
+    /// Proposes `command` and returns the resulting metadata. In a dry run, the command is applied to a copy of the
+    /// metadata instead.
     async fn carry_out(
         &self,
         command: &Command,

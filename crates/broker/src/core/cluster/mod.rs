@@ -14,7 +14,7 @@ use super::{Inventory, PeerFacts, StopTurn};
 #[derive(Default)]
 pub(crate) struct ClusterState {
     pub(crate) peer_facts: PeerFacts,
-    /// The disk and replica sizes that the nodes last reported, with the time of that request.
+    /// The disk usage and replica sizes that the nodes last reported, with the time at which this node requested them.
     pub(crate) last_inventory: Mutex<Option<(Duration, Arc<Inventory>)>>,
     pub(crate) stop_turn: StopTurn,
 }

@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 
 /// A report that is older than this is not used to compare clocks.
 const CLOCK_AGE_MAX: Duration = Duration::from_secs(60);
-/// A process that ends sooner than this may be in a crash loop.
+/// If a node's process exits after running for less than this time, the node may be in a crash loop.
 const SHORT_LIFE: Duration = Duration::from_secs(60);
-/// The limit on how often the wait before a node may lead again is doubled.
+/// A node that keeps restarting must wait twice as long after each restart before it may lead again. This is the
+/// maximum number of such doublings.
 const DOUBLINGS_MAX: u32 = 4;
 
 /// The latest report of one node.
@@ -25,13 +26,13 @@ pub(crate) struct HeardFacts {
     pub(crate) heard_at: Duration,
     /// How far the sender's wall clock was ahead of this node's.
     pub(crate) clock_offset_ms: i64,
-    /// How many consecutive earlier processes of the node were short-lived.
+    /// How many times in a row the sending node restarted after running for less than `SHORT_LIFE`.
     short_lives: u32,
 }
 
 impl HeardFacts {
-    /// Whether the node has run long enough to lead again. It must run for `probation`, which doubles with
-    /// each short-lived process after the first.
+    /// Whether the node has run long enough since its last restart to lead partitions again. The required time is
+    /// `probation`. For a node in a crash loop, the time doubles with each quick restart after the first.
     pub(crate) fn has_settled(&self, probation: Duration, now: Duration) -> bool {
         let doublings = self.short_lives.saturating_sub(1).min(DOUBLINGS_MAX);
         let running = self.running() + now.saturating_sub(self.heard_at);
@@ -42,7 +43,8 @@ impl HeardFacts {
         Duration::from_millis(self.facts.running_ms)
     }
 
-    /// The number of consecutive short-lived processes, given the node's `next` report.
+    /// How many times in a row the node has restarted after running for less than `SHORT_LIFE`, taking its newest
+    /// report `next` into account.
     fn short_lives_with(&self, next: &NodeFacts, now: Duration) -> u32 {
         let running = Duration::from_millis(next.running_ms);
         let is_same_process = running >= now.saturating_sub(self.heard_at);
@@ -58,8 +60,8 @@ impl HeardFacts {
 #[derive(Default)]
 pub(crate) struct PeerFacts {
     heard: Mutex<BTreeMap<NodeId, HeardFacts>>,
-    /// Since when each unreachable node has been unreachable. For a node that was never reached, this is the
-    /// start of this node.
+    /// The time at which each unreachable peer became unreachable. For a peer that was never reached, the value is the
+    /// time at which the local node started.
     silent_since: Mutex<BTreeMap<NodeId, Duration>>,
 }
 

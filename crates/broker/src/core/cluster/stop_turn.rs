@@ -7,7 +7,7 @@ use std::time::Duration;
 use floe_model::{Incarnation, NodeId};
 use parking_lot::Mutex;
 
-/// A node loses its turn if it does not stop within this time.
+/// A node that was given permission to stop loses that permission if it does not stop within this time.
 const STOPS_WITHIN: Duration = Duration::from_secs(60);
 
 /// The node that currently has permission to stop.
@@ -19,14 +19,15 @@ pub(crate) struct StopTurn {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Turn {
     pub(crate) node: NodeId,
-    /// The process that asked. If the node has a newer incarnation, the stop has already happened.
+    /// Identifies the run of the node's process that asked for permission to stop. If the node now has a newer
+    /// incarnation, the node has already stopped and restarted.
     pub(crate) incarnation: Incarnation,
     pub(crate) since: Duration,
 }
 
 impl StopTurn {
-    /// The node that has the turn, unless that is `node`. `still_runs` returns whether the process that took
-    /// the turn is still running.
+    /// Returns the node that currently has permission to stop, if that is a node other than `node`. `still_runs`
+    /// returns whether the process that received the permission is still running.
     pub(crate) fn of_another(
         &self,
         node: NodeId,
@@ -41,7 +42,8 @@ impl StopTurn {
         taken.map(|turn| turn.node).filter(|&other| other != node)
     }
 
-    /// Takes the turn, or returns the other node that has it.
+    /// Gives the node in `turn` permission to stop. If another node already has the permission, returns that node as
+    /// the error.
     pub(crate) fn take(&self, turn: Turn) -> Result<(), NodeId> {
         let mut taken = self.taken.lock();
         match *taken {

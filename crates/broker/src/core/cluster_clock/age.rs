@@ -14,12 +14,15 @@ use floe_env::Clock as _;
 use super::{ClusterClock, DeletionTime};
 use crate::metadata::MetadataWatch;
 
-/// A smaller jump is a clock correction or a short suspension of the machine.
+/// The smallest forward change of the wall clock that counts as a jump. A smaller change is treated as a clock
+/// correction or a short suspension of the machine.
 const JUMP_MIN_MS: i64 = 3_600_000;
-/// How long a node waits for the clock of another node before it deletes data by its own clock alone.
+/// How long a node waits to learn the time of at least one peer. After this wait, the node deletes expired data based
+/// on its own clock alone.
 const PEER_CLOCK_WAIT: Duration = Duration::from_secs(60);
 
-/// Paces a task that deletes data by age, and gives it a time that is safe to delete by.
+/// A periodic timer for a task that deletes data by age. Each tick returns the current time, corrected for clock jumps
+/// so that data is not deleted too early.
 pub(crate) struct ExpiryTimer {
     clock: Arc<ClusterClock>,
     metadata: MetadataWatch,
@@ -35,7 +38,7 @@ impl ExpiryTimer {
         interval: Duration,
     ) -> Self {
         let mut jumps = JumpWatch::default();
-        // This first reading reveals a jump that happens before the first tick.
+        // Read the clock once now, so that a clock jump before the timer's first tick is detected too.
         jumps.observe(clock.deletion_time());
         Self {
             started_at: clock.now(),
@@ -46,7 +49,8 @@ impl ExpiryTimer {
         }
     }
 
-    /// Waits for one interval, and longer while this node's clock has not been compared with another.
+    /// Waits for the next tick and returns the current time. In a cluster of several nodes, ticks are skipped until a
+    /// peer's clock is known or `PEER_CLOCK_WAIT` has passed.
     pub(crate) async fn tick(&mut self) -> Moment {
         loop {
             tokio::time::sleep(self.interval).await;
@@ -84,13 +88,15 @@ pub(crate) struct Moment {
 }
 
 impl JumpWatch {
-    /// Compares a reading of the clock with the previous one, and returns the current moment.
+    /// Compares a reading of the wall clock with the previous reading to detect a jump. Returns the current time
+    /// together with any jump detected so far.
     fn observe(&mut self, time: DeletionTime) -> Moment {
         let now_ms = time.wall_ms;
         if let Some(last) = self.last.replace(time) {
             let expected_ms = last.wall_ms.saturating_add(passed_ms(&last, &time));
             let gained_ms = now_ms.saturating_sub(expected_ms);
-            // It is no jump if this node's clock was behind and a majority of clocks has just corrected it.
+            // The change does not count as a jump if this node's clock was behind and has just been corrected by the
+            // clocks of a majority of the nodes.
             let is_put_right = time.is_of_majority && !last.is_of_majority;
             let unseen_ms = self.jump.map_or(0, |jump| jump.by_ms);
             if gained_ms >= JUMP_MIN_MS && !is_put_right {

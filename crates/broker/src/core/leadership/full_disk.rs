@@ -8,15 +8,16 @@ use parking_lot::Mutex;
 /// How long a disk that was full must have ample free space before it counts as usable again.
 const ROOM_LASTS: Duration = Duration::from_secs(300);
 
-/// The last time at which the disk was full, or had not yet regained ample free space.
+/// Tracks whether the disk has been full recently. Stores the last time at which the disk was either full or still
+/// short of free space after having been full.
 #[derive(Default)]
 pub(crate) struct FullDisk {
     seen_at: Mutex<Option<Duration>>,
 }
 
 impl FullDisk {
-    /// Records whether the disk is `full` or has `ample` free space now, and returns whether it has been full
-    /// recently.
+    /// Records the disk's current condition, and returns whether the disk has been full recently. `full` means that the
+    /// disk is full now, and `ample` means that it has plenty of free space now.
     pub(crate) fn is_recent(&self, full: bool, ample: bool, now: Duration) -> bool {
         let mut seen_at = self.seen_at.lock();
         if full || (seen_at.is_some() && !ample) {

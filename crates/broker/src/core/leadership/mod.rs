@@ -1,4 +1,5 @@
-//! The shared state of leader reports and leader transfer.
+//! The state that this node's tasks share for reporting leader changes to the controller and for transferring
+//! leadership.
 
 pub(super) mod full_disk;
 pub(super) mod role_changes;
@@ -13,7 +14,7 @@ use self::role_changes::RoleChanges;
 
 #[derive(Default)]
 pub(crate) struct LeadershipState {
-    /// The Raft groups that this node leads because an operator elected it.
+    /// The Raft groups that this node leads because an operator explicitly chose this node as their leader.
     pub(crate) chosen_groups: Mutex<BTreeSet<RaftGroupId>>,
     pub(crate) role_changes: RoleChanges,
     pub(crate) full_disk: FullDisk,

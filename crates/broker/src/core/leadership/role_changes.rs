@@ -12,7 +12,8 @@ use tokio::sync::Notify;
 
 #[derive(Default)]
 pub(crate) struct RoleChanges {
-    /// The groups that this node began to lead, until the reconfiguration task takes them.
+    /// The Raft groups in which this node has recently become the leader. The task that changes Raft memberships takes
+    /// the groups out of this set.
     newly_led: Mutex<BTreeSet<RaftGroupId>>,
     led: Notify,
     /// The groups whose local replica may know a newer leader than the metadata.
@@ -43,7 +44,8 @@ impl RoleChanges {
         std::mem::take(&mut *self.newly_led.lock())
     }
 
-    /// Drops the groups that `is_confirmed` accepts and returns the others. The lock is held meanwhile, so that a
+    /// Returns the Raft groups whose local replica may know a newer leader than the metadata. Groups for which
+    /// `is_confirmed` returns true are first removed from that set. The set stays locked during the call, so that a
     /// concurrent role change is not lost.
     pub(crate) fn unconfirmed(
         &self,

@@ -21,15 +21,17 @@ pub(crate) struct LifecycleState {
     /// The identity of this process at its start. The cluster id may be assigned later.
     pub(crate) identity: PeerIdentity,
     pub(crate) registration: NodeRegistration,
-    /// The configured seeds with their peer addresses, by ascending id. Without seeds, this node alone.
+    /// The configured seed nodes (the initial members of the cluster) with their peer addresses, by ascending id. If no
+    /// seeds are configured, the list contains only this node.
     pub(crate) seeds: Vec<(NodeId, String)>,
-    /// Nodes other than seeds that contacted this node before it joined a cluster, with their addresses.
+    /// The nodes that contacted this node before it joined a cluster, with their addresses. Configured seed nodes are
+    /// not included.
     pub(crate) callers: Mutex<BTreeMap<NodeId, String>>,
     /// The record of the cluster's formation, which this node returns to peers that probe it.
     pub(crate) founding: Mutex<Option<FoundingRecord>>,
     pub(crate) objections: Objections,
     pub(crate) relocations: Relocations,
-    /// How long it took to open the store.
+    /// How long it took to open the node's storage at startup.
     pub(crate) recovered_in: Duration,
     /// When this process started, by the monotonic clock.
     pub(crate) started_at: Duration,

@@ -7,7 +7,8 @@ use floe_model::NodeId;
 use floe_rpc::Refusal;
 use parking_lot::Mutex;
 
-/// A refusal that is part of a normal join is logged only if it lasts this long.
+/// A seed node can briefly refuse this node's handshake during a normal join. Such a refusal is logged only if it lasts
+/// this long.
 const TRANSIENT_LIMIT: Duration = Duration::from_secs(10);
 
 /// The latest handshake refusal of each seed that refuses this node.
@@ -25,7 +26,8 @@ pub(crate) struct Objection {
 }
 
 impl Objections {
-    /// Clears all refusals because this node has joined. A seed that still refuses it is itself misconfigured.
+    /// Clears the recorded handshake refusals, because this node has joined the cluster. If a seed node still refuses
+    /// this node afterwards, the seed is the misconfigured node.
     pub(crate) fn forget(&self) {
         self.by_seed.lock().clear();
     }
@@ -38,13 +40,13 @@ impl Objections {
         self.by_seed.lock().len()
     }
 
-    /// Whether a seed is waiting for this node to mark its disk for a feature level. Until then that seed does
-    /// not report what it knows of the cluster.
+    /// Whether a seed node refuses this node because this node has not yet recorded a newer feature level in its data
+    /// directory. Until the level is recorded, that seed does not report what it knows of the cluster.
     pub(crate) fn is_disk_unmarked(&self) -> bool {
         self.has(|refusal| matches!(refusal, Refusal::Unsealed { .. }))
     }
 
-    /// Whether a seed reports that another disk is already running under this node's id.
+    /// Whether a seed node reports that a node with this node's id is already running on a different data directory.
     pub(crate) fn is_id_taken(&self, me: NodeId) -> bool {
         self.has(
             |refusal| matches!(refusal, Refusal::ForeignDisk { node_id, .. } if *node_id == me),

@@ -17,8 +17,9 @@ pub(crate) struct Relocations {
 }
 
 impl Relocations {
-    /// Records that a node asked to register as `wanted`, and returns whether its address has changed. A
-    /// request from an older copy of the disk is ignored, because the metadata will refuse it.
+    /// Records that a node asked to replace its registration `registered` with `wanted`, and returns whether the node's
+    /// address has changed. A request from a node that runs on an older copy of its data directory is ignored, because
+    /// the controller will refuse that registration.
     pub(crate) fn note(&self, registered: &NodeRegistration, wanted: NodeRegistration) -> bool {
         let is_next = (wanted.node_id, wanted.node_uuid)
             == (registered.node_id, registered.node_uuid)

@@ -11,11 +11,13 @@ use parking_lot::Mutex;
 
 use super::super::WarningLimit;
 
-/// The limit on entries in each list. Further entries are dropped.
+/// The maximum number of entries in each of the two lists in `AccessLog`. Further entries are dropped.
 const LISTED_MAX: usize = 100;
 
-/// The suffix of the resource in an entry that reports a connection without TLS. Released clients can decode
-/// only entries about missing ACLs, so such an entry uses that form with a meaningless operation.
+/// The suffix that is appended to the resource name to mark an access log entry as a connection without TLS.
+///
+/// Released clients can decode only entries that describe a missing ACL. A connection without TLS is therefore reported
+/// in that format too, and the operation in such an entry has no meaning.
 pub const WITHOUT_TLS: &str = " without TLS";
 
 /// A request that was allowed only because ACLs are not enforced yet.
@@ -29,11 +31,12 @@ pub struct LetThroughRequest {
     pub resource: String,
     /// How many such requests there were.
     pub count: u64,
-    /// The time of the latest one, in milliseconds since the Unix epoch.
+    /// The time of the latest such request, in milliseconds since the Unix epoch.
     pub last_ms: i64,
 }
 
-/// The count and the latest time, by principal, operation and resource.
+/// For each principal, operation and resource: the number of requests that ACL enforcement would have refused, and the
+/// time of the latest such request.
 type LetThroughCounts = BTreeMap<(String, Operation, String), (u64, i64)>;
 
 /// The requests that enforcement would have refused.
@@ -41,7 +44,8 @@ type LetThroughCounts = BTreeMap<(String, Operation, String), (u64, i64)>;
 pub(crate) struct AccessLog {
     pace: WarningLimit,
     let_through: Mutex<LetThroughCounts>,
-    /// A separate list, so that missing ACLs cannot crowd these entries out.
+    /// The clients that connected without TLS. They have their own list, so that entries about missing ACLs cannot fill
+    /// the list and displace them.
     plaintext: Mutex<LetThroughCounts>,
 }
 

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 /// The period over which the rate limits apply.
 const WINDOW: Duration = Duration::from_secs(10);
-/// Lines of one kind per window, from all clients.
+/// The maximum number of audit lines of one kind that are written per `WINDOW`, for all clients together.
 const LINES_MAX: u32 = 1000;
 /// The longest field, in bytes.
 const FIELD_BYTES_MAX: usize = 4096;
@@ -104,7 +104,8 @@ impl Rejection {
     }
 }
 
-/// An address, and the principal if it is authenticated. An unauthenticated client can claim any name.
+/// Identifies a client for rate limiting: its IP address, and its principal if it has authenticated. The name of an
+/// unauthenticated client is not used, because such a client can claim any name.
 type Client = (IpAddr, Option<String>);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -113,12 +114,13 @@ struct Count {
     suppressed: u64,
 }
 
-/// The counts of one kind of event in the current window.
+/// The numbers of written and suppressed audit lines for one kind of event, in the current rate limit window.
 #[derive(Debug, Default)]
 struct Window {
-    /// `suppressed` counts only the clients that have no entry below.
+    /// The counts for all clients together. `total.suppressed` covers only the clients that have no entry in `clients`.
     total: Count,
-    /// A client gets an entry with its first written line, so there are at most [`LINES_MAX`].
+    /// The counts per client. A client is added when its first audit line is written, so the map has at most
+    /// [`LINES_MAX`] entries.
     clients: BTreeMap<Client, Count>,
 }
 
@@ -180,7 +182,8 @@ impl AuditLog {
         }
     }
 
-    /// Ends each window and reports what it suppressed. Runs until it is dropped, and reports then too.
+    /// At the end of each rate limit window, logs how many audit lines were suppressed. Runs until the future is
+    /// dropped, and logs the counts of the last window at that point.
     pub(crate) async fn run(&self) {
         loop {
             self.window_started.notified().await;
@@ -190,7 +193,7 @@ impl AuditLog {
     }
 }
 
-/// Ends the current window when it is dropped.
+/// A guard that ends the audit log's current rate limit window when the guard is dropped.
 struct WindowEnd<'a>(&'a AuditLog);
 
 impl Drop for WindowEnd<'_> {

@@ -12,9 +12,10 @@ const HASHED_AT_A_TIME: usize = 2;
 pub(crate) struct Logins {
     /// The SCRAM record of the local administrator, once its password has been generated.
     pub(crate) local: OnceLock<ScramRecord>,
-    /// The secret with which this node's console acts for certificate users, and its SCRAM record.
+    /// The secret with which this node's web console authenticates on behalf of users who presented a client
+    /// certificate, and the SCRAM record that verifies the secret.
     pub(crate) console: OnceLock<(Secret, ScramRecord)>,
-    /// A permit is needed to hash a password.
+    /// Limits how many passwords are hashed concurrently. Hashing a password requires one permit.
     pub(crate) hashing: Semaphore,
 }
 

@@ -10,7 +10,8 @@ use floe_access::{QuotaKey, QuotaRate, QuotaShare};
 use parking_lot::Mutex;
 
 const SAMPLES: usize = 11;
-/// The limit on meters per node. Further clients share one meter.
+/// The maximum number of rate meters (which measure clients' usage against their quotas) per node. Once the limit is
+/// reached, all further clients share one meter.
 const METERS_MAX: usize = 10_000;
 /// The limit on a single throttle time. Clients time out if they are delayed for much longer.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -26,13 +27,14 @@ pub(crate) struct QuotaMeters {
 
 #[derive(Debug, Default)]
 struct Meter {
-    /// The amount per second, as a ring buffer.
+    /// The usage in each of the most recent seconds, as a ring buffer.
     amounts: [f64; SAMPLES],
     newest_s: u64,
 }
 
 impl Meter {
-    /// Adds an amount, and returns how long the client must wait until its rate is back at `quota`.
+    /// Adds `amount` to the client's measured usage, and returns how long the client must wait until its rate is back
+    /// at `quota`.
     fn count(&mut self, amount: f64, quota: f64, now: Duration) -> Duration {
         let now_s = now.as_secs();
         let passed = now_s.saturating_sub(self.newest_s).min(SAMPLES as u64);

@@ -22,7 +22,8 @@ struct Loaded {
 pub(super) struct LoadedGroups {
     by_name: BTreeMap<GroupName, Loaded>,
     deadlines: BTreeSet<(u64, GroupName)>,
-    /// The groups with members for which the coordinator assigns partitions.
+    /// The consumer groups that have members and whose partitions are assigned by the coordinator rather than by a
+    /// client.
     assigning: BTreeSet<GroupName>,
     topics: Arc<Topics>,
     topics_version: u64,
@@ -117,8 +118,8 @@ impl LoadedGroups {
         &self.topics
     }
 
-    /// Replaces the topics, and returns the groups that must reassign now because they subscribe to a `changed`
-    /// one. The other groups receive the topics with their next event.
+    /// Replaces the list of topics. Returns the consumer groups that subscribe to a topic in `changed` and must
+    /// therefore reassign their partitions now. Every other group receives the new list together with its next event.
     pub(super) fn set_topics(&mut self, topics: Topics, changed: &[TopicName]) -> Vec<GroupName> {
         self.topics = Arc::new(topics);
         self.topics_version += 1;

@@ -14,12 +14,12 @@ use super::{ActiveCoordinator, now_ms};
 use crate::core::MemberReply;
 use crate::groups::coordinator::proposal;
 
-/// Why a group cannot be loaded with the requested kind.
+/// Why a consumer group cannot be loaded with the requested membership protocol.
 pub(super) enum Occupancy {
     /// It has members of another kind.
     Members,
-    /// The group has no members but is not free yet: the departure of the last member is not stored, or a
-    /// member of another kind is about to join.
+    /// The group has no members, but cannot switch to another membership protocol yet. Either the departure of the last
+    /// member has not been stored, or a member that uses a different protocol is about to join.
     Settling,
 }
 
@@ -45,7 +45,7 @@ impl ActiveCoordinator {
         self.unload_if_unused(name);
     }
 
-    /// Ensures that the group is loaded with the kind that the request is for.
+    /// Ensures that the consumer group is in memory and uses the same membership protocol as `request`.
     fn find_for(&mut self, name: &GroupName, request: &MemberRequest) -> Result<(), MemberRefusal> {
         if matches!(request, MemberRequest::Commit(..)) && !self.is_known(name) {
             return Err(MemberRefusal::IllegalGeneration);
@@ -64,7 +64,8 @@ impl ActiveCoordinator {
         })
     }
 
-    /// Refuses a member's request if the group cannot have that member.
+    /// Refuses a request if its sender cannot be a member of the consumer group, for example because the group does not
+    /// exist.
     fn check_members(&self, name: &GroupName, kind: MembershipKind) -> Result<(), MemberRefusal> {
         let state = self.core.metadata.state();
         let record = state.group(name);
@@ -96,7 +97,8 @@ impl ActiveCoordinator {
         kind.or_else(recorded) == Some(MembershipKind::Consumer)
     }
 
-    /// Ensures that the group is loaded with `kind`. An empty group of another kind is replaced.
+    /// Ensures that the consumer group is in memory and uses the membership protocol `kind`. An empty group that uses
+    /// another protocol is replaced.
     pub(super) fn find(&mut self, name: &GroupName, kind: MembershipKind) -> Result<(), Occupancy> {
         let held = self.groups.get(name);
         match held {
@@ -108,7 +110,7 @@ impl ActiveCoordinator {
         let state = self.core.metadata.state();
         let record = state.group(name).filter(|one| !one.members.is_empty());
         match record.map(|record| record.kind) {
-            // The loaded group is empty, so this node's metadata is probably stale.
+            // The metadata lists members, but the group in memory is empty, so this node's metadata is probably stale.
             Some(other) if other != kind && held.is_some() => Err(Occupancy::Settling),
             Some(other) if other != kind => Err(Occupancy::Members),
             Some(_) | None => {

@@ -14,7 +14,8 @@ use floe_raft::ProposeError;
 use crate::core::{Coordinator, Core, METADATA_TIMEOUT};
 use crate::metadata::ProposalError;
 
-/// Proposes a group's new generation, assignments or replaced member to the metadata.
+/// Proposes a change of a consumer group to the metadata log: a new generation, new assignments, or the replacement of
+/// a member.
 pub(super) async fn propose(
     core: &Core,
     group: GroupName,
@@ -74,7 +75,7 @@ pub(super) async fn propose(
             core.metrics.group_rebalances.inc();
             Event::ProposalCommitted(generation, tokens)
         }
-        // The other commands leave the generation as it is.
+        // Only a rebalance starts a new generation. After any other command, the group keeps its former generation.
         Ok(_) => Event::ProposalCommitted(former, BTreeMap::new()),
         Err(ProposalError::Refused(MetadataRefusal::CoordinatorFenced { .. })) => {
             Event::ProposalFailed(Failure::NotCoordinator)
@@ -104,7 +105,8 @@ pub(super) async fn fence(coordinator: &Coordinator, epoch: LeaderEpoch, fence: 
     }
 }
 
-/// Reads a group's record from metadata that is confirmed to be current.
+/// Reads the stored state of a consumer group from the metadata, after confirming with the controller that the local
+/// metadata is current.
 pub(super) async fn read(core: &Core, group: &GroupName) -> Event {
     match core.controller.confirm(METADATA_TIMEOUT).await {
         Ok(view) => Event::RecordRead(record(&view.state, group)),

@@ -55,7 +55,7 @@ impl ActiveCoordinator {
             members: 0,
         };
         for group in self.coordinator.state.lock().groups() {
-            // Kafka treats a group that only stores offsets as a classic group without a type.
+            // Kafka treats a group that only stores offsets as a classic group with an empty protocol type.
             listed.insert(group.clone(), empty(group, MembershipKind::Classic, ""));
         }
         for (name, record) in state.groups() {

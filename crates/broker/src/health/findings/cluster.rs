@@ -14,7 +14,8 @@ use crate::core::Core;
 const REPLICAS_SAFE: u32 = 3;
 
 impl MetadataVotes {
-    /// `None` before the node has a replica of the metadata.
+    /// Returns the voters of the metadata quorum and which of them are unreachable. Returns `None` if this node has no
+    /// replica of the metadata yet.
     pub(crate) fn of(core: &Core) -> Option<Self> {
         let voters = core.controller.group().map(RaftGroup::voters)?;
         let voters: Vec<_> = voters.iter().map(|voter| voter.node_id).collect();
@@ -57,7 +58,7 @@ fn check_metadata(core: &Core, state: &State) -> Option<Finding> {
         let node = core.config.node_id;
         return Some(Finding::ControllerUnreachable { node, controller });
     }
-    // A single-node cluster is assumed to be intentional.
+    // A single-node cluster is assumed to be intentional, so it is not reported as having too few voters.
     let has_too_few_voters = votes.voters.len() < 3 && state.nodes().count() > 1;
     let is_short = has_too_few_voters || !votes.unreachable.is_empty();
     is_short.then_some(Finding::MetadataAtRisk(votes))

@@ -17,7 +17,7 @@ pub(crate) enum Finding {
     WithoutLeader(Shortage),
     /// These groups have a leader, but it cannot commit until a lagging replica has caught up.
     CannotCommit(Shortage),
-    /// This node cannot found or join a cluster until a seed answers.
+    /// This node cannot create or join a cluster until a seed node (one of the configured initial members) answers.
     WaitingForSeed {
         /// The waiting node.
         node: NodeId,
@@ -51,7 +51,7 @@ pub(crate) enum Finding {
     },
     /// Producers have been waiting for this node's disk or replication for many seconds.
     BackPressure(NodeId),
-    /// Groups that lose their majority if one rack fails.
+    /// Raft groups that would lose their majority if one rack failed.
     QuorumInOneRack {
         /// The rack.
         rack: String,
@@ -108,7 +108,7 @@ pub(crate) enum Finding {
         /// What is free.
         free_bytes: u64,
     },
-    /// The journal is full, although the disk has free space.
+    /// The journal (the node's write-ahead log) is full, although the disk has free space.
     JournalFull {
         /// The node.
         node: NodeId,
@@ -135,7 +135,7 @@ pub(crate) enum Finding {
     ClockOff {
         /// The node.
         node: NodeId,
-        /// The offset, and whether it is clear which clock is wrong.
+        /// How far the node's clock is off, and whether a majority of the nodes agrees on which clock is wrong.
         difference: ClockDifference,
     },
     /// A certificate has expired or expires soon.
@@ -144,7 +144,7 @@ pub(crate) enum Finding {
         node: NodeId,
         /// Its file.
         file: String,
-        /// The days until it expires. Negative if it has expired.
+        /// The number of days until the certificate expires. Negative if the certificate has already expired.
         days_left: i64,
     },
     /// A renewed certificate cannot be used, so the node keeps the old one.
@@ -292,7 +292,8 @@ pub(crate) struct MetadataVotes {
     pub(crate) unreachable: Vec<NodeId>,
 }
 
-/// Raft groups that are in the same state for the same reason.
+/// A set of Raft groups that have the same availability problem (such as no leader, or too few in-sync replicas) for
+/// the same reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Shortage {
     /// The groups.
@@ -348,7 +349,7 @@ impl Names {
         self.count == 0
     }
 
-    /// The name if there is exactly one, or the placeholder `any` otherwise.
+    /// Returns the only name in the list if the list has exactly one. Otherwise returns the placeholder `any`.
     pub(super) fn or<'a>(&'a self, any: &'a str) -> &'a str {
         match &self.first[..] {
             [only] => only,
@@ -379,7 +380,7 @@ pub(super) fn choose<'a>(count: usize, one: &'a str, many: &'a str) -> &'a str {
     }
 }
 
-/// `a`, `a and b`, `a, b and c`.
+/// Joins `parts` into an English list: `a`, `a and b`, or `a, b and c`.
 pub(super) fn listed(parts: &[String]) -> String {
     match parts.split_last() {
         Some((last, [])) => last.clone(),

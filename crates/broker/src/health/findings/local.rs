@@ -13,7 +13,7 @@ use super::replicas::name_of;
 use crate::core::Core;
 use crate::lifecycle::seeds;
 
-/// A disk is reported from this usage on.
+/// The disk usage, in percent, at or above which the disk is reported as a problem.
 const USED_PERCENT_MAX: u64 = 80;
 /// How far a record's timestamp may be ahead of the broker's clock, because client clocks are imprecise.
 const AHEAD_MAX_MS: i64 = 3_600_000;
@@ -44,7 +44,8 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
     findings.extend(is_in_memory.then_some(Finding::DataInMemory(node)));
     let difference = core.clock.difference();
     findings.extend(difference.map(|difference| Finding::ClockOff { node, difference }));
-    // The console of a closed cluster requires authentication.
+    // If the cluster requires authentication (`Phase::Closed`), so does its web console, which is therefore not
+    // exposed.
     let is_exposed = core.config.is_console_exposed && state.access().phase() != Phase::Closed;
     findings.extend(is_exposed.then_some(Finding::ConsoleExposed(node)));
     let peer_tls = core.env.net.tls(Port::Peer);
@@ -124,7 +125,8 @@ fn check_offsets(core: &Core) -> Option<Finding> {
     (!groups.is_empty()).then_some(Finding::OffsetsBeyondEnd { node, groups })
 }
 
-/// Finds topics led by this node that have timestamps too far in the future to be explained by clock skew.
+/// Finds topics that have records with timestamps too far in the future to be explained by clock skew. Only partitions
+/// that this node leads are checked.
 fn check_dates(core: &Core) -> Option<Finding> {
     let limit_ms = core.clock.wall_ms().saturating_add(AHEAD_MAX_MS);
     let mut topics: Vec<_> = core

@@ -10,7 +10,8 @@ use crate::lifecycle::seeds::AwaitedSeed;
 pub(super) struct Message {
     /// What is wrong.
     pub(super) what: String,
-    /// What to do. If there is a command, it is printed after this text and a colon.
+    /// The advice to the operator. If the message has a suggested command, the command is printed after this text and a
+    /// colon.
     pub(super) advice: String,
     /// The command that helps or shows more.
     pub(super) command: Option<String>,
@@ -298,7 +299,7 @@ fn lacking(what: &str, groups: &Names, reason: &Reason) -> Message {
     }
 }
 
-/// Adds the advice to start `needed` of the unreachable nodes.
+/// Builds a message from the problem description `what` and the advice to start `needed` of the unreachable nodes.
 fn to_start(what: String, needed: usize, unreachable: usize) -> Message {
     let advice = format!(
         "{}; to list the nodes and their addresses",
@@ -512,7 +513,7 @@ fn dated_ahead(topics: &Names) -> Message {
     ))
 }
 
-/// The consequence of a full disk or journal for producers.
+/// The text that tells the operator how a full disk or a full journal (write-ahead log) affects producers.
 fn refusing(leads: bool) -> &'static str {
     match leads {
         true => ", so the partitions that it leads cannot accept records",

@@ -9,8 +9,8 @@ use super::finding::{Finding, MetadataVotes, Names};
 use super::replicas::name_of;
 use crate::core::Core;
 
-/// Groups with fewer replicas tolerate no failure regardless of placement. They are reported as `few_replicas`
-/// instead.
+/// The rack check covers only Raft groups with at least this many replicas. Smaller groups tolerate no failure
+/// regardless of placement, and are reported as `few_replicas` instead.
 const REPLICAS_MIN: usize = 3;
 
 pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {

@@ -14,7 +14,8 @@ use crate::core::Core;
 impl Reason {
     fn of(core: &Core, set: &ReplicaSet, leader: Option<NodeId>) -> Self {
         let mut replicas = 0;
-        // The sets are sorted, so that groups with the same replicas in a different order form one finding.
+        // Use sorted sets, so that Raft groups that have the same replicas in a different order are reported as one
+        // problem.
         let (mut missing, mut lagging) = (BTreeSet::new(), BTreeSet::new());
         for replica in core.current_replicas(set, leader) {
             replicas += 1;
@@ -41,7 +42,7 @@ impl Reason {
     }
 }
 
-/// What a Raft group lacks, most severe first.
+/// The availability problem of a Raft group. The variants are ordered from most to least severe.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Lack {
     Leader,
@@ -50,8 +51,8 @@ enum Lack {
     Replicas,
 }
 
-/// The state of all Raft groups in the cluster. It includes groups without a replica on this node, because a group
-/// whose nodes have all failed could not be reported otherwise.
+/// The availability of all Raft groups in the cluster. Groups without a replica on this node are included, because
+/// otherwise no node would report a group whose nodes have all failed.
 #[derive(Default)]
 pub(crate) struct Survey {
     /// Partitions without a running leader.
@@ -82,7 +83,8 @@ impl Survey {
         survey
     }
 
-    /// Classifies one group. Returns what it lacks, and how many of its replicas are not in sync.
+    /// Checks the availability of one Raft group. Returns the group's problem, and how many of its replicas are out of
+    /// sync.
     fn classify(
         &mut self,
         core: &Core,

@@ -14,7 +14,7 @@ use prometheus_client::registry::{Registry, Unit};
 use super::gauges::value;
 use crate::core::{Coordinator, Core};
 
-/// The maximum number of groups with their own series.
+/// The maximum number of consumer groups that get their own metric series.
 const GROUPS_MAX: usize = 2_000;
 /// The maximum number of lag series.
 const LAGS_MAX: usize = 10_000;

@@ -1,4 +1,5 @@
-//! The number of findings for alerting, and related gauges for the quorum, disk, clock and feature level.
+//! Metrics for alerting: the number of problems that `floe doctor` would report, and related gauges for the metadata
+//! quorum, the disk, the clock and the feature level.
 
 use floe_metadata::State;
 use floe_rpc::Severity;

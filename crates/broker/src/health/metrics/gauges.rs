@@ -16,7 +16,7 @@ pub(super) fn family<L: Clone + Eq + std::hash::Hash>(
     family
 }
 
-/// A count as the value of a gauge with labels.
+/// Converts a count to the integer type that labeled gauges use.
 pub(super) fn value(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }

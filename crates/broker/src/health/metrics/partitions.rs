@@ -9,7 +9,8 @@ use super::gauges::{family, value};
 use crate::core::Core;
 use crate::health::findings::Survey;
 
-/// The maximum number of partitions with their own series. The totals include all partitions.
+/// The maximum number of partitions that get their own metric series. The metrics that sum over partitions always
+/// include all partitions.
 const PARTITIONS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -24,7 +25,8 @@ struct QueueLabel {
     queue: &'static str,
 }
 
-/// Returns the number of partitions whose series were omitted.
+/// Adds the partition metrics to the registry `to`. Returns the number of partitions whose series were omitted because
+/// of `PARTITIONS_MAX`.
 pub(super) fn add(core: &Core, survey: &Survey, to: &mut Registry) -> usize {
     let partitions = core.partitions.all();
     let (mut segments, mut waiting) = (0, 0);

@@ -13,9 +13,11 @@ use floe_model::{Offset, RaftGroupId};
 
 use super::ResetOffset;
 
-/// Removes all members from each consumer group and advances it to its generation in `metadata`. Also resets
-/// offsets that lie beyond the log end, and deletes the offsets of unknown partitions. Returns the offsets that
+/// Adjusts the consumer groups on the surviving disk to the data that survived, and returns the committed offsets that
 /// were reset.
+///
+/// Each group loses all its members, and its generation is advanced to the one stored in `metadata`. Committed offsets
+/// beyond the end of a log are reset to that end. Committed offsets of unknown partitions are deleted.
 pub(super) fn reconcile(
     stored: &mut OffsetsState,
     metadata: &State,
@@ -28,7 +30,8 @@ pub(super) fn reconcile(
     for (group, kind) in groups {
         let (mut offsets, mut partitions) = (Vec::new(), BTreeSet::new());
         for (&id, committed) in stored.committed_by(&group) {
-            // A partition whose creation was lost can be added again, and then starts at offset 0.
+            // Delete the committed offsets of a partition that is missing from the surviving metadata. Such a partition
+            // can be created again later, and would then start at offset 0.
             let Some((topic, partition)) =
                 metadata.topic(&id.topic_id).zip(metadata.partition(&id))
             else {

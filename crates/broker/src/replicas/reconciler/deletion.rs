@@ -21,8 +21,8 @@ impl Reconciler {
         state: &State,
         groups: &BTreeSet<RaftGroupId>,
     ) -> bool {
-        // Replicas that a topic deletion is waiting for are handled by `delete_dead`, which confirms the deletion
-        // to the controller.
+        // Skip replicas whose deletion the controller is waiting for as part of a topic deletion. `delete_dead` deletes
+        // those replicas and confirms their deletion to the controller.
         let is_dead = |group| state.must_delete(self.core.config.node_id, group);
         let groups = groups.iter().copied();
         let left = groups.filter(|&group| !is_dead(group) && self.has_left(state, group));
@@ -43,7 +43,8 @@ impl Reconciler {
         if group == RaftGroupId::METADATA || is_open {
             return false;
         }
-        // A damaged replica with a successor is not deleted here. Opening the successor moves its files aside.
+        // A damaged replica that is being replaced by a new replica on this node is not deleted here. The damaged files
+        // are moved aside when the new replica is opened.
         let log = core.journal.group(group);
         let is_succeeded = placed.is_some() && log.is_some_and(|log| log.is_damaged().is_some());
         let stored = core.raft.stored_spec(group);

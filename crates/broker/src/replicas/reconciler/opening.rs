@@ -106,9 +106,10 @@ async fn run(
     })
 }
 
-/// Whether this is a new replica of a group that previously had a replica on this disk. Only confirmed metadata can
-/// distinguish the two. The earlier replica must never restart with an empty log, because it would forget its
-/// votes.
+/// Whether `assigned` is a new replica of a Raft group whose earlier replica was deleted from this disk.
+///
+/// Stale metadata could still name the deleted replica, so the metadata is confirmed with the controller first. The
+/// deleted replica must never restart with an empty log, because it would have forgotten its Raft votes.
 async fn comes_back(core: &Core, assigned: AssignedReplica) -> bool {
     if !core.journal.is_deleted(assigned.group) {
         return false;
@@ -139,7 +140,8 @@ pub(crate) async fn reopen(core: Arc<Core>, group: RaftGroupId) {
         };
         match open(&core, &state, assigned).await {
             Ok(()) | Err(OpenRaftGroupError::ShuttingDown) => return,
-            // This replica cannot run again. The reconciler will open its successor.
+            // This replica cannot run again. The reconciler task will open the new replica that the controller assigns
+            // as its replacement.
             Err(OpenRaftGroupError::Damaged { .. } | OpenRaftGroupError::OtherReplica { .. }) => {
                 core.replicas.changed.notify_one();
                 return;
