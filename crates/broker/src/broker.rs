@@ -98,7 +98,7 @@ impl Broker {
         &self.core.metrics.gateway
     }
 
-    /// Resolves when fetches have been waiting for memory that unsent fetch responses hold.
+    /// Resolves when fetches stay blocked because unsent responses have used up the fetch memory budget.
     pub async fn fetch_budget_exhausted(&self) {
         self.core.fetch_budget.exhausted().await;
     }
