@@ -22,7 +22,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(2);
 /// many seconds, and an election would only discard that work.
 const STUCK_AFTER_SATURATED: Duration = Duration::from_secs(30);
 /// A link to a peer counts as saturated for this long after the last slow request on that link.
-const SATURATED_FOR: Duration = Duration::from_secs(5);
+const SATURATED_FOR: Duration = Duration::from_secs(15);
 
 /// How long a leader may go without applying anything.
 fn patience(now: Duration, saturated_at: Option<Duration>) -> Duration {

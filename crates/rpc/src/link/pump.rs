@@ -31,6 +31,8 @@ use crate::{
 /// If a call that was filled to its size limit takes longer than this, the link is considered saturated. Sending
 /// more calls on a saturated link would only make them time out.
 const CONGESTED_AFTER: Duration = Duration::from_millis(400);
+/// The factor by which the timeout of a call grows while the link is saturated.
+const SATURATED_TIMEOUT_FACTOR: u32 = 4;
 
 /// An append that waits to be sent.
 pub(crate) struct QueuedAppend {
@@ -132,7 +134,6 @@ impl Pump {
 
     async fn pump(&mut self) {
         let mut calls = FuturesUnordered::new();
-        let timeout = self.limits.append_timeout;
         loop {
             let calls_max = match self.is_call_full() {
                 true => self.full_calls,
@@ -153,6 +154,7 @@ impl Pump {
                     Ok(stub) => {
                         self.gather_queued();
                         let is_full = self.is_call_full();
+                        let timeout = self.call_timeout();
                         let (requests, waiters) = self.batch();
                         let sent_at = is_full.then(|| self.clock.now());
                         let call = send(stub.with_timeout(timeout), requests, waiters);
@@ -165,6 +167,17 @@ impl Pump {
                     None => return,
                 },
             }
+        }
+    }
+
+    /// The timeout for the next call. A saturated link gets more time, because a call that times out is sent
+    /// again and adds to the load.
+    fn call_timeout(&self) -> Duration {
+        let extended = self.limits.append_timeout * SATURATED_TIMEOUT_FACTOR;
+        let saturated_at = *self.saturated_at.borrow();
+        match saturated_at.is_some_and(|at| self.clock.now() < at + extended) {
+            true => extended,
+            false => self.limits.append_timeout,
         }
     }
 
