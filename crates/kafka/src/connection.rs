@@ -74,7 +74,7 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     let end = setting.draining.child_token();
     let now = shared.env.clock.now();
     let is_closed = shared.broker.seems_closed();
-    let slot = is_closed.then(|| shared.strangers.enter(end.clone()));
+    let slot = is_closed.then(|| shared.unauthenticated.enter(end.clone()));
     let securing = secure(&shared, connection, limits);
     let Some(Some(secured)) = end.run_until_cancelled(securing).await else {
         return;

@@ -26,7 +26,7 @@ pub(crate) struct GatewayCore {
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) missing_topics: MissingTopics,
     pub(crate) warnings: WarningLimit,
-    pub(crate) strangers: UnauthenticatedConnections,
+    pub(crate) unauthenticated: UnauthenticatedConnections,
     pub(crate) addresses: Addresses,
 }
 

@@ -45,7 +45,7 @@ impl Gateway {
             fetch_sessions: FetchSessions::default(),
             missing_topics: MissingTopics::default(),
             warnings: WarningLimit::default(),
-            strangers: UnauthenticatedConnections::new(UNAUTHENTICATED_MAX),
+            unauthenticated: UnauthenticatedConnections::new(UNAUTHENTICATED_MAX),
             addresses: Addresses::default(),
         });
         let setting = ConnectionSetting {

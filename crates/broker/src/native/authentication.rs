@@ -101,7 +101,7 @@ impl ConnectionGate {
 }
 
 impl ClientGate for ConnectionGate {
-    fn admits_strangers(&self) -> BoxFuture<'_, Option<bool>> {
+    fn admits_anonymous_clients(&self) -> BoxFuture<'_, Option<bool>> {
         Box::pin(async {
             let phase = tokio::time::timeout(PHASE_LIMIT, self.broker.known_access_phase());
             match phase.await {

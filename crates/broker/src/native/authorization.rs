@@ -53,7 +53,7 @@ impl ClientService {
             .filter(|_| must_exist)
             .map(|lifetime| now + lifetime);
         let principal = match caller {
-            Caller::Stranger => Principal::anonymous(address),
+            Caller::Anonymous => Principal::anonymous(address),
             Caller::User(user) | Caller::Certified(user) => Principal::user(user, address),
             Caller::LocalAdministrator => Principal {
                 is_local_administrator: true,

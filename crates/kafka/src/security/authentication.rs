@@ -150,7 +150,7 @@ impl Login {
         if cx.principal.user.is_some() || !cx.broker().seems_closed() {
             self.slot = None;
         } else if self.slot.is_none() {
-            self.slot = Some(cx.shared.strangers.enter(end.clone()));
+            self.slot = Some(cx.shared.unauthenticated.enter(end.clone()));
             self.deadline = cx.env().clock.now() + limit;
         }
     }

@@ -229,7 +229,7 @@ pub(crate) async fn accept_client(
             decoded.and_then(|(extensions, hello)| check_hello(hello).map(|()| extensions));
         let (verdict, final_fields) = match (checked, gate) {
             (Err(refusal), _) => (Err(refusal), Fields::new()),
-            (Ok(_), None) => (Ok(Caller::Stranger), Fields::new()),
+            (Ok(_), None) => (Ok(Caller::Anonymous), Fields::new()),
             (Ok(extensions), Some(gate)) if login::is_wanted(&extensions) => {
                 match login::serve(stream, &extensions, me, gate).await? {
                     Ok((caller, final_fields)) => (Ok(caller), final_fields),
@@ -240,8 +240,8 @@ pub(crate) async fn accept_client(
                 let user = user.and_then(|name| UserName::new(name).ok());
                 let verdict = match user {
                     Some(user) => Ok(Caller::Certified(user)),
-                    None => match gate.admits_strangers().await {
-                        Some(true) => Ok(Caller::Stranger),
+                    None => match gate.admits_anonymous_clients().await {
+                        Some(true) => Ok(Caller::Anonymous),
                         Some(false) => Err(Refusal::LoginRequired),
                         None => Err(Refusal::NotReady),
                     },

@@ -58,7 +58,7 @@ pub struct ClientLogin {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
     /// A client that did not authenticate.
-    Stranger,
+    Anonymous,
     /// A user who authenticated with a password.
     User(UserName),
     /// The user that a client certificate names. The user need not exist in the metadata.
@@ -81,7 +81,7 @@ pub enum LoginFault {
 /// The node's authentication policy and credential store for native clients.
 pub trait ClientGate: Send + Sync {
     /// Whether anonymous clients are accepted, or `None` if the node cannot determine that in time.
-    fn admits_strangers(&self) -> BoxFuture<'_, Option<bool>>;
+    fn admits_anonymous_clients(&self) -> BoxFuture<'_, Option<bool>>;
 
     /// Called before the handshake if the connection does not use TLS.
     fn note_plaintext(&self) {}
@@ -130,7 +130,7 @@ pub(crate) async fn serve(
     if !is_local {
         // Wait for current metadata, because a node that just started may still have users that
         // were deleted.
-        gate.admits_strangers().await;
+        gate.admits_anonymous_clients().await;
     }
     let begun = ScramServer::first(first.as_bytes(), &gate.nonce(), |name| {
         gate.find(&claim_of(name))

@@ -45,7 +45,7 @@ impl Gate {
 }
 
 impl ClientGate for Gate {
-    fn admits_strangers(&self) -> BoxFuture<'_, Option<bool>> {
+    fn admits_anonymous_clients(&self) -> BoxFuture<'_, Option<bool>> {
         Box::pin(async { self.knows_all.then_some(!self.is_closed) })
     }
 
@@ -173,7 +173,7 @@ async fn a_closed_cluster_refuses_strangers_and_wrong_passwords_and_tells_no_use
     };
     let open = node(open).await;
     let stranger = connect_client(&env(), &open.addr.to_string(), None).await;
-    assert!(caller(&stranger.unwrap()).await.contains("Stranger"));
+    assert!(caller(&stranger.unwrap()).await.contains("Anonymous"));
     for node in [closed, unsure, open] {
         node.stop().await;
     }

@@ -366,7 +366,7 @@ async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
         is_superuser: true,
     });
     // Until ACLs are enforced, only changes of users and ACLs are denied.
-    let stranger = client(&broker, Caller::Stranger);
+    let stranger = client(&broker, Caller::Anonymous);
     broker.alter_access(&owner(), edits).await.unwrap();
     let listed = ask(&stranger, requests().remove(2)).await;
     assert_eq!(answer_of(&listed), Answer::Anything);
@@ -449,7 +449,7 @@ async fn who_may_only_describe_the_cluster_sees_no_positions_and_writes_no_metad
             .find(is_commit)
             .unwrap()
     };
-    let stranger = client(&broker, Caller::Stranger);
+    let stranger = client(&broker, Caller::Anonymous);
     let committing = async {
         while !matches!(
             ask(&stranger, commit()).await,
