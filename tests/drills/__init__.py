@@ -1,1 +1,1 @@
-"""What operators do to a cluster, measured while people write."""
+"""Runs operational procedures on real clusters, and measures their effect on producers."""

@@ -1,4 +1,4 @@
-"""Nodes on loopback that come and go one by one, with default settings, and the commands of `floe` for them."""
+"""Starts and stops individual nodes on loopback with default settings, and runs `floe` commands against them."""
 
 import json
 import os
@@ -19,7 +19,7 @@ LISTENERS = ("client", "kafka", "http", "peer")
 
 
 class DrillFailure(Exception):
-    """The cluster did not do what it promises."""
+    """A check of a drill failed."""
 
 
 def check(holds: bool, otherwise: str) -> None:
@@ -28,10 +28,10 @@ def check(holds: bool, otherwise: str) -> None:
 
 
 def until(condition: Callable[[], bool], what: str, limit_s: float = 120, pause_s: float = 0.1) -> float:
-    """Returns how many seconds it took."""
+    """Waits until the condition holds, and returns the elapsed seconds."""
     begun = time.monotonic()
     while not condition():
-        check(time.monotonic() - begun < limit_s, f"not within {limit_s} s: {what}")
+        check(time.monotonic() - begun < limit_s, f"timed out after {limit_s} s waiting until {what}")
         time.sleep(pause_s)
     return time.monotonic() - begun
 
@@ -63,7 +63,7 @@ class Cluster:
         until(lambda: all(map(self._is_ready, nodes)), f"nodes {nodes} are ready")
 
     def _is_ready(self, node: int) -> bool:
-        check(self.nodes[node].poll() is None, f"node {node} has ended")
+        check(self.nodes[node].poll() is None, f"node {node} has exited")
         try:
             self.http(node, "readyz")
         except OSError:
@@ -88,12 +88,12 @@ class Cluster:
         disk = self.directory / str(node)
         disk.mkdir()
         mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=3g", "drill", disk], check=False, timeout=60)
-        check(mounted.returncode == 0, "a disk that can be filled takes root: sudo scripts/drills")
+        check(mounted.returncode == 0, "this drill mounts a tmpfs, which requires root: sudo scripts/drills")
         self.mounts.append(disk)
 
     @contextmanager
     def full_disk(self, node: int) -> Iterator[None]:
-        """Shrinks the node's own disk until less than its reserve is free."""
+        """Shrinks the node's tmpfs so that its free space is below `storage.disk_reserve`."""
         disk = self.directory / str(node)
         usage = os.statvfs(disk)
         size = (usage.f_blocks - usage.f_bfree) * usage.f_frsize + (64 << 20)
@@ -109,7 +109,7 @@ class Cluster:
             return bytes(answer.read())
 
     def layout(self, node: int) -> bytes:
-        """Nodes, topics, replicas and leaders from this node's own state: its answer to Kafka's Metadata, version 1."""
+        """Returns the node's Kafka Metadata v1 response: its local view of nodes, topics, replicas and leaders."""
         host, port = self.address(node, "kafka").split(":")
         request = struct.pack(">hhihi", 3, 1, 0, -1, -1)
         with socket.create_connection((host, int(port)), timeout=60) as connection, connection.makefile("rb") as answer:
@@ -129,7 +129,7 @@ class Cluster:
         return json.loads(self.run(*arguments, "-o", "json"))
 
     def status(self) -> Any:
-        """The document of `floe cluster status`, also of a cluster that is not healthy."""
+        """Returns the JSON output of `floe cluster status`, even if the cluster is unhealthy."""
         done = subprocess.run(
             self.command("cluster", "status", "-o", "json"), capture_output=True, check=False, timeout=60
         )
@@ -137,7 +137,7 @@ class Cluster:
         return json.loads(done.stdout)
 
     def count(self, node: int, what: str) -> int:
-        """How many "leaders" or "copies" a node has."""
+        """Returns a node's number of leaders or replicas. `what` is the JSON field, "leaders" or "copies"."""
         return int(next(row[what] for row in self.ask("node", "list") if row["id"] == node))
 
     def fill(self, topic: str, partitions: int, records: int) -> None:
@@ -147,7 +147,7 @@ class Cluster:
 
     @contextmanager
     def writing(self, title: str) -> Iterator[dict[str, float]]:
-        """Runs `floe bench latency` beside the block. Its report is in the dictionary afterwards."""
+        """Runs `floe bench latency` during the `with` block, and then stores its report in the yielded dictionary."""
         began, ended = self.directory / "began", self.directory / "ended"
         began.unlink(missing_ok=True)
         ended.unlink(missing_ok=True)
@@ -159,11 +159,11 @@ class Cluster:
         report: dict[str, float] = {}
         with subprocess.Popen(command, cwd=self.directory, stdout=subprocess.PIPE) as bench:
             with open(ended, "r+b", buffering=0):
-                until(began.exists, "floe bench latency begins")
+                until(began.exists, "floe bench latency has started")
                 yield report
-            said, _ = bench.communicate(timeout=LIMIT_S)
-        check(bench.returncode == 0, f"{title}: acknowledgements failed")
-        report.update(json.loads(said))
+            output, _ = bench.communicate(timeout=LIMIT_S)
+        check(bench.returncode == 0, f"{title}: some records were not acknowledged")
+        report.update(json.loads(output))
         self.acknowledged += int(report["records"])
         figures = "{seconds:.0f} s, {records:,} records, {errors} failed, p50 {p50_ms:.1f} ms, p99 {p99_ms:.2f} ms"
         print(f"{title}: {figures.format(**report)}", flush=True)
@@ -171,11 +171,11 @@ class Cluster:
     def check_records(self, topic: str = LIVE_TOPIC, expected: int | None = None) -> None:
         expected = self.acknowledged if expected is None else expected
         found = self.ask("bench", "consume", "--topic", topic)["records"]
-        check(found == expected, f"{topic} has {found:,} records, {expected:,} were acknowledged")
-        print(f"all {found:,} records of {topic} are there", flush=True)
+        check(found == expected, f"{topic} has {found:,} records, but {expected:,} were acknowledged")
+        print(f"all {found:,} records of {topic} are present", flush=True)
 
     def check_logs_are_equal(self) -> None:
-        """Kills all nodes, and compares the entries on their disks. Blank entries may be on their way."""
+        """Kills all nodes, and compares the entries on their disks. Ignores blank entries, which may be in flight."""
         nodes = list(self.nodes)
         for node in nodes:
             self.kill(node)

@@ -1,4 +1,4 @@
-"""What the web console costs the cluster, and how it does with a large one."""
+"""Measures the web console's effect on producers, and its response times on a large cluster."""
 
 import json
 import socket
@@ -11,13 +11,13 @@ from urllib.parse import quote
 from .cluster import LIVE_TOPIC, Cluster, check
 
 ROUNDS, ROUND_S = 3, 10
-# As a page asks again.
+# The interval at which a console page polls the API.
 REFRESH_S = 2
 SETTINGS = ["http.records=true", "http.changes=true"]
 
 
 def viewers(cluster: Cluster) -> None:
-    """ten viewers and two searches beside a producer"""
+    """producer latency with ten console viewers and two searches"""
     cluster.settings += SETTINGS
     cluster.start(1, 2, 3)
     cluster.fill("haystack", 6, 500_000)
@@ -40,20 +40,20 @@ def viewers(cluster: Cluster) -> None:
 
     alone, watched = [], []
     for _ in range(ROUNDS):
-        with cluster.writing("alone") as report:
+        with cluster.writing("without the console") as report:
             time.sleep(ROUND_S)
         alone.append(report["p99_ms"])
-        with cluster.writing("watched") as report, ThreadPoolExecutor(12) as pool:
+        with cluster.writing("with the console") as report, ThreadPoolExecutor(12) as pool:
             end = time.monotonic() + ROUND_S
             searches = pool.map(search, [end] * 2)
             list(pool.map(view, range(10), [end] * 10))
             print(f"searched {sum(searches) / ROUND_S:,.0f} records/s")
         watched.append(report["p99_ms"])
-    print(f"p99 is {statistics.median(watched) / statistics.median(alone):.2f} times what it is alone")
+    print(f"p99 is {statistics.median(watched) / statistics.median(alone):.2f} times the p99 without the console")
 
 
 def _create_topics(cluster: Cluster, names: list[str]) -> None:
-    """With one partition each, by one CreateTopics of Kafka's protocol, version 4."""
+    """Creates topics with one partition each, in one Kafka CreateTopics v4 request."""
     request = struct.pack(">hhihi", 19, 4, 0, 0, len(names))
     for name in names:
         request += struct.pack(">h", len(name)) + name.encode() + struct.pack(">ihii", 1, 1, 0, 0)
@@ -61,16 +61,16 @@ def _create_topics(cluster: Cluster, names: list[str]) -> None:
     host, port = cluster.address(1, "kafka").split(":")
     with socket.create_connection((host, int(port)), timeout=90) as connection:
         connection.sendall(struct.pack(">i", len(request)) + request)
-        check(bool(connection.recv(4)), "CreateTopics was not answered")
+        check(bool(connection.recv(4)), "CreateTopics got no response")
 
 
 def many_topics(cluster: Cluster) -> None:
-    """the console's lists of 10,000 topics and 2,000 groups on one node"""
+    """console response times with 10,000 topics and 2,000 groups on one node"""
     topics, groups = 10_000, 2000
     cluster.settings += SETTINGS
     cluster.start(1, seeds=[1])
 
-    def make_group(number: int) -> None:
+    def create_group(number: int) -> None:
         cluster.run("group", "seek", f"group-{number}", "--topic", f"topic-{number}", "--to", "start")
 
     begun = time.monotonic()
@@ -80,8 +80,8 @@ def many_topics(cluster: Cluster) -> None:
             print(f"{first + 100:,} topics after {time.monotonic() - begun:.0f} s", flush=True)
         if first + 100 == groups:
             with ThreadPoolExecutor(4) as pool:
-                list(pool.map(make_group, range(groups)))
-    # Nobody has asked the node yet, so the first answer waits for a look at everything.
+                list(pool.map(create_group, range(groups)))
+    # The console has nothing cached yet, so the first request waits for a full snapshot of the cluster.
     for page, total in (("cluster", None), ("topics", topics), ("groups", groups), ("cluster", None)):
         begun = time.monotonic()
         answer = cluster.http(1, f"api/v1/{page}")

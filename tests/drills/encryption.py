@@ -1,4 +1,4 @@
-"""What TLS costs: the same client and records, with it on every connection and without."""
+"""Measures the cost of TLS by running the same workload with TLS on every connection and without TLS."""
 
 import shutil
 import statistics
@@ -10,7 +10,7 @@ ROUNDS, RECORDS = 3, 200_000
 
 
 def cost(cluster: Cluster) -> None:
-    """writing and reading with TLS everywhere and without, in turns"""
+    """throughput and latency with and without TLS, in alternating rounds"""
     files = cluster.directory / "certificates"
     for what in (["ca"], ["node", "--id", "1,2,3", "--cluster", "drill"]):
         subprocess.run([cluster.binary, "cert", *what, "--dir", files], check=True, capture_output=True, timeout=60)
@@ -22,7 +22,7 @@ def cost(cluster: Cluster) -> None:
         cluster.settings = encrypted if has_tls else plain
         cluster.client_options = ["--ca", f"{files}/ca.pem"] if has_tls else []
         cluster.start(1, 2, 3)
-        # A new node is still making its journal files.
+        # Warm up first, because a new node is still preallocating its journal files.
         cluster.fill("warm", 12, RECORDS // 2)
         for name, field, arguments in (
             ("produce", "records_per_s", ["--partitions", "12", "--records", str(RECORDS)]),

@@ -1,4 +1,4 @@
-"""The command line of scripts/drills. Each drill gets a cluster of its own and prints its figures."""
+"""The command line of scripts/drills. Each drill gets its own cluster and prints its measurements."""
 
 import argparse
 import os
@@ -35,12 +35,12 @@ def main() -> int:
         epilog="\n".join(f"{name:14}{drill.__doc__}" for name, drill in DRILLS.items()),
     )
     parser.add_argument("drills", nargs="*", metavar="DRILL", help="default: all")
-    parser.add_argument("--base-port", type=int, default=26000, metavar="P", help="the first of 200 (default: 26000)")
+    parser.add_argument("--base-port", type=int, default=26000, metavar="P", help="first of 200 ports (default: 26000)")
     options = parser.parse_args()
     if unknown := set(options.drills) - set(DRILLS):
-        parser.error(f"no drill {' '.join(unknown)}; there are: {' '.join(DRILLS)}")
+        parser.error(f"unknown drill {' '.join(unknown)}; the drills are: {' '.join(DRILLS)}")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    # Not in /tmp, which may be memory.
+    # Avoid /tmp, which may be a tmpfs.
     target = Path(__file__).parents[2] / "target" / "drills"
     target.mkdir(parents=True, exist_ok=True)
     outcome = 0
