@@ -26,7 +26,11 @@ struct Throttle {
 const THROTTLES: [Throttle; 2] = [
     Throttle {
         name: "follower.replication.throttled.rate",
-        doc: "The rate in bytes per second at which each other node may send reassignment and recovery traffic to this node.",
+        doc: "Limits reassignment and recovery traffic, in bytes per second. The sending nodes \
+              enforce the limit: each node limits its total traffic, to all destinations, to the \
+              lowest value of this setting on any other node. A node that receives from several \
+              nodes at once can therefore exceed its own value. A replica that its partition \
+              needs for a majority is not throttled.",
         rate: |rate| &mut rate.received_bytes,
     },
     Throttle {
