@@ -1,12 +1,15 @@
-//! A bounded log of the topics and Raft groups that recent layout versions changed.
+//! An in-memory list of the topics and Raft groups that changed recently.
 //!
-//! The *layout* is the part of the metadata that consists of the Raft groups, their replicas and the topic settings. A
-//! task that follows the layout keeps a [`LayoutCursor`] and examines only what changed since its last pass.
+//! The *layout* is the part of the metadata that consists of the Raft groups, their replicas and the topic settings.
+//! The counter `State::layout_version` increases whenever the layout changes. Background tasks react to such changes,
+//! for example by opening a new replica. To avoid scanning all topics after every change, each task keeps a
+//! [`LayoutCursor`], which returns only the changes since the task last ran.
 //!
 //! Invariants:
-//! - The log is local to one replica of the state. It is not part of a snapshot, and no command reads it.
-//! - The log may name something that did not change, but omits nothing that did. A cursor that is older than the
-//!   log gets [`LayoutChanges::Unknown`].
+//! - Each node keeps its own log. The log is not stored in snapshots, and does not affect the result of any command.
+//! - A cursor reports every topic and Raft group that changed. It may also report some that did not change.
+//! - The log has a size limit. If it has dropped an entry that a cursor has not read yet, the cursor returns
+//!   [`LayoutChanges::Unknown`], and the task must scan the whole metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +32,7 @@ enum Entry {
 pub(crate) struct LayoutLog {
     /// The log contains every change that was made after this value of `State::layout_version`.
     complete_after: u64,
-    /// By layout version, then by sequence number.
+    /// The key is the layout version of the change and a sequence number, which keeps the keys of one version unique.
     entries: RedBlackTreeMapSync<(u64, u64), Entry>,
     next_sequence: u64,
 }
@@ -66,7 +69,7 @@ impl LayoutLog {
 }
 
 impl State {
-    /// Logs a Raft group as changed by the command that is being applied.
+    /// Records that the command that is being applied changed a Raft group.
     pub(crate) fn log_group(&mut self, raft_group: RaftGroupId) {
         let version = self.layout_version + 1;
         self.layout_log.push(version, Entry::Group(raft_group));
@@ -87,11 +90,11 @@ impl State {
 pub enum LayoutChanges {
     /// Anything may have changed, so the caller must examine the whole state.
     Unknown,
-    /// Nothing else changed.
+    /// Only the listed topics and Raft groups may have changed.
     Only {
         /// Topics that were created, altered or deleted, with their names.
         topics: BTreeMap<TopicId, TopicName>,
-        /// Raft groups that were created or deleted, or whose replicas, membership or damage changed.
+        /// Raft groups that were created or deleted, or whose replicas, membership or set of damaged replicas changed.
         groups: BTreeSet<RaftGroupId>,
     },
 }

@@ -1,14 +1,16 @@
 //! Checks that a restarted replica still has the votes and entries that it acknowledged.
 //!
-//! A replica whose log existed before the restart reports the end of its log to every peer. Peers outside the replica's
-//! Raft group are asked too, because an old disk may not know the current members. If a peer has received an
-//! acknowledgement beyond the reported end, the peer answers that the replica is damaged.
+//! Raft assumes that a replica never loses acknowledged data, but a node can restart on a damaged or outdated disk.
+//! After a restart, each replica therefore sends the end position of its log to every other node (*peer*). The peer
+//! compares that position with the acknowledgements that it received from the replica before the restart. If the
+//! replica had acknowledged more, the peer replies that the replica is damaged. Nodes outside the replica's Raft group
+//! are asked too, because an outdated disk may have an outdated list of the group's members.
 //!
 //! Invariants:
 //! - The replica does not vote until every reachable peer has checked its log.
-//! - The replica accepts nothing from a peer that has not checked its log.
-//! - Each peer checks once, even if it is removed and added again. A second check would compare the
-//!   log end at startup with later acknowledgements.
+//! - The replica accepts entries, snapshots and vote requests from a peer only after that peer has checked its log.
+//! - Each peer checks a log once per restart, even if the peer is removed and added again. A second check would compare
+//!   the log end at startup with acknowledgements sent since then, and would wrongly report lost data.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +27,7 @@ impl Liveness {
         let unchecked_by = |(node, groups): (&NodeId, &BTreeSet<RaftGroupId>)| {
             groups.contains(&group) && !self.suspects(*node) && !self.detector.is_answerless(*node)
         };
-        // A vote must be durable, so a node whose disk hangs would only promise votes that never come.
+        // A vote must be written to disk before it is sent, so a node cannot vote while its disk hangs.
         let can_persist = !self.is_disk_hanging;
         can_persist && self.groups.contains_key(&group) && !self.unchecked.iter().any(unchecked_by)
     }
@@ -57,7 +59,8 @@ impl Liveness {
         is_needed
     }
 
-    /// The ends of up to `max` local logs that `node` has yet to check for data lost in this node's restart.
+    /// Returns up to `max` log end positions to send to `node`. Each is the end, at startup, of a local log that `node`
+    /// has not yet checked for lost data.
     pub(crate) fn logs_to_check(&self, node: NodeId, max: usize) -> Vec<LogEnd> {
         let groups = self.unchecked.get(&node).into_iter().flatten();
         let ends = groups.filter_map(|group| self.groups.get(group)?.restarted_with);
@@ -70,9 +73,11 @@ impl Liveness {
         groups.is_some_and(|groups| groups.contains(&group))
     }
 
-    /// Given the log ends that `node` was `asked` to check for lost data, returns the Raft groups that still need that
-    /// check and whose log end in `asked` still applies. This filters out a duplicate reply, which can arrive because
-    /// the request may be sent twice when a link is replaced.
+    /// Returns the Raft groups for which a reply from `node` to a log check is still relevant. `asked` holds the log
+    /// ends that were sent in the request.
+    ///
+    /// A group is omitted if the local replica no longer reports that log end, or if `node` has already checked it. A
+    /// second reply can arrive because the request may be sent again when the connection is replaced.
     pub(crate) fn still_unchecked(&self, node: NodeId, asked: &[LogEnd]) -> Vec<RaftGroupId> {
         let is_open = |end: &&LogEnd| {
             let view = self.groups.get(&end.group);

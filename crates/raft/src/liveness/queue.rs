@@ -1,8 +1,9 @@
 //! The election queue, which decides when this node starts an election for a leaderless group.
 //!
-//! Only groups whose leadership is in doubt are queued, ordered by the time of their next check. A group's leadership
-//! is no longer in doubt when its known leader is alive and claims to lead the group, and no former leader makes the
-//! same claim.
+//! Each node tells its peers which Raft groups it leads, and in which epoch. Such a statement is called a *claim*. A
+//! group needs no attention if its known leader is alive and is the only live node that claims the group. Otherwise
+//! the group's leadership is *in doubt*, and the group waits in this queue for its next check. The queue is ordered by
+//! the time of that check.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,13 +18,13 @@ use super::{
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Doubt {
-    /// A live leader.
+    /// The Raft group has a live leader.
     None,
     /// The leader is alive, but a former leader on the given node still claims to lead the Raft group.
     Outdated(NodeId),
     /// The leader has until this time to announce that it leads the Raft group.
     Until(Duration),
-    /// No leader.
+    /// The Raft group has no live leader.
     Leaderless,
 }
 
@@ -111,8 +112,8 @@ impl Liveness {
         former.map(|(&node, _)| node)
     }
 
-    /// Queues a group whose leadership is in doubt, for the time when it is this node's turn to
-    /// campaign.
+    /// Schedules a check of the Raft group if it may have no working leader. Voters take turns to start an election, so
+    /// the check of a leaderless group is delayed until this node's turn.
     pub(super) fn doubt(&mut self, group: RaftGroupId, now: Duration) {
         let Some(view) = self.groups.get(&group) else {
             return;
@@ -122,7 +123,7 @@ impl Liveness {
             return;
         }
         let turn = match self.turn(group, view) {
-            // A new group needs no jitter, because its candidates are seconds apart.
+            // A new group needs no jitter, because the turns of its candidates are seconds apart.
             turn if view.facts.is_new() => turn,
             turn => self.rng.jitter(turn, SPREAD),
         };
@@ -227,10 +228,12 @@ impl Liveness {
     /// nodes that also consider the group leaderless, and `is_log_shorter` says whether another voter reported a longer
     /// log than this replica's.
     ///
-    /// A voter with a longer log starts its own election as soon as this replica asks it. If this replica starts one
-    /// too, the two candidates split the vote. They would split it forever if the voter that agreed cannot persist its
-    /// vote. After a failed election, this replica therefore skips every second attempt. It must not skip all attempts,
-    /// because the voter with the longer log may be the candidate that cannot win.
+    /// Before an election, this replica asks the other voters whether the group is leaderless. A voter with a longer
+    /// log reacts by starting its own election. If this replica also starts one, each candidate votes for itself, and
+    /// a third voter must break the tie. If that voter cannot persist its vote, the tie repeats forever.
+    ///
+    /// After a failed election, a replica with a shorter log therefore skips every second attempt, which lets the
+    /// other candidate win. It does not skip every attempt, because the other candidate may be unable to win.
     pub(crate) fn decide_candidacy(
         &mut self,
         group: RaftGroupId,
@@ -277,10 +280,11 @@ impl Liveness {
 
     /// Handles a voter that does not recognize this node as the group's leader.
     ///
-    /// An idle group sends nothing, so this schedules a heartbeat. There are three cases:
+    /// The leader of an idle group sends no appends that would resolve the disagreement, so this function schedules a
+    /// heartbeat. There are three cases:
     /// - The voter has not heard of this leader yet. The heartbeat informs it.
     /// - The voter lost an election and is a term ahead. Its reply leads to a new election.
-    /// - The voter's log ends in a later epoch. This leader has been replaced and fences itself.
+    /// - The voter's log ends in a later epoch. This leader has been replaced, so it stops serving (fences itself).
     pub(crate) fn note_unaware_voter(
         &mut self,
         group: RaftGroupId,
@@ -298,7 +302,8 @@ impl Liveness {
         effects
     }
 
-    /// Starts an election at once, because the peer that wanted to campaign has a shorter log.
+    /// Moves the group's next election attempt to `now`. This is called when a peer with a shorter log wants to start
+    /// an election, because this replica is the better candidate.
     pub(crate) fn campaign_now(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group) {
             move_queued(&mut self.queue, group, view, Some(now));
@@ -317,7 +322,7 @@ impl Liveness {
         self.groups.get(&group).map(|view| &view.facts)
     }
 
-    /// Whether the voters on `agreeing` nodes, with this one, are a majority of the group.
+    /// Whether this node and the `agreeing` nodes together hold a majority of the group's voters.
     pub(crate) fn is_majority(&self, group: RaftGroupId, agreeing: &BTreeSet<NodeId>) -> bool {
         let facts = self.facts(group);
         facts.is_some_and(|facts| {

@@ -77,9 +77,11 @@ keys! {
          the same list. A node that is not in the list joins the cluster. If empty, the node \
          forms a single-node cluster.";
     UPGRADE = "cluster.upgrade", Kind::Choice(&["auto", "manual"]), "auto",
-        "When the feature level rises after all nodes are upgraded: `auto` raises it a day \
-         later, and `manual` only with `floe cluster upgrade`. Until then, any node can be \
-         downgraded. If one node is set to `manual`, that applies to the whole cluster.";
+        "How a rolling upgrade is finalized. Finalizing raises the cluster's feature level, \
+         which enables new features and data formats, and prevents a rollback. With `auto`, the \
+         cluster finalizes the upgrade after every node has run the new release for a day. With \
+         `manual`, you run `floe cluster upgrade`. If any node is set to `manual`, the whole \
+         cluster waits for that command.";
     CLIENT = "listeners.client", Kind::Address, "127.0.0.1:9192",
         "The listen address for native clients, including the `floe` command.";
     CLIENT_ADVERTISED = "listeners.client_advertised", Kind::OptionalAddress, "",
