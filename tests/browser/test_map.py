@@ -16,7 +16,7 @@ def state_of(card: str) -> str:
 
 
 class MapTest(unittest.TestCase):
-    def test_a_group_is_paused_and_a_node_dies_and_no_courier_is_missing(self) -> None:
+    def test_a_group_is_paused_and_a_node_fails_and_no_courier_is_missing(self) -> None:
         with Demo(FLOE) as demo, chromium() as browser:
             visitor = Visitor(browser)
             page = visitor.page

@@ -32,7 +32,7 @@ fn produce(cluster: &Cluster, topic: &str, input: &str) {
 }
 
 #[test]
-fn a_topic_is_altered_within_its_rules_and_deleted_for_good() {
+fn a_topic_is_altered_within_its_limits_and_deleted_permanently() {
     let cluster = Cluster::up(3);
     let made = json(&cluster, &["topic", "create", "t", "--partitions", "2"]);
     assert_eq!(

@@ -168,7 +168,7 @@ fn sigterm_ends_a_node_with_0_and_everything_acknowledged_is_there_again() {
 }
 
 #[test]
-fn a_closed_terminal_stops_a_node_in_good_order_unless_it_is_to_outlive_it() {
+fn sighup_stops_a_node_gracefully_unless_the_signal_is_ignored() {
     let home = TempDir::new().unwrap();
     let node = Node::start_with_hangup(home.path(), false);
     node.signal("HUP");

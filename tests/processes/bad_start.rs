@@ -203,7 +203,7 @@ fn fill(node: &Node) -> (usize, Output) {
 }
 
 #[test]
-fn retention_makes_room_on_a_full_disk() {
+fn retention_frees_space_on_a_full_disk() {
     let Some(mount) = Mount::tmpfs("160m") else {
         eprintln!("not possible here: mounting needs root");
         return;

@@ -218,7 +218,7 @@ fn a_killed_node_comes_back_under_the_same_supervisor_and_ends_with_it() {
 }
 
 #[test]
-fn a_supervised_node_stops_in_good_order_also_when_it_is_paused() {
+fn a_supervised_node_stops_gracefully_even_when_it_is_paused() {
     let cluster = Cluster::up_breakable(1);
     let supervisor = cluster.pid(1);
     let node = child_of(&supervisor).unwrap();

@@ -47,7 +47,7 @@ fn a_run_in_which_no_fault_is_possible_names_it_and_shows_nothing() {
 }
 
 #[test]
-fn a_run_that_is_interrupted_twice_says_that_nobody_knows() {
+fn a_run_that_is_interrupted_twice_reports_an_unknown_outcome() {
     let cluster = Cluster::up_breakable(1);
     let report = TempDir::new().unwrap();
     let mut chaos = Command::new(binary())
@@ -104,7 +104,7 @@ fn times(history: &str) -> (BTreeMap<String, Vec<u64>>, Vec<[u64; 2]>) {
 }
 
 #[test]
-fn partitions_of_healthy_nodes_are_written_while_another_stands_still() {
+fn partitions_of_healthy_nodes_are_written_while_another_node_is_paused() {
     let cluster = Cluster::up_breakable(3);
     let create = [
         "topic",

@@ -1,4 +1,5 @@
-//! One closed node with TLS, met at each of its ports: by users, by certificates and by crowds of strangers.
+//! Tests each port of one node that requires TLS and authentication: with passwords, with certificates and with many
+//! unauthenticated connections.
 
 mod audit;
 mod sessions;
@@ -183,9 +184,10 @@ async fn kafka_topics(stream: &mut Stream) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_strangers_at_any_port_hurt_neither_users_nor_new_logins() {
+async fn ten_thousand_unauthenticated_connections_to_any_port_affect_neither_users_nor_new_logins()
+{
     lift_open_files_limit().unwrap();
-    // So that strangers get as far as the protocols.
+    // TLS is optional, so that plaintext connections reach the protocol handlers.
     let closed = ClosedNode::start(&["tls.kafka=optional", "tls.client=optional"]);
     let users = Workload::start_as(closed.native_login().await, "ledger", 1).await;
     let mut kafka_user = closed.kafka_login(PASSWORD).await.unwrap();
@@ -196,14 +198,14 @@ async fn ten_thousand_strangers_at_any_port_hurt_neither_users_nor_new_logins() 
         (closed.http.addr().to_string(), no_body),
     ];
     for (addr, half_request) in halves {
-        let mut strangers = Vec::new();
+        let mut idle_sockets = Vec::new();
         for number in 1..=10_000 {
-            let stranger = timeout(PATIENCE, TcpStream::connect(&addr)).await;
-            let mut stranger = stranger.unwrap().expect("this takes 10,000 open files");
-            // Nothing, half of a TLS handshake, or half of a request. He may have had to make way already.
+            let idle_socket = timeout(PATIENCE, TcpStream::connect(&addr)).await;
+            let mut idle_socket = idle_socket.unwrap().expect("this takes 10,000 open files");
+            // Nothing, half of a TLS handshake, or half of a request. The node may already have evicted it.
             let begun = [&[][..], &[0x16, 3, 1, 2], half_request][number % 3];
-            drop(stranger.write_all(begun).await);
-            strangers.push(stranger);
+            drop(idle_socket.write_all(begun).await);
+            idle_sockets.push(idle_socket);
             if number % 5_000 == 0 {
                 closed.native_login().await;
                 assert!(closed.kafka_login(PASSWORD).await.is_some());

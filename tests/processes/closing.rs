@@ -85,8 +85,8 @@ async fn a_running_cluster_is_closed_and_opened_while_people_write_and_read() {
         let topic = client.admin().create_topic(topic).partitions(6);
         topic.send().await.unwrap();
     }
-    let strangers = Workload::start(&cluster.servers(), "before", 2).await;
-    strangers.progress(100).await;
+    let anonymous_clients = Workload::start(&cluster.servers(), "before", 2).await;
+    anonymous_clients.progress(100).await;
 
     // The first superuser takes the machine of a node.
     let create = ["user", "create", "admin", "--superuser", "-o", "json"];
@@ -104,7 +104,7 @@ async fn a_running_cluster_is_closed_and_opened_while_people_write_and_read() {
         ];
         cluster.floe(&[arguments, &login].concat())
     };
-    strangers.progress(100).await;
+    anonymous_clients.progress(100).await;
 
     // Prepared: nobody is refused, and it is known who would be.
     let another = ["user", "create", "eve", "--superuser"];
@@ -122,16 +122,16 @@ async fn a_running_cluster_is_closed_and_opened_while_people_write_and_read() {
     let status: Value = serde_json::from_slice(&status.stdout).unwrap();
     assert_eq!(status["state"], "prepared");
     let refusals = status["would_refuse"].as_array().unwrap();
-    let is_of_strangers =
+    let is_anonymous =
         |one: &&Value| one["who"] == "User:ANONYMOUS" && one["resource"] == "topic 'before'";
-    assert!(refusals.iter().any(|one| is_of_strangers(&one)), "{status}");
+    assert!(refusals.iter().any(|one| is_anonymous(&one)), "{status}");
 
     let app = connect_as(&cluster.servers(), "app", &password).await;
     let users = Workload::start_as(app, "ledger", 2).await;
     users.progress(100).await;
-    strangers.verify().await;
+    anonymous_clients.verify().await;
 
-    // Closed: strangers are out, also on connections that are there; users go on.
+    // Closed: anonymous clients are refused, even on existing connections. Users are still served.
     refused(&as_admin(&["access", "close"]), 2, &["--yes"]);
     refused(
         &cluster.floe(&["access", "close", "--yes"]),
@@ -183,7 +183,7 @@ async fn a_running_cluster_is_closed_and_opened_while_people_write_and_read() {
     );
     refused(&as_app(&["access", "open"]), 1, &["User:app"]);
 
-    // Nodes that die and start again serve users, and still no strangers.
+    // After a crash and restart, nodes serve users and still refuse anonymous clients.
     for node in cluster.nodes() {
         cluster.kill(node);
         users.progress(100).await;

@@ -305,7 +305,7 @@ fn a_consumer_ends_with_its_reader_and_with_its_topic() {
 }
 
 #[test]
-fn work_goes_on_when_nobody_reads_what_is_printed() {
+fn commands_continue_when_their_output_is_not_read() {
     let cluster = Cluster::up(1);
     let mut create = Command::new(binary());
     create.args(["topic", "create", "t", "-o", "json"]);
@@ -356,7 +356,7 @@ fn a_read_that_is_interrupted_before_its_end_is_partial() {
 }
 
 #[test]
-fn offsets_are_those_of_the_leaders_whoever_is_asked() {
+fn offsets_are_those_of_the_leaders_whichever_node_is_asked() {
     let cluster = Cluster::up(3);
     let create = [
         "topic",

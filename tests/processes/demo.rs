@@ -17,7 +17,7 @@ use crate::signal;
 const START_LIMIT: Duration = Duration::from_secs(15);
 
 #[test]
-fn an_interrupted_demo_still_judges_its_run() {
+fn an_interrupted_demo_still_verifies_its_run() {
     let mut demo = Command::new(binary())
         .args(["demo", "--couriers", "50", "-o", "json"])
         .process_group(0)

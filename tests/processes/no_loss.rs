@@ -50,7 +50,7 @@ async fn kill_nine_of_all_nodes_at_once_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_paused_leader_that_wakes_has_lost_its_office_and_nothing_else() {
+async fn a_paused_leader_loses_its_leadership_but_no_records() {
     let cluster = Cluster::up(3);
     topic(&cluster, 6).await;
     let workload = Workload::start(&cluster.servers(), TOPIC, 4).await;
@@ -101,7 +101,7 @@ async fn a_leader_back_within_100_ms_of_its_kill_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_stopped_in_good_order_hands_over_and_comes_back() {
+async fn a_node_stopped_gracefully_transfers_leadership_and_rejoins() {
     let cluster = Cluster::up(3);
     topic(&cluster, 6).await;
     let workload = Workload::start(&cluster.servers(), TOPIC, 4).await;

@@ -48,7 +48,7 @@ fn peak_memory_bytes(pid: &str) -> u64 {
 }
 
 #[test]
-fn clients_that_take_nothing_cost_a_bounded_memory_and_nobody_its_records() {
+fn clients_that_never_read_use_bounded_memory_and_do_not_block_other_consumers() {
     let cluster = Cluster::up(1);
     let made = cluster.floe(&["topic", "create", "t"]);
     assert!(made.status.success(), "{made:?}");

@@ -66,16 +66,16 @@ fn floe_writes_and_reads_over_tls_and_says_what_is_wrong_with_a_certificate() {
     assert_eq!(stdout(&read), "secret\n");
 
     // Half of a handshake, or nothing, from a thousand others at a time holds nobody up.
-    let strangers: Vec<_> = (0..1_000)
+    let idle_sockets: Vec<_> = (0..1_000)
         .map(|place| {
-            let mut stranger = TcpStream::connect(node.client_addr()).unwrap();
+            let mut idle_socket = TcpStream::connect(node.client_addr()).unwrap();
             let begun: &[u8] = if place % 2 == 0 {
                 &[0x16, 3, 1, 2]
             } else {
                 b""
             };
-            stranger.write_all(begun).unwrap();
-            stranger
+            idle_socket.write_all(begun).unwrap();
+            idle_socket
         })
         .collect();
     let begun = Instant::now();
@@ -86,7 +86,7 @@ fn floe_writes_and_reads_over_tls_and_says_what_is_wrong_with_a_certificate() {
         "{:?}",
         begun.elapsed()
     );
-    drop(strangers);
+    drop(idle_sockets);
 
     refused(
         &node.floe(&["topic", "list"], b""),

@@ -134,7 +134,7 @@ fn rules() -> impl Strategy<Value = Acl> {
 
 proptest! {
     #[test]
-    fn rules_say_what_their_plain_definition_says(
+    fn acl_decisions_match_the_reference_definition(
         rules in prop::collection::vec((rules(), any::<bool>()), 1..40),
         topics in prop::collection::vec(names(), 8),
     ) {
@@ -165,7 +165,7 @@ proptest! {
 }
 
 #[test]
-fn a_question_about_many_topics_costs_no_more_where_there_are_many_rules() {
+fn authorizing_many_topics_costs_no_more_with_many_acls() {
     let add = |number: u32| {
         let name = match number % 3 {
             0 => NamePattern::Any,
@@ -195,7 +195,7 @@ fn a_question_about_many_topics_costs_no_more_where_there_are_many_rules() {
 }
 
 #[test]
-fn without_rules_counts_only_where_no_rule_is_about_the_resource() {
+fn without_rules_applies_only_to_resources_that_have_no_acl() {
     let others = rule(
         NamePattern::Exactly("orders".to_owned()),
         Some("bob"),
@@ -210,8 +210,8 @@ fn without_rules_counts_only_where_no_rule_is_about_the_resource() {
     let is_allowed = true;
     let access = edited(&access, [AccessEdit::SetWithoutRules { is_allowed }]);
     assert!(!may(&access, "orders") && may(&access, "other"));
-    let stranger = Principal::anonymous([10, 0, 0, 1].into());
-    assert!(!access.may(&stranger, Operation::Read, Resource::Topic("other")));
+    let anonymous = Principal::anonymous([10, 0, 0, 1].into());
+    assert!(!access.may(&anonymous, Operation::Read, Resource::Topic("other")));
 }
 
 #[test]
@@ -255,7 +255,7 @@ fn a_cluster_is_prepared_by_its_first_superuser_and_never_left_without_one() {
 }
 
 #[test]
-fn whoever_may_alter_a_closed_cluster_changes_rules_and_users_but_no_superuser() {
+fn alter_on_the_cluster_allows_changing_acls_and_users_but_not_superusers() {
     let may_alter = Rule {
         kind: ResourceKind::Cluster,
         ..rule(

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_needs_two_looks() {
+    fn a_rate_needs_two_samples() {
         let mut memory = History::default();
         memory.note_ends(second(0), HashMap::from([(TOPIC, 100)]));
         assert_eq!(memory.rate(&TOPIC), None, "unknown is not 0");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_stands_still_only_while_records_wait_for_a_minute() {
+    fn an_offset_is_stalled_only_while_records_wait_for_a_minute() {
         let mut past = GroupHistory::default();
         let mut still = |at, offset, lag, age: Option<u64>| {
             past.is_stalled(KEY, Offset(offset), lag, second(at), None, age.map(second))
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_committed_last_an_hour_ago_stands_still_at_the_first_look() {
+    fn a_group_that_last_committed_an_hour_ago_is_stalled_in_the_first_sample() {
         let mut past = GroupHistory::default();
         let hour_ago = Some(second(0));
         let age = Some(second(3600));

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_says_how_a_group_keeps_up() {
+    fn the_lag_trend_shows_whether_a_group_keeps_up() {
         assert_eq!(pace(&[(0, 900, 3)]), LagTrend::KeepsUp, "read soon");
         assert_eq!(
             pace(&[(0, 900, 60)]),
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_to_catch_up_follows_from_the_pace() {
+    fn the_time_to_catch_up_follows_from_the_lag_trend() {
         let behind = GroupLag::of(&points(&[(0, 3000, 60), (10, 2000, 40)]), false);
         assert_eq!(behind.pace, LagTrend::CatchesUp);
         assert_eq!(behind.caught_up_in_ms, Some(20_000));

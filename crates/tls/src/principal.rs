@@ -304,7 +304,7 @@ mod tests {
             user("RULE:^OU=(.*)$/$1/, DEFAULT").as_deref(),
             user("DEFAULT").as_deref()
         );
-        assert_eq!(user("RULE:^OU=(.*)$/$1/"), None, "no rule fits: a stranger");
+        assert_eq!(user("RULE:^OU=(.*)$/$1/"), None, "no rule matches");
     }
 
     #[test]

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_understands_is_refused() {
+    fn invalid_arguments_are_refused() {
         for line in [
             "",
             "reel",

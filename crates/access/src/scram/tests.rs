@@ -102,7 +102,7 @@ fn a_recorded_login_is_worth_nothing_later() {
 }
 
 #[test]
-fn nobody_logs_in_for_another() {
+fn a_client_cannot_authenticate_on_behalf_of_another_user() {
     let first = |text: &str| {
         let mechanism = Mechanism::ScramSha256;
         let find = |_: &str| (mechanism, found(mechanism, "pencil"));
@@ -118,7 +118,7 @@ fn nobody_logs_in_for_another() {
 }
 
 #[test]
-fn names_that_nobody_has_get_answers_of_the_same_form() {
+fn unknown_users_get_challenges_of_the_same_form() {
     let access = Access::default();
     for mechanism in MECHANISMS {
         let real = ScramRecord::derive(mechanism, &Secret::new("x"), &[1; 16], 4096);
@@ -141,7 +141,7 @@ fn names_that_nobody_has_get_answers_of_the_same_form() {
 
 /// A decoy credential never authenticates, even if the client knows the seed that it was derived from.
 #[test]
-fn a_record_that_was_made_up_lets_nobody_in() {
+fn a_mock_credential_accepts_no_password() {
     let mechanism = Mechanism::ScramSha256;
     let mut found = found(mechanism, "pencil");
     found.is_known = false;

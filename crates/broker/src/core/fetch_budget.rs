@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_waits_is_known_and_gets_the_room_before_those_who_come_later() {
+    async fn a_waiting_fetch_is_reported_and_gets_memory_before_later_fetches() {
         let permit = FetchBudget::new(MAX);
         let held = permit.take(None, MAX).unwrap();
         assert!(permit.exhausted().now_or_never().is_none());

@@ -146,8 +146,8 @@ async fn a_group_is_as_it_was_when_its_state_is_read_from_a_file() {
     cluster.start_node(NodeId(1)).await;
     cluster.ready().await;
     assert_eq!(stored_by(&cluster, &group()).await, before);
-    let stranger = as_member("z", joined.member_epoch);
-    let refused = commit_to(&cluster, &group(), at, stranger, 1).await;
+    let unknown_member = as_member("z", joined.member_epoch);
+    let refused = commit_to(&cluster, &group(), at, unknown_member, 1).await;
     assert!(refused.is_err(), "its members are known");
     let stored = commit_to(&cluster, &group(), at, claimant(), 7).await;
     stored.unwrap();

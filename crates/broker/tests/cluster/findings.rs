@@ -35,7 +35,7 @@ fn is_counted(broker: &Broker, severity: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_node_that_dies_is_named_with_what_its_death_stops_or_endangers() {
+async fn each_failed_node_is_reported_with_what_it_makes_unavailable_or_puts_at_risk() {
     let mut cluster = Cluster::start(3).await;
     let broker = cluster.broker(1);
     let topic = create_topic(&broker, "orders", 1).await;
@@ -76,7 +76,7 @@ async fn each_node_that_dies_is_named_with_what_its_death_stops_or_endangers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_with_one_copy_is_named_while_there_are_nodes_for_more() {
+async fn a_topic_with_one_replica_is_reported_while_there_are_nodes_for_more() {
     let cluster = Cluster::start(3).await;
     let broker = cluster.broker(1);
     create_topic(&broker, "orders", 1).await;

@@ -30,7 +30,7 @@ async fn are_home(cluster: &Cluster, topic: &TopicInfo) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaders_come_home_after_a_restart() {
+async fn preferred_leaders_are_elected_after_a_restart() {
     let mut cluster = Cluster::start_with(3, soon).await;
     let topic = create_topic(&cluster.broker(1), "orders", 6).await;
     for id in [1, 2, 3] {

@@ -169,8 +169,8 @@ async fn directories_of_level_3_open_and_take_users_once_the_level_rises() {
         "{refused}"
     );
     upgrade(&cluster, 1, &[]).await.unwrap();
-    let stranger = Principal::anonymous([127, 0, 0, 1].into());
-    let refused = cluster.broker(2).alter_access(&stranger, edits()).await;
+    let anonymous = Principal::anonymous([127, 0, 0, 1].into());
+    let refused = cluster.broker(2).alter_access(&anonymous, edits()).await;
     assert!(matches!(refused, Err(Error::Denied(_))));
     broker.alter_access(&administrator, edits()).await.unwrap();
     assert_eq!(broker.access_phase(), Some(Phase::Prepared));

@@ -107,7 +107,7 @@ async fn readers_wait_for_the_memory_of_answers_that_others_have_not_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn native_clients_that_take_nothing_leave_room_for_others() {
+async fn native_clients_that_never_read_leave_memory_for_others() {
     const ANSWERS_MAX: usize = 8 << 20;
     const RECORDS: i64 = 12;
     let cluster = Cluster::start_with(1, |config| config.answer_bytes_max = ANSWERS_MAX).await;

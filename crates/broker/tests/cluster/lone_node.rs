@@ -13,10 +13,10 @@ fn begins_closed(config: &mut NodeConfig) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_restarted_alone_tells_everybody_how_the_cluster_is_and_serves_nothing() {
     let mut cluster = Cluster::start(3).await;
-    let stranger = Principal::anonymous([127, 0, 0, 1].into());
+    let anonymous = Principal::anonymous([127, 0, 0, 1].into());
     let owner = Principal {
         is_local_administrator: true,
-        ..stranger.clone()
+        ..anonymous.clone()
     };
     // Where there are users, the node never guesses that the cluster is open.
     let superuser = AccessEdit::SetSuperuser {
@@ -41,11 +41,13 @@ async fn a_node_that_restarted_alone_tells_everybody_how_the_cluster_is_and_serv
     assert_eq!(broker.access_phase(), None, "it may be closed by now");
     let orders = Resource::Topic("orders");
     for seen in [Resource::Cluster, orders] {
-        let may_look = broker.authorize(&stranger, Operation::Describe, seen).await;
+        let may_look = broker
+            .authorize(&anonymous, Operation::Describe, seen)
+            .await;
         may_look.unwrap();
-        assert!(broker.sees(&stranger, Operation::Describe, seen));
+        assert!(broker.sees(&anonymous, Operation::Describe, seen));
     }
-    let denied = broker.authorize(&stranger, Operation::Write, orders).await;
+    let denied = broker.authorize(&anonymous, Operation::Write, orders).await;
     assert!(!denied.unwrap_err().is_certain);
     drop(broker);
     cluster.kill_node(NodeId(1)).await;
@@ -54,9 +56,9 @@ async fn a_node_that_restarted_alone_tells_everybody_how_the_cluster_is_and_serv
     cluster.start_node(NodeId(1)).await;
     let broker = cluster.broker(1);
     let cluster_state = Resource::Cluster;
-    let looked = broker.authorize(&stranger, Operation::Describe, cluster_state);
+    let looked = broker.authorize(&anonymous, Operation::Describe, cluster_state);
     assert!(!looked.await.unwrap_err().is_certain);
-    assert!(!broker.sees(&stranger, Operation::Describe, orders));
+    assert!(!broker.sees(&anonymous, Operation::Describe, orders));
     drop(broker);
     cluster.kill_node(NodeId(1)).await;
 }

@@ -229,7 +229,7 @@ async fn replicas_move_and_come_back_while_records_are_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_goes_on_when_the_leader_dies_in_the_middle() {
+async fn a_reassignment_continues_when_the_leader_fails() {
     let mut cluster = Cluster::start(5).await;
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
     let mut writer = Writer::new(&cluster, &topic).await;
@@ -273,8 +273,8 @@ async fn a_move_to_a_dead_node_waits_and_can_be_cancelled_or_replaced() {
     let away = others(&cluster, &home);
     let (dead, alive) = (away[0], away[1]);
     assert_eq!(order(&cluster, None).await, Ok(false));
-    let stranger = order(&cluster, Some(&[NodeId(9)])).await;
-    assert_eq!(code(stranger), ErrorCode::InvalidReplication);
+    let unknown_node = order(&cluster, Some(&[NodeId(9)])).await;
+    assert_eq!(code(unknown_node), ErrorCode::InvalidReplication);
     cluster.stop_node(dead).await;
     let target = [dead, home[0], home[1]];
     assert_eq!(order(&cluster, Some(&target)).await, Ok(true));

@@ -133,7 +133,7 @@ async fn what_cannot_end_is_refused_before_the_first_move() {
 /// Whether a copy had left before it was called back is a matter of milliseconds; that it returns to its
 /// place is tested where the order is applied.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drain_that_is_taken_back_at_once_leaves_three_copies_and_every_record() {
+async fn a_drain_that_is_cancelled_at_once_leaves_three_replicas_and_every_record() {
     let cluster = Cluster::start_with(4, soon).await;
     let topic = create_topic(&cluster.broker(1), "orders", 4).await;
     let mut writer = Writer::new(&cluster, &topic).await;
@@ -177,7 +177,7 @@ fn in_two_racks(config: &mut NodeConfig) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copies_are_spread_over_racks_once_when_that_is_ordered() {
+async fn replicas_are_spread_over_racks_once_on_request() {
     let cluster = Cluster::start_with(4, in_two_racks).await;
     let broker = cluster.broker(1);
     let plan = TopicPlan {
@@ -219,7 +219,7 @@ async fn copies_are_spread_over_racks_once_when_that_is_ordered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copies_of_a_dead_node_are_made_again_elsewhere() {
+async fn replicas_of_a_failed_node_are_rebuilt_on_other_nodes() {
     let mut cluster = Cluster::start_with(4, soon).await;
     let topic = create_topic(&cluster.broker(1), "orders", 4).await;
     let mut writer = Writer::new(&cluster, &topic).await;
@@ -275,7 +275,7 @@ async fn a_removed_node_ends_and_its_disk_may_not_return() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removal_goes_on_whichever_controllers_die() {
+async fn a_node_removal_continues_across_controller_failures() {
     let mut cluster = Cluster::start_with(5, soon).await;
     let topic = create_topic(&cluster.broker(1), "orders", 8).await;
     let mut writer = Writer::new(&cluster, &topic).await;

@@ -65,7 +65,7 @@ async fn of_three_nodes_that_want_to_stop_one_may_until_it_is_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_is_told_to_stop_while_an_older_build_cannot_be_asked() {
+async fn no_node_is_safe_to_stop_while_an_older_build_cannot_be_queried() {
     let one_is_old = |config: &mut NodeConfig| {
         if config.node_id == NodeId(3) {
             config.level_newest = Level::FIRST;

@@ -285,7 +285,7 @@ async fn leaders_of_many_partitions_are_spread_evenly() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_changed_setting_rules_the_next_batch_of_a_partition_in_use() {
+async fn a_changed_setting_applies_to_the_next_batch_of_a_partition_in_use() {
     let cluster = Cluster::start(3).await;
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
     let key = key_of(&topic, 0);

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn typos_are_found_and_strangers_are_not() {
+    fn typos_are_matched_and_unrelated_names_are_not() {
         let known = ["orders", "payments", "courier.location"];
         assert_eq!(nearest("order", known), Some("orders"));
         assert_eq!(nearest("oredrs", known), Some("orders"));

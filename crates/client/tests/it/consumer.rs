@@ -353,7 +353,7 @@ async fn reading_ahead_stops_at_its_bound() {
 }
 
 #[tokio::test]
-async fn a_pause_makes_room_for_the_other_partitions() {
+async fn a_pause_frees_buffer_space_for_the_other_partitions() {
     let cluster = Cluster::start(1).await;
     let orders = cluster.topic("orders", 2);
     for value in ["0", "1", "2"] {

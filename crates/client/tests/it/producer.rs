@@ -207,7 +207,7 @@ async fn an_unknown_outcome_is_retried_under_the_same_sequence() {
 }
 
 #[tokio::test]
-async fn a_record_whose_answer_was_lost_is_in_the_log_once_whoever_is_asked_again() {
+async fn a_record_whose_response_was_lost_is_appended_once_whichever_node_gets_the_retry() {
     let unknown = Fault::Refuse(ErrorCode::UnknownProducer);
     // What becomes of the first attempt, and of the next one at the new leader.
     let cases = [

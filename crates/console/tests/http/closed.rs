@@ -67,7 +67,7 @@ async fn ask_as(served: &TestServer, browser: &Env, user: &str, path: &str) -> (
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_closed_cluster_shows_each_user_what_he_may_see_and_strangers_nothing() {
+async fn users_see_only_what_acls_allow_and_anonymous_clients_see_nothing() {
     let certs = tempfile::tempdir().unwrap();
     let (of_node, browser) = machines(certs.path());
     let served = serve_in(of_node, true, true).await;
@@ -123,10 +123,10 @@ async fn a_closed_cluster_shows_each_user_what_he_may_see_and_strangers_nothing(
         }
     }
     // A body that never comes is not waited for.
-    let mut stranger = served.connect().await;
+    let mut anonymous = served.connect().await;
     let head = b"GET /api/v1/topics HTTP/1.0\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n";
-    stranger.write_all(head).await.unwrap();
-    assert!(answer(&mut stranger).await.1.contains("tls_required"));
+    anonymous.write_all(head).await.unwrap();
+    assert!(answer(&mut anonymous).await.1.contains("tls_required"));
     let (_, body) = served.send("GET", "/readyz", "Accept: */*", "").await;
     assert_eq!(body, r#"{"ready":true}"#);
 

@@ -114,7 +114,7 @@ async fn hear(stream: &mut Stream, text: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn live_records_leave_room_for_probes_however_many_watch() {
+async fn live_records_leave_connections_for_probes_however_many_watch() {
     let served = serve().await;
     served.become_ready().await;
     fill(&served, 1).await;

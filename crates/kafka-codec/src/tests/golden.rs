@@ -258,7 +258,7 @@ fn answers_to_older_clients_about_topics() {
 }
 
 #[test]
-fn answers_to_older_clients_about_offsets_and_rules() {
+fn answers_to_older_clients_about_offsets_and_acls() {
     let outcome = |partition_index, error_code| OffsetCommitResponsePartition {
         partition_index,
         error_code,

@@ -226,8 +226,8 @@ async fn check_position(
         return Ok(());
     };
     let offset = Offset(one.position.offset);
-    let parting = cx.broker().diverging_epoch(key, last, offset).await;
-    match parting.map_err(Fault::Node)? {
+    let diverging = cx.broker().diverging_epoch(key, last, offset).await;
+    match diverging.map_err(Fault::Node)? {
         Some(end) => Err(Fault::Diverged { end, log }),
         None => Ok(()),
     }

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_joins_the_group_without_a_name_and_an_empty_id_is_no_member() {
+    fn an_empty_group_id_cannot_be_joined_and_an_empty_member_id_is_no_member() {
         assert!(group_name("").is_ok());
         assert_eq!(joined_group(""), Err(KafkaError::INVALID_GROUP_ID));
         assert_eq!(member_id(""), Err(KafkaError::UNKNOWN_MEMBER_ID));

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_comes_back_as_it_was_made() {
+    fn an_acl_round_trips() {
         for (name, pattern) in [("*", LITERAL), ("orders", LITERAL), ("team-", PREFIXED)] {
             let wanted = wanted(name, pattern, "User:a,b=c", "10.0.0.1");
             let told = WireAcl::from(&rule(&wanted).unwrap());
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_could_never_count_are_refused_with_a_reason() {
+    fn acls_that_could_never_apply_are_refused_with_a_reason() {
         for (principal, host, reason) in [
             ("User:ANONYMOUS", "*", "requires authentication"),
             ("Group:admins", "*", "User:NAME"),

@@ -11,7 +11,7 @@ use floe_kafka_codec::messages::{
 use crate::cluster::Cluster;
 
 #[tokio::test]
-async fn rules_of_access_are_disabled_as_on_a_kafka_broker_without_an_authorizer() {
+async fn acls_are_disabled_as_on_a_kafka_broker_without_an_authorizer() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.connect(1).await;
     let disabled = (

@@ -177,8 +177,8 @@ async fn members_join_share_commit_in_their_epoch_and_leave() {
     assert_eq!(fetched(&mut client, None, -1).await, (KafkaError::NONE, 42));
     let stale = fetched(&mut client, Some("a"), 1).await;
     assert_eq!(stale.0, KafkaError::STALE_MEMBER_EPOCH);
-    let stranger = fetched(&mut client, Some("z"), 2).await;
-    assert_eq!(stranger.0, KafkaError::UNKNOWN_MEMBER_ID);
+    let unknown_member = fetched(&mut client, Some("z"), 2).await;
+    assert_eq!(unknown_member.0, KafkaError::UNKNOWN_MEMBER_ID);
 
     let left = said(&mut client, &beat("b", -1)).await;
     assert_eq!((left.error_code, left.member_epoch), (KafkaError::NONE, -1));
@@ -194,8 +194,8 @@ async fn what_members_may_not_ask_for_has_a_code_of_its_own() {
     let cluster = Cluster::start(1).await;
     cluster.make("orders", 2).await;
     let mut client = coordinator(&cluster).await;
-    let stranger = said(&mut client, &beat("a", 1)).await;
-    assert_eq!(stranger.error_code, KafkaError::GROUP_ID_NOT_FOUND);
+    let no_group = said(&mut client, &beat("a", 1)).await;
+    assert_eq!(no_group.error_code, KafkaError::GROUP_ID_NOT_FOUND);
     let fixed = |member_id: &str| ConsumerGroupHeartbeatRequest {
         instance_id: Some("i".to_owned()),
         ..join(member_id)
@@ -403,7 +403,7 @@ async fn groups_of_both_protocols_are_told_apart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn administrators_take_members_out_in_the_words_of_classic_groups() {
+async fn administrators_remove_members_with_the_classic_leave_group_request() {
     let cluster = Cluster::start(1).await;
     cluster.make("orders", 2).await;
     let mut client = cluster.connect(1).await;
@@ -423,7 +423,7 @@ async fn administrators_take_members_out_in_the_words_of_classic_groups() {
         members: vec![
             leaving("a", None),
             leaving("", Some("desk")),
-            leaving("stranger", None),
+            leaving("outsider", None),
         ],
         ..LeaveGroupRequest::default()
     };

@@ -189,7 +189,7 @@ async fn members_of_every_age_join_sync_beat_commit_and_leave() {
             beat(generation - 1, &member_id),
             KafkaError::ILLEGAL_GENERATION,
         ),
-        (beat(generation, "stranger"), KafkaError::UNKNOWN_MEMBER_ID),
+        (beat(generation, "outsider"), KafkaError::UNKNOWN_MEMBER_ID),
     ] {
         assert_eq!(client.call(4, &asked).await.error_code, expected);
     }
@@ -200,7 +200,7 @@ async fn members_of_every_age_join_sync_beat_commit_and_leave() {
             KafkaError::ILLEGAL_GENERATION,
         ),
         (
-            commit(generation, "stranger", 0, ""),
+            commit(generation, "outsider", 0, ""),
             KafkaError::UNKNOWN_MEMBER_ID,
         ),
         (commit(-1, "", 0, ""), KafkaError::UNKNOWN_MEMBER_ID),
@@ -286,7 +286,7 @@ async fn a_group_whose_members_left_still_says_what_they_were() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_assigns_itself_its_partitions_commits_under_any_ids() {
+async fn a_manually_assigned_consumer_commits_under_any_ids() {
     let cluster = Cluster::start(1).await;
     cluster.make("orders", 1).await;
     let mut client = cluster.connect(coordinator(&cluster).await).await;

@@ -42,9 +42,9 @@ async fn the_limit_is_low_until_the_first_good_request() {
     server.topic("t", 1, &[]).await;
     let large = "x".repeat(5000);
     let request = produce_request("t", -1, batch(&[&large]));
-    let mut stranger = server.connect().await;
-    stranger.send(9, &request).await;
-    assert!(stranger.is_closed().await);
+    let mut offender = server.connect().await;
+    offender.send(9, &request).await;
+    assert!(offender.is_closed().await);
     let mut known = server.connect().await;
     known.call(0, &ApiVersionsRequest::default()).await;
     known.call(9, &request).await;
@@ -160,11 +160,11 @@ async fn what_clients_do_is_counted() {
     let server = Server::start().await;
     let mut client = server.connect().await;
     client.call(0, &ApiVersionsRequest::default()).await;
-    let mut stranger = server.connect().await;
-    stranger
+    let mut offender = server.connect().await;
+    offender
         .send_bytes(&framed(&[0, 0, 0, 99, 0, 0, 0, 1, 0, 0]))
         .await;
-    assert!(stranger.is_closed().await);
+    assert!(offender.is_closed().await);
     let counted = async {
         loop {
             let text = server.broker().metrics_text();
@@ -186,7 +186,7 @@ async fn what_clients_do_is_counted() {
 
 /// Claims cost nothing to make: they must not hold what other clients need.
 #[tokio::test]
-async fn peers_that_claim_large_frames_and_send_nothing_keep_nobody_waiting() {
+async fn peers_that_claim_large_frames_and_send_nothing_delay_no_other_client() {
     let server = Server::start().await;
     server.topic("t", 1, &[]).await;
     let mut liars = Vec::new();

@@ -104,7 +104,7 @@ impl Client {
 }
 
 #[tokio::test]
-async fn a_closed_cluster_tells_strangers_its_versions_and_nothing_else() {
+async fn unauthenticated_clients_get_only_api_versions_when_authentication_is_required() {
     let server = Server::start().await;
     let mut earlier = server.connect().await;
     earlier.call(12, &MetadataRequest::default()).await;
@@ -114,11 +114,11 @@ async fn a_closed_cluster_tells_strangers_its_versions_and_nothing_else() {
         earlier.is_closed().await,
         "connections that are open already"
     );
-    let mut stranger = server.connect().await;
-    let versions = stranger.call(3, &named_versions()).await;
+    let mut unauthenticated = server.connect().await;
+    let versions = unauthenticated.call(3, &named_versions()).await;
     assert_eq!(versions.error_code, KafkaError::NONE);
-    stranger.send(12, &MetadataRequest::default()).await;
-    assert!(stranger.is_closed().await);
+    unauthenticated.send(12, &MetadataRequest::default()).await;
+    assert!(unauthenticated.is_closed().await);
     server.stop().await;
 }
 
@@ -211,17 +211,19 @@ async fn a_deleted_user_is_disconnected_and_a_new_password_leaves_connections_al
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn however_many_strangers_there_are_a_user_gets_in() {
+async fn a_user_can_connect_despite_any_number_of_unauthenticated_connections() {
     let server = Server::start().await;
     server.close(&["alice"]).await;
-    let mut strangers = Vec::new();
+    let mut connections = Vec::new();
     for number in 0..1100 {
-        let mut stranger = server.connect().await;
+        let mut unauthenticated = server.connect().await;
         if number % 2 == 0 {
             // The largest frame that anybody may claim, and nothing of it.
-            stranger.send_bytes(&i32::to_be_bytes(64 << 10)).await;
+            unauthenticated
+                .send_bytes(&i32::to_be_bytes(64 << 10))
+                .await;
         }
-        strangers.push(stranger);
+        connections.push(unauthenticated);
     }
     let began = Instant::now();
     server.connect_as("alice").await;
@@ -230,7 +232,7 @@ async fn however_many_strangers_there_are_a_user_gets_in() {
         "{:?}",
         began.elapsed()
     );
-    let mut first = strangers.swap_remove(1);
+    let mut first = connections.swap_remove(1);
     assert!(first.is_closed().await, "who was silent longest makes way");
     let mut liar = server.connect().await;
     liar.send_bytes(&i32::to_be_bytes((64 << 10) + 1)).await;
@@ -267,7 +269,7 @@ async fn a_login_ends_and_is_made_anew_by_the_same_user_in_the_same_way() {
 }
 
 #[tokio::test]
-async fn half_frames_of_strangers_take_no_room_from_producers() {
+async fn partial_frames_of_unauthenticated_clients_take_no_memory_from_producers() {
     let limits = GatewayLimits {
         in_progress_bytes_max: 64 << 10,
         login_limit: Duration::from_secs(3600),
@@ -277,9 +279,11 @@ async fn half_frames_of_strangers_take_no_room_from_producers() {
     let server = Server::with(limits).await;
     server.topic("t", 1, &[]).await;
     server.close(&[]).await;
-    let mut stranger = server.connect().await;
-    stranger.send_bytes(&i32::to_be_bytes(64 << 10)).await;
-    stranger.send_bytes(&vec![0; 32 << 10]).await;
+    let mut unauthenticated = server.connect().await;
+    unauthenticated
+        .send_bytes(&i32::to_be_bytes(64 << 10))
+        .await;
+    unauthenticated.send_bytes(&vec![0; 32 << 10]).await;
     let mut admin = server.connect_as(ADMIN).await;
     assert_eq!(
         admin.produce("t", batch(&["x"])).await,
@@ -289,17 +293,21 @@ async fn half_frames_of_strangers_take_no_room_from_producers() {
 }
 
 #[tokio::test]
-async fn a_stranger_who_came_before_the_closing_does_not_stay_by_asking_for_versions() {
+async fn api_versions_does_not_keep_an_anonymous_connection_open_once_authentication_is_required() {
     let limits = GatewayLimits {
         login_limit: Duration::from_millis(50),
         ..GatewayLimits::default()
     };
     let server = Server::with(limits).await;
     server.topic("t", 1, &[]).await;
-    let mut stranger = server.connect().await;
-    stranger.call(0, &ApiVersionsRequest::default()).await;
+    let mut unauthenticated = server.connect().await;
+    unauthenticated
+        .call(0, &ApiVersionsRequest::default())
+        .await;
     server.close(&[]).await;
-    stranger.call(0, &ApiVersionsRequest::default()).await;
-    assert!(stranger.is_closed().await);
+    unauthenticated
+        .call(0, &ApiVersionsRequest::default())
+        .await;
+    assert!(unauthenticated.is_closed().await);
     server.stop().await;
 }

@@ -177,13 +177,13 @@ async fn fetch_after(
     request.max_wait_ms = 0;
     let response = client.call(12, &request).await;
     let found = first(&response);
-    let parting = &found.diverging_epoch;
-    let parting = (parting.epoch, parting.end_offset);
-    (found.error_code, parting, size(&response))
+    let diverging = &found.diverging_epoch;
+    let diverging = (diverging.epoch, diverging.end_offset);
+    (found.error_code, diverging, size(&response))
 }
 
 #[tokio::test]
-async fn a_client_whose_records_the_leader_does_not_have_is_told_where_logs_part() {
+async fn a_client_whose_records_the_leader_does_not_have_gets_the_diverging_epoch() {
     let server = filled(0).await.0.restart().await;
     let mut client = server.connect().await;
     for _ in 0..2 {
@@ -192,9 +192,9 @@ async fn a_client_whose_records_the_leader_does_not_have_is_told_where_logs_part
     let epoch = latest(&mut client, -1).await.leader_epoch;
     let agreed = (-1, -1);
     for (last, offset) in [(-1, 0), (epoch, 0), (epoch, 2)] {
-        let (error, parting, bytes) = fetch_after(&mut client, last, offset).await;
+        let (error, diverging, bytes) = fetch_after(&mut client, last, offset).await;
         assert_eq!(
-            (error, parting),
+            (error, diverging),
             (KafkaError::NONE, agreed),
             "{last} {offset}"
         );

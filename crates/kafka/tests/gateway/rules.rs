@@ -349,7 +349,7 @@ async fn refusal(client: &mut Client, api: ApiKey, name: &str) -> (KafkaError, K
 }
 
 #[tokio::test]
-async fn each_api_refuses_a_user_without_rules_whatever_the_name() {
+async fn each_api_refuses_a_user_without_acls_whatever_the_name() {
     let server = Server::start().await;
     server.topic("exists", 1, &[]).await;
     server.close(&["alice"]).await;
@@ -366,7 +366,7 @@ async fn each_api_refuses_a_user_without_rules_whatever_the_name() {
 }
 
 #[tokio::test]
-async fn rules_open_what_they_name_and_lists_show_nothing_else() {
+async fn acls_allow_what_they_name_and_lists_show_nothing_else() {
     let server = Server::start().await;
     for topic in ["orders", "payments"] {
         server.topic(topic, 1, &[]).await;
@@ -446,8 +446,8 @@ async fn a_prepared_cluster_serves_everybody_and_lists_what_it_would_refuse() {
     let server = Server::start().await;
     server.topic("orders", 1, &[]).await;
     server.prepare(&["alice"]).await;
-    let mut stranger = server.connect().await;
-    let written = stranger.produce("orders", batch(&["x"])).await;
+    let mut anonymous = server.connect().await;
+    let written = anonymous.produce("orders", batch(&["x"])).await;
     assert_eq!(written.0, KafkaError::NONE);
     let mut alice = server.connect_as("alice").await;
     let read = alice.call(12, &fetch_request("orders", 0)).await;
@@ -477,7 +477,7 @@ async fn a_prepared_cluster_serves_everybody_and_lists_what_it_would_refuse() {
 }
 
 #[tokio::test]
-async fn rules_are_made_listed_and_deleted_by_kafkas_requests() {
+async fn acls_are_created_listed_and_deleted_by_kafka_requests() {
     let server = Server::start().await;
     server.close(&["alice"]).await;
     let mut admin = server.connect_as(ADMIN).await;
@@ -602,7 +602,7 @@ pub(crate) fn pbkdf2_of_pencil() -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn an_open_cluster_has_no_rules_and_makes_no_users_for_strangers() {
+async fn an_open_cluster_has_no_acls_and_anonymous_clients_cannot_create_users() {
     let server = Server::start().await;
     let mut client = server.connect().await;
     let request = AlterUserScramCredentialsRequest {

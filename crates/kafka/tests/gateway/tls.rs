@@ -134,7 +134,7 @@ async fn without_tls_a_client_gets_not_a_byte_where_it_is_required_and_answers_w
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_stands_for_its_user_until_somebody_logs_in() {
+async fn a_certificate_identifies_its_user_until_the_client_authenticates_with_sasl() {
     let dir = TempDir::new().unwrap();
     let (node, nobody) = machines(&dir, Mode::Required);
     let files = TlsFiles {
@@ -148,9 +148,9 @@ async fn a_certificate_stands_for_its_user_until_somebody_logs_in() {
     server.close(&["bob"]).await;
     let write = allow("alice", Operation::Write, Resource::Topic("t"));
     server.alter(vec![write]).await;
-    let mut stranger = client_of(&nobody, &server).await;
-    stranger.send(12, &MetadataRequest::default()).await;
-    assert!(stranger.is_closed().await);
+    let mut anonymous = client_of(&nobody, &server).await;
+    anonymous.send(12, &MetadataRequest::default()).await;
+    assert!(anonymous.is_closed().await);
     let mut client = client_of(&alice, &server).await;
     assert_eq!(client.produce("t", batch(&["x"])).await.0, KafkaError::NONE);
     let refused = client.log_in(Mechanism::ScramSha512, "bob", "bob").await;

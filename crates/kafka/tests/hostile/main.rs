@@ -11,7 +11,7 @@ mod server;
 
 /// One after the other: the memory of the process is measured.
 #[tokio::test]
-async fn hostile_requests_get_a_typed_error_or_lose_their_connection_and_nobody_notices() {
+async fn hostile_requests_get_a_typed_error_or_a_disconnect_and_affect_no_other_client() {
     damaged::cut_and_forged_requests_of_every_version().await;
     out_of_range::values_out_of_range().await;
 }

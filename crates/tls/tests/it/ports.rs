@@ -121,7 +121,7 @@ async fn outcome(files: &Files, issued: &IssuedCertificate) -> Result<(), TlsErr
 
 #[tokio::test]
 async fn a_certificate_that_is_refused_is_told_apart_by_what_is_wrong() {
-    let (files, stranger) = (Files::new(), Files::new());
+    let (files, other_ca) = (Files::new(), Files::new());
     outcome(&files, &files.sign("127.0.0.1", 0)).await.unwrap();
     let fault = |outcome| match outcome {
         Err(TlsError::Certificate(fault)) => fault,
@@ -138,7 +138,7 @@ async fn a_certificate_that_is_refused_is_told_apart_by_what_is_wrong() {
     );
     let early = fault(outcome(&files, &files.sign("127.0.0.1", -5)).await);
     assert!(matches!(early, CertificateFault::NotYetValid { .. }));
-    let foreign = fault(outcome(&files, &stranger.sign("127.0.0.1", 0)).await);
+    let foreign = fault(outcome(&files, &other_ca.sign("127.0.0.1", 0)).await);
     assert_eq!(foreign, CertificateFault::UnknownAuthority);
 }
 
@@ -277,20 +277,20 @@ async fn renewed_files_are_used_and_worse_ones_are_left() {
     assert_eq!(shown(&files, &addr).await, first);
 }
 
-/// Strangers who say nothing, or half of something, are nobody's problem but their own.
+/// Connections that send nothing, or only part of a handshake, do not affect other clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_gets_in_beside_a_thousand_broken_handshakes() {
     let files = Files::new();
     files.put(&files.sign("127.0.0.1", 0));
     let tls = files.load("node.pem", "node.key", Mode::Required);
     let addr = serve(&tls, Port::Client).await;
-    let mut strangers = Vec::new();
+    let mut idle_sockets = Vec::new();
     for place in 0..1_000 {
-        let mut stranger = TcpStream::connect(&addr).await.unwrap();
+        let mut idle_socket = TcpStream::connect(&addr).await.unwrap();
         if place % 2 == 0 {
-            stranger.write_all(&[0x16, 3, 1, 2, 0, 1]).await.unwrap();
+            idle_socket.write_all(&[0x16, 3, 1, 2, 0, 1]).await.unwrap();
         }
-        strangers.push(stranger);
+        idle_sockets.push(idle_socket);
     }
     let env = client_env(&Env::real().unwrap(), &files.path("ca.pem")).unwrap();
     let getting_in = async { connect(&env, &addr).await.unwrap().read_u8().await };

@@ -88,7 +88,7 @@ fn a_reset_may_set_a_group_back() {
 }
 
 #[test]
-fn a_group_stays_where_it_was_set_until_somebody_moves_it() {
+fn a_group_stays_at_its_reset_offset_until_the_offset_is_changed() {
     let lost = [AnomalyKind::LostReset];
     let reset = |from, to| {
         let member = member().commit_at(1, Stage::Ok, from);

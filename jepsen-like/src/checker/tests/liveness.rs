@@ -72,7 +72,7 @@ fn faults_excuse_a_log_that_cannot_be_written() {
 }
 
 #[test]
-fn nobody_tried_is_no_proof_of_anything() {
+fn a_run_without_attempts_proves_nothing() {
     let mut story = sound().act(0, Stage::Ok, Action::Phase("heal".to_owned()));
     story.plan.available_within_ms = Some(10);
     story.shows_nothing(&Doubt::NotTriedAfterHeal { key: key() });

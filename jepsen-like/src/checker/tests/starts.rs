@@ -123,7 +123,7 @@ fn a_new_owner_begins_where_the_group_was_set_by_hand() {
 }
 
 #[test]
-fn what_was_written_down_in_words_counts() {
+fn a_recorded_trouble_message_is_an_anomaly() {
     let trouble = Action::Trouble("a node stopped by itself".to_owned());
     sound()
         .act(20, Stage::Ok, trouble)

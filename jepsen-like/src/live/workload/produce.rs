@@ -1,6 +1,6 @@
 //! A producer that sends a few records at a time to each partition. Each value is sent once.
 //!
-//! Invariant: each partition has its own lane, which is a separate process in the history, so an unavailable
+//! Invariant: each partition has its own writer, which is a separate process in the history, so an unavailable
 //! partition delays no other.
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(8);
 /// The longest pause between two large sends. The load is light, because the cluster may be doing other work.
 const PAUSE_MAX: Duration = Duration::from_millis(75);
 /// The longest pause between two sends to one partition, however many partitions there are.
-const LANE_PAUSE_MAX: Duration = Duration::from_secs(10);
+const WRITER_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Sends until the run is over.
 pub(super) async fn run(workload: &Workload, rng: &Rng) {
@@ -33,16 +33,20 @@ pub(super) async fn run(workload: &Workload, rng: &Rng) {
         }
     };
     let (records_max, pause_max) = pace(workload.target.partitions());
-    let lanes = workload.target.begin.keys().map(|partition| Lane {
-        workload: workload.clone(),
-        partition: *partition,
-        producer: Arc::clone(&producer),
-        records_max,
-        pause_max,
-        rng: rng.fork(),
-    });
-    let mut lanes: JoinSet<()> = lanes.map(Lane::run).collect();
-    while lanes.join_next().await.is_some() {}
+    let writers = workload
+        .target
+        .begin
+        .keys()
+        .map(|partition| PartitionWriter {
+            workload: workload.clone(),
+            partition: *partition,
+            producer: Arc::clone(&producer),
+            records_max,
+            pause_max,
+            rng: rng.fork(),
+        });
+    let mut writers: JoinSet<()> = writers.map(PartitionWriter::run).collect();
+    while writers.join_next().await.is_some() {}
 }
 
 /// The maximum number of records per send to a partition, and the longest pause before the next send. The total
@@ -50,7 +54,7 @@ pub(super) async fn run(workload: &Workload, rng: &Rng) {
 fn pace(partitions: u32) -> (u32, Duration) {
     let records_max = (RECORDS_MAX_OF_ALL / partitions.max(1)).clamp(1, RECORDS_MAX);
     let pause_max = PAUSE_MAX.saturating_mul(partitions) * (records_max + 1) / (RECORDS_MAX + 1);
-    (records_max, pause_max.min(LANE_PAUSE_MAX))
+    (records_max, pause_max.min(WRITER_PAUSE_MAX))
 }
 
 async fn build(workload: &Workload, rng: &Rng) -> Option<Producer> {
@@ -67,17 +71,17 @@ async fn build(workload: &Workload, rng: &Rng) -> Option<Producer> {
 }
 
 /// What one producer sends to one partition.
-struct Lane {
+struct PartitionWriter {
     workload: Workload,
     partition: PartitionIndex,
-    /// The producer that all lanes share, so that a request has batches of several lanes. Any lane may replace it.
+    /// The producer that all writers share, so that a request has batches of several writers. Any writer may replace it.
     producer: Arc<Mutex<Producer>>,
     records_max: u32,
     pause_max: Duration,
     rng: Rng,
 }
 
-impl Lane {
+impl PartitionWriter {
     async fn run(self) {
         while !self.workload.is_over() {
             self.life().await;
@@ -126,6 +130,6 @@ mod tests {
             assert!((150.0..200.0).contains(&rate), "{rate} to {partitions}");
             assert!(pause_max < Duration::from_millis(1_200), "{partitions}");
         }
-        assert_eq!(pace(u32::MAX), (1, LANE_PAUSE_MAX));
+        assert_eq!(pace(u32::MAX), (1, WRITER_PAUSE_MAX));
     }
 }

@@ -38,7 +38,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[test]
-    fn a_disk_that_was_full_needs_ample_room_for_a_while() {
+    fn a_disk_that_was_full_needs_ample_free_space_for_a_while() {
         let disk = FullDisk::default();
         // A disk that never was full may have little room.
         assert!(!disk.is_recent(false, false, MINUTE));

@@ -366,9 +366,9 @@ async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
         is_superuser: true,
     });
     // Until ACLs are enforced, only changes of users and ACLs are denied.
-    let stranger = client(&broker, Caller::Anonymous);
+    let anonymous = client(&broker, Caller::Anonymous);
     broker.alter_access(&owner(), edits).await.unwrap();
-    let listed = ask(&stranger, requests().remove(2)).await;
+    let listed = ask(&anonymous, requests().remove(2)).await;
     assert_eq!(answer_of(&listed), Answer::Anything);
     assert!(
         broker
@@ -381,7 +381,7 @@ async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
     let by_owner = broker.alter_or_close(&owner(), close.clone()).await;
     assert!(by_owner.unwrap_err().to_string().contains("locked out"));
     broker.alter_or_close(&user("admin"), close).await.unwrap();
-    assert!(!stranger.is_admitted());
+    assert!(!anonymous.is_admitted());
 
     let alice = client(&broker, Caller::User(UserName::new("alice").unwrap()));
     assert!(alice.is_admitted());
@@ -449,10 +449,10 @@ async fn who_may_only_describe_the_cluster_sees_no_positions_and_writes_no_metad
             .find(is_commit)
             .unwrap()
     };
-    let stranger = client(&broker, Caller::Anonymous);
+    let anonymous = client(&broker, Caller::Anonymous);
     let committing = async {
         while !matches!(
-            ask(&stranger, commit()).await,
+            ask(&anonymous, commit()).await,
             Response::CommitOffsets(Ok(()))
         ) {
             drop(

@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_setting_with_one_underscore_too_few_is_known_and_strangers_are_not() {
+    fn a_missing_underscore_is_recognized_and_unrelated_variables_are_not() {
         let meant = |name: &str| meant_by(name).map(Key::env_name);
         for (name, right) in [
             ("FLOE_STORAGE_DATA_DIR", "FLOE_STORAGE__DATA_DIR"),

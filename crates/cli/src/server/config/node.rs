@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bounds_of_session_timeouts_are_those_that_somebody_set() {
+    fn the_bounds_of_session_timeouts_are_the_configured_ones() {
         let set = [
             "groups.session_timeout_min=3s",
             "groups.session_timeout_max=1m",

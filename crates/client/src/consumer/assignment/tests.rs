@@ -4,7 +4,7 @@ use floe_model::{PartitionIndex, TopicId};
 use super::*;
 
 #[test]
-fn a_later_commit_never_says_less_than_one_by_hand_and_has_the_last_word() {
+fn a_later_commit_is_never_below_a_manual_commit_and_supersedes_it() {
     let mut holding = HeldPartitions::new("a".to_owned(), Duration::ZERO);
     let key = PartitionKey {
         topic_id: TopicId([1; 16]),

@@ -155,7 +155,7 @@ fn failure(delivery: Delivery) -> Error {
 }
 
 #[test]
-fn a_record_that_waited_for_room_fails_a_delivery_timeout_after_the_call() {
+fn a_record_that_waited_for_buffer_space_fails_a_delivery_timeout_after_the_call() {
     let (producer, mut sender, clock) = producer(&[None]);
     let first = enqueue(&producer, 0);
     let mut waiting = Box::pin(producer.enqueue(record(0)));

@@ -225,11 +225,11 @@ fn a_new_member_of_version_4_gets_an_id_first_and_an_older_one_joins_at_once() {
     };
     let answers = settle(&mut group, 0, asked(2, MemberRequest::Join(second.clone())));
     assert_eq!(joined(&answers[0].1).member_id, member("a"));
-    let stranger = Join {
+    let unknown_member = Join {
         member_id: Some(member("z")),
         ..second
     };
-    let answers = settle(&mut group, 0, asked(1, MemberRequest::Join(stranger)));
+    let answers = settle(&mut group, 0, asked(1, MemberRequest::Join(unknown_member)));
     assert_eq!(answers, refused(MemberRefusal::UnknownMember));
 }
 
@@ -379,14 +379,14 @@ fn protocols_must_agree_and_session_timeouts_be_allowed() {
         protocol_type: "connect".to_owned(),
         ..join(None, "c")
     };
-    let stranger = Join {
+    let other_protocol = Join {
         protocols: vec![Protocol {
             name: "mine".to_owned(),
             metadata: Vec::new(),
         }],
         ..join(None, "c")
     };
-    for odd in [connect, stranger] {
+    for odd in [connect, other_protocol] {
         let answers = settle(&mut group, 0, asked(1, MemberRequest::Join(odd)));
         assert_eq!(answers, refused(MemberRefusal::InconsistentProtocol));
     }
@@ -568,7 +568,7 @@ proptest! {
     /// Instance ids stay unique, generations never decrease, stale commits are refused, and every
     /// request is answered exactly once.
     #[test]
-    fn worlds_keep_the_rules(delay in prop_oneof![Just(0_u32), Just(3_000)], acts in prop::collection::vec(any::<Act>(), 1..150)) {
+    fn simulated_groups_keep_the_invariants(delay in prop_oneof![Just(0_u32), Just(3_000)], acts in prop::collection::vec(any::<Act>(), 1..150)) {
         let mut world = World::new(delay);
         for act in acts {
             world.act(act);

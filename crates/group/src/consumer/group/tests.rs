@@ -288,8 +288,8 @@ fn an_epoch_that_is_not_the_current_one_is_fenced_except_for_one_lost_answer() {
     assert_eq!(zombie, Err(MemberRefusal::FencedMemberEpoch));
     let silent = said(&mut group, 0, beat("a", 1));
     assert_eq!(silent, Err(MemberRefusal::FencedMemberEpoch));
-    let stranger = said(&mut group, 0, beat("z", 2));
-    assert_eq!(stranger, Err(MemberRefusal::UnknownMember));
+    let unknown_member = said(&mut group, 0, beat("z", 2));
+    assert_eq!(unknown_member, Err(MemberRefusal::UnknownMember));
     let nonsense = said(&mut group, 0, beat("a", -3));
     assert_eq!(nonsense, Err(MemberRefusal::Invalid));
 }
@@ -559,7 +559,7 @@ fn a_restored_group_goes_on_where_it_was() {
 }
 
 #[test]
-fn a_group_takes_no_more_of_its_members_words_than_its_record_has_room_for() {
+fn a_group_refuses_subscriptions_that_would_not_fit_into_its_record() {
     let mut group = group(&[1]);
     said(&mut group, 0, join("a")).unwrap();
     let names = (0..5_000).map(|place| topic(&format!("{place:0>120}")));

@@ -209,7 +209,7 @@ proptest! {
     /// An offset expires exactly when it has been unused for the retention period. All offsets of a
     /// group count as used while it has members.
     #[test]
-    fn an_offset_goes_only_after_nobody_used_it_for_the_time(
+    fn an_offset_expires_only_after_being_unused_for_the_retention_time(
         happenings in proptest::collection::vec(happening(), 1..60),
     ) {
         let names = ["a", "b"];

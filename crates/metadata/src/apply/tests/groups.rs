@@ -85,12 +85,12 @@ fn a_rebalance_needs_the_newest_coordinator_and_the_generation() {
         state.token(&group(), &partition(1, 1)),
         Some(FencingToken(3))
     );
-    let mut stranger = rebalance(2, 4, &moved);
-    stranger.members.remove(&member("b"));
+    let mut without_member = rebalance(2, 4, &moved);
+    without_member.members.remove(&member("b"));
     let unknown = MetadataRefusal::UnknownMember {
         member_id: member("b"),
     };
-    assert_eq!(complete(&mut state, stranger), Err(unknown));
+    assert_eq!(complete(&mut state, without_member), Err(unknown));
     let classic = Rebalance {
         kind: MembershipKind::Classic,
         ..rebalance(2, 4, &moved)

@@ -166,7 +166,7 @@ fn a_report_on_an_earlier_move_ends_nothing() {
 }
 
 #[test]
-fn another_order_or_number_is_a_move_only_where_somebody_comes_or_goes() {
+fn a_new_replica_list_starts_a_move_only_if_replicas_are_added_or_removed() {
     let mut state = placed();
     order(&mut state, Some(&[3, 2, 1])).unwrap();
     assert_eq!((wanted(&state), leaving(&state)), (ids(&[3, 2, 1]), vec![]));
@@ -208,12 +208,14 @@ fn an_impossible_move_is_refused_and_changes_nothing() {
             fault,
         })
     };
-    let (stranger, twice) = (NodeId(9), NodeId(2));
+    let (unknown_node, twice) = (NodeId(9), NodeId(2));
     for (nodes, refused) in [
         (&[][..], fault(AssignmentFault::NoNode)),
         (
             &[1, 9],
-            fault(AssignmentFault::UnknownNode { node_id: stranger }),
+            fault(AssignmentFault::UnknownNode {
+                node_id: unknown_node,
+            }),
         ),
         (
             &[2, 1, 2],

@@ -195,7 +195,7 @@ fn a_node_takes_two_replicas_at_once_or_many_small_ones() {
 }
 
 #[test]
-fn a_target_that_dies_or_fills_up_is_replaced_and_a_move_by_hand_is_not() {
+fn a_failed_or_full_target_is_replaced_except_in_a_manual_reassignment() {
     let mut world = World::new(&[None; 5]);
     world.add_topic(1, &[&[1, 2, 3]], 10 * GIB);
     world.set_desired(1, DesiredNodeState::Drain);

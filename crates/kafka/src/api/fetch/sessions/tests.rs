@@ -126,7 +126,7 @@ fn a_final_fetch_ends_its_session_and_one_without_session_makes_none() {
 }
 
 #[test]
-fn sessions_are_bounded_and_only_disused_ones_make_room() {
+fn sessions_are_bounded_and_only_idle_ones_are_evicted() {
     let fixture = Fixture::new();
     let full = request(0, 0, vec![topic("t", &[0])]);
     for _ in 0..SESSIONS_MAX {
@@ -155,7 +155,7 @@ fn a_session_that_lost_all_partitions_is_gone() {
 }
 
 #[test]
-fn a_partition_that_finds_no_room_in_its_session_is_read_without_one() {
+fn a_partition_that_does_not_fit_into_its_session_is_read_without_one() {
     let fixture = Fixture::new();
     let all: Vec<i32> = (0..PARTITIONS_MAX as i32 - 1).collect();
     let large = request(0, 0, vec![topic("large", &all)]);
