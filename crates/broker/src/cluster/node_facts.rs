@@ -11,7 +11,7 @@ use floe_rpc::{ClusterReply, ClusterRequest, HealthReport, NodeFacts, Payload};
 use futures::future::join_all;
 
 use crate::core::Core;
-use crate::leadership::fitness;
+use crate::leadership::fitness::{Fitness, fitness};
 
 /// The interval between exchanges with one peer.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -96,6 +96,7 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
     let (vfs, dir) = (&core.env.vfs, &core.config.data_dir);
     let clock = &core.env.clock;
     let running = clock.now().saturating_sub(core.lifecycle.started_at);
+    let fitness = fitness(core);
     NodeFacts {
         level_newest: core.config.level_newest,
         level_sealed: core.journal.level(),
@@ -104,7 +105,8 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
         // Zero means unknown.
         disk_size_bytes: vfs.size_bytes(dir).unwrap_or(0),
         disk_free_bytes: vfs.available_bytes(dir).unwrap_or(0),
-        is_fit: fitness::is_fit(core),
+        is_fit: fitness == Fitness::Fit,
+        is_fallback_controller: fitness.is_fallback_controller(),
         running_ms: u64::try_from(running.as_millis()).unwrap_or(u64::MAX),
         is_upgrade_manual: core.config.is_upgrade_manual,
         peer_guard: core.peer_guard(),

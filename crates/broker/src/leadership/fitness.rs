@@ -13,6 +13,7 @@ use crate::core::Core;
 
 /// A journal write that takes longer than this is considered stuck.
 const WRITE_HANGS_AFTER: Duration = Duration::from_secs(5);
+
 /// Whether this node should keep its leaderships.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fitness {
@@ -20,13 +21,17 @@ pub(crate) enum Fitness {
     Fit,
     /// The node is healthy but is being drained, so it transfers its leaderships gradually.
     Leaving,
-    /// The node cannot write or is stopping, so it transfers its leaderships immediately.
+    /// The node's disk is full or was full recently, so it transfers its leaderships immediately.
+    DiskFull,
+    /// The node's disk has failed or hangs, or the node is stopping, so it transfers its leaderships immediately.
     Unfit,
 }
 
-/// Whether other nodes may transfer leadership to this node.
-pub(crate) fn is_fit(core: &Core) -> bool {
-    fitness(core) == Fitness::Fit
+impl Fitness {
+    /// Whether a node that should not lead can still be the controller, if no other node reaches as many peers.
+    pub(crate) fn is_fallback_controller(self) -> bool {
+        matches!(self, Self::Leaving | Self::DiskFull)
+    }
 }
 
 /// The current fitness of this node.
@@ -41,10 +46,12 @@ pub(crate) fn fitness(core: &Core) -> Fitness {
         free >= 2 * core.config.journal.disk_reserve_bytes
     });
     let now = core.env.clock.now();
-    let can_write = !core.leadership.full_disk.is_recent(full, ample, now)
-        && core.journal.writing_for() < WRITE_HANGS_AFTER;
-    if !can_write || core.draining.is_cancelled() {
+    let was_full = core.leadership.full_disk.is_recent(full, ample, now);
+    if core.journal.writing_for() >= WRITE_HANGS_AFTER || core.draining.is_cancelled() {
         return Fitness::Unfit;
+    }
+    if was_full {
+        return Fitness::DiskFull;
     }
     match core.metadata.state().desired_state(core.config.node_id) {
         DesiredNodeState::Stay => Fitness::Fit,

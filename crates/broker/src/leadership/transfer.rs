@@ -55,7 +55,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         }
         let count = moves.len();
         let moved = match now {
-            Fitness::Unfit => core.transfer_leaders(moves).await,
+            Fitness::DiskFull | Fitness::Unfit => core.transfer_leaders(moves).await,
             Fitness::Fit | Fitness::Leaving => one_by_one(&core, now, moves).await,
         };
         tracing::info!(count, moved, fitness = ?now, "transferred leadership");
@@ -93,7 +93,7 @@ fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
             let groups = offsets.chain(state.led_elsewhere());
             groups.chain(core.unreported_leaders(&state)).collect()
         }
-        Fitness::Leaving | Fitness::Unfit => {
+        Fitness::Leaving | Fitness::DiskFull | Fitness::Unfit => {
             let hosted = state.hosted_by(core.config.node_id);
             hosted.map(|set| set.raft_group).collect()
         }
@@ -104,7 +104,7 @@ fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
         groups.filter_map(|group| Some((group, target_leader(core, &state, group, fitness)?)));
     match fitness {
         Fitness::Leaving => targets.take(DRAINED_PER_CHECK).collect(),
-        Fitness::Fit | Fitness::Unfit => targets.collect(),
+        Fitness::Fit | Fitness::DiskFull | Fitness::Unfit => targets.collect(),
     }
 }
 
@@ -116,17 +116,14 @@ fn target_leader(
     fitness: Fitness,
 ) -> Option<NodeId> {
     if group == RaftGroupId::METADATA {
-        return match fitness {
-            Fitness::Fit => better_connected_voter(core),
-            Fitness::Leaving | Fitness::Unfit => next_controller(core, state),
-        };
+        return next_controller(core, state, fitness);
     }
     let raft = core.raft.group(group)?;
     raft.role().serving_epoch()?;
     let set = state.replica_set(group)?;
     match fitness {
         Fitness::Fit => first_before_this(core, set, &raft),
-        Fitness::Leaving | Fitness::Unfit => first_fit(core, set, &raft),
+        Fitness::Leaving | Fitness::DiskFull | Fitness::Unfit => first_fit(core, set, &raft),
     }
 }
 
@@ -155,22 +152,12 @@ fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<
     before.find(|&node| has_settled(core, node) && can_lead(core, raft, node))
 }
 
-/// Another voter that can take over as the controller.
-fn next_controller(core: &Core, state: &State) -> Option<NodeId> {
-    let raft = core
-        .controller
-        .group()
-        .filter(|_| core.controller.is_here())?;
-    let set = state.replica_set(RaftGroupId::METADATA)?;
-    first_fit(core, set, raft)
-}
-
-/// Returns a metadata voter that more nodes can reach than can reach the current controller (this node). The voter must
-/// be strictly better connected, so that the controller role does not move back and forth.
+/// The metadata voter that should be the controller instead of this node, if any.
 ///
-/// The role is moved because a node that is cut off from the controller cannot serve new clients. That node also cannot
-/// win an election while the other nodes still reach the controller.
-fn better_connected_voter(core: &Core) -> Option<NodeId> {
+/// Connectivity comes first, because a node that is cut off from the controller can neither serve new clients nor
+/// coordinate consumer groups. That node also cannot win an election while the others still reach the controller.
+/// The role moves only to a voter that ranks strictly better, so it does not move back and forth.
+fn next_controller(core: &Core, state: &State, fitness: Fitness) -> Option<NodeId> {
     let controller = &core.controller;
     let raft = controller.group().filter(|_| controller.is_here())?;
     let links = core.broken_links();
@@ -178,14 +165,33 @@ fn better_connected_voter(core: &Core) -> Option<NodeId> {
         let ends_here = |&&(one, other): &&(NodeId, NodeId)| one == node || other == node;
         links.iter().filter(ends_here).count()
     };
-    let own = broken_at(core.config.node_id);
-    // A node that runs an older version of Floe sends no health report, so it is unknown which peers that node can
-    // reach.
-    let reports = |node| !core.health.report_of(node).connected.is_empty();
-    let voters = raft.voters().into_iter().map(|voter| voter.node_id);
-    voters
-        .filter(|&node| broken_at(node) < own && reports(node) && can_lead(core, raft, node))
-        .min_by_key(|&node| broken_at(node))
+    let me = core.config.node_id;
+    // A rank is the number of broken links, and then whether the node is only a fallback. Lower is better.
+    let own = match fitness {
+        Fitness::Unfit => (usize::MAX, true),
+        _ => (broken_at(me), fitness.is_fallback_controller()),
+    };
+    let rank_of = |node| {
+        let known = core.cluster.peer_facts.get(node);
+        let is_fallback = known.is_some_and(|known| known.facts.is_fallback_controller);
+        let is_able = match is_fallback {
+            true => core.is_alive(node) && has_caught_up(raft, node),
+            false => can_lead(core, raft, node),
+        };
+        // A node that runs an older version of Floe sends no health report, so it is unknown which peers that node
+        // can reach.
+        let broken = match core.health.report_of(node).connected.is_empty() {
+            true => broken_at(node).max(broken_at(me)),
+            false => broken_at(node),
+        };
+        is_able.then_some((broken, is_fallback))
+    };
+    let set = state.replica_set(RaftGroupId::METADATA)?;
+    let others = set.replicas.iter().map(|one| one.node_id);
+    let others = others.filter(|&node| node != me);
+    let ranked = others.filter_map(|node| Some((rank_of(node)?, node)));
+    let (rank, node) = ranked.min_by_key(|&(rank, _)| rank)?;
+    (rank < own).then_some(node)
 }
 
 fn has_settled(core: &Core, node: NodeId) -> bool {
@@ -199,10 +205,13 @@ fn has_settled(core: &Core, node: NodeId) -> bool {
 fn can_lead(core: &Core, raft: &RaftGroup, node: NodeId) -> bool {
     let report = core.cluster.peer_facts.get(node);
     let is_fit = core.is_alive(node) && report.is_none_or(|report| report.facts.is_fit);
-    is_fit && {
-        let end = raft.log().last_log_id().map(|last| last.index);
-        let members = raft.members();
-        let mut voters = members.iter().filter(|one| one.votes);
-        voters.any(|one| one.replica.node_id == node && is_caught_up(one, end.unwrap_or_default()))
-    }
+    is_fit && has_caught_up(raft, node)
+}
+
+/// Whether `node` is a voter of the Raft group and has nearly all of its log.
+fn has_caught_up(raft: &RaftGroup, node: NodeId) -> bool {
+    let end = raft.log().last_log_id().map(|last| last.index);
+    let members = raft.members();
+    let mut voters = members.iter().filter(|one| one.votes);
+    voters.any(|one| one.replica.node_id == node && is_caught_up(one, end.unwrap_or_default()))
 }

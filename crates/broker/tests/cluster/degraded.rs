@@ -75,3 +75,32 @@ async fn the_controller_moves_to_the_node_that_both_ends_of_a_cut_link_reach() {
     cluster.heal();
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_controller_moves_to_the_only_well_connected_node_although_its_disk_was_full() {
+    let cluster = Cluster::start(3).await;
+    let topic = create_topic(&cluster.broker(1), "orders", 3).await;
+    let controller = cluster.broker(1).controller().unwrap();
+    let mut others = cluster.ids();
+    others.retain(|&node| node != controller);
+    let (cut_off, between) = (others[0], others[1]);
+    cluster.fill_disk(between);
+    for partition in 0..3 {
+        let key = key_of(&topic, partition);
+        eventually("no leader on the full disk", || async {
+            cluster.leader(key).await.0 != between
+        })
+        .await;
+    }
+    // The node stays unfit to lead for minutes after its disk has space again.
+    cluster.heal();
+    cluster.cut_link(controller, cut_off);
+    eventually("a controller that all nodes reach", || async {
+        let brokers = cluster.brokers();
+        brokers.iter().all(|one| one.controller() == Some(between))
+    })
+    .await;
+    cluster.broker(cut_off.0).init_producer().await.unwrap();
+    cluster.heal();
+    cluster.stop().await;
+}

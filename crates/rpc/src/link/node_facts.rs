@@ -28,6 +28,9 @@ pub struct NodeFacts {
     pub disk_free_bytes: u64,
     /// Whether the node is fit to lead: it accepts writes and is not being drained or stopped.
     pub is_fit: bool,
+    /// Whether the node can be the controller although it is not fit to lead partitions, because its disk is full or
+    /// it is being drained.
+    pub is_fallback_controller: bool,
     /// For how long its process has run.
     pub running_ms: u64,
     /// Whether the feature level is raised only on an operator's request.
@@ -62,6 +65,7 @@ const IS_FIT: u16 = 7;
 const RUNNING_MS: u16 = 8;
 const IS_UPGRADE_MANUAL: u16 = 9;
 const PEER_GUARD: u16 = 10;
+const IS_FALLBACK_CONTROLLER: u16 = 11;
 const CONSOLE_RECORD: u16 = 20;
 
 /// Longest text in a field, bytes.
@@ -79,6 +83,10 @@ impl NodeFacts {
             (DISK_SIZE_BYTES, self.disk_size_bytes),
             (DISK_FREE_BYTES, self.disk_free_bytes),
             (IS_FIT, u64::from(self.is_fit)),
+            (
+                IS_FALLBACK_CONTROLLER,
+                u64::from(self.is_fallback_controller),
+            ),
             (RUNNING_MS, self.running_ms),
             (IS_UPGRADE_MANUAL, u64::from(self.is_upgrade_manual)),
             (PEER_GUARD, self.peer_guard as u64),
@@ -133,6 +141,7 @@ impl NodeFacts {
                 DISK_SIZE_BYTES => found.disk_size_bytes = value,
                 DISK_FREE_BYTES => found.disk_free_bytes = value,
                 IS_FIT => found.is_fit = value != 0,
+                IS_FALLBACK_CONTROLLER => found.is_fallback_controller = value != 0,
                 RUNNING_MS => found.running_ms = value,
                 IS_UPGRADE_MANUAL => found.is_upgrade_manual = value != 0,
                 PEER_GUARD => {
@@ -175,6 +184,7 @@ mod tests {
             disk_size_bytes: 1 << 40,
             disk_free_bytes: 7,
             is_fit: true,
+            is_fallback_controller: true,
             running_ms: 60_000,
             is_upgrade_manual: true,
             peer_guard: PeerGuard::Network,
