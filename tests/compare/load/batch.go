@@ -1,0 +1,110 @@
+// Record batches that are encoded once and reused for every request.
+
+package main
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"math/rand"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Positions in the header of a record batch (magic 2).
+const (
+	lengthAt          = 8
+	lengthEnd         = 12
+	crcAt             = 17
+	crcEnd            = 21
+	lastOffsetDeltaAt = 23
+	producerIDAt      = 43
+	producerEpochAt   = 51
+	sequenceAt        = 53
+	headerBytes       = 61
+	// The value of a batch's last record ends with the time at which the batch was due, or with zeros.
+	stampBytes = 8
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// A batch has a header of its own, but may share its records with other batches.
+type batch struct {
+	header  [headerBytes]byte
+	records []byte
+	// A CRC is linear: flipping one bit of the sequence number always flips the same bits of the CRC, whatever
+	// the rest of the batch contains. A new sequence number therefore needs no pass over the records.
+	crcFlips *[32]uint32
+}
+
+func randomValue(size int) []byte {
+	value := make([]byte, size)
+	for i := range size - stampBytes {
+		value[i] = byte('A' + rand.Intn(26))
+	}
+	return value
+}
+
+// newBatch encodes a batch without a producer id.
+func newBatch(count, size int) batch {
+	value := randomValue(size)
+	var body []byte
+	for i := range count {
+		record := kmsg.Record{OffsetDelta: int32(i), Value: value}
+		record.Length = int32(len(record.AppendTo(nil)) - 1)
+		body = record.AppendTo(body)
+	}
+	timestamp := time.Now().UnixMilli()
+	header := kmsg.RecordBatch{
+		Length: int32(headerBytes - lengthEnd + len(body)), PartitionLeaderEpoch: -1, Magic: 2,
+		LastOffsetDelta: int32(count - 1), FirstTimestamp: timestamp, MaxTimestamp: timestamp,
+		ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1, NumRecords: int32(count),
+	}
+	b := batch{header: [headerBytes]byte(header.AppendTo(nil)), records: body, crcFlips: new([32]uint32)}
+	crc := b.seal()
+	for bit := range b.crcFlips {
+		flipped := b
+		binary.BigEndian.PutUint32(flipped.header[sequenceAt:], ^(uint32(1) << bit))
+		b.crcFlips[bit] = crc ^ flipped.seal()
+	}
+	return b
+}
+
+// seal computes the CRC over the whole batch.
+func (b *batch) seal() uint32 {
+	crc := crc32.Update(crc32.Checksum(b.header[crcEnd:], castagnoli), castagnoli, b.records)
+	binary.BigEndian.PutUint32(b.header[crcAt:], crc)
+	return crc
+}
+
+func (b *batch) setProducer(id int64, epoch int16) {
+	binary.BigEndian.PutUint64(b.header[producerIDAt:], uint64(id))
+	binary.BigEndian.PutUint16(b.header[producerEpochAt:], uint16(epoch))
+	b.seal()
+}
+
+func (b *batch) setSequence(sequence int32) {
+	crc := binary.BigEndian.Uint32(b.header[crcAt:])
+	changed := binary.BigEndian.Uint32(b.header[sequenceAt:]) ^ uint32(sequence)
+	for bit := 0; changed != 0; bit, changed = bit+1, changed>>1 {
+		if changed&1 == 1 {
+			crc ^= b.crcFlips[bit]
+		}
+	}
+	binary.BigEndian.PutUint32(b.header[sequenceAt:], uint32(sequence))
+	binary.BigEndian.PutUint32(b.header[crcAt:], crc)
+}
+
+// unshare must precede stamp.
+func (b *batch) unshare() { b.records = slices.Clone(b.records) }
+
+// stamp stores the time for the consumer groups. Only the record's header count follows the value.
+func (b *batch) stamp(due time.Duration) {
+	binary.BigEndian.PutUint64(b.records[len(b.records)-1-stampBytes:], uint64(due))
+	b.seal()
+}
+
+func stampOf(value []byte) time.Duration {
+	return time.Duration(binary.BigEndian.Uint64(value[len(value)-stampBytes:]))
+}

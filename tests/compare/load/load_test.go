@@ -1,0 +1,97 @@
+package main
+
+import (
+	"bufio"
+	"encoding/binary"
+	"io"
+	"math"
+	"net"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func TestPatchedCRCEqualsComputedCRC(t *testing.T) {
+	b := newBatch(15, 1024)
+	b.setProducer(77, 3)
+	for _, sequence := range []int32{0, 15, 30, 15, 1 << 20, math.MaxInt32} {
+		b.setSequence(sequence)
+		if patched := binary.BigEndian.Uint32(b.header[crcAt:]); patched != b.seal() {
+			t.Errorf("wrong CRC for sequence %d", sequence)
+		}
+	}
+}
+
+func TestVerifyAllowsOnlyBatchesWithUnknownOutcome(t *testing.T) {
+	counts := newLedger(1)
+	counts.partitions[0].sent.Store(10)
+	counts.partitions[0].acknowledged.Store(7)
+	counts.partitions[0].refused.Store(2)
+	for _, c := range []struct{ end, missing, surplus int64 }{{160, 10, 0}, {170, 0, 0}, {180, 0, 0}, {190, 0, 10}} {
+		if missing, surplus := counts.verify([]int64{100}, []int64{c.end}, 10); missing != c.missing || surplus != c.surplus {
+			t.Errorf("end offset %d: %d missing, %d surplus", c.end, missing, surplus)
+		}
+	}
+}
+
+func TestSkipBatchesIgnoresATruncatedBatchAndDetectsAGap(t *testing.T) {
+	b := newBatch(3, 8)
+	whole := append(b.header[:], b.records...)
+	var position int64
+	if bytes, err := skipBatches(slices.Concat(whole, whole[:len(whole)-1]), &position); bytes != len(whole) || position != 3 || err != nil {
+		t.Errorf("%d bytes, position %d, error %v", bytes, position, err)
+	}
+	if _, err := skipBatches(whole, &position); err == nil {
+		t.Error("offset 0 was accepted at position 3")
+	}
+}
+
+// serve is a broker that checks sequence numbers, refuses every seventh batch, and disconnects after some requests.
+func serve(conn net.Conn, requests int, ends []int64) {
+	defer conn.Close()
+	for batches := 0; requests > 0; requests-- {
+		var length uint32
+		if binary.Read(conn, binary.BigEndian, &length) != nil {
+			return
+		}
+		frame := make([]byte, length)
+		must(io.ReadFull(conn, frame))
+		request := kmsg.ProduceRequest{Version: produceVersion}
+		check(request.ReadFrom(frame[10+len(clientID):]))
+		var answers []kmsg.ProduceResponseTopicPartition
+		for _, partition := range slices.Backward(request.Topics[0].Partitions) {
+			answer := kmsg.ProduceResponseTopicPartition{Partition: partition.Partition}
+			if batches++; batches%7 == 0 {
+				answer.ErrorCode = kerr.NotEnoughReplicas.Code
+			} else if int64(binary.BigEndian.Uint32(partition.Records[sequenceAt:])) != ends[partition.Partition] {
+				answer.ErrorCode = kerr.OutOfOrderSequenceNumber.Code
+			} else {
+				ends[partition.Partition]++
+			}
+			answers = append(answers, answer)
+		}
+		response := kmsg.ProduceResponse{Version: produceVersion, Topics: []kmsg.ProduceResponseTopic{{Partitions: answers}}}
+		encoded := response.AppendTo(make([]byte, 8))
+		binary.BigEndian.PutUint32(encoded, uint32(len(encoded)-4))
+		must(conn.Write(encoded))
+	}
+}
+
+func TestIdempotentProducerResumesAfterRefusalsAndReportsALostConnection(t *testing.T) {
+	client, server := net.Pipe()
+	ends, counts, acks := make([]int64, 3), newLedger(3), &latencies{interval: &interval{}}
+	go serve(server, 200, ends)
+	one := newKafkaProducer(&kafkaConn{Conn: client, in: bufio.NewReader(client)}, []int32{0, 1, 2}, 2, newBatch(1, 8), counts)
+	one.makeIdempotent(1, 0)
+	acks.set(now(), time.Minute)
+	drive(one, 0, now(), acks, counts)
+	if missing, surplus := counts.verify(make([]int64, 3), ends, 1); missing != 0 || surplus != 0 || slices.Min(ends) < 30 {
+		t.Errorf("end offsets %v, %d missing, %d surplus", ends, missing, surplus)
+	}
+	if counts.failed.Load() == 0 || counts.lostConnections.Load() != 1 || counts.unanswered.Load() != counts.requests.Load()-200 {
+		t.Errorf("%d failed, %d unanswered of %d", counts.failed.Load(), counts.unanswered.Load(), counts.requests.Load())
+	}
+}

@@ -1,0 +1,89 @@
+// The command line.
+
+package main
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"time"
+)
+
+const (
+	replicationFactor = 3
+	// A broker remembers the last five batches of an idempotent producer.
+	idempotentWindow = 5
+	// A paced connection sends regardless of responses, up to this number of requests in flight.
+	pacedWindow = 256
+	setupLimit  = 90 * time.Second
+	// After the run, a request counts as unanswered if its response takes longer than this.
+	drainLimit = 20 * time.Second
+)
+
+var (
+	boot       = flag.String("boot", "", "comma-separated addresses of the nodes (required)")
+	isNats     = flag.Bool("nats", false, "publish to NATS JetStream, with one stream per partition")
+	isFloor    = flag.Bool("floor", false, "send to the floor, which has one address and no topics")
+	topic      = flag.String("topic", "load", "the topic, which is created if it does not exist")
+	partitions = flag.Int("partitions", 12, "partitions of the topic")
+	synced     = flag.Bool("synced", false, "create the topic with flush.messages=1")
+	idempotent = flag.Bool("idempotent", false, "give each connection a producer id and send sequence numbers")
+	conns      = flag.Int("conns", 12, "connections")
+	window     = flag.Int("window", 5, "requests in flight on each connection of a flood")
+	spread     = flag.Int("spread", 1, "partitions in each request of a flood")
+	records    = flag.Int("records", 1, "records in a batch")
+	size       = flag.Int("size", 1024, "bytes in a record's value, at least 8")
+	rate       = flag.Int("rate", 0, "requests a second over all connections; 0 floods")
+	readers    = flag.Int("readers", 0, "consumer groups that read the new records")
+	fill       = flag.Float64("fill", 0, "end the run when this many GB are acknowledged")
+	catchUp    = flag.Bool("catch-up", false, "read the topic's existing records, and end the run when all are read")
+	warm       = flag.Float64("warm", 3, "seconds of load before the measurement")
+	seconds    = flag.Float64("seconds", 10, "seconds of measurement; the time limit with -fill or -catch-up")
+	pids       = flag.String("pids", "", "comma-separated ids of the processes whose CPU time and memory are reported")
+)
+
+func parseOptions() {
+	flag.Parse()
+	if problem := invalidOption(); problem != "" {
+		fmt.Fprintf(os.Stderr, "load: %s; see -help\n", problem)
+		os.Exit(2)
+	}
+}
+
+func invalidOption() string {
+	switch {
+	case flag.NArg() > 0:
+		return fmt.Sprintf("unexpected argument %q", flag.Arg(0))
+	case *boot == "":
+		return "-boot is required"
+	case min(*partitions, *conns, *window, *spread, *records) < 1 || *seconds <= 0:
+		return "-partitions, -conns, -window, -spread, -records and -seconds must be positive"
+	case min(*rate, *readers) < 0 || min(*warm, *fill) < 0:
+		return "-rate, -readers, -warm and -fill must not be negative"
+	case *size < stampBytes:
+		return "-size must be at least 8"
+	case *idempotent && *window > idempotentWindow:
+		return "-idempotent allows a -window of at most 5"
+	case *isNats && (*isFloor || *idempotent || *synced || *records > 1 || *spread > 1):
+		return "-nats excludes -floor, -idempotent, -synced, -records and -spread"
+	case (*isNats || *isFloor) && (*readers > 0 || *catchUp):
+		return "-readers and -catch-up need a Kafka broker"
+	case *catchUp && *fill > 0:
+		return "-catch-up excludes -fill"
+	}
+	return ""
+}
+
+func inFlightMax() int {
+	switch {
+	case *rate == 0:
+		return *window
+	case *idempotent:
+		return idempotentWindow
+	}
+	return pacedWindow
+}
+
+func duration(seconds float64) time.Duration {
+	return time.Duration(seconds * float64(time.Second))
+}

@@ -1,0 +1,59 @@
+// The output of a run.
+
+package main
+
+// A result has null for a figure that was not measured.
+type result struct {
+	// These cover the measured interval.
+	Seconds       float64  `json:"seconds"`
+	RecordsPerS   float64  `json:"records_per_s"`
+	MBPerS        float64  `json:"mb_per_s"`
+	P50           *float64 `json:"p50_ms"`
+	P99           *float64 `json:"p99_ms"`
+	Max           *float64 `json:"max_ms"`
+	ReadP50       *float64 `json:"read_p50_ms"`
+	ReadP99       *float64 `json:"read_p99_ms"`
+	BacklogMBPerS float64  `json:"backlog_mb_per_s"`
+	CPUPerBatch   *float64 `json:"cpu_us_per_batch"`
+	NodeCores     float64  `json:"node_cores"`
+	ClientCores   float64  `json:"client_cores"`
+	StolenShare   float64  `json:"stolen_share"`
+
+	// These include the warm-up. A request has failed if the response reports an error for any of its batches.
+	Requests        int64            `json:"requests"`
+	Failed          int64            `json:"failed"`
+	Unanswered      int64            `json:"unanswered"`
+	LostConnections int64            `json:"lost_connections"`
+	Errors          map[string]int64 `json:"errors"`
+	Verified        bool             `json:"offsets_verified"`
+	Missing         int64            `json:"records_missing"`
+	Surplus         int64            `json:"records_surplus"`
+
+	// The nodes' resident bytes before the topic is created, before the producers connect, and after the last response.
+	MemoryAtStart          int `json:"memory_at_start"`
+	MemoryBeforeConnecting int `json:"memory_before_connecting"`
+	MemoryAtEnd            int `json:"memory_at_end"`
+}
+
+func (r *result) addMeasurements(acks *latencies, first, last usage) {
+	r.Seconds = (acks.until() - acks.from()).Seconds()
+	batchesPerS := float64(acks.batches) / r.Seconds
+	r.RecordsPerS = batchesPerS * float64(*records)
+	r.MBPerS = r.RecordsPerS * float64(*size) / 1e6
+	r.P50, r.P99, r.Max = acks.percentileMs(50), acks.percentileMs(99), acks.percentileMs(100)
+	elapsed := (last.at - first.at).Seconds()
+	r.NodeCores, r.ClientCores = (last.nodes-first.nodes)/elapsed, (last.own-first.own)/elapsed
+	if batchesPerS > 0 && *pids != "" {
+		r.CPUPerBatch = new(r.NodeCores / batchesPerS * 1e6)
+	}
+	if last.machine > first.machine {
+		r.StolenShare = (last.stolen - first.stolen) / (last.machine - first.machine)
+	}
+}
+
+func (r *result) addCounts(counts *ledger, before, after []int64) {
+	r.Requests, r.Failed, r.Unanswered = counts.requests.Load(), counts.failed.Load(), counts.unanswered.Load()
+	r.LostConnections, r.Errors = counts.lostConnections.Load(), counts.errors
+	r.Verified = after != nil
+	r.Missing, r.Surplus = counts.verify(before, after, int64(*records))
+}
