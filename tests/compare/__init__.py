@@ -1,1 +1,1 @@
-"""Floe and Apache Kafka side by side; scripts/compare starts it."""
+"""Compares Floe with Apache Kafka, NATS JetStream and a minimal replicated log; scripts/compare starts it."""

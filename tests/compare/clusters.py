@@ -1,11 +1,13 @@
 """Three nodes of each system on loopback.
 
-Both have the same calls. What `start` started, `delete` ends, also after an interruption.
+All systems have the same methods. `delete` stops what `start` has started, even after an interruption.
 """
 
 import os
 import shutil
 import subprocess
+import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
@@ -13,6 +15,8 @@ from .interruption import held_back
 
 NODES = (1, 2, 3)
 SCRIPT_LIMIT_S = 120
+# The kernel kills a node when this program exits, even if this program is killed.
+TIED = ("setpriv", "--pdeathsig", "KILL")
 
 
 class Cluster(Protocol):
@@ -33,13 +37,19 @@ class Cluster(Protocol):
         """Ends the nodes and removes their data."""
 
 
+def running_nodes(cluster: Cluster) -> list[int]:
+    """The process ids of all three nodes."""
+    running = cluster.processes()
+    if len(running) < len(NODES):
+        raise RuntimeError(f"only nodes {sorted(running)} are running; see their logs")
+    return list(running.values())
+
+
 class Floe:
     """As scripts/cluster runs it; every acknowledgement is synced."""
 
-    name = "floe"
-
-    def __init__(self, root: Path, binary: Path, directory: Path, base_port: int) -> None:
-        self.directory, self.base_port = directory, base_port
+    def __init__(self, name: str, root: Path, binary: Path, directory: Path, base_port: int) -> None:
+        self.name, self.directory, self.base_port = name, directory, base_port
         self.script = root / "scripts" / "cluster"
         self.environment = {**os.environ, "FLOE_BIN": str(binary)}
         self.bootstrap = ",".join(f"127.0.0.1:{base_port + 10 * (node - 1) + 1}" for node in NODES)
@@ -77,7 +87,48 @@ class Floe:
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
-class Kafka:
+class Children:
+    """A cluster whose nodes are child processes of this program."""
+
+    def __init__(self, directory: Path, base_port: int) -> None:
+        self.directory = directory
+        self.ports = {node: base_port + 10 * (node - 1) for node in NODES}
+        self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in self.ports.values())
+        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
+
+    def _home(self, node: int) -> Path:
+        return self.directory / f"node-{node}"
+
+    def _launch(self, node: int, command: Sequence[str]) -> None:
+        with open(self._home(node) / "log", "ab") as log:
+            self.nodes[node] = subprocess.Popen(
+                [*TIED, *command], stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True
+            )
+
+    def _await_line(self, node: int, marker: str) -> str:
+        """Waits for the line of the node's log that contains the marker."""
+        deadline = time.monotonic() + SCRIPT_LIMIT_S
+        while True:
+            log = (self._home(node) / "log").read_text()
+            for line in log.splitlines(keepends=True):
+                if marker in line and line.endswith("\n"):
+                    return line
+            if self.nodes[node].poll() is not None or time.monotonic() > deadline:
+                raise RuntimeError(f"node {node} did not start: {log.strip()[-300:]}")
+            time.sleep(0.05)
+
+    def processes(self) -> dict[int, int]:
+        return {node: process.pid for node, process in self.nodes.items() if process.poll() is None}
+
+    def delete(self) -> None:
+        for process in self.nodes.values():
+            process.kill()
+            process.wait()
+        self.nodes = {}
+        shutil.rmtree(self.directory, ignore_errors=True)
+
+
+class Kafka(Children):
     """Defaults, but for what replication 3 and a node that is broker and controller need."""
 
     name = "kafka"
@@ -108,13 +159,8 @@ min.insync.replicas=2
     CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 
     def __init__(self, classpath: str, directory: Path, base_port: int) -> None:
-        self.classpath, self.directory = classpath, directory
-        self.ports = {node: base_port + 10 * (node - 1) for node in NODES}
-        self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in self.ports.values())
-        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
-
-    def _home(self, node: int) -> Path:
-        return self.directory / f"node-{node}"
+        super().__init__(directory, base_port)
+        self.classpath = classpath
 
     def prepare(self) -> None:
         voters = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in self.ports.items())
@@ -131,24 +177,65 @@ min.insync.replicas=2
 
     def start(self) -> None:
         for node in set(NODES) - set(self.processes()):
+            settings = self._home(node) / "server.properties"
+            self._launch(node, ["java", *self.JVM, "-cp", self.classpath, "kafka.Kafka", str(settings)])
+
+
+class Nats(Children):
+    """NATS JetStream with its defaults. By default it syncs every two minutes; "nats_synced" syncs every write."""
+
+    SETTINGS = """\
+server_name: n{node}
+listen: "127.0.0.1:{port}"
+jetstream {{
+  store_dir: "{home}/data"
+  {sync}
+}}
+cluster {{
+  name: compare
+  listen: "127.0.0.1:{route_port}"
+  routes: [{routes}]
+}}
+"""
+
+    def __init__(self, name: str, binary: Path, directory: Path, base_port: int) -> None:
+        super().__init__(directory, base_port)
+        self.name, self.binary = name, binary
+
+    def prepare(self) -> None:
+        routes = ", ".join(f'"nats://127.0.0.1:{port + 1}"' for port in self.ports.values())
+        sync = "sync_interval: always" if self.name == "nats_synced" else ""
+        for node, port in self.ports.items():
             home = self._home(node)
-            # The kernel ends the node with this program, even if that is killed.
-            command = ["setpriv", "--pdeathsig", "KILL", "java", *self.JVM, "-cp", self.classpath, "kafka.Kafka"]
-            with open(home / "log", "ab") as log:
-                self.nodes[node] = subprocess.Popen(
-                    [*command, str(home / "server.properties")],
-                    stdout=log,
-                    stderr=log,
-                    stdin=subprocess.DEVNULL,
-                    start_new_session=True,
-                )
+            home.mkdir(parents=True)
+            (home / "nats.conf").write_text(
+                self.SETTINGS.format(node=node, port=port, route_port=port + 1, routes=routes, home=home, sync=sync)
+            )
+
+    def start(self) -> None:
+        for node in set(NODES) - set(self.processes()):
+            self._launch(node, [str(self.binary), "--config", str(self._home(node) / "nats.conf")])
+        for node in NODES:
+            self._await_line(node, "Server is ready")
+
+
+class Floor(Children):
+    """floor/floor.c: one leader, which starts its two followers. They exit with the leader."""
+
+    name = "floor"
+
+    def __init__(self, binary: Path, directory: Path, base_port: int) -> None:
+        super().__init__(directory, base_port)
+        self.binary, self.bootstrap = binary, f"127.0.0.1:{base_port}"
+        self.ids: dict[int, int] = {}
+
+    def prepare(self) -> None:
+        self._home(1).mkdir(parents=True)
+
+    def start(self) -> None:
+        self._launch(1, [str(self.binary), str(self.directory), str(self.ports[1])])
+        _, *ids = self._await_line(1, "ready:").split()
+        self.ids = dict(zip(NODES, map(int, ids), strict=True))
 
     def processes(self) -> dict[int, int]:
-        return {node: process.pid for node, process in self.nodes.items() if process.poll() is None}
-
-    def delete(self) -> None:
-        for process in self.nodes.values():
-            process.kill()
-            process.wait()
-        self.nodes = {}
-        shutil.rmtree(self.directory, ignore_errors=True)
+        return self.ids if super().processes() else {}

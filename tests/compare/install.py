@@ -1,12 +1,16 @@
-"""Finds or fetches what is compared: the jars of Apache Kafka and the binary of Floe."""
+"""Finds, downloads or builds the systems that are compared, and the load generator."""
 
+import os
 import re
 import shutil
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 POM = Path(__file__).with_name("pom.xml")
+NATS_MODULE, NATS_VERSION = "github.com/nats-io/nats-server/v2", "2.15.3"
 JAVA_MIN = 17
+REMEDIES = {"go": "install Go 1.26 or later", "cc": "install a C compiler: apt-get install build-essential"}
 LIMIT_S = 1200
 
 
@@ -46,6 +50,43 @@ def _need_java() -> None:
     version = re.search(r'version "(\d+)', said)
     if version and int(version[1]) < JAVA_MIN:
         raise Unavailable(f"java is version {version[1]}; {remedy}")
+
+
+def _build(what: str, command: Sequence[str], source: Path, output: Path) -> Path:
+    if not shutil.which(command[0]):
+        raise Unavailable(f"{command[0]} is missing, which {what} needs; {REMEDIES[command[0]]}")
+    output.parent.mkdir(parents=True, exist_ok=True)
+    done = subprocess.run(
+        command,
+        check=False,
+        cwd=source,
+        env={**os.environ, "GOBIN": str(output.parent)},
+        capture_output=True,
+        text=True,
+        stdin=subprocess.DEVNULL,
+        timeout=LIMIT_S,
+    )
+    if done.returncode != 0:
+        raise Unavailable(f"the build of {what} failed:\n{done.stderr.strip()[-1500:]}")
+    return output
+
+
+def load_generator(directory: Path) -> Path:
+    command = ["go", "install", "-buildvcs=false", "."]
+    return _build("the load generator", command, POM.with_name("load"), directory / "load")
+
+
+def floor(directory: Path) -> Path:
+    output = directory / "floor"
+    return _build("the floor", ["cc", "-O2", "-o", str(output), "floor.c"], POM.with_name("floor"), output)
+
+
+def nats_server(directory: Path) -> Path:
+    """Builds it once from the Go module proxy. The directory must be specific to the version."""
+    output = directory / "nats-server"
+    if output.exists():
+        return output
+    return _build("NATS", ["go", "install", f"{NATS_MODULE}@v{NATS_VERSION}"], directory, output)
 
 
 def floe_binary(root: Path, chosen: str | None) -> Path:

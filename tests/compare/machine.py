@@ -1,15 +1,18 @@
 """Processor time, memory and disk, as the kernel counts them."""
 
+import contextlib
 import os
 import re
 import resource
 import shutil
 import subprocess
-from collections.abc import Iterable
+import time
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 SYNC_LIMIT_S = 300
+QUIET_CORES, QUIET_INTERVAL_S, QUIET_LIMIT_S = 0.3, 0.1, 3
 
 
 def cpu_s(processes: Iterable[int]) -> float:
@@ -35,6 +38,11 @@ def all_cpu_s() -> float:
     return (user + nice + kernel + irq + soft_irq + steal) / TICKS_PER_S
 
 
+def stolen_s() -> float:
+    """The time for which the hypervisor has run other virtual machines, summed over all cores."""
+    return int(Path("/proc/stat").read_text().split()[8]) / TICKS_PER_S
+
+
 def children_cpu_s() -> float:
     """Processor time of the tools that this program has run to their end."""
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
@@ -44,6 +52,33 @@ def children_cpu_s() -> float:
 def settle(directory: Path) -> None:
     """Waits until the disk has what earlier work left in memory, and has freed what was deleted."""
     subprocess.run(["sync", "-f", str(directory)], check=True, timeout=SYNC_LIMIT_S)
+
+
+def await_quiet(processes: Sequence[int]) -> None:
+    """Waits a limited time for the processes to finish the background work of an earlier workload."""
+    deadline = time.monotonic() + QUIET_LIMIT_S
+    while time.monotonic() < deadline:
+        before = cpu_s(processes)
+        time.sleep(QUIET_INTERVAL_S)
+        if cpu_s(processes) - before < QUIET_CORES * QUIET_INTERVAL_S:
+            return
+
+
+def evict(directory: Path) -> None:
+    """Removes the files below the directory from the page cache."""
+    settle(directory)
+    for path in directory.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):
+            if path.is_file():
+                with open(path, "rb") as file:
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def raise_open_files_limit() -> int:
+    """Raises the soft limit, which the nodes inherit, to the hard limit, and returns it."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    return hard
 
 
 def free_gb(directory: Path) -> float:

@@ -3,15 +3,20 @@
 import argparse
 import json
 import os
+import textwrap
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
 from .install import Unavailable, floe_version
+from .load_workloads import LOAD_WORKLOADS, LoadWorkload
 from .report import Report, markdown
+from .systems import FLOES, LABELS
 from .workloads import ON_REQUEST, QUICK, WORKLOADS, Workload
 
 NAME = "scripts/compare"
+LOAD_ROUNDS, JAVA_ROUNDS = 3, 2
+SECONDS = 4
 
 
 class Parser(argparse.ArgumentParser):
@@ -23,6 +28,24 @@ def positive(text: str) -> int:
     if not text.isdecimal() or not 1 <= int(text) <= 100:
         raise argparse.ArgumentTypeError(f"{text!r} is not a number from 1 to 100")
     return int(text)
+
+
+def base_port(text: str) -> int:
+    if not text.isdecimal() or not 1024 <= int(text) <= 65000:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a port from 1024 to 65000")
+    return int(text)
+
+
+def systems(text: str) -> list[str]:
+    names = text.split(",")
+    for name in names:
+        if name not in LABELS:
+            raise argparse.ArgumentTypeError(f"{name!r} is not one of {', '.join(LABELS)}")
+    return names
+
+
+def _listed(title: str, keys: Sequence[str]) -> str:
+    return textwrap.fill(f"{title}: {' '.join(keys)}", 100, subsequent_indent="  ", break_on_hyphens=False)
 
 
 def saved_report(path: str) -> Report:
@@ -37,21 +60,25 @@ def saved_report(path: str) -> Report:
 
 
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
-    keys = [workload.key for workload in WORKLOADS]
+    load_keys, java_keys = [one.key for one in LOAD_WORKLOADS], [one.key for one in WORKLOADS]
+    keys = load_keys + java_keys
     parser = Parser(
         prog=NAME,
         allow_abbrev=False,
         formatter_class=argparse.RawDescriptionHelpFormatter,
-        description="Measures Floe and Apache Kafka in turns: three nodes each on loopback, replication 3,\n"
-        "acks=all, Kafka's own Java client. A ratio above 1 means that Floe is better.",
-        epilog=f"workloads: {' '.join(keys)}\n\n"
-        "Kafka comes from Maven Central into target/compare, where the last results and logs stay too\n"
-        "(results.json, compare.svg). Exit codes: 0 measured, 1 something failed, 2 wrong usage.",
+        description="Measures Floe and other systems in turns, each with three nodes on loopback and replication factor 3.\n"
+        "The table 'load' uses a cheap load generator and compares Floe with Apache Kafka, NATS JetStream and\n"
+        "the floor, a minimal replicated log. The table 'java' uses Kafka's Java client.",
+        epilog=f"{_listed('workloads of the table load', load_keys)}\n{_listed('workloads of the table java', java_keys)}\n\n"
+        "The other systems are downloaded or built into target/compare, which also keeps the last results\n"
+        "(results.json, compare.svg) and logs. Exit codes: 0 measured, 1 a workload failed or records were\n"
+        "missing or duplicated, 2 invalid usage. Failed requests are reported in the table.",
     )
     what = parser.add_mutually_exclusive_group()
     what.add_argument(
         "--quick", action="store_true", help=f"measure only {', '.join(QUICK)}, without synced Kafka"
     )
+    what.add_argument("--table", choices=("load", "java"), help="measure only this table (default: both)")
     what.add_argument("--only", nargs="+", metavar="WORKLOAD", choices=keys, help="measure only these workloads")
     what.add_argument(
         "--from",
@@ -60,7 +87,27 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         metavar="FILE",
         help="show a report that was saved with -o json, without measuring",
     )
-    parser.add_argument("--rounds", type=positive, metavar="N", help="rounds per system (default: 2, or 1 with --quick)")
+    parser.add_argument("--skip", nargs="+", metavar="WORKLOAD", choices=keys, default=[], help="omit these workloads")
+    parser.add_argument(
+        "--systems", type=systems, metavar="A,B", help=f"measure only these of {', '.join(LABELS)} (default: all)"
+    )
+    parser.add_argument(
+        "--rounds",
+        type=positive,
+        metavar="N",
+        help=f"rounds per system (default: {LOAD_ROUNDS} for load, {JAVA_ROUNDS} for java, 1 with --quick)",
+    )
+    parser.add_argument(
+        "--seconds",
+        type=positive,
+        default=SECONDS,
+        metavar="N",
+        help=f"the length of a measurement in the table load (default: {SECONDS})",
+    )
+    parser.add_argument(
+        "--base-port", type=base_port, metavar="P", help="the first of 30 ports for the nodes (default: from 24000)"
+    )
+    parser.add_argument("--baseline-bin", metavar="FILE", help="also measure this binary of Floe, as the system baseline")
     parser.add_argument(
         "--floe-bin",
         metavar="FILE",
@@ -70,21 +117,46 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "-o", "--output", choices=("table", "json"), default="table", help="default: table, in Markdown"
     )
-    parser.add_argument("--write", action="store_true", help="also write the table and the plot to docs/benchmarks.md")
+    parser.add_argument("--write", action="store_true", help="also write the measured tables to docs/benchmarks.md")
     options = parser.parse_args(arguments)
-    if options.floe_bin and not options.saved:
-        try:
-            floe_version(Path(options.floe_bin))
-        except Unavailable as error:
-            parser.error(str(error))
-    options.rounds = options.rounds or (1 if options.quick else 2)
+    for binary in (options.floe_bin, options.baseline_bin):
+        if binary and not options.saved:
+            try:
+                floe_version(Path(binary))
+            except Unavailable as error:
+                parser.error(str(error))
+    names = set(options.systems or LABELS.keys() - {"baseline"})
+    if options.baseline_bin:
+        names.add("baseline")
+    elif "baseline" in names:
+        parser.error("the system baseline needs --baseline-bin")
+    options.systems = [name for name in LABELS if name in names]
+    options.rounds = options.rounds or (1 if options.quick else None)
+    if not options.saved and not chosen(options) and not chosen_load(options):
+        parser.error("none of the chosen workloads runs on the chosen systems")
     return options
 
 
+def java_systems(options: argparse.Namespace) -> list[str]:
+    """Kafka is first, because the workload latency-half depends on its result."""
+    return [system for system in ("kafka", *FLOES) if system in options.systems]
+
+
 def chosen(options: argparse.Namespace) -> list[Workload]:
+    """The workloads of the Java client."""
+    if options.table == "load" or not java_systems(options):
+        return []
     usual = [workload.key for workload in WORKLOADS if workload.key not in ON_REQUEST]
-    keys = set(QUICK if options.quick else options.only or usual)
+    keys = set(QUICK if options.quick else options.only or usual) - set(options.skip)
     if "latency-half" in keys:
         # It needs to know Kafka's maximum.
         keys.add("produce-12")
     return [workload for workload in WORKLOADS if workload.key in keys]
+
+
+def chosen_load(options: argparse.Namespace) -> list[LoadWorkload]:
+    """The workloads of the load generator."""
+    if options.table == "java" or options.quick:
+        return []
+    keys = set(options.only or (one.key for one in LOAD_WORKLOADS)) - set(options.skip)
+    return [one for one in LOAD_WORKLOADS if one.key in keys and set(one.systems) & set(options.systems)]

@@ -1,15 +1,17 @@
-"""From samples to one table: medians, ranges and ratios, as JSON and as Markdown.
+"""The report of a run, as JSON and as Markdown, and the table of the Java client's workloads.
 
-A ratio above 1 means that Floe is better, whatever the unit.
+In that table, a ratio above 1 means that Floe is better, whatever the unit.
 """
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from statistics import median
-from typing import Literal, TypedDict
+from typing import NotRequired, TypedDict
 
-# Kafka acknowledges before it syncs; "kafka_synced" is the same broker with flush.messages=1.
-System = Literal["floe", "kafka", "kafka_synced"]
+from . import cells, load_report, steal
+from .load_report import LoadReport
+
+PRODUCTS = {"floe": "Floe", "baseline": "baseline Floe", "kafka": "Apache Kafka", "nats": "NATS", "nats_synced": "NATS"}
 # Of all other units less is better.
 MORE_IS_BETTER = ("records/s",)
 
@@ -20,7 +22,8 @@ class Sample:
 
     workload: str
     unit: str
-    system: System
+    # One of systems.BROKERS, or "kafka_synced", which is Kafka with flush.messages=1.
+    system: str
     value: float
     cpu_s_per_gb: float | None = None
     memory_mb: float | None = None
@@ -45,6 +48,10 @@ class Row(TypedDict):
     ratio_synced: float | None
     cpu_s_per_gb: Pair
     memory_mb: Pair
+    # Only if a baseline was measured.
+    baseline: NotRequired[float | None]
+    baseline_range: NotRequired[list[float]]
+    ratio_baseline: NotRequired[float | None]
 
 
 class Report(TypedDict):
@@ -58,6 +65,11 @@ class Report(TypedDict):
     others_percent: list[float]
     records_missing_or_double: dict[str, int]
     failures: list[str]
+    # Reports of earlier versions lack these. Like "rows" and "rounds", the first three describe the Java client's table.
+    versions: NotRequired[dict[str, str]]
+    discarded: NotRequired[int]
+    abandoned: NotRequired[int]
+    load: NotRequired[LoadReport]
 
 
 def ratio(unit: str, floe: float | None, kafka: float | None) -> float | None:
@@ -81,14 +93,17 @@ def _pair(unit: str, floe: Iterable[float | None], kafka: Iterable[float | None]
 
 
 def _row(workload: str, unit: str, samples: list[Sample]) -> Row:
-    def of(system: System) -> list[Sample]:
+    def of(system: str) -> list[Sample]:
         return [sample for sample in samples if sample.system == system]
 
     floe, kafka, synced = ([sample.value for sample in of(system)] for system in ("floe", "kafka", "kafka_synced"))
-    return {
+    medians = _pair(unit, floe, kafka)
+    row: Row = {
         "workload": workload,
         "unit": unit,
-        **_pair(unit, floe, kafka),
+        "floe": medians["floe"],
+        "kafka": medians["kafka"],
+        "ratio": medians["ratio"],
         "floe_range": _range(floe),
         "kafka_range": _range(kafka),
         "kafka_synced": _median(synced),
@@ -99,6 +114,10 @@ def _row(workload: str, unit: str, samples: list[Sample]) -> Row:
         ),
         "memory_mb": _pair("MB", (one.memory_mb for one in of("floe")), (one.memory_mb for one in of("kafka"))),
     }
+    if baseline := [sample.value for sample in of("baseline")]:
+        row["baseline"], row["baseline_range"] = median(baseline), _range(baseline)
+        row["ratio_baseline"] = ratio(unit, row["floe"], median(baseline))
+    return row
 
 
 def rows(samples: Sequence[Sample]) -> list[Row]:
@@ -107,28 +126,16 @@ def rows(samples: Sequence[Sample]) -> list[Row]:
     return [_row(*name, [sample for sample in samples if (sample.workload, sample.unit) == name]) for name in names]
 
 
-def _number(value: float | None) -> str:
-    if value is None:
-        return "-"
-    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
-
-
 def _cell(middle: float | None, spread: list[float]) -> str:
     if len(set(spread)) < 2:
-        return _number(middle)
-    return f"{_number(middle)} ({_number(spread[0])} to {_number(spread[1])})"
+        return cells.number(middle)
+    return f"{cells.number(middle)} ({cells.number(spread[0])} to {cells.number(spread[1])})"
 
 
 def _both(pair: Pair) -> str:
     if pair["floe"] is None and pair["kafka"] is None:
         return ""
-    return f"{_number(pair['floe'])} / {_number(pair['kafka'])}"
-
-
-def _ratio(value: float | None) -> str:
-    if value is None:
-        return "-"
-    return f"{value:.2f}" if value < 10 else f"{value:,.0f}"
+    return f"{cells.number(pair['floe'])} / {cells.number(pair['kafka'])}"
 
 
 HEADER = (
@@ -144,38 +151,65 @@ HEADER = (
 )
 
 
-def markdown(report: Report) -> str:
-    lines = ["| " + " | ".join(HEADER) + " |", "|" + "---|" * len(HEADER)]
+def java_markdown(report: Report) -> str:
+    has_baseline = any("baseline" in row for row in report["rows"])
+    lines = []
     for row in report["rows"]:
         has_synced = row["kafka_synced"] is not None
-        cells = [
+        line = [
             row["workload"],
             row["unit"],
             _cell(row["floe"], row["floe_range"]),
             _cell(row["kafka"], row["kafka_range"]),
-            f"**{_ratio(row['ratio'])}**" if row["ratio"] else "-",
+            f"**{cells.ratio(row['ratio'])}**" if row["ratio"] else "-",
             _cell(row["kafka_synced"], row["kafka_synced_range"]) if has_synced else "",
-            _ratio(row["ratio_synced"]) if has_synced else "",
+            cells.ratio(row["ratio_synced"]) if has_synced else "",
             _both(row["cpu_s_per_gb"]),
             _both(row["memory_mb"]),
         ]
-        lines.append("| " + " | ".join(cells) + " |")
-    return "\n".join([*lines, "", caption(report)]) + "\n"
-
-
-def caption(report: Report) -> str:
-    """How, where and when the table was measured, and what went wrong."""
+        if has_baseline:
+            line += [_cell(row.get("baseline"), row.get("baseline_range", [])), cells.ratio(row.get("ratio_baseline"))]
+        lines.append(line)
     times = "1 round" if report["rounds"] == 1 else f"median (range) of {report['rounds']} rounds"
-    sentences = [
-        f"{report['date']}, {report['machine']}; Floe {report['floe_version']}, Apache Kafka {report['kafka_version']}; {times}."
-    ]
+    versions = report.get("versions", {"floe": report["floe_version"], "kafka": report["kafka_version"]})
+    sentences = [_setting(report, versions, times)]
     if others := report["others_percent"]:
-        sentences.append(
-            f"Other programs used {_number(median(others))} % of the CPU time, and at most {_number(max(others))} %."
-        )
+        typical, most = cells.number(median(others)), cells.number(max(others))
+        sentences.append(f"Other programs used {typical} % of the CPU time, and at most {most} %.")
+    if discarded := report.get("discarded"):
+        sentences.append(steal.sentence(discarded, report.get("abandoned", 0)))
+    table = cells.table((*HEADER, "baseline", "ratio") if has_baseline else HEADER, lines)
+    return f"{table}\n\n{' '.join([*sentences, *_problems(report)])}\n"
+
+
+def load_markdown(report: Report) -> str:
+    load = report["load"]
+    times = "1 round" if load["rounds"] == 1 else f"median of {load['rounds']} rounds ± half of their range"
+    sentences = [
+        _setting(report, load["versions"], f"{times}; {load['seconds']:g} s per measurement"),
+        "All nodes and the load generator share these processors and one disk.",
+        "A factor in parentheses is Floe's figure divided by that column's.",
+        steal.sentence(load["discarded"], load["abandoned"]),
+        *_problems(report),
+    ]
+    return f"{load_report.table(load)}\n\n{' '.join(sentences)}\n"
+
+
+def markdown(report: Report) -> str:
+    """The tables that the report contains."""
+    if "load" not in report:
+        return java_markdown(report)
+    return load_markdown(report) + (f"\n{java_markdown(report)}" if report["rows"] else "")
+
+
+def _setting(report: Report, versions: dict[str, str], times: str) -> str:
+    products = ", ".join(dict.fromkeys(f"{PRODUCTS[system]} {version}" for system, version in versions.items()))
+    return "; ".join(filter(None, [f"{report['date']}, {report['machine']}", products, times])) + "."
+
+
+def _problems(report: Report) -> list[str]:
     wrong = {system: count for system, count in report["records_missing_or_double"].items() if count}
-    sentences += [f"**{count:,} records of {system} were missing or duplicated.**" for system, count in wrong.items()]
+    sentences = [f"**{count:,} records of {system} were missing or duplicated.**" for system, count in wrong.items()]
     if not wrong:
         sentences.append("No record was missing or duplicated.")
-    sentences += [f"Failed: {failure}." for failure in report["failures"]]
-    return " ".join(sentences)
+    return sentences + [f"Failed: {failure}." for failure in report["failures"]]

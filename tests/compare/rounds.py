@@ -4,41 +4,28 @@ import contextlib
 import datetime
 import fcntl
 import json
-import shutil
-import socket
-import subprocess
-import sys
+import os
 import time
 from argparse import Namespace
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 from . import install, interruption, machine, plot
-from .clusters import Cluster, Floe, Kafka
-from .options import NAME, chosen
-from .report import Report, rows
-from .tools import ToolFailed, Tools
+from .load_rounds import LoadRounds
+from .load_workloads import COURIERS
+from .options import JAVA_ROUNDS, LOAD_ROUNDS, NAME, chosen, chosen_load, java_systems
+from .report import Report, Sample, rows
+from .systems import in_turns
+from .testbed import FAILURES, Testbed, say
+from .tools import Tools
 from .turn import WARM_RECORDS, Findings, Turn
 from .workloads import Workload
 
-BASE_PORTS = range(24000, 27000, 100)
-# Of one turn with all workloads: three replicas of each record, and Floe's journals.
-DISK_GB = 20
+# For one turn with all workloads: three replicas of each record, and Floe's journals.
+JAVA_DISK_GB, LOAD_DISK_GB = 20, 40
+OPEN_FILES = COURIERS + 1000
 RESULTS, PLOT = "results.json", "compare.svg"
-FAILURES = (ToolFailed, RuntimeError, subprocess.SubprocessError)
-
-
-def say(text: str) -> None:
-    print(text, file=sys.stderr, flush=True)
-
-
-def free_base_port() -> int:
-    """The first base of ports on which nothing listens."""
-    for base in BASE_PORTS:
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.1", base)) != 0:
-                return base
-    raise install.Unavailable("no ports are free")
 
 
 @contextlib.contextmanager
@@ -68,14 +55,25 @@ def attempt(turn: Turn, title: str, action: Callable[[Turn], None]) -> None:
         say(turn.findings.failures[-1])
 
 
+def measure_once(turn: Turn, workload: Workload, title: str) -> tuple[list[Sample], float]:
+    """Returns the samples of a workload, without keeping them, and the share of the CPU time that the host stole."""
+    samples = turn.findings.samples
+    known, began, stolen = len(samples), time.monotonic(), machine.stolen_s()
+    attempt(turn, f"{title}, {workload.key}", workload.measure)
+    new, samples[known:] = samples[known:], []
+    # Some workloads only read a figure. Over so short a time, one stolen tick would exceed the limit.
+    available = max(1, time.monotonic() - began) * (os.cpu_count() or 1)
+    return new, (machine.stolen_s() - stolen) / available
+
+
 def measure(turn: Turn, todo: Sequence[tuple[Workload, bool]], title: str) -> None:
     say(f"{title}: start and warm-up")
     turn.start()
     turn.warm_up(WARM_RECORDS)
     for workload, turn.is_synced in todo:
-        known, began = len(turn.findings.samples), time.monotonic()
-        attempt(turn, f"{title}, {workload.key}", workload.measure)
-        for sample in turn.findings.samples[known:]:
+        began, once = time.monotonic(), partial(measure_once, turn, workload, title)
+        for sample in turn.findings.discards.undisturbed(once, lambda text: say(f"{title}: {text}")) or []:
+            turn.findings.samples.append(sample)
             synced = " (synced)" if turn.is_synced else ""
             say(
                 f"{title}: {sample.workload}{synced}: {sample.value:,.4g} {sample.unit} ({time.monotonic() - began:.0f} s)"
@@ -84,53 +82,45 @@ def measure(turn: Turn, todo: Sequence[tuple[Workload, bool]], title: str) -> No
 
 
 class Comparison:
-    """The rounds, in a directory that only one run uses at a time."""
+    """The rounds of both tables, in a directory that only one run uses at a time."""
 
     def __init__(self, root: Path, home: Path, options: Namespace) -> None:
         self.home, self.options, self.findings = home, options, Findings()
-        self.binary = install.floe_binary(root, options.floe_bin)
-        self.floe_version = install.floe_version(self.binary)
-        self.classpath = install.kafka_classpath(home / "kafka-jars")
-        self.root = root
+        self.testbed = Testbed(root, home, options)
+        self.load = LoadRounds(self.testbed, chosen_load(options), options.seconds, self.findings)
         self.rounds = 0
 
-    def _cluster(self, name: str) -> Cluster:
-        port = free_base_port()
-        if name == "floe":
-            return Floe(self.root, self.binary, self.home / "floe", port)
-        return Kafka(self.classpath, self.home / "kafka", port)
-
     def run(self) -> None:
-        if machine.free_gb(self.home) < DISK_GB:
-            raise install.Unavailable(f"{self.home} needs {DISK_GB} GB of free space")
-        (self.home / RESULTS).unlink(missing_ok=True)
         workloads = chosen(self.options)
-        for number in range(1, self.options.rounds + 1):
-            self.rounds = number
-            # The order changes, so that a machine that gets slower or faster favours nobody.
-            for name in ("kafka", "floe") if number % 2 else ("floe", "kafka"):
-                self._turn(name, steps(workloads, name == "kafka", not self.options.quick), f"round {number}, {name}")
+        disk_gb = LOAD_DISK_GB if self.load.workloads else JAVA_DISK_GB
+        if machine.free_gb(self.home) < disk_gb:
+            raise install.Unavailable(f"{self.home} needs {disk_gb} GB of free space")
+        if machine.raise_open_files_limit() < OPEN_FILES and self.load.workloads:
+            raise install.Unavailable(f"the hard limit of open files (ulimit -Hn) must be at least {OPEN_FILES}")
+        self.testbed.install(self.load.systems, with_load=bool(self.load.workloads), with_java=bool(workloads))
+        (self.home / RESULTS).unlink(missing_ok=True)
+        if self.load.workloads:
+            self.load.run(self.options.rounds or LOAD_ROUNDS, self.save)
+        if workloads:
+            self._run_java(workloads)
 
-    def _turn(self, name: str, todo: Sequence[tuple[Workload, bool]], title: str) -> None:
-        cluster = self._cluster(name)
-        # A run that was killed may have left something.
-        cluster.delete()
-        try:
-            measure(Turn(cluster, Tools(self.classpath, cluster.bootstrap), self.findings), todo, title)
-        finally:
-            with interruption.held_back():
-                say(f"{title}: end of the nodes and their data")
-                for log in cluster.directory.glob("node-*/log"):
-                    shutil.copy(log, self.home / f"{name}-{log.parent.name}.log")
-                cluster.delete()
-                # Freeing gigabytes keeps a disk busy, which the next turn would feel.
-                machine.settle(self.home)
-                self.save()
+    def _run_java(self, workloads: Sequence[Workload]) -> None:
+        for number in range(1, (self.options.rounds or JAVA_ROUNDS) + 1):
+            self.rounds = number
+            for name in in_turns(java_systems(self.options), number):
+                todo, title = steps(workloads, name == "kafka", not self.options.quick), f"round {number}, {name}"
+                try:
+                    with self.testbed.cluster(name) as cluster:
+                        tools = Tools(self.testbed.classpath, cluster.bootstrap)
+                        measure(Turn(cluster, tools, self.findings), todo, title)
+                finally:
+                    self.save()
 
     def report(self) -> Report:
-        return {
+        versions = self.testbed.versions(self.options.systems)
+        report: Report = {
             "rows": rows(self.findings.samples),
-            "floe_version": self.floe_version,
+            "floe_version": versions.get("floe", ""),
             "kafka_version": install.kafka_version(),
             "date": datetime.date.today().isoformat(),
             "machine": machine.processors(),
@@ -138,10 +128,17 @@ class Comparison:
             "others_percent": self.findings.others_percent,
             "records_missing_or_double": self.findings.records_missing_or_double,
             "failures": self.findings.failures,
+            "versions": {system: versions[system] for system in versions if system in java_systems(self.options)},
+            "discarded": self.findings.discards.discarded,
+            "abandoned": self.findings.discards.abandoned,
         }
+        if self.load.workloads:
+            report["load"] = self.load.report()
+        return report
 
     def save(self) -> None:
         """After each turn, so that an interruption leaves what was measured."""
-        report = self.report()
-        (self.home / RESULTS).write_text(json.dumps(report, indent=1) + "\n")
-        (self.home / PLOT).write_text(plot.svg(report["rows"]))
+        with interruption.held_back():
+            report = self.report()
+            (self.home / RESULTS).write_text(json.dumps(report, indent=1) + "\n")
+            (self.home / PLOT).write_text(plot.svg(report["rows"]))

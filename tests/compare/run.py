@@ -8,22 +8,33 @@ from pathlib import Path
 
 from . import install, interruption, plot
 from .options import NAME, parse
-from .report import Report, markdown
-from .rounds import FAILURES, PLOT, RESULTS, Comparison, alone, say
+from .report import Report, java_markdown, load_markdown, markdown
+from .rounds import PLOT, RESULTS, Comparison, alone
+from .testbed import FAILURES, say
 
-DOCS_BEGIN, DOCS_END = "<!-- scripts/compare --write fills this in -->", "<!-- end of scripts/compare -->"
+JAVA_MARKS = ("<!-- scripts/compare --write fills this in -->", "<!-- end of scripts/compare -->")
+LOAD_MARKS = ("<!-- scripts/compare --table load --write fills this in -->", "<!-- end of the load generator's table -->")
+
+
+def _replace(text: str, marks: tuple[str, str], content: str) -> str:
+    begin, end = marks
+    before, _, rest = text.partition(begin)
+    _, found, after = rest.partition(end)
+    if not found:
+        raise install.Unavailable(f"docs/benchmarks.md lacks the lines {begin} and {end}")
+    return f"{before}{begin}\n{content}\n{end}{after}"
 
 
 def write_docs(root: Path, report: Report) -> None:
-    """Replaces what stands between the marks."""
+    """Replaces the tables for which the report has rows, and keeps the other."""
     page = root / "docs" / "benchmarks.md"
-    before, _, rest = page.read_text().partition(DOCS_BEGIN)
-    _, _, after = rest.partition(DOCS_END)
-    if not after:
-        raise install.Unavailable(f"{page} lacks the lines {DOCS_BEGIN} and {DOCS_END}")
-    shown = f"{markdown(report)}\n![The ratios as bars]({PLOT})\n\n"
-    page.write_text(f"{before}{DOCS_BEGIN}\n{shown}{DOCS_END}{after}")
-    (root / "docs" / PLOT).write_text(plot.svg(report["rows"]))
+    text = page.read_text()
+    if "load" in report and report["load"]["rows"]:
+        text = _replace(text, LOAD_MARKS, load_markdown(report))
+    if report["rows"]:
+        text = _replace(text, JAVA_MARKS, f"{java_markdown(report)}\n![The ratios as bars]({PLOT})\n")
+        (root / "docs" / PLOT).write_text(plot.svg(report["rows"]))
+    page.write_text(text)
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -8,8 +8,9 @@ from dataclasses import dataclass, field
 from statistics import median
 
 from . import machine
-from .clusters import NODES, Cluster
-from .report import Sample, System
+from .clusters import Cluster, running_nodes
+from .report import Sample
+from .steal import Discards
 from .tools import Produced, ToolFailed, Tools
 
 WARM_TOPIC = "warm"
@@ -32,6 +33,7 @@ class Findings:
     # By system.
     records_missing_or_double: Counter[str] = field(default_factory=Counter)
     failures: list[str] = field(default_factory=list)
+    discards: Discards = field(default_factory=Discards)
     half_rate: int = 0
 
     def half_of_kafkas_maximum(self) -> int:
@@ -88,10 +90,7 @@ class Turn:
 
     def nodes(self) -> list[int]:
         """The process ids of all three nodes."""
-        running = self.cluster.processes()
-        if len(running) < len(NODES):
-            raise ToolFailed(f"only nodes {sorted(running)} run; their logs tell why")
-        return list(running.values())
+        return running_nodes(self.cluster)
 
     def create_topic(self, name: str, partitions: int) -> str:
         topic = f"{name}-synced" if self.is_synced else name
@@ -134,7 +133,7 @@ class Turn:
     def record(
         self, workload: str, unit: str, value: float, written: Written | None = None, cpu_s_per_gb: float | None = None
     ) -> None:
-        system: System = "floe" if self.cluster.name == "floe" else "kafka_synced" if self.is_synced else "kafka"
+        system = "kafka_synced" if self.is_synced else self.cluster.name
         cpu = written.cpu_s_per_gb if written else cpu_s_per_gb
         self.findings.samples.append(Sample(workload, unit, system, value, cpu, written.memory_mb if written else None))
 

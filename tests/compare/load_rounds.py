@@ -1,0 +1,91 @@
+"""The rounds of the load generator's workloads."""
+
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from . import cells
+from .clusters import Cluster
+from .load_report import LoadReport, Measurement, rows
+from .load_turn import Attempt
+from .load_workloads import LoadWorkload, schedule, warm_up_kafka
+from .steal import Discards
+from .systems import in_turns
+from .testbed import FAILURES, Testbed, say
+from .turn import Findings
+
+
+class LoadRounds:
+    def __init__(
+        self, testbed: Testbed, workloads: Sequence[LoadWorkload], seconds: float, findings: Findings
+    ) -> None:
+        self.testbed, self.workloads, self.seconds, self.findings = testbed, workloads, seconds, findings
+        self.systems = [system for system in testbed.systems if any(system in one.systems for one in workloads)]
+        self.measurements: list[Measurement] = []
+        self.discards = Discards()
+        self.rounds = 0
+
+    def run(self, rounds: int, save: Callable[[], None]) -> None:
+        for number in range(1, rounds + 1):
+            self.rounds = number
+            for system in in_turns(self.systems, number):
+                try:
+                    self._turn(system, f"round {number}, {system}")
+                finally:
+                    save()
+
+    def _turn(self, system: str, title: str) -> None:
+        shared, separate = schedule(self.workloads, system)
+        if shared:
+            say(f"{title}: start")
+            try:
+                with self.testbed.started(system) as cluster:
+                    if system == "kafka":
+                        warm_up_kafka(self._attempt(cluster))
+                    for workload in shared:
+                        self._record(f"{title}, {workload.key}", partial(self._measure, workload, cluster))
+            except FAILURES as error:
+                self._fail(f"{title}, start", error)
+        for workload in separate:
+            self._record(f"{title}, {workload.key}", partial(self._measure_on_new_cluster, workload, system))
+
+    def _attempt(self, cluster: Cluster) -> Attempt:
+        return Attempt(cluster, self.testbed.load, self.seconds, self.findings.records_missing_or_double)
+
+    def _measure(self, workload: LoadWorkload, cluster: Cluster) -> tuple[Measurement, float]:
+        attempt = self._attempt(cluster)
+        figures = workload.measure(attempt)
+        return Measurement(workload.key, workload.title, cluster.name, figures, attempt.requests), attempt.stolen_share
+
+    def _measure_on_new_cluster(self, workload: LoadWorkload, system: str) -> tuple[Measurement, float]:
+        with self.testbed.started(system) as cluster:
+            return self._measure(workload, cluster)
+
+    def _record(self, title: str, measure: Callable[[], tuple[Measurement, float]]) -> None:
+        began = time.monotonic()
+        try:
+            found = self.discards.undisturbed(measure, lambda text: say(f"{title}: {text}"))
+        except FAILURES as error:
+            self._fail(title, error)
+            return
+        if found:
+            self.measurements.append(found)
+            parts = [f"{one.name} {cells.number(one.value)} {one.unit}" for one in found.figures]
+            if found.requests.failed:
+                parts.append(f"{found.requests.failed:,} FAILED requests")
+            say(f"{title}: {', '.join(parts)} ({time.monotonic() - began:.0f} s)")
+
+    def _fail(self, title: str, error: Exception) -> None:
+        self.findings.failures.append(f"{title}: {error}")
+        say(self.findings.failures[-1])
+
+    def report(self) -> LoadReport:
+        planned = {one.key: [system for system in self.systems if system in one.systems] for one in self.workloads}
+        return {
+            "rows": rows(self.measurements, planned),
+            "versions": self.testbed.versions(self.systems),
+            "rounds": self.rounds,
+            "seconds": self.seconds,
+            "discarded": self.discards.discarded,
+            "abandoned": self.discards.abandoned,
+        }

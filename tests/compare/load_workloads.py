@@ -1,0 +1,156 @@
+"""The workloads of the load generator, in the order of the table."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from . import machine
+from .load_report import Figure
+from .load_turn import Attempt
+from .systems import BROKERS, FLOES, NATS
+
+Measure = Callable[[Attempt], list[Figure]]
+
+SINGLE_RECORDS = "-size 150 -conns 300 -window 1"
+SMALL_BATCHES = "-conns 12 -records 15"
+LARGE_BATCHES = "-conns 6 -records 500 -window 2"
+PACED = "-conns 12 -rate 1000"
+COURIERS, COURIERS_WARM_S = 10_000, 3
+COURIER_LOAD = f"-size 150 -conns {COURIERS} -rate {COURIERS}"
+IDLE_PARTITIONS, IDLE_CONNECTIONS, REPLICAS = 1000, 6000, 3
+BACKLOG_GB, BACKLOG_LIMIT_S = 5, 600
+KAFKA_PROTOCOL = (*BROKERS, "floor")
+
+
+@dataclass(frozen=True)
+class LoadWorkload:
+    key: str
+    title: str
+    measure: Measure
+    systems: Sequence[str] = KAFKA_PROTOCOL
+    partitions: int = 12
+    # Memory that earlier workloads have freed would hide growth, and their data would occupy the page cache.
+    needs_new_cluster: bool = False
+
+
+def _topic(partitions: int) -> str:
+    """Workloads share topics, because creating 1,000 partitions takes longer than measuring them."""
+    return f"-topic load-{partitions} -partitions {partitions}"
+
+
+def flood(key: str, title: str, partitions: int, options: str, systems: Sequence[str] = KAFKA_PROTOCOL) -> LoadWorkload:
+    def measure(attempt: Attempt) -> list[Figure]:
+        if partitions > 12:
+            # Creates the topic in a separate run, so that the nodes can finish that work before the measurement.
+            attempt.load(f"{_topic(partitions)} -conns 1 -rate 1", warm=0, seconds=0.1, is_timed=False)
+        result = attempt.load(f"{_topic(partitions)} {options}")
+        return [
+            Figure("throughput", "records/s", result["records_per_s"]),
+            Figure("CPU", "µs/batch", result["cpu_us_per_batch"]),
+        ]
+
+    return LoadWorkload(key, f"{title}, {partitions:,} partitions", measure, systems, partitions)
+
+
+def couriers(attempt: Attempt) -> list[Figure]:
+    """The warm-up is longer, because NATS pings every new connection after about two seconds."""
+    result = attempt.load(f"{_topic(12)} {COURIER_LOAD}", warm=min(COURIERS_WARM_S, attempt.seconds))
+    return [
+        Figure("p50", "ms", result["p50_ms"]),
+        Figure("p99", "ms", result["p99_ms"]),
+        Figure("CPU", "µs/batch", result["cpu_us_per_batch"]),
+    ]
+
+
+def live_groups(attempt: Attempt) -> list[Figure]:
+    result = attempt.load(f"{_topic(12)} {PACED} -readers 3")
+    return [
+        Figure("producer p50", "ms", result["p50_ms"]),
+        Figure("producer p99", "ms", result["p99_ms"]),
+        Figure("end-to-end p50", "ms", result["read_p50_ms"]),
+        Figure("end-to-end p99", "ms", result["read_p99_ms"]),
+        Figure("CPU", "µs/batch", result["cpu_us_per_batch"]),
+    ]
+
+
+def backlog(attempt: Attempt) -> list[Figure]:
+    """Reads twice: with whatever the nodes have left in the page cache, and after their files are evicted from it."""
+    attempt.load(f"{_topic(12)} {LARGE_BATCHES} -fill {BACKLOG_GB}", warm=0, seconds=BACKLOG_LIMIT_S, is_timed=False)
+    alone = attempt.load(f"{_topic(12)} {PACED}")
+    first = attempt.load(f"{_topic(12)} {PACED} -catch-up", warm=0.5, seconds=BACKLOG_LIMIT_S)
+    machine.evict(attempt.cluster.directory)
+    cold = attempt.load(f"{_topic(12)} {PACED} -catch-up", warm=0.5, seconds=BACKLOG_LIMIT_S)
+    return [
+        Figure("producer p99 without the consumer", "ms", alone["p99_ms"]),
+        Figure("consumer throughput", "MB/s", first["backlog_mb_per_s"]),
+        Figure("producer p99", "ms", first["p99_ms"]),
+        Figure("consumer throughput from disk", "MB/s", cold["backlog_mb_per_s"]),
+        Figure("producer p99 during reads from disk", "ms", cold["p99_ms"]),
+    ]
+
+
+def _warm_up(attempt: Attempt) -> None:
+    """Allocates what a node needs only once, so that it is not attributed to replicas or connections."""
+    attempt.load(f"{_topic(12)} -size 150 -conns 12 -rate 100", warm=0, seconds=1, is_timed=False)
+
+
+def replica_memory(attempt: Attempt) -> list[Figure]:
+    """The load generator writes one record to each partition. The partitions are then idle for five seconds."""
+    _warm_up(attempt)
+    options = f"{_topic(IDLE_PARTITIONS)} -size 150 -conns 1 -rate 1"
+    result = attempt.load(options, warm=0, seconds=5, is_timed=False)
+    grown = result["memory_at_end"] - result["memory_at_start"]
+    return [Figure("memory", "KB", grown / (IDLE_PARTITIONS * REPLICAS) / 1000)]
+
+
+def connection_memory(attempt: Attempt) -> list[Figure]:
+    """Both figures count from the memory before the first connections, because the couriers reuse what those freed."""
+    _warm_up(attempt)
+    once = f"{_topic(12)} -size 150 -conns {IDLE_CONNECTIONS} -rate {IDLE_CONNECTIONS // 2}"
+    idle = attempt.load(once, warm=0, seconds=2, is_timed=False)
+    busy = attempt.load(f"{_topic(12)} {COURIER_LOAD}", warm=0, seconds=5, is_timed=False)
+    before = idle["memory_before_connecting"]
+    return [
+        Figure("memory when idle", "KB", (idle["memory_at_end"] - before) / IDLE_CONNECTIONS / 1000),
+        Figure("memory of a courier", "KB", (busy["memory_at_end"] - before) / COURIERS / 1000),
+    ]
+
+
+def warm_up_kafka(attempt: Attempt) -> None:
+    """Lets the JIT compiler see each kind of request. A second topic makes it compile again, but later ones do not."""
+    for topic, options, length in (
+        ("warm", f"{SMALL_BATCHES} -spread 4", 1),
+        ("load-12", f"{PACED} -readers 3", 1),
+        ("load-12", f"{SINGLE_RECORDS} -idempotent", 2),
+        ("load-12", SINGLE_RECORDS, 2),
+        ("load-12", f"{SMALL_BATCHES} -spread 4 -idempotent", 1),
+    ):
+        attempt.load(f"-topic {topic} {options}", warm=0, seconds=length * attempt.seconds, is_timed=False)
+
+
+LOAD_WORKLOADS = (
+    flood("500k-12", "500 KiB batches", 12, LARGE_BATCHES),
+    flood("15k-12", "15 KiB batches", 12, f"{SMALL_BATCHES} -spread 4"),
+    flood("15k-12-idempotent", "idempotent 15 KiB batches", 12, f"{SMALL_BATCHES} -spread 4 -idempotent"),
+    flood("15k-100", "15 KiB batches", 100, f"{SMALL_BATCHES} -spread 16"),
+    flood("15k-1000", "15 KiB batches", 1000, f"{SMALL_BATCHES} -spread 16"),
+    flood("single-12", "single records", 12, SINGLE_RECORDS, (*KAFKA_PROTOCOL, *NATS)),
+    flood("single-12-idempotent", "idempotent single records", 12, f"{SINGLE_RECORDS} -idempotent"),
+    flood("single-1000", "single records", 1000, SINGLE_RECORDS),
+    LoadWorkload("couriers", f"{COURIERS:,} couriers, one record a second each", couriers, (*KAFKA_PROTOCOL, *NATS)),
+    LoadWorkload("live-groups", "three groups reading live at 1,000 records/s", live_groups, BROKERS),
+    LoadWorkload("backlog", f"a consumer that starts {BACKLOG_GB} GB behind", backlog, FLOES, needs_new_cluster=True),
+    # The resident memory of the other systems reflects their garbage collectors more than their data.
+    LoadWorkload("replica-memory", "an idle replica", replica_memory, FLOES, needs_new_cluster=True),
+    LoadWorkload("connection-memory", "a connection", connection_memory, FLOES, needs_new_cluster=True),
+)
+
+
+def schedule(workloads: Sequence[LoadWorkload], system: str) -> tuple[list[LoadWorkload], list[LoadWorkload]]:
+    """Returns the system's workloads that share a cluster, and those that need their own.
+
+    The shared ones run in ascending order of partitions, so that no workload pays for a larger idle topic. Among
+    those with equal partitions the last row runs first, which puts the latency workloads before the bulk writes.
+    """
+    own = [one for one in workloads if system in one.systems]
+    shared = [one for one in reversed(own) if not one.needs_new_cluster]
+    return sorted(shared, key=lambda one: one.partitions), [one for one in own if one.needs_new_cluster]

@@ -1,0 +1,36 @@
+"""Discards measurements during which the hypervisor gave the CPU to other virtual machines."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TypeVar
+
+STOLEN_SHARE_MAX = 0.1
+ATTEMPTS = 3
+
+T = TypeVar("T")
+
+
+@dataclass
+class Discards:
+    """Counts the discarded attempts, and the measurements of which every attempt was discarded."""
+
+    discarded: int = 0
+    abandoned: int = 0
+
+    def undisturbed(self, measure: Callable[[], tuple[T, float]], say: Callable[[str], None]) -> T | None:
+        """Repeats `measure`, which returns its result and the stolen share of the CPU time."""
+        for _ in range(ATTEMPTS):
+            result, stolen = measure()
+            if stolen <= STOLEN_SHARE_MAX:
+                return result
+            self.discarded += 1
+            say(f"discarded, because the host stole {stolen:.0%} of the CPU time")
+        self.abandoned += 1
+        return None
+
+
+def sentence(discarded: int, abandoned: int) -> str:
+    text = f"Measurements discarded because the host stole more than {STOLEN_SHARE_MAX:.0%} of the CPU time: {discarded}."
+    if abandoned:
+        text += f" **Measurements left out after {ATTEMPTS} such attempts: {abandoned}.**"
+    return text

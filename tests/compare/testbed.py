@@ -1,0 +1,119 @@
+"""Provides the programs of the chosen systems, and clusters that are deleted after use."""
+
+import contextlib
+import shutil
+import socket
+import subprocess
+import sys
+from argparse import Namespace
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+from pathlib import Path
+
+from . import install, interruption, machine
+from .clusters import Cluster, Floe, Floor, Kafka, Nats
+from .systems import FLOES, NATS
+from .tools import ToolFailed
+
+BASE_PORTS = range(24000, 27000, 100)
+# A cluster uses at most this many ports, starting at its base port.
+PORTS = 30
+FAILURES = (ToolFailed, RuntimeError, subprocess.SubprocessError)
+
+
+def say(text: str) -> None:
+    print(text, file=sys.stderr, flush=True)
+
+
+def _is_free(port: int) -> bool:
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+    return True
+
+
+def free_base_port(bases: Sequence[int]) -> int:
+    for base in bases:
+        if all(map(_is_free, range(base, base + PORTS))):
+            return base
+    raise install.Unavailable(f"ports from {bases[0]} are in use; choose others with --base-port")
+
+
+class Testbed:
+    """Each program is downloaded or built on first use, so a system that is not chosen needs no tools."""
+
+    def __init__(self, root: Path, home: Path, options: Namespace) -> None:
+        self.root, self.home = root, home
+        self.systems: list[str] = options.systems
+        self.base_ports = [options.base_port] if options.base_port else BASE_PORTS
+        paths = {"floe": options.floe_bin, "baseline": options.baseline_bin}
+        self.floes = {system: install.floe_binary(root, paths[system]) for system in FLOES if system in self.systems}
+        self._versions = {system: install.floe_version(binary) for system, binary in self.floes.items()}
+        self._versions |= {"kafka": install.kafka_version(), **dict.fromkeys(NATS, install.NATS_VERSION)}
+
+    @cached_property
+    def classpath(self) -> str:
+        return install.kafka_classpath(self.home / "kafka-jars")
+
+    @cached_property
+    def load(self) -> Path:
+        return install.load_generator(self.home / "bin")
+
+    @cached_property
+    def floor(self) -> Path:
+        return install.floor(self.home / "bin")
+
+    @cached_property
+    def nats(self) -> Path:
+        return install.nats_server(self.home / f"nats-v{install.NATS_VERSION}")
+
+    def install(self, systems: Sequence[str], with_load: bool, with_java: bool) -> None:
+        """Reports a missing tool before anything is measured."""
+        needs = {
+            "load": with_load,
+            "floor": "floor" in systems,
+            "nats": any(system in NATS for system in systems),
+            "classpath": with_java or "kafka" in systems,
+        }
+        for program, is_needed in needs.items():
+            if is_needed:
+                getattr(self, program)
+
+    def versions(self, systems: Sequence[str]) -> dict[str, str]:
+        return {system: self._versions[system] for system in systems if system in self._versions}
+
+    def _new(self, system: str, port: int) -> Cluster:
+        directory = self.home / system
+        if system in FLOES:
+            return Floe(system, self.root, self.floes[system], directory, port)
+        if system in NATS:
+            return Nats(system, self.nats, directory, port)
+        if system == "floor":
+            return Floor(self.floor, directory, port)
+        return Kafka(self.classpath, directory, port)
+
+    @contextlib.contextmanager
+    def cluster(self, system: str) -> Iterator[Cluster]:
+        """A cluster that is not started yet. Only the logs of its nodes remain afterwards."""
+        # A run that was killed may have left nodes and data.
+        self._new(system, self.base_ports[0]).delete()
+        cluster = self._new(system, free_base_port(self.base_ports))
+        try:
+            yield cluster
+        finally:
+            with interruption.held_back():
+                for log in cluster.directory.glob("node-*/log"):
+                    shutil.copy(log, self.home / f"{system}-{log.parent.name}.log")
+                cluster.delete()
+                # Freeing gigabytes keeps a disk busy, which would slow down the next turn.
+                machine.settle(self.home)
+
+    @contextlib.contextmanager
+    def started(self, system: str) -> Iterator[Cluster]:
+        with self.cluster(system) as cluster:
+            cluster.prepare()
+            cluster.start()
+            yield cluster
