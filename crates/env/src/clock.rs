@@ -82,3 +82,9 @@ impl Clock for SimClock {
         self.wall_origin_ms + elapsed_ms + self.skew_ms.load(Ordering::Relaxed)
     }
 }
+
+/// The deadline for a Tokio timer that expires `after` from now. In the simulator, this is virtual time.
+#[must_use]
+pub fn timer_deadline(after: Duration) -> tokio::time::Instant {
+    tokio::time::Instant::now() + after
+}

@@ -7,6 +7,7 @@
 //! in the step after the one that wrote it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -44,6 +45,9 @@ struct WakeSignal {
     awake: Mutex<bool>,
     thread: Condvar,
     task: Notify,
+    /// Whether a task runs [`IoWake::relay`].
+    has_relay: AtomicBool,
+    relayed: Notify,
 }
 
 impl IoWake {
@@ -54,6 +58,24 @@ impl IoWake {
             *awake = true;
             self.shared.thread.notify_one();
             self.shared.task.notify_one();
+        }
+    }
+
+    /// Like [`wake`](Self::wake), but first lets the tasks that are ready now run, so that they can add their work.
+    pub fn wake_after_ready_tasks(&self) {
+        match self.shared.has_relay.load(Ordering::Relaxed) {
+            true => self.shared.relayed.notify_one(),
+            false => self.wake(),
+        }
+    }
+
+    /// Delivers the wake-ups of `wake_after_ready_tasks` to a thread. It never returns.
+    pub(crate) async fn relay(&self) {
+        self.shared.has_relay.store(true, Ordering::Relaxed);
+        loop {
+            self.shared.relayed.notified().await;
+            crate::yield_to_ready_tasks().await;
+            self.wake();
         }
     }
 

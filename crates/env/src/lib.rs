@@ -29,14 +29,14 @@ mod vfs;
 pub use chaos::{
     DiskFault, FaultHits, Faults, ProcessSignal, Supervisor, SupervisorRequest, signal_process,
 };
-pub use clock::{Clock, RealClock, SimClock};
+pub use clock::{Clock, RealClock, SimClock, timer_deadline};
 pub use io_machine::{IoMachine, IoWake, Step};
 pub use net::{Connection, Listener, Net, RealNet, ReservedPort, Stream};
 pub use process::{end_with_parent, is_hangup_ignored, lift_open_files_limit, open_files_limit};
 pub use resolver::ResolvingNet;
 pub use rng::Rng;
 pub use sim::{CrashPlan, Gate, SimVfs};
-pub use spawn::{IoThread, Spawn};
+pub use spawn::{IoThread, Spawn, yield_to_ready_tasks};
 pub use tls::{
     AcceptedConnection, CertificateFault, CertificateState, Port, SecuredStream, Tls, TlsError,
     node_uri,

@@ -1,12 +1,27 @@
 //! Tasks, blocking calls and I/O threads.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
 use crate::{Gate, IoMachine, IoWake, Rng, SimVfs, Step};
+
+/// Lets the tasks that are ready now run first. Under load, a task that calls this before a disk write or a message
+/// finds more work for it. Without load, the call costs neither a timer nor a system call.
+pub fn yield_to_ready_tasks() -> impl Future<Output = ()> {
+    let mut has_yielded = false;
+    poll_fn(move |context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        // Tokio puts a task that wakes itself at the back of the run queue.
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+}
 
 /// Starts concurrent work. In the simulator blocking work runs inline in virtual time.
 #[derive(Clone, Debug)]
@@ -134,6 +149,7 @@ impl Spawn {
         let finished = match &self.mode {
             Mode::Real => {
                 let (done, finished) = tokio::sync::oneshot::channel();
+                let relay = wake.clone();
                 std::thread::Builder::new()
                     .name(name.to_owned())
                     .spawn(move || {
@@ -142,7 +158,13 @@ impl Spawn {
                         // Ignore a dropped receiver, because the thread is exiting anyway.
                         let _unwatched: Result<(), ()> = done.send(());
                     })?;
-                tokio::spawn(async move { drop(finished.await) })
+                tokio::spawn(async move {
+                    tokio::select! {
+                        biased;
+                        _ = finished => {}
+                        () = relay.relay() => {}
+                    }
+                })
             }
             Mode::Sim {
                 rng,

@@ -2,6 +2,7 @@
 
 pub(crate) mod checkpoint_image;
 pub(crate) mod checkpointer;
+pub(crate) mod direct_write;
 pub(crate) mod file_removal;
 pub(crate) mod queue;
 mod reclaim;

@@ -12,19 +12,25 @@ pub(crate) mod addresses;
 pub(crate) mod frame_reader;
 pub(crate) mod frame_writer;
 pub(crate) mod limits;
+mod pipeline;
 pub(crate) mod request_budget;
 pub(crate) mod throttle;
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use floe_access::{Protocol, UserName};
 use floe_broker::SESSION_END_GRACE;
 use floe_env::{AcceptedConnection, Connection, Port, SecuredStream, TlsError};
-use futures::future::{BoxFuture, select};
+use futures::StreamExt as _;
+use futures::future::select;
+use futures::stream::FuturesUnordered;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, split};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -33,6 +39,8 @@ use crate::api::produce::Producer;
 use crate::connection::addresses::AddressPermit;
 use crate::connection::frame_reader::{FrameReader, ReadEnd, RequestFrame};
 use crate::connection::frame_writer::write_frame;
+use crate::connection::limits::within;
+use crate::connection::pipeline::{PendingAnswer, Pipeline};
 use crate::connection::request_budget::RequestBudget;
 use crate::context::{GatewayCore, RequestContext};
 use crate::dispatch::{self, Answer};
@@ -53,14 +61,6 @@ pub(crate) struct ConnectionSetting {
     pub(crate) draining: CancellationToken,
 }
 
-/// A request whose response is sent after all earlier responses.
-struct PendingAnswer {
-    answer: BoxFuture<'static, Answer>,
-    /// The request's share of the memory budget, and its slot in the pipeline.
-    _budget: OwnedSemaphorePermit,
-    _slot: OwnedSemaphorePermit,
-}
-
 /// Serves a Kafka connection until the connection ends or the node's Kafka listener shuts down.
 pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     let peer_addr = connection.peer_addr;
@@ -75,8 +75,9 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     let now = shared.env.clock.now();
     let is_closed = shared.broker.seems_closed();
     let slot = is_closed.then(|| shared.unauthenticated.enter(end.clone()));
-    let securing = secure(&shared, connection, limits);
-    let Some(Some(secured)) = end.run_until_cancelled(securing).await else {
+    // Boxed, because the handshake's state would otherwise occupy memory for as long as the connection is open.
+    let securing = Box::pin(end.run_until_cancelled(secure(&shared, connection, limits)));
+    let Some(Some(secured)) = securing.await else {
         return;
     };
     let mut cx = RequestContext::new(Arc::clone(&shared), peer_addr);
@@ -89,26 +90,44 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     let login = Login::new(secured.uris.is_some(), slot, now + limits.login_limit);
     let memory = Arc::clone(&cx.connection);
     let (from, to) = split(secured.stream);
-    let (queue, pending) = mpsc::channel(limits.pipeline_max);
-    let reading = end.run_until_cancelled(read_requests(from, queue, cx, login, setting, &end));
-    let writing = write_answers(to, pending, limits, &shared);
-    let session_end = async {
-        memory.session_ended.cancelled().await;
-        end.cancel();
-        tokio::time::sleep(SESSION_END_GRACE).await;
-    };
-    tokio::pin!(reading, writing, session_end);
-    tokio::select! {
-        biased;
-        () = &mut session_end => {}
-        () = &mut writing => {}
-        end = &mut reading => {
-            log_end(&shared, peer_addr, end);
-            // The reader has closed the queue, so the writer ends after the queued responses.
-            if timeout(limits.drain_limit, select(session_end, writing)).await.is_err() {
-                tracing::debug!(%peer_addr, "closed a Kafka connection with unsent responses");
+    let pipeline = Pipeline::new(limits.pipeline_max);
+    let mut writing = pin!(write_answers(to, &pipeline, limits, &shared));
+    let read_end = {
+        let mut reading = pin!(read_requests(from, &pipeline, cx, login, setting, &end));
+        // In a `FuturesUnordered`, the tokens are polled only when they are cancelled, and not for every request.
+        let stops = [end.cancelled(), memory.session_ended.cancelled()];
+        let mut stops = FuturesUnordered::from_iter(stops);
+        poll_fn(|context| {
+            if stops.poll_next_unpin(context).is_ready() {
+                return Poll::Ready(ControlFlow::Continue(None));
             }
-        }
+            if writing.as_mut().poll(context).is_ready() {
+                return Poll::Ready(ControlFlow::Break(()));
+            }
+            if let Poll::Ready(read_end) = reading.as_mut().poll(context) {
+                return Poll::Ready(ControlFlow::Continue(Some(read_end)));
+            }
+            match pipeline.has_work_for_writer() {
+                true => writing.as_mut().poll(context).map(ControlFlow::Break),
+                false => Poll::Pending,
+            }
+        })
+        .await
+    };
+    let ControlFlow::Continue(read_end) = read_end else {
+        return;
+    };
+    log_end(&shared, peer_addr, read_end);
+    pipeline.close();
+    let session_end = Box::pin(async {
+        memory.session_ended.cancelled().await;
+        tokio::time::sleep(SESSION_END_GRACE).await;
+    });
+    if within(limits.drain_limit, select(session_end, writing))
+        .await
+        .is_err()
+    {
+        tracing::debug!(%peer_addr, "closed a Kafka connection with unsent responses");
     }
 }
 
@@ -214,20 +233,18 @@ fn log_end(shared: &GatewayCore, peer_addr: SocketAddr, end: Option<ReadEnd>) {
 
 async fn read_requests<R: AsyncRead + Unpin>(
     stream: R,
-    queue: mpsc::Sender<PendingAnswer>,
+    pipeline: &Pipeline,
     mut cx: RequestContext,
     mut login: Login,
     setting: ConnectionSetting,
     end: &CancellationToken,
 ) -> ReadEnd {
     let limits = setting.limits;
-    let slots = Arc::new(Semaphore::new(limits.pipeline_max));
     let producer = Producer::new(setting.budget.clone());
     let mut reader = FrameReader::new(stream, setting.budget, limits);
     let (mut wait, mut size_max) = (limits.first_request_limit, limits.first_frame_bytes_max);
     loop {
-        let slot = Arc::clone(&slots).acquire_owned().await;
-        let slot = slot.expect("the pipeline's semaphore is never closed");
+        pipeline.wait_for_space().await;
         login.update_login_deadline(&cx, end, limits.login_limit);
         let login_time_left = login.time_left(cx.env().clock.now());
         reader.use_own_budget(login_time_left.is_some());
@@ -237,17 +254,12 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 let size_max = size_max.min(limits.login_frame_bytes_max);
                 let reading = next_frame(&mut reader, wait, size_max);
                 let late = |_| Err(ReadEnd::Idle(limits.login_limit));
-                timeout(left, reading).await.unwrap_or_else(late)
+                Box::pin(timeout(left, reading)).await.unwrap_or_else(late)
             }
         };
         let frame = match read {
             // A client that is waiting for an answer does not count as idle.
-            Err(ReadEnd::Idle(_))
-                if login_time_left.is_none()
-                    && slots.available_permits() + 1 < limits.pipeline_max =>
-            {
-                continue;
-            }
+            Err(ReadEnd::Idle(_)) if login_time_left.is_none() && !pipeline.is_empty() => continue,
             Err(end) => return end,
             Ok(frame) => frame,
         };
@@ -262,14 +274,10 @@ async fn read_requests<R: AsyncRead + Unpin>(
             Admission::Request(received) => dispatch::begin(cx.clone(), received, &producer).await,
             Admission::Answered(answer) => Box::pin(std::future::ready(answer)),
         };
-        let pending = PendingAnswer {
+        pipeline.push(PendingAnswer {
             answer,
             _budget: frame.budget,
-            _slot: slot,
-        };
-        if queue.send(pending).await.is_err() {
-            return ReadEnd::Closed;
-        }
+        });
         (wait, size_max) = (limits.idle_limit, limits.frame_bytes_max);
     }
 }
@@ -285,11 +293,11 @@ async fn next_frame<R: AsyncRead + Unpin>(
 
 async fn write_answers<W: AsyncWrite + Unpin>(
     mut stream: W,
-    mut pending: mpsc::Receiver<PendingAnswer>,
+    pipeline: &Pipeline,
     limits: GatewayLimits,
     shared: &GatewayCore,
 ) {
-    while let Some(mut next) = pending.recv().await {
+    while let Some(mut next) = pipeline.next().await {
         let mut is_last = false;
         let frame = match (&mut next.answer).await {
             Answer::Frame(frame) => frame,
@@ -306,7 +314,7 @@ async fn write_answers<W: AsyncWrite + Unpin>(
         shared.broker.gateway_metrics().sent(frame.size_bytes());
         let too_slow = async {
             tokio::time::sleep(limits.taking_limit).await;
-            shared.broker.fetch_budget_exhausted().await;
+            Box::pin(shared.broker.fetch_budget_exhausted()).await;
         };
         tokio::select! {
             biased;
@@ -326,5 +334,5 @@ async fn write_answers<W: AsyncWrite + Unpin>(
         }
     }
     // The peer may be gone already.
-    drop(timeout(limits.stall_limit, stream.shutdown()).await);
+    drop(within(limits.stall_limit, stream.shutdown()).await);
 }

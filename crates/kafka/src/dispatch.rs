@@ -193,14 +193,12 @@ async fn begin_produce(
         cx.charge_time(clock.now().saturating_sub(began));
     }
     let header = received.header;
-    async move {
-        match produced.await {
-            Outcome::Respond(response) => encode::<ProduceRequest>(&response, &header),
-            Outcome::Silent => Answer::Nothing,
-            Outcome::Close => Answer::Close,
-        }
-    }
-    .boxed()
+    let answer = produced.map(move |outcome| match outcome {
+        Outcome::Respond(response) => encode::<ProduceRequest>(&response, &header),
+        Outcome::Silent => Answer::Nothing,
+        Outcome::Close => Answer::Close,
+    });
+    answer.boxed()
 }
 
 /// Logs a request for an unsupported API or version, for which no response can be encoded.

@@ -7,6 +7,8 @@
 
 pub(crate) mod acknowledged;
 pub(crate) mod apply;
+pub(crate) mod channel;
+pub(crate) mod direct_appends;
 pub(crate) mod group_tasks;
 pub(crate) mod layout;
 pub(crate) mod log_store;

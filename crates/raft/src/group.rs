@@ -200,8 +200,8 @@ impl RaftGroup {
         match self.check_store(size_bytes) {
             // Even on a full disk, accept a command if the journal (the write-ahead log) still has room, because
             // the command may free disk space.
-            Err(ProposeError::DiskFull) if is_small && log.has_room_for_sent(size_bytes as u64) => {
-            }
+            Err(ProposeError::DiskFull)
+                if is_small && log.has_space_for_replicated(size_bytes as u64) => {}
             checked => checked?,
         }
         // Only proposals to partitions count against the node's limit on in-flight bytes, so that produced records

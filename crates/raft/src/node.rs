@@ -1,5 +1,6 @@
 //! The Raft layer of one node: its peers, its groups, and the tasks for liveness and elections.
 
+mod appending;
 mod beats;
 pub(crate) mod core;
 mod elections;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use floe_journal::RaftGroupLog;
+use floe_journal::{LogKind, RaftGroupLog};
 use floe_model::{LeaderEpoch, LogId, NodeId, ReplicaId, Term};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::binding::acknowledged::Acknowledgements;
 use crate::binding::apply::{Applier, ApplyWatch};
+use crate::binding::direct_appends::{DirectAppends, Pause};
 use crate::binding::type_config::{StoredMembership, Types};
 use crate::liveness::RaftGroupFacts;
 use crate::node::snapshot_inbox::SnapshotInbox;
@@ -78,6 +79,7 @@ pub(crate) struct Replica {
     pub(crate) spec: RaftGroupSpec,
     pub(crate) log: RaftGroupLog,
     pub(crate) raft: Raft<Types, Applier>,
+    pub(crate) direct: Arc<DirectAppends>,
     pub(crate) signals: Arc<Signals>,
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) role: watch::Sender<Role>,
@@ -107,6 +109,23 @@ impl Replica {
 
     pub(crate) fn is_stopped(&self) -> bool {
         self.signals.stopped.load(Ordering::Acquire) || self.signals.is_damaged()
+    }
+
+    /// Whether this kind of replica may store entries without openraft. A replica with election timers may not,
+    /// because openraft can start its elections at any time.
+    pub(crate) fn may_append_directly(&self) -> bool {
+        self.spec.kind == LogKind::Data && !self.spec.timers && !self.is_stopped()
+    }
+
+    /// Tells openraft about all direct appends, and prevents new ones until the guard is dropped. Every message that
+    /// can change openraft's vote must be sent under this guard.
+    pub(crate) async fn pause_direct_appends(&self) -> Pause {
+        let (pause, report) = self.direct.pause();
+        if let Some(report) = report {
+            // This fails only if openraft has stopped, and then the caller's own message fails too.
+            drop(Box::pin(self.raft.append_entries(report)).await);
+        }
+        pause
     }
 
     /// Waits until a majority has confirmed that this replica leads in `term` or later, and until all previously

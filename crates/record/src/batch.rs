@@ -10,7 +10,7 @@
 //! Invariant: a `StampedBatch` has magic 2, a correct length field and consistent counts. Its CRC
 //! and records are not checked until `validate` is called.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use floe_model::{LeaderEpoch, Offset};
 
 use crate::header::{BATCH_HEADER_BYTES, LOG_APPEND_TIME};
@@ -48,7 +48,9 @@ pub struct StampedBatch {
     prefix: [u8; BATCH_PREFIX_BYTES],
     body: Bytes,
     /// The size of the buffer that the body keeps alive, if known, or else the body's own size.
-    held_bytes: usize,
+    held_bytes: u32,
+    /// Copied from the body, which is usually not in the CPU cache when offsets are computed.
+    offset_count: u32,
 }
 
 impl PartialEq for StampedBatch {
@@ -81,11 +83,11 @@ impl StampedBatch {
     /// removes records.
     pub fn from_parts(prefix: [u8; BATCH_PREFIX_BYTES], body: Bytes) -> Result<Self, BatchError> {
         let size_bytes = BATCH_PREFIX_BYTES + body.len();
-        let held_bytes = body.len();
-        let batch = Self {
+        let mut batch = Self {
             prefix,
+            held_bytes: saturated(body.len()),
             body,
-            held_bytes,
+            offset_count: 0,
         };
         if batch.magic() != MAGIC {
             return Err(BatchError::Magic {
@@ -116,6 +118,7 @@ impl StampedBatch {
                 last_offset_delta,
             });
         }
+        batch.offset_count = last_offset_delta.unsigned_abs() + 1;
         Ok(batch)
     }
 
@@ -123,13 +126,26 @@ impl StampedBatch {
     /// keep the large buffer alive. For a larger body, `held_bytes` reports the full size of the buffer.
     #[must_use]
     pub fn held_in(mut self, buffer_bytes: usize) -> Self {
-        if self.body.len() < buffer_bytes / SHARE_MIN {
-            self.body = Bytes::copy_from_slice(&self.body);
-            self.held_bytes = self.body.len();
-        } else {
-            self.held_bytes = buffer_bytes.max(self.body.len());
-        }
+        Self::all_held_in(std::slice::from_mut(&mut self), buffer_bytes);
         self
+    }
+
+    /// Like [`held_in`](Self::held_in) for batches that are dropped together. Their small bodies are copied into one
+    /// allocation.
+    pub fn all_held_in(batches: &mut [Self], buffer_bytes: usize) {
+        let is_small = |batch: &Self| batch.body.len() < buffer_bytes / SHARE_MIN;
+        let small = batches.iter().filter(|batch| is_small(batch));
+        let mut copies = BytesMut::with_capacity(small.map(|batch| batch.body.len()).sum());
+        for batch in batches {
+            let mut held_bytes = batch.body.len();
+            if is_small(batch) {
+                copies.extend_from_slice(&batch.body);
+                batch.body = copies.split().freeze();
+            } else {
+                held_bytes = held_bytes.max(buffer_bytes);
+            }
+            batch.held_bytes = saturated(held_bytes);
+        }
     }
 
     /// Keeps `companion`, such as a memory permit, alive until the last reference to the body is
@@ -147,7 +163,7 @@ impl StampedBatch {
     /// Bytes of memory that the body keeps from being freed.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
-        self.held_bytes
+        self.held_bytes as usize
     }
 
     /// Writes base offset and leader epoch. The CRC covers neither.
@@ -177,7 +193,8 @@ impl StampedBatch {
             .copy_from_slice(&max_timestamp_ms.to_be_bytes());
         let mut stamped = Self {
             prefix: self.prefix,
-            held_bytes: body.len(),
+            held_bytes: saturated(body.len()),
+            offset_count: self.offset_count,
             body: body.into(),
         };
         let crc = stamped.computed_crc();
@@ -205,8 +222,7 @@ impl StampedBatch {
     /// records.
     #[must_use]
     pub fn offset_count(&self) -> u32 {
-        let last_offset_delta = i32::from_be_bytes(field(&self.body, 2));
-        last_offset_delta.unsigned_abs() + 1
+        self.offset_count
     }
 
     /// The epoch of the leader that assigned the batch's offsets.
@@ -297,6 +313,10 @@ impl std::fmt::Debug for StampedBatch {
             self.size_bytes()
         )
     }
+}
+
+fn saturated(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
 /// Reads `N` bytes at position `at`. The caller must have checked the bounds.

@@ -10,7 +10,7 @@ use serde::de::Error as _;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::payload::held_by;
+use crate::payload::{FrameSlice, frame_buffer_bytes, share};
 use crate::{Payload, WireBatch};
 
 /// A Raft entry that is serialized as a header and separate parts.
@@ -65,21 +65,19 @@ impl Serialize for WireEntry {
 
 impl<'de> Deserialize<'de> for WireEntry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        type Part = (Option<Payload>, Payload);
-        let (header, parts) = <(Payload, Vec<Part>)>::deserialize(deserializer)?;
+        type Part = (Option<FrameSlice>, FrameSlice);
+        let (header, parts) = <(FrameSlice, Vec<Part>)>::deserialize(deserializer)?;
         let parts = parts
             .into_iter()
-            .map(|(prefix, body)| {
-                Ok((prefix.map(|prefix| prefix_of(&prefix)).transpose()?, body.0))
+            .map(|(prefix, FrameSlice(body))| match prefix {
+                Some(prefix) => Ok((Some(prefix_of(&prefix.0)?), body)),
+                None => Ok((None, share(&body))),
             })
             .collect::<Result<Vec<_>, BatchError>>()
             .map_err(D::Error::custom)?;
-        let mut entry = Entry::from_wire(&header, parts).map_err(D::Error::custom)?;
+        let mut entry = Entry::from_wire(&header.0, parts).map_err(D::Error::custom)?;
         if let EntryBody::Data(batches) = &mut entry.body {
-            for batch in batches {
-                let buffer_bytes = held_by(batch.body());
-                *batch = batch.clone().held_in(buffer_bytes);
-            }
+            StampedBatch::all_held_in(batches, frame_buffer_bytes());
         }
         Ok(Self(entry))
     }

@@ -57,7 +57,7 @@ impl Drop for FrameGuard {
 }
 
 /// Returns `part` as a slice of the current frame, or as a copy.
-fn share(part: &[u8]) -> Bytes {
+pub(crate) fn share(part: &[u8]) -> Bytes {
     FRAME.with_borrow(|frame| match frame {
         Some((frame, pinning)) if lies_in(frame, part) => {
             // A small frame is itself a slice of a read buffer.
@@ -73,12 +73,20 @@ fn share(part: &[u8]) -> Bytes {
     })
 }
 
-/// Returns how many bytes of memory `part` keeps allocated. `part` must just have been decoded from the current
-/// frame; if it is a slice of that frame, it keeps the frame's whole buffer allocated.
-pub(crate) fn held_by(part: &Bytes) -> usize {
+/// Returns `part` as a slice of the current frame whatever its size, or as a copy if it is not in that frame.
+fn slice(part: &[u8]) -> Bytes {
     FRAME.with_borrow(|frame| match frame {
-        Some((frame, _)) if lies_in(frame, part) => frame.len().max(BUFFER_BYTES),
-        Some(_) | None => part.len(),
+        Some((frame, _)) if lies_in(frame, part) => frame.slice_ref(part),
+        Some(_) | None => Bytes::copy_from_slice(part),
+    })
+}
+
+/// The size of the buffer that a slice of the current frame keeps allocated, or 0 if no frame is being decoded.
+pub(crate) fn frame_buffer_bytes() -> usize {
+    FRAME.with_borrow(|frame| {
+        frame
+            .as_ref()
+            .map_or(0, |(frame, _)| frame.len().max(BUFFER_BYTES))
     })
 }
 
@@ -95,25 +103,39 @@ impl Serialize for Payload {
 
 impl<'de> Deserialize<'de> for Payload {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_bytes(PayloadVisitor)
+        deserializer
+            .deserialize_bytes(BytesVisitor(share))
+            .map(Self)
     }
 }
 
-struct PayloadVisitor;
+/// Bytes that share the frame under every [`PinPolicy`]. The caller drops or copies them before decoding ends.
+pub(crate) struct FrameSlice(pub(crate) Bytes);
 
-impl<'de> Visitor<'de> for PayloadVisitor {
-    type Value = Payload;
+impl<'de> Deserialize<'de> for FrameSlice {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer
+            .deserialize_bytes(BytesVisitor(slice))
+            .map(Self)
+    }
+}
+
+/// Converts borrowed bytes with the given function.
+struct BytesVisitor(fn(&[u8]) -> Bytes);
+
+impl<'de> Visitor<'de> for BytesVisitor {
+    type Value = Bytes;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("bytes")
     }
 
-    fn visit_borrowed_bytes<E: Error>(self, bytes: &'de [u8]) -> Result<Payload, E> {
-        Ok(Payload(share(bytes)))
+    fn visit_borrowed_bytes<E: Error>(self, bytes: &'de [u8]) -> Result<Bytes, E> {
+        Ok(self.0(bytes))
     }
 
-    fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Payload, E> {
-        Ok(Payload(Bytes::copy_from_slice(bytes)))
+    fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Bytes, E> {
+        Ok(Bytes::copy_from_slice(bytes))
     }
 }
 

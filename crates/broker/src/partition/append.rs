@@ -97,7 +97,7 @@ impl PendingAppend {
         // identity, records that are already in the log.
         let is_sequence_error =
             matches!(refusal, Error::OutOfOrderSequence | Error::ProducerFenced);
-        if is_sequence_error && !self.partition.leads_for_certain(self.epoch).await {
+        if is_sequence_error && !Box::pin(self.partition.leads_for_certain(self.epoch)).await {
             return Err(Error::NotLeader(None));
         }
         Err(refusal)

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_env::yield_to_ready_tasks;
 use floe_model::LeaderEpoch;
 use floe_raft::{AppliedEntry, LocallyDurableEntry, Proposal, ProposeError};
 use futures::future::{BoxFuture, Either, select};
@@ -60,6 +61,8 @@ impl Partition {
     }
 
     async fn propose_all(self: Arc<Self>) {
+        // The requests that have already arrived on other connections can share the first entry.
+        yield_to_ready_tasks().await;
         let mut in_flight = FuturesUnordered::new();
         loop {
             let mut lacks_bytes = None;

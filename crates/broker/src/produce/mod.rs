@@ -5,6 +5,8 @@
 //!
 //! Invariant: there is no await between admission and the queue of each partition, so the requests of one
 //! connection are appended in the order in which they were sent.
+//!
+//! Futures for rare cases are boxed, because they would enlarge the future of every request.
 
 pub(crate) mod producer_ids;
 pub(crate) mod validation;
@@ -114,7 +116,7 @@ impl Broker {
             account.wait_for_own_requests(free_bytes).await;
             let permit = match budget.take(size_bytes) {
                 Some(permit) => permit,
-                None => budget.wait(size_bytes).await,
+                None => Box::pin(budget.wait(size_bytes)).await,
             };
             account.charge(permit, size_bytes)
         };
@@ -131,7 +133,7 @@ impl Broker {
             _ => timeout_of(timeout_ms),
         };
         let begun = self.core.env.clock.now();
-        let memory = tokio::time::timeout(limit, taking).await;
+        let memory = Box::pin(tokio::time::timeout(limit, taking)).await;
         let waited = self.core.env.clock.now().saturating_sub(begun);
         self.core.metrics.throttled.inc_by(waited.as_secs_f64());
         ProduceAdmission {
@@ -297,7 +299,7 @@ impl Broker {
             }
             PendingPart::Refused(error) => Err(error),
             PendingPart::Unknown => {
-                self.resolve(key).await?;
+                Box::pin(self.resolve(key)).await?;
                 // The partition was missing from the stale local metadata, but does exist. The request's batches for it
                 // were dropped, so the client must retry.
                 Err(Error::NotLeader(None))

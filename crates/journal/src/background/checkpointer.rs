@@ -27,10 +27,7 @@ use crate::log::core::RaftGroupCore;
 use crate::log::state::LogState;
 use crate::metrics::Counters;
 use crate::shared::{Node, groups_dir};
-
-/// The age above which an entry that is written to a partition segment is assumed to come from replica recovery (a
-/// lagging replica that copies old records from its leader).
-pub(crate) const RECOVERED_AGE_MS: i64 = 10_000;
+use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
 
 /// Files of one group that were written since their last sync.
 struct UnsyncedFiles {
@@ -116,7 +113,7 @@ impl Checkpointer {
             return Ok(false);
         };
         self.sync_new_dirs(node)?;
-        self.sync(node, id, true)?;
+        self.sync(node, id)?;
         Ok(true)
     }
 
@@ -134,16 +131,11 @@ impl Checkpointer {
     }
 
     /// Syncs a group's dirty files. Returns `false` if the group has none.
-    fn sync(
-        &mut self,
-        node: &Node,
-        id: RaftGroupId,
-        has_just_written: bool,
-    ) -> Result<bool, IoFailure> {
+    fn sync(&mut self, node: &Node, id: RaftGroupId) -> Result<bool, IoFailure> {
         let Some(mut dirty) = self.dirty.remove(&id) else {
             return Ok(false);
         };
-        let synced = sync_group(node, &dirty, has_just_written);
+        let synced = sync_group(node, &dirty);
         if !matches!(synced, Ok(true)) {
             // The sync did not complete, so the next checkpoint must sync these files again.
             dirty.unsynced_bytes = 0;
@@ -162,7 +154,7 @@ impl Checkpointer {
             return Ok(false);
         }
         while let Some(id) = self.running.as_mut().and_then(VecDeque::pop_front) {
-            if self.sync(node, id, false)? {
+            if self.sync(node, id)? {
                 return Ok(false);
             }
         }
@@ -296,13 +288,9 @@ pub(crate) fn image_path(dir: &Path, generation: u64) -> PathBuf {
 
 /// Syncs the unsynced files of a Raft group. Returns `false` if a concurrent truncation, purge or snapshot
 /// installation makes it uncertain up to which log position the files are synced.
-fn sync_group(
-    node: &Node,
-    dirty: &UnsyncedFiles,
-    has_just_written: bool,
-) -> Result<bool, IoFailure> {
+fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
     let group = &dirty.group;
-    let (written, growing, resets) = {
+    let (written, growing, resets, is_leader) = {
         let state = group.lock();
         if state.deleted {
             return Ok(true);
@@ -310,13 +298,13 @@ fn sync_group(
         if state.structural_in_flight > 0 {
             return Ok(false);
         }
-        (state.written, growing_image(&state), state.resets)
+        (
+            state.written,
+            growing_image(&state),
+            state.resets,
+            state.is_leader,
+        )
     };
-    // A replica that is catching up writes gigabytes of old records that no consumer is about to read, so drop them
-    // from the page cache. Caching them would evict the records that consumers do read, and allocating new cache
-    // pages costs more CPU time than the writes themselves.
-    let is_recovering = has_just_written
-        && written.appended_at_ms.saturating_add(RECOVERED_AGE_MS) < node.clock.wall_ms();
     let dir = node.group_dir(group.id);
     for name in &dirty.files {
         let path = dir.join(name);
@@ -329,8 +317,10 @@ fn sync_group(
         file.sync_data()
             .map_err(|error| IoFailure::sync(&path, error))?;
         Counters::add(&node.counters.checkpoint_syncs, 1);
-        if is_recovering {
-            file.evict_from_cache(0..file.len_bytes().unwrap_or(0));
+        if !is_leader {
+            // Consumers do not read a follower's segments. The last block stays, because the next write completes it.
+            let len_bytes = file.len_bytes().unwrap_or(0);
+            file.evict_from_cache(0..len_bytes - len_bytes % JOURNAL_BLOCK_BYTES as u64);
         }
     }
     if dirty.new_names {

@@ -15,6 +15,7 @@ use floe_env::OpenMode;
 use floe_model::{LogIndex, Term};
 use floe_record::Entry;
 
+use crate::background::direct_write::DirectWriter;
 use crate::log::core::RaftGroupCore;
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
@@ -36,7 +37,7 @@ pub(crate) struct WriteOutcome {
     pub(crate) new_names: bool,
     /// Whether the group's directory was created, so its parent needs a sync.
     pub(crate) new_dir: bool,
-    /// Bytes written.
+    /// The bytes that were written to the page cache, and that the next sync has to write to the disk.
     pub(crate) bytes: u64,
     /// Whether the group has more entries that are due to be written.
     pub(crate) more: bool,
@@ -79,11 +80,17 @@ struct WritePlan {
     entries: Vec<Arc<Entry>>,
     /// Whether more entries remain than fit in this chunk.
     is_cut_short: bool,
+    /// Whether consumers may read the entries from this node, so that they belong in the page cache.
+    is_leader: bool,
     epoch: (u64, u64),
 }
 
 /// Writes the next chunk of `group`.
-pub(crate) fn write_chunk(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<WriteOutcome> {
+pub(crate) fn write_chunk(
+    node: &Node,
+    group: &Arc<RaftGroupCore>,
+    direct: &mut DirectWriter,
+) -> io::Result<WriteOutcome> {
     let plan = plan(&group.lock(), node.budget.chunk_bytes());
     match plan {
         Plan::Nothing => Ok(WriteOutcome {
@@ -95,7 +102,7 @@ pub(crate) fn write_chunk(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result
         }),
         Plan::Fill(first_index, walk, gap) => carry_out_fill(node, group, first_index, walk, gap),
         Plan::Roll(roll) => carry_out_roll(node, group, &roll),
-        Plan::Write(write) => carry_out_write(node, group, &write),
+        Plan::Write(write) => carry_out_write(node, group, &write, direct),
     }
 }
 
@@ -142,6 +149,7 @@ fn plan(state: &LogState, chunk_bytes: u64) -> Plan {
         max_timestamp_ms,
         entries,
         is_cut_short: next < Some(state.writable_end()) || !state.segments.rolls.is_empty(),
+        is_leader: state.is_leader,
         epoch: state.writer_epoch(),
     })
 }
@@ -279,6 +287,7 @@ fn carry_out_write(
     node: &Node,
     group: &Arc<RaftGroupCore>,
     write: &WritePlan,
+    direct: &mut DirectWriter,
 ) -> io::Result<WriteOutcome> {
     let dir = node.group_dir(group.id);
     let first_index = write.first.next_index();
@@ -303,7 +312,12 @@ fn carry_out_write(
     }
     let bytes = slices.iter().map(|slice| slice.len() as u64).sum();
     let at = if write.is_new { 0 } else { write.len_bytes };
-    segment.file.write_vectored_at(&mut slices, at)?;
+    let is_direct = !write.is_leader
+        && bytes >= node.budget.direct_write_bytes_min()
+        && direct.write(&*node.vfs, &segment, &slices, at)?;
+    if !is_direct {
+        segment.file.write_vectored_at(&mut slices, at)?;
+    }
     Counters::add(&node.counters.segment_bytes_written, bytes);
 
     let mut state = group.lock();
@@ -324,7 +338,7 @@ fn carry_out_write(
         files: vec![file_name(first_index, FileKind::Log)],
         new_names: write.is_new,
         new_dir: write.is_new && !group.dir_is_durable(),
-        bytes,
+        bytes: if is_direct { 0 } else { bytes },
         more,
     })
 }

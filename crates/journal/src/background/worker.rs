@@ -18,6 +18,7 @@ use floe_env::{IoMachine, Step};
 
 use crate::StoreError;
 use crate::background::checkpointer::{Checkpointer, awaits_writes, reappend_oldest};
+use crate::background::direct_write::DirectWriter;
 use crate::background::file_removal::{clean, reclaim_group};
 use crate::background::queue::{DirtyRaftGroup, FileWork, PendingWork};
 use crate::background::reclaim::Reclaimer;
@@ -44,6 +45,7 @@ pub(crate) struct BackgroundWorker {
     node: Arc<Node>,
     checkpointer: Checkpointer,
     reclaimer: Reclaimer,
+    direct: DirectWriter,
     linger: Duration,
     /// The time at which the oldest data that is not in a synced segment appeared.
     unsynced_since: Option<Duration>,
@@ -73,6 +75,7 @@ impl BackgroundWorker {
             node,
             checkpointer,
             reclaimer: Reclaimer::default(),
+            direct: DirectWriter::default(),
             linger: LINGER.min(interval / 2),
             unsynced_since: None,
             write_up_to: None,
@@ -135,7 +138,7 @@ impl BackgroundWorker {
         let Some(DirtyRaftGroup { group, since }) = self.node.work.pop_dirty() else {
             return Ok(());
         };
-        let written = write_chunk(&self.node, &group);
+        let written = write_chunk(&self.node, &group, &mut self.direct);
         match written {
             Ok(outcome) => {
                 let more = outcome.more;
@@ -358,8 +361,10 @@ impl BackgroundWorker {
 impl IoMachine for BackgroundWorker {
     fn step(&mut self) -> Step {
         let step = self.next();
-        if matches!(step, Step::Done) {
-            self.node.work.end();
+        match step {
+            Step::Done => self.node.work.end(),
+            Step::Idle => self.direct.release(),
+            Step::Again | Step::IdleFor(_) => {}
         }
         step
     }

@@ -92,20 +92,15 @@ impl RaftGroupCore {
             .map(|entry| frame_bytes(entry.encoded_len()))
             .sum();
         check_open(&node)?;
-        let journal_use_over = || {
-            let usage = node.space.usage();
-            usage.used > usage.max
-        };
-        // Apply back pressure only to data partitions, so that a backlog of records cannot block
-        // replication of metadata and committed offsets.
-        let is_pressed = self.kind == LogKind::Data
-            && (node.budget.is_writer_far_behind(bytes) || journal_use_over());
-        if is_pressed || !node.queue.has_capacity(bytes) {
+        if !self.has_capacity(&node, bytes) {
             return Err(AppendError::Full);
         }
+        // Only a leader appends entries that have no offsets yet.
+        let is_leader = entries.first().map(|first| first.base_offset == Offset(-1));
         let mut state = self.state.lock();
         state.check_writable()?;
         let stamped = state.stamp(entries, node.entry_bytes_max())?;
+        state.is_leader = is_leader.unwrap_or(state.is_leader);
         let (generation, applied) = (state.generation, state.applied.next_index().0);
         let mut done = Some(done);
         let mut charged_bytes = 0;
@@ -137,6 +132,34 @@ impl RaftGroupCore {
         Ok(())
     }
 
+    fn has_capacity(&self, node: &Node, bytes: u64) -> bool {
+        let journal_use_over = || {
+            let usage = node.space.usage();
+            usage.used > usage.max
+        };
+        // Apply back pressure only to data partitions, so that a backlog of records cannot block
+        // replication of metadata and committed offsets.
+        let is_pressed = self.kind == LogKind::Data
+            && (node.budget.is_writer_far_behind(bytes) || journal_use_over());
+        !is_pressed && node.queue.has_capacity(bytes)
+    }
+
+    pub(crate) fn accepts_after(&self, prev: LogId, bytes: u64) -> bool {
+        let is_last = self.state.lock().tail.end().id == Some(prev);
+        is_last
+            && self
+                .node()
+                .is_ok_and(|node| self.has_capacity(&node, bytes))
+    }
+
+    pub(crate) fn needs_applying(&self) -> bool {
+        let unapplied_bytes = self.state.lock().uncommitted_bytes;
+        self.node().is_ok_and(|node| {
+            unapplied_bytes > node.config.uncommitted_group_bytes / 8
+                || node.budget.is_uncommitted_half_full()
+        })
+    }
+
     pub(crate) fn admit(&self, bytes: u64) -> Result<(), AppendError> {
         let node = self.node()?;
         check_open(&node)?;
@@ -163,12 +186,12 @@ impl RaftGroupCore {
         Ok(())
     }
 
-    pub(crate) fn has_room_for_sent(&self, bytes: u64) -> bool {
+    pub(crate) fn has_space_for_replicated(&self, bytes: u64) -> bool {
         self.node()
             .is_ok_and(|node| !node.health.is_journal_full() && !node.budget.is_full(bytes))
     }
 
-    pub(crate) fn keeps_up_with_sent(&self, is_recovery: bool) -> bool {
+    pub(crate) fn has_memory_for_replicated(&self, is_recovery: bool) -> bool {
         let Ok(node) = self.node() else { return false };
         let (budget, state) = (&node.budget, self.state.lock());
         let committed_bytes = || {

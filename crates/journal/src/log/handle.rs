@@ -105,6 +105,18 @@ impl RaftGroupLog {
         self.core.append(entries, done)
     }
 
+    /// Whether the log ends with `prev`, and has the capacity to append entries of `bytes` now.
+    #[must_use]
+    pub fn accepts_after(&self, prev: LogId, bytes: u64) -> bool {
+        self.core.accepts_after(prev, bytes)
+    }
+
+    /// Whether unapplied entries use so much memory that a follower should apply the committed ones without delay.
+    #[must_use]
+    pub fn needs_applying(&self) -> bool {
+        self.core.needs_applying()
+    }
+
     /// Checks whether a leader may propose an entry with an encoded size of `bytes` now. The check
     /// is stricter than that of `append`, which must accept entries that other leaders admitted.
     ///
@@ -120,15 +132,15 @@ impl RaftGroupLog {
     /// Even on a full disk, entries are accepted as long as the journal and memory have space, because the entries
     /// may include the command that trims the log and frees disk space.
     #[must_use]
-    pub fn has_room_for_sent(&self, bytes: u64) -> bool {
-        self.core.has_room_for_sent(bytes)
+    pub fn has_space_for_replicated(&self, bytes: u64) -> bool {
+        self.core.has_space_for_replicated(bytes)
     }
 
     /// Whether this follower has enough memory to accept more entries from its leader now.
     /// `is_recovery` marks entries that were committed long ago, which get a lower priority.
     #[must_use]
-    pub fn keeps_up_with_sent(&self, is_recovery: bool) -> bool {
-        self.core.keeps_up_with_sent(is_recovery)
+    pub fn has_memory_for_replicated(&self, is_recovery: bool) -> bool {
+        self.core.has_memory_for_replicated(is_recovery)
     }
 
     /// Saves the Raft vote. The vote is durable when `done` is called.

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use floe_model::{LogIndex, Offset, limits};
 use floe_record::{Entry, Limits, StampedBatch, records};
 
-use crate::background::checkpointer::RECOVERED_AGE_MS;
 use crate::log::core::RaftGroupCore;
 use crate::log::state::LogState;
 use crate::segment::cache::CachedSegment;
@@ -27,6 +26,8 @@ use crate::segment::sparse_index::{IndexWalk, SparseIndex};
 use crate::shared::Node;
 use crate::{ReadError, SegmentInfo};
 
+/// An entry that is older than this is assumed to be read for a lagging replica only.
+const RECOVERED_AGE_MS: i64 = 10_000;
 /// When old entries are read for a lagging replica, this many bytes before the read position are evicted from the
 /// page cache. The range is large because the kernel drops only whole folios (groups of pages) of up to 2 MiB.
 const EVICTED_BEHIND_BYTES: u64 = 8 << 20;

@@ -80,6 +80,8 @@ pub(crate) struct LogState {
     pub(crate) uncommitted_bytes: u64,
     pub(crate) queued_bytes: u64,
     pub(crate) segments: SegmentList,
+    /// Whether this replica appended its newest entry as the leader. Only a leader's segments are read by consumers.
+    pub(crate) is_leader: bool,
     pub(crate) in_write_queue: bool,
     pub(crate) in_eviction_queue: bool,
 }
@@ -114,6 +116,7 @@ impl LogState {
             uncommitted_bytes: 0,
             queued_bytes: 0,
             segments: SegmentList::default(),
+            is_leader: false,
             in_write_queue: false,
             in_eviction_queue: false,
         }

@@ -52,6 +52,8 @@ pub(crate) fn charge_bytes(entry: &Entry) -> u64 {
 /// The slots of one group.
 pub(crate) struct Tail {
     front: LogPosition,
+    /// The position after the last slot. It is stored because computing it would read memory that is rarely cached.
+    end: LogPosition,
     slots: VecDeque<TailSlot>,
 }
 
@@ -60,6 +62,7 @@ impl Tail {
     pub(crate) fn new(front: LogPosition) -> Self {
         Self {
             front,
+            end: front,
             slots: VecDeque::new(),
         }
     }
@@ -71,12 +74,13 @@ impl Tail {
 
     /// The position after the newest entry, which is the end of the log.
     pub(crate) fn end(&self) -> LogPosition {
-        self.slots.back().map_or(self.front, position_after)
+        self.end
     }
 
     /// Adds the entry that follows.
     pub(crate) fn push(&mut self, slot: TailSlot) {
         debug_assert_eq!(slot.entry.index, self.end().next_index());
+        self.end = position_after(&slot);
         self.slots.push_back(slot);
     }
 
@@ -123,6 +127,7 @@ impl Tail {
         while self.slots.len() > keep {
             freed += self.slots.pop_back().map_or(0, |slot| slot.charge_bytes);
         }
+        self.end = self.slots.back().map_or(self.front, position_after);
         freed
     }
 
@@ -152,7 +157,7 @@ impl Tail {
     pub(crate) fn reset(&mut self, front: LogPosition) -> u64 {
         let freed = self.slots.iter().map(|slot| slot.charge_bytes).sum();
         self.slots = VecDeque::new();
-        self.front = front;
+        (self.front, self.end) = (front, front);
         freed
     }
 

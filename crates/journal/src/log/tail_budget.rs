@@ -6,8 +6,8 @@
 //! Invariants:
 //! - *Unwritten* entries, which are not in a partition segment yet, are never evicted. Appends are
 //!   refused when they reach the limit.
-//! - Written entries are evicted when total usage exceeds a quarter of the limit, because the page
-//!   cache also holds them.
+//! - Written entries are evicted when total usage exceeds a quarter of the limit, because segments also
+//!   hold them.
 //! - Eviction visits the groups that have written entries round robin and never scans all groups.
 
 use std::collections::VecDeque;
@@ -27,6 +27,9 @@ pub(crate) const WRITE_CHUNK_BYTES_MAX: u64 = 1 << 20;
 /// The upper bound for the size of one write to a partition segment while unwritten entries pile up. Each segment
 /// sync waits for a journal write of up to 4 MiB, so smaller writes could never keep up with the journal.
 const WRITE_CHUNK_BYTES_BACKLOG: u64 = 8 << 20;
+
+/// A direct write covers whole blocks, so it needs at least two blocks of data.
+const DIRECT_BYTES_MIN: u64 = 8 << 10;
 
 /// The budget of one node.
 pub(crate) struct TailBudget {
@@ -114,7 +117,7 @@ impl TailBudget {
         }
         let is_behind =
             self.gathered_bytes() > self.gathered_bytes_max + self.gathered_bytes_max / 8;
-        match is_behind || self.uncommitted_bytes.load(Ordering::Relaxed) > WRITE_CHUNK_BYTES_MAX {
+        match is_behind {
             true => WRITE_CHUNK_BYTES_MAX,
             false => WRITE_CHUNK_BYTES_MIN,
         }
@@ -129,6 +132,17 @@ impl TailBudget {
     pub(crate) fn is_uncommitted_full(&self, bytes: u64) -> bool {
         let uncommitted = self.uncommitted_bytes.load(Ordering::Relaxed);
         uncommitted > 0 && uncommitted + bytes > self.limit_bytes / 4
+    }
+
+    /// Whether entries that are not applied yet use half of the memory that they may use.
+    pub(crate) fn is_uncommitted_half_full(&self) -> bool {
+        self.uncommitted_bytes.load(Ordering::Relaxed) > self.limit_bytes / 8
+    }
+
+    /// The smallest write of a follower's entries that bypasses the page cache. Smaller writes are cheaper when they are
+    /// buffered.
+    pub(crate) fn direct_write_bytes_min(&self) -> u64 {
+        (self.gathered_bytes_max / 128).clamp(DIRECT_BYTES_MIN, WRITE_CHUNK_BYTES_MIN)
     }
 
     /// Entries were appended.
@@ -184,10 +198,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunks_are_small_unless_producers_queue_up_or_segments_fall_behind() {
+    fn chunks_are_small_unless_segments_fall_behind() {
         let budget = TailBudget::new(256 << 20, 1 << 30);
         budget.appended(33 << 20);
-        assert_eq!(budget.chunk_bytes(), WRITE_CHUNK_BYTES_MAX);
+        assert_eq!(budget.chunk_bytes(), WRITE_CHUNK_BYTES_MIN);
         budget.committed(33 << 20);
         assert!(budget.is_write_due());
         assert_eq!(budget.chunk_bytes(), WRITE_CHUNK_BYTES_MIN);

@@ -127,13 +127,11 @@ impl JournalQueue {
             inner.bytes += frame.size_bytes;
             inner.frames.push_back(frame);
         }
-        let is_idle = inner.frames.is_empty();
-        if !is_idle {
-            inner.busy_since.get_or_insert_with(|| self.clock.now());
-        }
-        drop(inner);
-        if !is_idle {
-            self.wake.wake();
+        // A busy writer looks at the queue again when it has finished.
+        if inner.busy_since.is_none() && !inner.frames.is_empty() {
+            inner.busy_since = Some(self.clock.now());
+            drop(inner);
+            self.wake.wake_after_ready_tasks();
         }
         Vec::new()
     }

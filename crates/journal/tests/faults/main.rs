@@ -4,6 +4,7 @@
 mod bounds;
 mod damage;
 mod deletion;
+mod direct_writes;
 mod emptied;
 mod lost_journal;
 mod pressure;
@@ -103,6 +104,21 @@ async fn append(log: &RaftGroupLog, index: u64, value_bytes: usize) -> Result<()
     let done = Box::new(move |result| drop(done.send(result)));
     log.append(vec![entry(index, value_bytes)], done).unwrap();
     answer.await.unwrap().map(drop)
+}
+
+/// An entry as a follower receives it, in a log in which every entry has one record.
+fn replicated_entry(index: u64, value_bytes: usize) -> Entry {
+    let mut entry = entry(index, value_bytes);
+    entry.stamp_offsets(Offset(index.cast_signed()));
+    entry
+}
+
+/// Appends as a follower, and returns whether the entry has become durable.
+async fn replicate(log: &RaftGroupLog, index: u64, value_bytes: usize) -> bool {
+    let (done, answer) = tokio::sync::oneshot::channel();
+    let done = Box::new(move |result| drop(done.send(result)));
+    let entries = vec![replicated_entry(index, value_bytes)];
+    log.append(entries, done).is_ok() && answer.await.unwrap().is_ok()
 }
 
 fn applied(log: &RaftGroupLog, index: u64) {

@@ -116,9 +116,9 @@ fn a_full_disk_refuses_produce_keeps_votes_and_heals_by_itself() {
         .await;
         assert!(matches!(log.admit(10), Err(AppendError::Full)));
         // The entry that makes room arrives behind records that a leader was allowed to append.
-        assert!(log.has_room_for_sent(10));
+        assert!(log.has_space_for_replicated(10));
         let too_much = config().tail_bytes + 1;
-        assert!(!log.has_room_for_sent(too_much), "memory is bounded");
+        assert!(!log.has_space_for_replicated(too_much), "memory is bounded");
         append(&log, 12, 10).await.unwrap();
         let (done, voted) = tokio::sync::oneshot::channel();
         let done = Box::new(move |result| drop(done.send(result)));

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use floe_env::{DirEntry, DirLock, Env, OpenMode, SimClock, Vfs, VfsFile};
+use floe_env::{DirEntry, DirLock, Env, OpenMode, Vfs, VfsFile};
 use floe_journal::{Journal, JournalConfig};
 use floe_model::NodeId;
 use parking_lot::Mutex;
 
-use super::{GROUP, append, applied, config, create, disk, life, until};
+use super::{GROUP, append, applied, config, create, disk, life, replicate, until};
 
 /// What the page cache was given.
 #[derive(Default)]
@@ -23,6 +23,8 @@ struct Cache {
     /// The most that this was for one file.
     most_bytes: AtomicU64,
     segment_writes: AtomicU64,
+    /// The bytes of partition segments that were written through the page cache.
+    cached_segment_bytes: AtomicU64,
     evictions: AtomicU64,
 }
 
@@ -53,7 +55,8 @@ fn watched(env: &Env) -> (Env, Arc<Cache>) {
 impl Vfs for WatchedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn VfsFile>> {
         let file = self.disk.open(path, mode)?;
-        if mode.direct_sync {
+        let is_segment = path.extension().is_some_and(|extension| extension == "log");
+        if mode.direct_sync || (mode.direct && is_segment) {
             return Ok(file);
         }
         Ok(Arc::new(WatchedFile {
@@ -116,6 +119,8 @@ impl VfsFile for WatchedFile {
             .is_some_and(|extension| extension == "log")
         {
             self.cache.segment_writes.fetch_add(1, Ordering::Relaxed);
+            let cached = &self.cache.cached_segment_bytes;
+            cached.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         }
         self.file.write_at(bytes, offset)
     }
@@ -192,12 +197,12 @@ fn small_entries_become_one_write_to_their_segment() {
 }
 
 #[test]
-fn old_records_leave_the_page_cache_and_new_ones_stay() {
-    // The entries of these tests were appended at the start of 1970.
-    for (wall_ms, is_evicted) in [(0, false), (3_600_000, true)] {
-        life(&disk(), async |env| {
-            let (mut env, cache) = watched(env);
-            env.clock = Arc::new(SimClock::new(wall_ms));
+fn only_a_leader_keeps_its_segments_in_the_page_cache() {
+    for (is_leader, has_direct_io) in [(true, true), (false, true), (false, false)] {
+        let vfs = disk();
+        vfs.set_refuses_direct(!has_direct_io);
+        life(&vfs, async |env| {
+            let (env, cache) = watched(env);
             let config = JournalConfig {
                 journal_bytes: 16 << 20,
                 journal_segment_bytes: 4 << 20,
@@ -208,11 +213,19 @@ fn old_records_leave_the_page_cache_and_new_ones_stay() {
             let journal = Journal::open(config, NodeId(1), &env).await.unwrap();
             let log = create(&journal, GROUP).await;
             for index in 0..40 {
-                append(&log, index, 100_000).await.unwrap();
+                match is_leader {
+                    true => append(&log, index, 100_000).await.unwrap(),
+                    false => assert!(replicate(&log, index, 100_000).await),
+                }
                 applied(&log, index);
             }
-            until(|| journal.metrics().segment_bytes_written > 3 << 20).await;
-            assert_eq!(cache.evictions.load(Ordering::Relaxed) > 0, is_evicted);
+            journal.shutdown().await.unwrap();
+            let cached_bytes = cache.cached_segment_bytes.load(Ordering::Relaxed);
+            match is_leader || !has_direct_io {
+                true => assert!(cached_bytes > 4_000_000, "{cached_bytes}"),
+                false => assert!(cached_bytes < 400_000, "{cached_bytes}"),
+            }
+            assert_eq!(cache.evictions.load(Ordering::Relaxed) == 0, is_leader);
         });
     }
 }

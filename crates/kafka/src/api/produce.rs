@@ -23,6 +23,8 @@ use floe_kafka_codec::messages::{
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{Acks, TopicName};
+use futures::FutureExt as _;
+use futures::future::OptionFuture;
 
 use crate::api::produce::validation::{BatchRefusal, check};
 use crate::connection::request_budget::RequestBudget;
@@ -154,13 +156,11 @@ pub(crate) fn begin(
         };
         cx.broker().produce(request, admission)
     });
-    async move {
-        let replies = match offered {
-            Some(offered) => offered.await,
-            None => Ok(Vec::new()),
-        };
-        settle(cx, topics, replies, silent, throttle_ms).await
-    }
+    // Combinators, because an async block would hold a second copy of the broker's future.
+    OptionFuture::from(offered).then(move |replies| {
+        let replies = replies.unwrap_or(Ok(Vec::new()));
+        settle(cx, topics, replies, silent, throttle_ms)
+    })
 }
 
 /// If some batches of the request were rejected, copies the accepted batches out of the request's buffer. The
@@ -234,7 +234,7 @@ async fn settle(
                     let error = denied.unwrap_or(KafkaError::NOT_LEADER_OR_FOLLOWER);
                     refused(&BatchRefusal::of(error))
                 }
-                BegunPartition::Unknown(name) => refused(&unknown(&cx, name).await),
+                BegunPartition::Unknown(name) => refused(&Box::pin(unknown(&cx, name)).await),
             };
             response.index = index;
             failed |= response.error_code != KafkaError::NONE;
@@ -265,7 +265,7 @@ async fn confirm_denied(cx: &RequestContext, topics: &[BegunTopic]) -> Option<Al
     let mut denied = topics.iter().filter(is_denied).peekable();
     denied.peek()?;
     let names = denied.map(|topic| topic.name.as_str());
-    Some(cx.may_use_topics(ApiKey::Produce, names).await)
+    Some(Box::pin(cx.may_use_topics(ApiKey::Produce, names)).await)
 }
 
 fn answer(

@@ -7,19 +7,25 @@
 //! - The sender must then keep up a minimum transfer rate.
 //! - The buffer of a large frame grows only as its bytes arrive.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt as _};
+use floe_env::timer_deadline;
+use tokio::io::{AsyncRead, AsyncReadExt as _, BufReader};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
+use tokio::time::Sleep;
 
 use crate::GatewayLimits;
+use crate::connection::limits::within;
 use crate::connection::request_budget::{RequestBudget, SMALL_BYTES_MAX};
 
 /// How many bytes of a request frame are read before memory for the frame is acquired from the shared request
 /// budget. A small frame fits entirely within this size.
 const TRUSTED_BYTES: usize = SMALL_BYTES_MAX;
+
+/// The size of the read buffer. It lets one system call read a small request, and larger reads bypass it.
+const BUFFER_BYTES: usize = 1 << 10;
 
 /// Why reading from a connection has ended.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +63,10 @@ pub(crate) struct RequestFrame {
 
 /// Reads the requests of one connection.
 pub(crate) struct FrameReader<R> {
-    stream: R,
+    stream: BufReader<R>,
+    /// Expires at or before the deadline for the next frame. It is not reset for every frame, which would cost more
+    /// than checking the deadline when it expires.
+    idle: Pin<Box<Sleep>>,
     budget: RequestBudget,
     /// A memory budget for this connection alone. Until the client has authenticated, it is used instead of the
     /// budget that all connections share.
@@ -68,7 +77,8 @@ pub(crate) struct FrameReader<R> {
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     pub(crate) fn new(stream: R, budget: RequestBudget, limits: GatewayLimits) -> Self {
         Self {
-            stream,
+            stream: BufReader::with_capacity(BUFFER_BYTES, stream),
+            idle: Box::pin(tokio::time::sleep(limits.first_request_limit)),
             budget,
             own_budget: None,
             limits,
@@ -89,8 +99,20 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// arrives.
     pub(crate) async fn size(&mut self, wait: Duration, max: usize) -> Result<usize, ReadEnd> {
         let mut size = [0; 4];
-        let first = timeout(wait, self.stream.read(&mut size)).await;
-        let mut read = first.map_err(|_| ReadEnd::Idle(wait))??;
+        let deadline = timer_deadline(wait);
+        if deadline < self.idle.deadline() {
+            self.idle.as_mut().reset(deadline);
+        }
+        let mut read = loop {
+            tokio::select! {
+                biased;
+                read = self.stream.read(&mut size) => break read?,
+                () = &mut self.idle => match self.idle.deadline() < deadline {
+                    true => self.idle.as_mut().reset(deadline),
+                    false => return Err(ReadEnd::Idle(wait)),
+                },
+            }
+        };
         if read == 0 {
             return Err(ReadEnd::Closed);
         }
@@ -104,7 +126,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             Ok(())
         };
         let stalled = |_| ReadEnd::Stalled { size: 4 };
-        timeout(self.limits.stall_limit, rest)
+        within(self.limits.stall_limit, rest)
             .await
             .map_err(stalled)??;
         let claimed = i32::from_be_bytes(size);
@@ -146,7 +168,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let share = (share as usize).max(1);
         while frame.len() < upto {
             let next = upto.min(frame.len().saturating_add(share));
-            let arrived = timeout(stretch, self.read_to(frame, next, size)).await;
+            let arrived = within(stretch, self.read_to(frame, next, size)).await;
             arrived.map_err(|_| ReadEnd::Stalled { size })??;
         }
         Ok(())

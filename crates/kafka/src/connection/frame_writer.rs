@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 use floe_kafka_codec::Frame;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
-use tokio::time::timeout;
+
+use crate::connection::limits::within;
 
 /// Slices in one write.
 const SLICES_MAX: usize = 64;
@@ -36,7 +37,7 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
     while done < slices.len() {
         let end = slices.len().min(done + SLICES_MAX);
         let parts: Vec<IoSlice<'_>> = slices[done..end].iter().map(|s| IoSlice::new(s)).collect();
-        let wrote = timeout(stall_limit, stream.write_vectored(&parts)).await;
+        let wrote = within(stall_limit, stream.write_vectored(&parts)).await;
         let mut wrote = wrote.map_err(|_| WriteEnd::Slow(stall_limit))??;
         if wrote == 0 {
             return Err(std::io::Error::from(std::io::ErrorKind::WriteZero).into());
@@ -54,7 +55,7 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
             }
         }
     }
-    let flushed = timeout(stall_limit, stream.flush()).await;
+    let flushed = within(stall_limit, stream.flush()).await;
     flushed.map_err(|_| WriteEnd::Slow(stall_limit))??;
     Ok(())
 }

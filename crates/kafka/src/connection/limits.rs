@@ -1,6 +1,22 @@
 //! The limits on memory, time and connections that the gateway enforces on every client.
 
+use std::pin::pin;
 use std::time::Duration;
+
+use futures::future::poll_immediate;
+use tokio::time::error::Elapsed;
+
+/// Like Tokio's `timeout`, but creates a timer only if `operation` has to wait, which most socket operations do not.
+pub(crate) async fn within<T>(
+    limit: Duration,
+    operation: impl Future<Output = T>,
+) -> Result<T, Elapsed> {
+    let mut operation = pin!(operation);
+    if let Some(output) = poll_immediate(operation.as_mut()).await {
+        return Ok(output);
+    }
+    Box::pin(tokio::time::timeout(limit, operation)).await
+}
 
 /// Bounds of one gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

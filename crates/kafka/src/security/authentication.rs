@@ -168,7 +168,7 @@ impl Login {
             slot.mark_active();
         }
         if let Some(exchange) = self.unframed() {
-            return Admission::Answered(self.take_token(cx, exchange, frame).await);
+            return Admission::Answered(Box::pin(self.take_token(cx, exchange, frame)).await);
         }
         let received = match RequestHeader::decode(frame) {
             Ok((header, body)) => RawRequest { header, body },
@@ -195,14 +195,15 @@ impl Login {
             (Stage::Unauthenticated, _) if cx.is_open() || cx.principal.user.is_some() => {
                 Admission::Request(received)
             }
-            (Stage::Unauthenticated, _) => match cx.admits_anonymous(self.deadline).await {
+            (Stage::Unauthenticated, _) => match Box::pin(cx.admits_anonymous(self.deadline)).await
+            {
                 true => Admission::Request(received),
                 false => self.reject(cx, "the cluster requires authentication"),
             },
             (
                 &(Stage::Agreed(exchange) | Stage::Begun(exchange, _)),
                 Some(ApiKey::SaslAuthenticate),
-            ) => Admission::Answered(self.take_request(cx, exchange, &received).await),
+            ) => Admission::Answered(Box::pin(self.take_request(cx, exchange, &received)).await),
             (Stage::Agreed(_) | Stage::Begun(..), _) => {
                 self.stage = Stage::Over;
                 Admission::Answered(illegal_state(cx, &received))

@@ -25,6 +25,7 @@ use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::direct_appends::DirectAppends;
 use super::layout;
 use super::type_config::{
     LogEntry, RaftLogId, RaftMembership, RaftVote, ReplicaLocation, Types, from_raft, invalid_data,
@@ -44,6 +45,7 @@ pub(crate) struct LogStore {
     log: RaftGroupLog,
     /// The disk error that occurred while reading entries for a follower, if any.
     unreadable: Arc<OnceLock<ReadError>>,
+    direct: Arc<DirectAppends>,
 }
 
 impl LogStore {
@@ -51,7 +53,12 @@ impl LogStore {
         Self {
             log,
             unreadable: Arc::default(),
+            direct: Arc::default(),
         }
+    }
+
+    pub(crate) fn direct_appends(&self) -> Arc<DirectAppends> {
+        Arc::clone(&self.direct)
     }
 
     pub(crate) fn log(&self) -> &RaftGroupLog {
@@ -327,6 +334,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
+        self.direct.before_vote()?;
         let (done, saved) = oneshot::channel();
         let done = Box::new(move |result| drop(done.send(result)));
         let vote = layout::encode_vote(vote);
@@ -340,6 +348,9 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        let mut entries: Vec<_> = entries.into_iter().collect();
+        let last = entries.last().map(LogEntry::id);
+        let _storing = self.direct.begin_storing(&mut entries)?;
         let mut next_offset = self.log.next_offset();
         let mut local = Vec::new();
         let entries = entries.into_iter().map(|mut entry| {
@@ -356,7 +367,8 @@ impl RaftLogStorage<Types> for LogStore {
         });
         let entries: Vec<_> = entries.collect::<io::Result<_>>()?;
         let waiting = AppendWaiters { callback, local };
-        if entries.is_empty() {
+        // Without entries, the append below only waits for the direct appends that openraft has just learned of.
+        if entries.is_empty() && self.log.durable_log_id() >= last {
             waiting.complete(Ok(()));
             return Ok(());
         }

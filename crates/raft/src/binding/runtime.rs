@@ -1,7 +1,7 @@
 //! The async runtime given to openraft.
 //!
-//! It is Tokio with two changes: the tasks of a Raft group run as one task, and random numbers come
-//! from the node's generator.
+//! It is Tokio with three changes: the tasks of a Raft group run as one task, the channels are lighter, and random
+//! numbers come from the node's generator.
 
 use std::future::Future;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use openraft_rt_tokio::TokioRuntime;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
+use super::channel::ReplicaChannel;
 use super::group_tasks::{self, TaskFailure, TaskHandle};
 use super::watch::ReplicaWatch;
 
@@ -29,7 +30,7 @@ impl AsyncRuntime for RaftGroupRuntime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> =
         <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = StdRng;
-    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Mpsc = ReplicaChannel;
     type Watch = ReplicaWatch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;

@@ -44,7 +44,7 @@ impl openraft::RaftTypeConfig for Types {
         = openraft::impls::InlineBatch<T>
     where
         T: Send + 'static;
-    type ErrorSource = anyerror::AnyError;
+    type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
 pub(crate) type RaftLogId = LogIdOf<Types>;

@@ -121,6 +121,7 @@ impl RaftGroup {
     /// The vote cannot name a real replica. That replica would consider itself a candidate, and a former leader that
     /// considers itself a candidate never starts another election.
     async fn step_down(&self) -> Result<(), ChangeError> {
+        let _pause = self.replica.pause_direct_appends().await;
         let mut vote = self.replica.raft.metrics().borrow_watched().vote;
         let mut last = self.replica.log.last_log_id().map(to_raft);
         for _ in 0..STEP_DOWN_TRIES {

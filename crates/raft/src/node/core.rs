@@ -12,6 +12,7 @@ use std::time::Duration;
 use floe_env::Env;
 use floe_journal::{Journal, LogKind, StoreStatus};
 use floe_model::{NodeId, RaftGroupId};
+use floe_rpc::Route;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -140,6 +141,13 @@ impl NodeCore {
 
     pub(crate) fn replica(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
         self.replicas.lock().get(&group).cloned()
+    }
+
+    /// The replica that a message is addressed to, if it is open here and the disk id matches.
+    pub(crate) fn addressed_replica(&self, route: &Route) -> Option<Arc<Replica>> {
+        let replica = self.replica(route.group)?;
+        let ours = self.journal.identity().node_uuid == route.to_node_uuid;
+        (ours && replica.spec.replica_id == route.to).then_some(replica)
     }
 
     pub(crate) fn replicas(&self) -> Vec<Arc<Replica>> {

@@ -154,7 +154,10 @@ async fn elect(core: &NodeCore, group: RaftGroupId) {
     let mut role = replica.role.subscribe();
     let before = role.borrow_and_update().epoch;
     tracing::debug!(%group, "starting an election");
-    if let Err(error) = replica.raft.trigger().elect(false).await {
+    let pause = replica.pause_direct_appends().await;
+    let triggered = replica.raft.trigger().elect(false).await;
+    drop(pause);
+    if let Err(error) = triggered {
         tracing::debug!(%group, %error, "cannot start an election");
         return;
     }

@@ -194,6 +194,7 @@ impl NodeCore {
             let founded = store.found(&spec.founders).await;
             founded.map_err(|source| OpenRaftGroupError::Log { group, source })?;
         }
+        let direct = store.direct_appends();
         let raft = Raft::new(spec.replica_id.0, config, network, store, applier);
         let (tasks, raft) = RaftGroupTasks::new(self.env.rng.fork(), raft);
         tasks.start();
@@ -206,6 +207,7 @@ impl NodeCore {
             spec,
             log,
             raft,
+            direct,
             signals,
             acknowledged,
             role: watch::Sender::new(Role::UNKNOWN),
@@ -276,6 +278,8 @@ fn end_of(spec: &RaftGroupSpec, log: &RaftGroupLog) -> Result<LogEnd, OpenRaftGr
 
 /// Ends openraft's tasks of a replica.
 pub(crate) async fn stop_raft(replica: &Replica) {
+    // Another instance of openraft may open the log next.
+    replica.direct.pause().0.keep();
     if let Err(error) = replica.raft.shutdown().await {
         tracing::error!(group = %replica.spec.group, %error, "the Raft replica did not stop cleanly");
     }

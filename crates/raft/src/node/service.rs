@@ -1,52 +1,36 @@
 //! Serves the Raft and liveness requests of other nodes.
 //!
-//! Invariants:
-//! - A message names its target replica and disk. A message for an unknown, deleted or different
-//!   replica is refused and creates nothing.
-//! - Appends reach openraft in the order in which they arrive on the connection.
-//!   [`PeerService::handle`] queues them before it returns its future.
+//! Invariant: a message names its target replica and disk. A message for an unknown, deleted or different replica is
+//! refused and creates nothing.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use floe_journal::{LogKind, StoreStatus};
+use floe_journal::StoreStatus;
 use floe_model::{LeaderEpoch, RaftGroupId};
 use floe_rpc::{
-    AgreeLeaderless, AgreeLeaderlessReply, AppendEntries, AppendOutcome, AppendReply, Beat,
-    BeatReply, ClusterReply, ClusterRequest, Context, Failure, LastLogIds, LastLogIdsReply,
+    AgreeLeaderless, AgreeLeaderlessReply, AppendEntries, AppendReply, Beat, BeatReply,
+    ClusterReply, ClusterRequest, Context, Failure, LastLogIds, LastLogIdsReply,
     LeaderlessQuestion, LeaderlessVerdict, LogEnd, PeerApi, PeerApiRequest, PeerApiResponse,
     PeerIdentity, Route, Serve as _, ServerError, SnapshotChunk, SnapshotReply, TransferLeader,
     TransferReply, VoteReply, VoteRequest,
 };
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::TransferLeaderRequest;
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 
+use super::appending::begin_appends;
 use super::core::NodeCore;
 use super::snapshot_inbox::ChunkOutcome;
-use crate::binding::layout::{self, LayoutError};
-use crate::binding::type_config::{LogEntry, Types, from_raft, to_raft};
+use crate::binding::layout;
+use crate::binding::type_config::{Types, from_raft, to_raft};
 use crate::replica::Replica;
-
-/// The timeout for an append to become durable on this follower. It is shorter than the timeout that the leader applies
-/// to the append request.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// An append counts as replica recovery if it ends more than this many entries before the leader's
-/// commit position.
-const RECOVERY_LAG_ENTRIES: u64 = 64;
 
 /// Serves one connection of one peer.
 #[derive(Clone)]
 pub(crate) struct PeerService {
     core: Arc<NodeCore>,
     peer: PeerIdentity,
-}
-
-/// An append that was either refused or queued in openraft.
-enum AppendAttempt {
-    Refused(AppendOutcome),
-    Queued(BoxFuture<'static, AppendOutcome>),
 }
 
 impl PeerService {
@@ -62,108 +46,22 @@ impl PeerService {
     ) -> BoxFuture<'static, Result<PeerApiResponse, ServerError>> {
         match request {
             PeerApiRequest::Append { requests } => {
-                let replies = self.begin_appends(requests);
-                async move { Ok(PeerApiResponse::Append(replies.await)) }.boxed()
+                let replies = begin_appends(&self.core, self.peer.node_id, requests);
+                replies
+                    .map(|replies| Ok(PeerApiResponse::Append(replies)))
+                    .boxed()
             }
             request => self.clone().serve().serve(context, request).boxed(),
         }
     }
 
-    fn begin_appends(&self, requests: Vec<AppendEntries>) -> BoxFuture<'static, Vec<AppendReply>> {
-        let begin = |request: AppendEntries| (request.route.group, self.begin_append(request));
-        let attempts: Vec<_> = requests.into_iter().map(begin).collect();
-        let replies = async move {
-            // One deadline covers the whole call, so that a stuck group cannot delay the other
-            // replies for long.
-            let mut deadline = std::pin::pin!(tokio::time::sleep(APPEND_TIMEOUT));
-            let mut replies = Vec::with_capacity(attempts.len());
-            // All appends are already queued in openraft, so awaiting them in sequence delays none
-            // of them.
-            for (group, attempt) in attempts {
-                let outcome = match attempt {
-                    AppendAttempt::Refused(outcome) => outcome,
-                    AppendAttempt::Queued(outcome) => tokio::select! {
-                        biased;
-                        outcome = outcome => outcome,
-                        () = &mut deadline => AppendOutcome::Busy,
-                    },
-                };
-                replies.push(AppendReply { group, outcome });
-            }
-            replies
-        };
-        replies.boxed()
-    }
-
-    fn begin_append(&self, mut request: AppendEntries) -> AppendAttempt {
-        let Some(replica) = self.replica(&request.route) else {
-            return AppendAttempt::Refused(AppendOutcome::UnknownReplica);
-        };
-        if replica.signals.is_damaged() {
-            return AppendAttempt::Refused(AppendOutcome::Damaged);
-        }
-        let (group, sender) = (replica.spec.group, self.peer.node_id);
-        if !self.core.liveness.lock().may_accept_from(group, sender) {
-            return AppendAttempt::Refused(AppendOutcome::Busy);
-        }
-        // When the store has no capacity, drop the entries but still process the term and commit
-        // position. Entries that waited inside openraft would fill the memory.
-        let left_out = !request.entries.is_empty() && !self.has_capacity(&replica, &request);
-        if left_out {
-            request.entries.clear();
-        }
-        let Ok(request) = append_request(request) else {
-            return AppendAttempt::Refused(AppendOutcome::Stopped);
-        };
-        let append = async move {
-            let answer = replica.raft.append_entries(request).await;
-            if let Ok(answer) = &answer
-                && !matches!(answer, AppendEntriesResponse::HigherVote(_))
-            {
-                replica.signals.note_led();
-            }
-            match answer {
-                Ok(AppendEntriesResponse::Success) if left_out => AppendOutcome::Busy,
-                Ok(AppendEntriesResponse::Success) => AppendOutcome::Appended,
-                Ok(AppendEntriesResponse::PartialSuccess(upto)) => {
-                    AppendOutcome::AppendedUpto(upto.as_ref().map(from_raft))
-                }
-                Ok(AppendEntriesResponse::Conflict) => AppendOutcome::Conflict,
-                Ok(AppendEntriesResponse::HigherVote(vote)) => {
-                    AppendOutcome::HigherVote(layout::encode_vote(&vote).into())
-                }
-                Err(_) => AppendOutcome::Stopped,
-            }
-        };
-        queue_now(append.boxed()).map_or_else(AppendAttempt::Refused, AppendAttempt::Queued)
-    }
-
-    fn has_capacity(&self, replica: &Replica, request: &AppendEntries) -> bool {
-        let (log, size_bytes) = (&replica.log, request.size_bytes() as u64);
-        if log.kind() != LogKind::Data {
-            return true;
-        }
-        if matches!(*self.core.store_status.borrow(), StoreStatus::Full { .. }) {
-            return log.has_room_for_sent(size_bytes);
-        }
-        let end = request.entries.last().map_or(0, |entry| entry.0.index.0);
-        let is_recovery = request
-            .commit
-            .is_some_and(|commit| commit.index.0 > end + RECOVERY_LAG_ENTRIES);
-        log.keeps_up_with_sent(is_recovery)
-    }
-
-    /// The replica that a message is addressed to, if it is open here and the disk id matches.
-    fn replica(&self, route: &Route) -> Option<Arc<Replica>> {
-        let replica = self.core.replica(route.group)?;
-        let ours = self.core.journal.identity().node_uuid == route.to_node_uuid;
-        (ours && replica.spec.replica_id == route.to).then_some(replica)
-    }
-
     /// The replica that `route` addresses, if that replica may vote for the requesting peer. The replica must be
     /// running and, after a restart, its peers must have checked that its log has lost no data.
     fn voter(&self, route: &Route) -> Result<Arc<Replica>, VoteReply> {
-        let replica = self.replica(route).ok_or(VoteReply::UnknownReplica)?;
+        let replica = self
+            .core
+            .addressed_replica(route)
+            .ok_or(VoteReply::UnknownReplica)?;
         let checked = self
             .core
             .liveness
@@ -195,6 +93,7 @@ impl PeerService {
         // Setting `leadership_transfer` makes openraft ignore the current leader's lease, which lasts a day. Raft's
         // checks of the candidate's log and term still apply.
         vote_request.leadership_transfer = request.leadership_transfer || passes;
+        let _pause = replica.pause_direct_appends().await;
         let decision = if pre_vote {
             replica.raft.pre_vote(vote_request).await
         } else {
@@ -246,7 +145,7 @@ impl PeerService {
     }
 
     async fn take_snapshot(&self, chunk: SnapshotChunk) -> SnapshotReply {
-        let Some(replica) = self.replica(&chunk.route) else {
+        let Some(replica) = self.core.addressed_replica(&chunk.route) else {
             return SnapshotReply::UnknownReplica;
         };
         let (group, sender) = (chunk.route.group, self.peer.node_id);
@@ -277,7 +176,9 @@ impl PeerService {
         };
         let snapshot = SnapshotOf::<Types, bytes::Bytes> { meta, snapshot };
         let term = vote.leader_id.term;
-        let Ok(response) = replica.raft.install_full_snapshot(vote, snapshot).await else {
+        let pause = replica.pause_direct_appends().await;
+        let install = replica.raft.install_full_snapshot(vote, snapshot);
+        let Ok(response) = pause.until(install).await else {
             return SnapshotReply::Failed;
         };
         // If the local log already has the snapshot's entries, openraft accepts the snapshot at once, even if those
@@ -291,32 +192,9 @@ impl PeerService {
     }
 }
 
-/// Polls `append` once, so that the message is in openraft's queue when this returns. The queue
-/// preserves arrival order even when it is full.
-fn queue_now(
-    mut append: BoxFuture<'static, AppendOutcome>,
-) -> Result<BoxFuture<'static, AppendOutcome>, AppendOutcome> {
-    match tokio::task::unconstrained(&mut append).now_or_never() {
-        Some(outcome) => Err(outcome),
-        None => Ok(append),
-    }
-}
-
-fn append_request(request: AppendEntries) -> Result<AppendEntriesRequest<Types>, LayoutError> {
-    let entries = request.entries.into_iter();
-    Ok(AppendEntriesRequest {
-        vote: layout::decode_vote(&request.vote)?,
-        prev_log_id: request.prev.map(to_raft),
-        leader_commit: request.commit.map(to_raft),
-        entries: entries
-            .map(|entry| LogEntry::from_entry(entry.0))
-            .collect::<Result<_, _>>()?,
-    })
-}
-
 impl PeerApi for PeerService {
     async fn append(self, _: Context, requests: Vec<AppendEntries>) -> Vec<AppendReply> {
-        self.begin_appends(requests).await
+        begin_appends(&self.core, self.peer.node_id, requests).await
     }
 
     async fn vote(self, _: Context, request: VoteRequest) -> VoteReply {
@@ -336,6 +214,7 @@ impl PeerApi for PeerService {
         };
         let last_log_id = request.last_log_id.map(to_raft);
         let request = TransferLeaderRequest::new(vote, request.route.to.0, last_log_id);
+        let _pause = replica.pause_direct_appends().await;
         match replica.raft.handle_transfer_leader(request).await {
             Ok(Ok(())) => TransferReply::Accepted,
             Ok(Err(_)) | Err(_) => TransferReply::Refused,

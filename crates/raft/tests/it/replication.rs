@@ -258,7 +258,7 @@ async fn trim(group: &RaftGroup) {
     until("the log to be trimmed", || group.log().log_start()).await;
 }
 
-fn batch(value_bytes: usize) -> StampedBatch {
+pub(crate) fn batch(value_bytes: usize) -> StampedBatch {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push(&Record {
         timestamp_ms: 1,

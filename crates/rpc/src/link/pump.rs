@@ -1,6 +1,6 @@
 //! Batches the appends of all Raft groups for one peer into few RPC calls.
 //!
-//! Batching needs no timer. While the allowed number of calls is in flight, appends accumulate, and the next call
+//! Batching needs no timer. A call starts after the tasks that are ready have run and queued their appends. While the allowed number of calls is in flight, appends accumulate, and the next call
 //! carries them all. A call that has reached its size limit (a full call) gains nothing by waiting, so full calls
 //! have a higher in-flight limit, which keeps a link with a long round-trip time busy. That limit increases while
 //! full calls complete quickly, and decreases otherwise.
@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_env::Clock;
+use floe_env::{Clock, yield_to_ready_tasks};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
@@ -141,6 +141,10 @@ impl Pump {
             };
             let may_send = calls.len() < calls_max.max(1) && !self.gathered.is_empty();
             let may_gather = !self.is_call_full();
+            let ready = async {
+                yield_to_ready_tasks().await;
+                self.connection.ready().await
+            };
             tokio::select! {
                 // The calls in flight are polled before the other branches. This also ensures that the calls start
                 // in the order in which they were created.
@@ -150,7 +154,7 @@ impl Pump {
                         self.adjust_window(sent_at, has_appended);
                     }
                 }
-                ready = self.connection.ready(), if may_send => match ready {
+                ready = ready, if may_send => match ready {
                     Ok(stub) => {
                         self.gather_queued();
                         let is_full = self.is_call_full();

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - A frame that exceeds the limit is rejected before its body is read or written.
-//! - The read buffer grows at most [`GROWTH_BYTES`] beyond the received data, whatever length is
-//!   announced.
+//! - The read buffer grows by at most [`GROWTH_BYTES`] or [`GROWTH_FACTOR`] times the received data, whatever
+//!   length is announced.
 
 use std::io;
 
@@ -14,6 +14,7 @@ use crate::wire::WireError;
 
 const LENGTH_BYTES: usize = 4;
 const GROWTH_BYTES: usize = 256 << 10;
+const GROWTH_FACTOR: usize = 16;
 /// An empty write buffer larger than this is freed.
 const KEPT_BYTES: usize = 4 << 20;
 
@@ -98,7 +99,10 @@ pub(crate) fn take(
     }
     let missing = (LENGTH_BYTES + size_bytes).saturating_sub(arrived.len());
     if missing > 0 {
-        arrived.reserve(missing.min(GROWTH_BYTES));
+        // Growing copies the buffer, so grow it only when it is full, and in large steps.
+        if arrived.len() == arrived.capacity() || missing <= GROWTH_BYTES {
+            arrived.reserve(missing.min(GROWTH_BYTES.max(GROWTH_FACTOR * arrived.len())));
+        }
         return Ok(None);
     }
     arrived.advance(LENGTH_BYTES);

@@ -15,6 +15,7 @@ use std::future::ready;
 use std::pin::Pin;
 use std::time::Duration;
 
+use floe_env::timer_deadline;
 use floe_journal::{LogKind, ReadError};
 use floe_model::{LogId, LogIndex, Term};
 use floe_record::Entry;
@@ -82,9 +83,11 @@ pub(super) struct Appends<S: Stream> {
     in_flight: FuturesOrdered<BoxFuture<'static, Reply>>,
     link: Option<PeerLink>,
     open: bool,
-    /// A delayed append that has no entries and only advances the commit position, with the timer at which it is sent.
-    /// If new entries are sent first, they carry the commit position instead.
-    commit: Option<(Append, Pin<Box<Sleep>>)>,
+    /// A delayed append that has no entries and only advances the commit position. If new entries are sent first, they
+    /// carry the commit position instead.
+    commit: Option<Append>,
+    /// Expires when `commit` is due. It is reused, because postponing a timer is much cheaper than creating one.
+    commit_due: Pin<Box<Sleep>>,
     commit_delay: CommitDelay,
     reading: Option<AppendRead>,
     growth: LogGrowth,
@@ -102,6 +105,7 @@ where
             link: None,
             open: true,
             commit: None,
+            commit_due: Box::pin(tokio::time::sleep(Duration::ZERO)),
             commit_delay: CommitDelay::default(),
             reading: None,
             growth: LogGrowth::default(),
@@ -134,8 +138,8 @@ where
                     Some(Err(error)) => return Some(Err(unreachable(&error))),
                     None => self.recheck_throttle(client),
                 },
-                () = due(&mut self.commit), if self.commit.is_some() => {
-                    if let Some((commit, _)) = self.commit.take() {
+                () = &mut self.commit_due, if self.commit.is_some() => {
+                    if let Some(commit) = self.commit.take() {
                         self.send(client, &link, commit);
                     }
                 }
@@ -165,7 +169,8 @@ where
         let Some(last) = request.entries.last().map(LogEntry::id) else {
             if client.store.log().kind() == LogKind::Data && !is_alone {
                 let left = self.commit_delay.left(client.clock.now());
-                self.commit = Some((append, Box::pin(tokio::time::sleep(left))));
+                self.commit_due.as_mut().reset(timer_deadline(left));
+                self.commit = Some(append);
             } else {
                 self.send(client, link, append);
             }
@@ -291,12 +296,5 @@ async fn chunk_of(reading: &mut Option<AppendRead>) -> Option<Result<Chunk, Read
             chunk = chunk => Some(chunk),
             () = recheck => None,
         },
-    }
-}
-
-async fn due<T>(waiting: &mut Option<(T, Pin<Box<Sleep>>)>) {
-    match waiting {
-        Some((_, until)) => until.await,
-        None => std::future::pending().await,
     }
 }

@@ -1,0 +1,73 @@
+//! Appends to a partition segment without filling the page cache.
+//!
+//! Consumers never read a follower's segments. Caching them would cost more CPU time than the writes themselves, and
+//! would evict the segments that consumers do read.
+//!
+//! Invariant: the file's content is the same as after a buffered write. Direct I/O needs whole blocks, so the partial
+//! blocks at both ends go through the page cache, and no block is written both ways.
+
+use std::io::{self, IoSlice};
+
+use floe_env::{OpenMode, Vfs};
+
+use crate::segment::cache::CachedSegment;
+use crate::wal::aligned_buffer::AlignedBuffer;
+use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
+
+/// The buffer for direct writes. It remembers if the file system does not support them.
+#[derive(Default)]
+pub(crate) struct DirectWriter {
+    buffer: AlignedBuffer,
+    is_unsupported: bool,
+}
+
+impl DirectWriter {
+    /// Writes `slices`, which cover at least two blocks, at byte `at` of a segment. Returns `false`, and writes
+    /// nothing, if the file system does not support direct I/O. The bytes are durable only after a sync.
+    pub(crate) fn write(
+        &mut self,
+        vfs: &dyn Vfs,
+        segment: &CachedSegment,
+        slices: &[IoSlice<'_>],
+        at: u64,
+    ) -> io::Result<bool> {
+        if self.is_unsupported {
+            return Ok(false);
+        }
+        let mode = OpenMode {
+            direct: true,
+            ..OpenMode::WRITE
+        };
+        let direct = match vfs.open(&segment.path, mode) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                self.is_unsupported = true;
+                return Ok(false);
+            }
+            opened => opened?,
+        };
+        // The buffer starts at the block that contains `at`, so positions in it are aligned like those in the file.
+        let start = (at % JOURNAL_BLOCK_BYTES as u64) as usize;
+        let end = start + slices.iter().map(|slice| slice.len()).sum::<usize>();
+        self.buffer.prepare(end);
+        self.buffer.pad_to(start);
+        for slice in slices {
+            self.buffer.tail().extend_from_slice(slice);
+        }
+        let (bytes, base) = (self.buffer.as_slice(), at - start as u64);
+        let from = start.next_multiple_of(JOURNAL_BLOCK_BYTES);
+        let to = end - end % JOURNAL_BLOCK_BYTES;
+        if start < from {
+            segment.file.write_at(&bytes[start..from], at)?;
+        }
+        direct.write_at(&bytes[from..to], base + from as u64)?;
+        if to < end {
+            segment.file.write_at(&bytes[to..], base + to as u64)?;
+        }
+        Ok(true)
+    }
+
+    /// Frees the buffer.
+    pub(crate) fn release(&mut self) {
+        self.buffer = AlignedBuffer::default();
+    }
+}

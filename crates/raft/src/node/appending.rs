@@ -1,0 +1,211 @@
+//! Handles the appends that a follower receives from the leaders on another node.
+//!
+//! Invariant: appends reach the journal or openraft in the order in which they arrive on the connection, because
+//! [`begin_appends`] queues them before it returns its future.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_journal::{LogKind, StoreStatus};
+use floe_model::NodeId;
+use floe_rpc::{AppendEntries, AppendOutcome, AppendReply, WireEntry};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, OptionFuture, join};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use tokio::sync::oneshot;
+
+use super::core::NodeCore;
+use crate::binding::direct_appends::{AppendHeader, DirectState};
+use crate::binding::layout::{self, LayoutError};
+use crate::binding::type_config::{LogEntry, Types, from_raft, to_raft};
+use crate::replica::Replica;
+
+/// The timeout for an append to become durable on this follower. It is shorter than the timeout that the leader applies
+/// to the append request.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// An append counts as replica recovery if it ends more than this many entries before the leader's
+/// commit position.
+const RECOVERY_LAG_ENTRIES: u64 = 64;
+
+/// The state of an append after it has arrived.
+enum AppendAttempt {
+    Answered(AppendOutcome),
+    /// The entries went straight to the journal. The sender is dropped if the journal refused them.
+    Direct(oneshot::Receiver<AppendOutcome>),
+    Queued(BoxFuture<'static, AppendOutcome>),
+}
+
+impl AppendAttempt {
+    async fn outcome(self) -> AppendOutcome {
+        match self {
+            Self::Answered(outcome) => outcome,
+            Self::Direct(outcome) => outcome.await.unwrap_or(AppendOutcome::Busy),
+            Self::Queued(outcome) => outcome.await,
+        }
+    }
+}
+
+/// Starts the appends of one call from the node `sender`, and returns a future for their replies.
+pub(super) fn begin_appends(
+    core: &NodeCore,
+    sender: NodeId,
+    requests: Vec<AppendEntries>,
+) -> impl Future<Output = Vec<AppendReply>> + Send + use<> {
+    let now = core.now();
+    let begin = |request: AppendEntries| (request.route.group, begin(core, sender, request, now));
+    let attempts: Vec<_> = requests.into_iter().map(begin).collect();
+    async move {
+        // One deadline covers the whole call, so that a stuck group cannot delay the other replies for long.
+        let mut deadline = std::pin::pin!(tokio::time::sleep(APPEND_TIMEOUT));
+        let mut replies = Vec::with_capacity(attempts.len());
+        // All appends are already queued, so awaiting them in sequence delays none of them.
+        for (group, attempt) in attempts {
+            // Without `unconstrained`, a yield for fairness would count as a timeout once the deadline has passed.
+            let outcome = tokio::select! {
+                biased;
+                outcome = tokio::task::unconstrained(attempt.outcome()) => outcome,
+                () = &mut deadline => AppendOutcome::Busy,
+            };
+            replies.push(AppendReply { group, outcome });
+        }
+        replies
+    }
+}
+
+fn begin(
+    core: &NodeCore,
+    sender: NodeId,
+    mut request: AppendEntries,
+    now: Duration,
+) -> AppendAttempt {
+    let Some(replica) = core.addressed_replica(&request.route) else {
+        return AppendAttempt::Answered(AppendOutcome::UnknownReplica);
+    };
+    if replica.signals.is_damaged() {
+        return AppendAttempt::Answered(AppendOutcome::Damaged);
+    }
+    let group = request.route.group;
+    if !core.liveness.lock().may_accept_from(group, sender) {
+        return AppendAttempt::Answered(AppendOutcome::Busy);
+    }
+    // When the store has no capacity, drop the entries but still process the term and commit
+    // position. Entries that waited inside openraft would fill the memory.
+    let left_out = !request.entries.is_empty() && !has_capacity(core, &replica, &request);
+    if left_out {
+        request.entries.clear();
+    }
+    let Ok(vote) = layout::decode_vote(&request.vote) else {
+        return AppendAttempt::Answered(AppendOutcome::Stopped);
+    };
+    let header = AppendHeader {
+        vote,
+        prev: request.prev,
+        commit: request.commit,
+    };
+    let mut direct = replica.direct.lock();
+    let entries = request.entries.iter().map(|entry| &entry.0);
+    if replica.may_append_directly() && direct.allows(&replica.log, &header, entries) {
+        return append_directly(&replica, &mut direct, &header, request.entries, now);
+    }
+    match openraft_request(&header, request.entries) {
+        Ok(request) => queue(Arc::clone(&replica), &mut direct, request, left_out),
+        Err(_) => AppendAttempt::Answered(AppendOutcome::Stopped),
+    }
+}
+
+fn append_directly(
+    replica: &Replica,
+    direct: &mut DirectState,
+    header: &AppendHeader,
+    entries: Vec<WireEntry>,
+    now: Duration,
+) -> AppendAttempt {
+    let (answer, outcome) = oneshot::channel();
+    let done = Box::new(move |synced: Result<_, _>| {
+        // The leader may have stopped waiting.
+        drop(answer.send(match synced {
+            Ok(_) => AppendOutcome::Appended,
+            Err(_) => AppendOutcome::Stopped,
+        }));
+    });
+    let entries = entries.into_iter().map(|entry| entry.0).collect();
+    if let Some(report) = direct.append(&replica.log, header, entries, done, now) {
+        // The first poll queues the report. If openraft's queue is full, a later report covers the same entries.
+        let reported = Box::pin(replica.raft.append_entries(report));
+        drop(tokio::task::unconstrained(reported).now_or_never());
+    }
+    AppendAttempt::Direct(outcome)
+}
+
+/// Queues an append in openraft. `left_out` says that its entries were dropped for lack of capacity.
+fn queue(
+    replica: Arc<Replica>,
+    direct: &mut DirectState,
+    request: AppendEntriesRequest<Types>,
+    left_out: bool,
+) -> AppendAttempt {
+    let (generation, report) = direct.begin_queued(request.vote);
+    let raft = replica.raft.clone();
+    let mut answer = Box::pin(async move {
+        let reported = OptionFuture::from(report.map(|report| raft.append_entries(report)));
+        join(reported, raft.append_entries(request)).await.1
+    });
+    // The first poll puts both messages into openraft's queue, which preserves their order even when it is full.
+    let early = tokio::task::unconstrained(&mut answer).now_or_never();
+    AppendAttempt::Queued(Box::pin(async move {
+        let answer = match early {
+            Some(answer) => answer,
+            None => answer.await,
+        };
+        if let Ok(answer) = &answer
+            && !matches!(answer, AppendEntriesResponse::HigherVote(_))
+        {
+            replica.signals.note_led();
+        }
+        match answer {
+            Ok(AppendEntriesResponse::Success) if left_out => AppendOutcome::Busy,
+            Ok(AppendEntriesResponse::Success) => {
+                replica.direct.lock().accept(generation);
+                AppendOutcome::Appended
+            }
+            Ok(AppendEntriesResponse::PartialSuccess(upto)) => {
+                AppendOutcome::AppendedUpto(upto.as_ref().map(from_raft))
+            }
+            Ok(AppendEntriesResponse::Conflict) => AppendOutcome::Conflict,
+            Ok(AppendEntriesResponse::HigherVote(vote)) => {
+                AppendOutcome::HigherVote(layout::encode_vote(&vote).into())
+            }
+            Err(_) => AppendOutcome::Stopped,
+        }
+    }))
+}
+
+fn has_capacity(core: &NodeCore, replica: &Replica, request: &AppendEntries) -> bool {
+    let log = &replica.log;
+    if log.kind() != LogKind::Data {
+        return true;
+    }
+    if matches!(*core.store_status.borrow(), StoreStatus::Full { .. }) {
+        return log.has_space_for_replicated(request.size_bytes() as u64);
+    }
+    let end = request.entries.last().map_or(0, |entry| entry.0.index.0);
+    let is_recovery = request
+        .commit
+        .is_some_and(|commit| commit.index.0 > end + RECOVERY_LAG_ENTRIES);
+    log.has_memory_for_replicated(is_recovery)
+}
+
+fn openraft_request(
+    header: &AppendHeader,
+    entries: Vec<WireEntry>,
+) -> Result<AppendEntriesRequest<Types>, LayoutError> {
+    let entries = entries.into_iter();
+    Ok(AppendEntriesRequest {
+        vote: header.vote,
+        prev_log_id: header.prev.map(to_raft),
+        leader_commit: header.commit.map(to_raft),
+        entries: entries
+            .map(|entry| LogEntry::from_entry(entry.0))
+            .collect::<Result<_, _>>()?,
+    })
+}
