@@ -133,7 +133,7 @@ fn another_version_of_the_protocol_is_refused_by_node_and_client() {
         }
     });
     let output = floe(&addr, &["topic", "list", "--timeout", "5s"], b"");
-    refused(&output, 1, &["version 999", "floe --version"]);
+    refused(&output, 1, &["got 999", "floe --version"]);
     assert!(stdout(&node.floe(&["topic", "list"], b"")).contains('t'));
 }
 

@@ -251,7 +251,8 @@ mod tests {
         let (sender, mut receiver) = ReplicaChannel::channel(1);
         let weak = sender.downgrade();
         sender.send(1).await.unwrap();
-        let reading = tokio::spawn(async move { (receiver.recv().await, receiver.recv().await) });
+        let reading = floe_env::Spawn::real()
+            .task(async move { (receiver.recv().await, receiver.recv().await) });
         tokio::task::yield_now().await;
         drop(weak.upgrade().unwrap());
         drop(sender);
@@ -260,7 +261,7 @@ mod tests {
 
         let (sender, receiver) = ReplicaChannel::channel(1);
         sender.send(1).await.unwrap();
-        let sending = tokio::spawn(async move { sender.send(2).await.is_err() });
+        let sending = floe_env::Spawn::real().task(async move { sender.send(2).await.is_err() });
         tokio::task::yield_now().await;
         drop(receiver);
         assert!(sending.await.unwrap());
