@@ -105,6 +105,7 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
         // Zero means unknown.
         disk_size_bytes: vfs.size_bytes(dir).unwrap_or(0),
         disk_free_bytes: vfs.available_bytes(dir).unwrap_or(0),
+        is_disk_full: core.has_full_disk(core.config.node_id),
         is_fit: fitness == Fitness::Fit,
         is_fallback_controller: fitness.is_fallback_controller(),
         running_ms: u64::try_from(running.as_millis()).unwrap_or(u64::MAX),

@@ -90,7 +90,7 @@ async fn a_topic_with_one_replica_is_reported_while_there_are_nodes_for_more() {
         topic_id: None,
     };
     broker.create_topic(single).await.unwrap();
-    let few = ["drafts has replication factor 1"];
+    let few = ["topic 'drafts' has replication factor 1"];
     found(&broker, "few_replicas", Severity::Warning, &few).await;
     cluster.stop().await;
 }
@@ -155,7 +155,7 @@ async fn a_topic_with_records_from_the_future_is_named() {
     });
     let placed = produce(&broker, key, builder.build()).await;
     assert_eq!(placed.unwrap(), Offset(1));
-    let ahead = ["orders has records with timestamps in the future"];
+    let ahead = ["topic 'orders' has records with timestamps in the future"];
     found(&broker, "dated_ahead", Severity::Warning, &ahead).await;
     cluster.stop().await;
 }

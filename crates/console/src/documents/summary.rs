@@ -155,7 +155,10 @@ fn silence(unreachable: &[NodeId], states: &[NodeState]) -> String {
 /// Adds a final period, and capitalizes the first word unless it could be a name.
 fn sentence(what: &str) -> String {
     let first_word = what.split(' ').next().unwrap_or_default();
-    if !["a", "an", "no", "node", "nodes", "one", "the"].contains(&first_word) {
+    let words = [
+        "a", "an", "no", "node", "nodes", "one", "the", "topic", "topics",
+    ];
+    if !words.contains(&first_word) {
         return format!("{what}.");
     }
     let mut letters = what.chars();

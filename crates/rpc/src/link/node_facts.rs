@@ -26,6 +26,8 @@ pub struct NodeFacts {
     pub disk_size_bytes: u64,
     /// The free space on that file system.
     pub disk_free_bytes: u64,
+    /// Whether the free space is below the node's `storage.disk_reserve`.
+    pub is_disk_full: bool,
     /// Whether the node is fit to lead: it accepts writes and is not being drained or stopped.
     pub is_fit: bool,
     /// Whether the node can be the controller although it is not fit to lead partitions, because its disk is full or
@@ -67,6 +69,7 @@ const IS_UPGRADE_MANUAL: u16 = 9;
 const PEER_GUARD: u16 = 10;
 const IS_FALLBACK_CONTROLLER: u16 = 11;
 const CONSOLE_RECORD: u16 = 20;
+const IS_DISK_FULL: u16 = 21;
 
 /// Longest text in a field, bytes.
 const TEXT_BYTES_MAX: usize = 256;
@@ -82,6 +85,7 @@ impl NodeFacts {
             (WALL_MS, self.wall_ms.cast_unsigned()),
             (DISK_SIZE_BYTES, self.disk_size_bytes),
             (DISK_FREE_BYTES, self.disk_free_bytes),
+            (IS_DISK_FULL, u64::from(self.is_disk_full)),
             (IS_FIT, u64::from(self.is_fit)),
             (
                 IS_FALLBACK_CONTROLLER,
@@ -140,6 +144,7 @@ impl NodeFacts {
                 WALL_MS => found.wall_ms = value.cast_signed(),
                 DISK_SIZE_BYTES => found.disk_size_bytes = value,
                 DISK_FREE_BYTES => found.disk_free_bytes = value,
+                IS_DISK_FULL => found.is_disk_full = value != 0,
                 IS_FIT => found.is_fit = value != 0,
                 IS_FALLBACK_CONTROLLER => found.is_fallback_controller = value != 0,
                 RUNNING_MS => found.running_ms = value,
@@ -183,6 +188,7 @@ mod tests {
             wall_ms: -5,
             disk_size_bytes: 1 << 40,
             disk_free_bytes: 7,
+            is_disk_full: true,
             is_fit: true,
             is_fallback_controller: true,
             running_ms: 60_000,

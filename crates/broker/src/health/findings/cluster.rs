@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_metadata::State;
+use floe_metadata::{DesiredNodeState, State};
 use floe_model::NodeId;
 use floe_raft::RaftGroup;
 
@@ -35,17 +35,46 @@ impl MetadataVotes {
 
 pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
     let mut findings = Vec::new();
-    findings.extend(check_metadata(core, state));
+    let metadata = check_metadata(core, state);
+    let has_controller = !matches!(metadata, Some(Finding::WithoutController(_)));
+    findings.extend(metadata);
     let nodes = state.nodes().map(|node| node.registration.node_id);
     let unreachable: Vec<_> = nodes.filter(|&node| !core.is_running(node)).collect();
     if !unreachable.is_empty() {
-        findings.push(Finding::NodesUnreachable(unreachable));
+        let mut candidates = unreachable.iter().copied();
+        let removable = candidates.find(|&node| has_controller && can_remove(core, state, node));
+        findings.push(Finding::NodesUnreachable {
+            nodes: unreachable,
+            removable,
+        });
     }
     let links = core.broken_links().into_iter();
     findings.extend(links.map(|(one, other)| Finding::LinkDown(one, other)));
     findings.extend(check_topics(state));
     findings.extend(check_builds(core, state));
     findings
+}
+
+/// Whether every replica on the unreachable node `lost` can be moved to another node. Disk space is not considered.
+fn can_remove(core: &Core, state: &State, lost: NodeId) -> bool {
+    let stays = |&node: &NodeId| {
+        core.is_running(node) && matches!(state.desired_state(node), DesiredNodeState::Stay)
+    };
+    let nodes = state.nodes().map(|node| node.registration.node_id);
+    let staying: Vec<_> = nodes.filter(stays).collect();
+    state.replica_sets().all(|set| {
+        let replicas: Vec<_> = set.replicas.iter().map(|one| one.node_id).collect();
+        !replicas.contains(&lost) || can_replace(&replicas, lost, &staying)
+    })
+}
+
+/// Whether a Raft group can replace its replica on `lost`: the other replicas must be running and form a majority,
+/// and another node must be available.
+pub(super) fn can_replace(replicas: &[NodeId], lost: NodeId, staying: &[NodeId]) -> bool {
+    let mut others = replicas.iter().filter(|&&node| node != lost);
+    replicas.len() >= REPLICAS_SAFE as usize
+        && staying.len() >= replicas.len()
+        && others.all(|node| staying.contains(node))
 }
 
 fn check_metadata(core: &Core, state: &State) -> Option<Finding> {

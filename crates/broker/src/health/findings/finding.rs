@@ -78,7 +78,12 @@ pub(crate) enum Finding {
     /// The metadata quorum has an unreachable voter, or too few voters to tolerate a failure.
     MetadataAtRisk(MetadataVotes),
     /// Unreachable nodes.
-    NodesUnreachable(Vec<NodeId>),
+    NodesUnreachable {
+        /// The nodes.
+        nodes: Vec<NodeId>,
+        /// One of them whose replicas can all be moved to other nodes, so that it can be removed.
+        removable: Option<NodeId>,
+    },
     /// Topics that tolerate no failure, although the cluster has enough nodes for more replicas.
     FewReplicas {
         /// The topics.
@@ -193,7 +198,7 @@ impl Finding {
             | Self::PeerUnencrypted(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)
-            | Self::NodesUnreachable(_)
+            | Self::NodesUnreachable { .. }
             | Self::FewReplicas { .. }
             | Self::DiskFull { leads: false, .. }
             | Self::JournalFull { leads: false, .. }
@@ -227,7 +232,7 @@ impl Finding {
             Self::AtRisk(_) => "at_risk",
             Self::ReplicasMissing(_) => "replicas_missing",
             Self::MetadataAtRisk(_) => "metadata_at_risk",
-            Self::NodesUnreachable(_) => "nodes_silent",
+            Self::NodesUnreachable { .. } => "nodes_silent",
             Self::FewReplicas { .. } => "few_replicas",
             Self::StoreFailed(_) => "store_failed",
             Self::DiskHangs(_) => "disk_hangs",
@@ -275,7 +280,7 @@ impl Finding {
             | Self::AtRisk(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)
-            | Self::NodesUnreachable(_)
+            | Self::NodesUnreachable { .. }
             | Self::FewReplicas { .. }
             | Self::DatedAhead(_)
             | Self::OldBuilds { .. } => None,
@@ -313,6 +318,8 @@ pub(crate) struct Reason {
     pub(crate) incomplete: Vec<NodeId>,
     /// Running nodes whose replica lags or cannot be reached by the leader.
     pub(crate) lagging: Vec<NodeId>,
+    /// Those of the `incomplete` and `lagging` nodes whose disk is full, so that their replica cannot catch up.
+    pub(crate) disk_full: Vec<NodeId>,
 }
 
 impl Reason {
@@ -355,6 +362,15 @@ impl Names {
             [only] => only,
             _ => any,
         }
+    }
+
+    /// Formats the list as topic names: `topic 'a'`, or `topics 'a' and 'b'`.
+    pub(super) fn as_topics(&self) -> String {
+        let quoted = Self {
+            first: self.first.iter().map(|name| format!("'{name}'")).collect(),
+            count: self.count,
+        };
+        format!("{} {quoted}", self.choose("topic", "topics"))
     }
 
     /// `one` for a single name, else `many`.

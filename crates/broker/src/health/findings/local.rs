@@ -157,6 +157,16 @@ pub(crate) struct DiskUse {
 }
 
 impl Core {
+    /// Whether the disk of `node` is full. For a peer, this is the state that it last reported.
+    pub(crate) fn has_full_disk(&self, node: NodeId) -> bool {
+        if node != self.config.node_id {
+            let heard = self.cluster.peer_facts.get(node);
+            return heard.is_some_and(|heard| heard.facts.is_disk_full);
+        }
+        let status = self.journal.status().borrow().clone();
+        matches!(status, StoreStatus::Full { disk: true, .. })
+    }
+
     pub(crate) fn disk_use(&self) -> DiskUse {
         let (vfs, dir) = (&self.env.vfs, &self.config.data_dir);
         DiskUse {

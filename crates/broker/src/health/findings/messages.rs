@@ -6,6 +6,9 @@ use super::finding::{Finding, MetadataVotes, Names, Reason, Shortage, choose, li
 use crate::core::{ClockDifference, UnresolvedName};
 use crate::lifecycle::seeds::AwaitedSeed;
 
+/// The advice that introduces the command `floe cluster nodes`.
+const LIST_NODES: &str = "to list the nodes and their addresses";
+
 /// The text of a finding.
 pub(super) struct Message {
     /// What is wrong.
@@ -69,7 +72,7 @@ pub(super) fn of(finding: &Finding) -> Message {
             lacking(&format!("{groups} {lacks}"), groups, reason)
         }
         Finding::MetadataAtRisk(votes) => metadata_at_risk(votes),
-        Finding::NodesUnreachable(nodes) => nodes_unreachable(nodes),
+        Finding::NodesUnreachable { nodes, removable } => nodes_unreachable(nodes, *removable),
         Finding::FewReplicas {
             topics,
             replicas,
@@ -114,17 +117,21 @@ fn console_exposed(node: NodeId) -> Message {
 
 fn cannot_commit(Shortage { groups, reason }: &Shortage) -> Message {
     let what = format!("{groups} cannot commit writes until a majority of replicas is in sync");
+    let message = lacking(&what, groups, reason);
+    if !reason.disk_full.is_empty() {
+        return message;
+    }
     Message {
         advice: "writes resume when a lagging replica has caught up or an unreachable node returns"
             .to_owned(),
-        ..lacking(&what, groups, reason).command("floe cluster partitions --unhealthy")
+        ..message.command("floe cluster partitions --unhealthy")
     }
 }
 
 fn waiting_for_seed(node: NodeId, AwaitedSeed { seed, address, why }: &AwaitedSeed) -> Message {
     Message::new(
         format!("node {node} is waiting for seed {seed} at {address}: {why}"),
-        "founding a cluster needs every node in cluster.seeds; start that node, or correct its address",
+        "creating a new cluster needs every node in cluster.seeds; start that node, or correct its address",
     )
 }
 
@@ -242,19 +249,24 @@ fn without_controller(votes: &MetadataVotes) -> Message {
         choose(unreachable.len(), "is", "are"),
     );
     let needed = (voters.len() / 2 + 1).saturating_sub(voters.len() - unreachable.len());
-    to_start(what, needed, unreachable.len())
+    to_start(what, needed, unreachable)
 }
 
 fn without_leader(Shortage { groups, reason }: &Shortage) -> Message {
     let what = format!("{groups} {} no leader", groups.choose("has", "have"));
+    let mut reason = reason.clone();
+    if reason.unreachable.is_empty() {
+        // The lag was measured against the previous leader, and it does not prevent an election.
+        reason.lagging.clear();
+    }
     if reason.missing() == 0 {
         return Message::new(
             what,
-            "an election normally takes seconds; if this persists, check the replicas",
+            "an election is in progress and normally takes seconds; if this persists, check the replicas",
         )
         .command("floe cluster partitions --unhealthy");
     }
-    lacking(&what, groups, reason)
+    lacking(&what, groups, &reason)
 }
 
 /// Describes the state of under-replicated groups, and which nodes cause it.
@@ -289,32 +301,38 @@ fn lacking(what: &str, groups: &Names, reason: &Reason) -> Message {
         ));
     }
     let what = format!("{what}: {}", why.join("; "));
-    match unreachable {
-        0 => Message::new(
-            what,
-            "wait until replica recovery has finished; see which partitions are affected",
-        )
-        .command("floe cluster partitions --unhealthy"),
-        _ => to_start(what, reason.needed(), unreachable),
+    let mut steps = Vec::new();
+    if !reason.disk_full.is_empty() {
+        steps.push(format!(
+            "free disk space on {}, because a replica on a full disk cannot catch up",
+            nodes(&reason.disk_full)
+        ));
     }
+    if unreachable > 0 {
+        steps.push(start(reason.needed(), &reason.unreachable));
+        let advice = format!("{}; {LIST_NODES}", steps.join("; "));
+        return Message::new(what, advice).command("floe cluster nodes");
+    }
+    let step = steps
+        .first()
+        .map_or("wait until replica recovery has finished", String::as_str);
+    Message::new(what, format!("{step}; see which partitions are affected"))
+        .command("floe cluster partitions --unhealthy")
 }
 
 /// Builds a message from the problem description `what` and the advice to start `needed` of the unreachable nodes.
-fn to_start(what: String, needed: usize, unreachable: usize) -> Message {
-    let advice = format!(
-        "{}; to list the nodes and their addresses",
-        start(needed, unreachable)
-    );
+fn to_start(what: String, needed: usize, unreachable: &[NodeId]) -> Message {
+    let advice = format!("{}; {LIST_NODES}", start(needed, unreachable));
     Message::new(what, advice).command("floe cluster nodes")
 }
 
 /// The advice to start `needed` of the unreachable nodes, or all of them if `needed` is zero.
-fn start(needed: usize, unreachable: usize) -> String {
-    match (needed, unreachable) {
-        (_, 1) => "start it".to_owned(),
-        (1, _) => "start one of them".to_owned(),
-        (2.., _) if needed < unreachable => format!("start {needed} of them"),
-        _ => "start them".to_owned(),
+fn start(needed: usize, unreachable: &[NodeId]) -> String {
+    let names = nodes(unreachable);
+    match needed {
+        1 if unreachable.len() > 1 => format!("start one of {names}"),
+        2.. if needed < unreachable.len() => format!("start {needed} of {names}"),
+        _ => format!("start {names}"),
     }
 }
 
@@ -347,26 +365,27 @@ fn metadata_at_risk(votes: &MetadataVotes) -> Message {
         nodes(unreachable),
         choose(unreachable.len(), "is a voter and is", "are voters and are"),
     );
-    to_start(what, 0, unreachable.len())
+    to_start(what, 0, unreachable)
 }
 
-fn nodes_unreachable(unreachable: &[NodeId]) -> Message {
+fn nodes_unreachable(unreachable: &[NodeId], removable: Option<NodeId>) -> Message {
     let is = choose(unreachable.len(), "is", "are");
     let what = format!("{} {is} unreachable", nodes(unreachable));
     let advice = format!(
-        "{}; if a machine is permanently lost, start a new one with the same node.id, or remove the node",
-        start(0, unreachable.len())
+        "{}; if a machine is permanently lost, start a new one with the same node.id",
+        start(0, unreachable)
     );
-    let message = Message::new(what, advice);
-    match unreachable.first() {
-        Some(first) => message.command(format!("floe node remove {first}")),
-        None => message,
+    match removable {
+        Some(node) => Message::new(what, format!("{advice}, or remove the node"))
+            .command(format!("floe node remove {node}")),
+        None => Message::new(what, format!("{advice}; {LIST_NODES}")).command("floe cluster nodes"),
     }
 }
 
 fn few_replicas(topics: &Names, replicas: u32, possible: u32) -> Message {
     let what = format!(
-        "{topics} {} replication factor {replicas} and cannot tolerate a node failure",
+        "{} {} replication factor {replicas} and cannot tolerate a node failure",
+        topics.as_topics(),
         topics.choose("has", "have"),
     );
     Message::new(
@@ -504,7 +523,10 @@ fn records_lost(node: NodeId, groups: &Names) -> Message {
 fn dated_ahead(topics: &Names) -> Message {
     let have = topics.choose("has", "have");
     Message::new(
-        format!("{topics} {have} records with timestamps in the future"),
+        format!(
+            "{} {have} records with timestamps in the future",
+            topics.as_topics()
+        ),
         "correct the producers' clocks, or configure the topic to reject such records",
     )
     .command(format!(

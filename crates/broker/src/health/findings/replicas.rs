@@ -25,13 +25,18 @@ impl Reason {
                 lagging.insert(replica.node_id);
             }
         }
-        let (incomplete, unreachable) =
+        let (incomplete, unreachable): (Vec<_>, Vec<_>) =
             missing.into_iter().partition(|&node| core.is_running(node));
+        let recovering = incomplete.iter().chain(&lagging).copied();
+        let disk_full = recovering
+            .filter(|&node| core.has_full_disk(node))
+            .collect();
         Self {
             replicas,
             unreachable,
             incomplete,
             lagging: lagging.into_iter().collect(),
+            disk_full,
         }
     }
 

@@ -18,6 +18,7 @@ fn shortage(groups: &[&str], replicas: usize, unreachable: &[u32], incomplete: &
             unreachable: ids(unreachable),
             incomplete: ids(incomplete),
             lagging: Vec::new(),
+            disk_full: Vec::new(),
         },
     }
 }
@@ -32,13 +33,13 @@ fn the_text_names_the_unreachable_nodes_and_which_to_start() {
     let one = Finding::WithoutLeader(shortage(&["orders-3"], 3, &[2, 4], &[]));
     assert_eq!(
         said(&one),
-        "orders-3 has no leader: nodes 2 and 4 have 2 of its 3 replicas and are unreachable. start one of them; to list the nodes and their addresses"
+        "orders-3 has no leader: nodes 2 and 4 have 2 of its 3 replicas and are unreachable. start one of nodes 2 and 4; to list the nodes and their addresses"
     );
     let many = ["a-0", "a-1", "a-2", "a-3", "b-0"];
     let many = Finding::WithoutLeader(shortage(&many, 1, &[2], &[]));
     assert_eq!(
         said(&many),
-        "a-0, a-1, a-2 and 2 more have no leader: node 2 has their only replicas and is unreachable. start it; to list the nodes and their addresses"
+        "a-0, a-1, a-2 and 2 more have no leader: node 2 has their only replicas and is unreachable. start node 2; to list the nodes and their addresses"
     );
     let elected = Finding::WithoutLeader(shortage(&["orders-3"], 3, &[], &[]));
     assert!(said(&elected).starts_with("orders-3 has no leader. an election"));
@@ -56,9 +57,75 @@ fn the_text_names_the_unreachable_nodes_and_which_to_start() {
 #[test]
 fn a_majority_that_needs_more_than_one_node_says_how_many() {
     let lost = Finding::WithoutLeader(shortage(&["orders-3"], 5, &[1, 2, 3, 4], &[]));
-    assert!(said(&lost).contains("start 2 of them;"), "{}", said(&lost));
+    assert!(
+        said(&lost).contains("start 2 of nodes 1, 2, 3 and 4;"),
+        "{}",
+        said(&lost)
+    );
     let all = Finding::WithoutLeader(shortage(&["orders-3"], 2, &[1, 2], &[]));
-    assert!(said(&all).contains("start them;"), "{}", said(&all));
+    assert!(
+        said(&all).contains("start nodes 1 and 2;"),
+        "{}",
+        said(&all)
+    );
+}
+
+#[test]
+fn a_replica_on_a_full_disk_is_not_expected_to_catch_up() {
+    let full = |unreachable: &[u32]| {
+        let mut full = shortage(&["orders-3"], 3, unreachable, &[]);
+        full.reason.lagging.push(NodeId(3));
+        full.reason.disk_full.push(NodeId(3));
+        full
+    };
+    let free = "free disk space on node 3, because a replica on a full disk cannot catch up";
+    let risky = Finding::AtRisk(full(&[])).report().advice;
+    assert_eq!(risky, format!("{free}; see which partitions are affected"));
+    let stuck = Finding::CannotCommit(full(&[1])).report().advice;
+    assert!(
+        stuck.starts_with(&format!("{free}; start node 1;")),
+        "{stuck}"
+    );
+}
+
+#[test]
+fn lag_does_not_explain_a_missing_leader() {
+    let mut electing = shortage(&["orders-3"], 3, &[], &[]);
+    electing.reason.lagging.push(NodeId(3));
+    let text = said(&Finding::WithoutLeader(electing));
+    assert!(
+        text.starts_with("orders-3 has no leader. an election is in progress"),
+        "{text}"
+    );
+}
+
+#[test]
+fn removal_is_suggested_only_if_the_replicas_can_be_replaced() {
+    let can_replace = |replicas: &[u32], staying: &[u32]| {
+        let ids = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
+        super::cluster::can_replace(&ids(replicas), NodeId(1), &ids(staying))
+    };
+    assert!(can_replace(&[1, 2, 3], &[2, 3, 4]));
+    assert!(!can_replace(&[1, 2, 3], &[2, 3]), "no other node");
+    assert!(!can_replace(&[1, 2, 3], &[3, 4, 5]), "no majority");
+    assert!(!can_replace(&[1], &[2, 3]), "the only replica");
+    let command = |removable| {
+        let nodes = vec![NodeId(1)];
+        Finding::NodesUnreachable { nodes, removable }
+            .report()
+            .command
+    };
+    assert_eq!(command(None).unwrap(), "floe cluster nodes");
+    assert_eq!(command(Some(NodeId(1))).unwrap(), "floe node remove 1");
+}
+
+#[test]
+fn topic_names_are_quoted_in_the_text_but_not_in_the_command() {
+    let mut topics = Names::default();
+    topics.add(|| "one".to_owned());
+    let report = Finding::DatedAhead(topics).report();
+    assert!(report.what.starts_with("topic 'one' has records"));
+    assert!(report.command.unwrap().starts_with("floe topic alter one "));
 }
 
 #[test]
