@@ -106,6 +106,8 @@ fn next_failure(
         // No visible partition is at risk, so the reported risk must concern the internal partitions that store
         // committed offsets, or topics hidden from the principal. Do not predict the effect of a failure.
         None if diagnosis.has(&["at_risk", "few_replicas"]) => None,
+        // The replicas on such a disk may still count as in sync, but they cannot take over from a failed node.
+        None if diagnosis.has(&["disk_full", "disk_hangs", "store_failed"]) => None,
         None if is_short => Some("The cluster tolerates the loss of one more node.".to_owned()),
         None => Some("The cluster tolerates the loss of any one node.".to_owned()),
     }
@@ -253,6 +255,14 @@ mod tests {
                 .contains("Node 2 was not checked: permission denied")
         );
         assert!(!summary.text.contains("tolerates"), "{}", summary.text);
+    }
+
+    #[test]
+    fn no_failure_tolerance_is_claimed_while_a_disk_is_full() {
+        let mut diagnosis = diagnosis(&[(Severity::Warning, "node 3's disk is full")]);
+        diagnosis.findings[0].finding = "disk_full".to_owned();
+        let summary = Summary::new(&cluster(&[true; 3]), &[], &[], &diagnosis);
+        assert_eq!(summary.text, "Node 3's disk is full.");
     }
 
     #[test]
