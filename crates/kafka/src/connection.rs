@@ -117,7 +117,7 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     let ControlFlow::Continue(read_end) = read_end else {
         return;
     };
-    log_end(&shared, peer_addr, read_end);
+    record_end(&shared, peer_addr, read_end);
     pipeline.close();
     let session_end = Box::pin(async {
         memory.session_ended.cancelled().await;
@@ -219,7 +219,11 @@ impl Drop for ConnectionGuard<'_> {
     }
 }
 
-fn log_end(shared: &GatewayCore, peer_addr: SocketAddr, end: Option<ReadEnd>) {
+/// Logs why reading has ended, and counts an invalid frame size as a refused request.
+fn record_end(shared: &GatewayCore, peer_addr: SocketAddr, end: Option<ReadEnd>) {
+    if matches!(end, Some(ReadEnd::FrameSize { .. })) {
+        shared.broker.gateway_metrics().refused();
+    }
     match end {
         Some(end @ (ReadEnd::FrameSize { .. } | ReadEnd::Stalled { .. })) => {
             if let Some(left_out) = shared.may_warn() {

@@ -37,7 +37,7 @@ pub(crate) enum ReadEnd {
     #[error("connection lost: {0}")]
     Lost(#[from] std::io::Error),
     /// The announced frame size is not positive or exceeds the limit.
-    #[error("invalid frame size {size}; the limit is {max} bytes")]
+    #[error("invalid frame size {size}; the valid range is 1 to {max} bytes")]
     FrameSize {
         /// The announced size.
         size: i32,

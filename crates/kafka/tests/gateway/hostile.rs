@@ -28,6 +28,9 @@ async fn sizes_beyond_the_limit_close_the_connection_at_once() {
         client.send_bytes(&size.to_be_bytes()).await;
         assert!(client.is_closed().await, "{size}");
     }
+    let metrics = server.broker().metrics_text();
+    let counted = "floe_kafka_refused_requests_total 5";
+    assert!(metrics.lines().any(|line| line == counted), "{metrics}");
     is_well(&server).await;
     server.stop().await;
 }
