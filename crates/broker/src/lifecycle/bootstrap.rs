@@ -91,7 +91,7 @@ async fn complete_founding(core: Arc<Core>) {
                 }
                 Err(ProposalError::Refused(MetadataRefusal::AlreadyFormed)) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "could not record the founding of the cluster")
+                    tracing::warn!(%error, "could not record the creation of the new cluster")
                 }
             }
             continue;

@@ -194,7 +194,7 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<RaftGroup
     let fresh = || ClusterId(core.env.rng.bytes16());
     let cluster_id = core.journal.identity().cluster_id.unwrap_or_else(fresh);
     adopt(core, cluster_id).await?;
-    tracing::info!(%cluster_id, voters, "founding the cluster");
+    tracing::info!(%cluster_id, voters, "creating a new cluster");
     let founding = FoundingRecord {
         cluster_id,
         founders,

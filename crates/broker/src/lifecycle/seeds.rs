@@ -72,7 +72,7 @@ fn note_answer(core: &Core, seed: NodeId, has_answered: bool) {
         && now.saturating_sub(missing.since) >= MISSING_LOGGED_AFTER
         && missing.logged.as_ref() != Some(&why)
     {
-        tracing::warn!(%seed, %address, %why, "waiting for a seed: founding a cluster needs every seed");
+        tracing::warn!(%seed, %address, %why, "waiting for a seed: creating a new cluster needs every seed");
         missing.logged = Some(why);
     }
 }

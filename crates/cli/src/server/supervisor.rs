@@ -37,7 +37,7 @@ const SIGTERM: i32 = 15;
 
 /// Runs the node as a child process, and restarts it after injected faults until it stops or fails.
 pub(crate) async fn run(data_dir: &Path, env: &Env) -> Result<(), CommandError> {
-    tracing::warn!("chaos is on: any client can inject faults into this node");
+    tracing::warn!("fault injection is enabled: any client can inject faults into this node");
     let mut signals = Signals::install()?;
     tokio::select! {
         () = former_is_gone(data_dir, env) => {}

@@ -78,7 +78,7 @@ impl AccessLog {
         if let Some(left_out) = self.pace.allow(now) {
             let (user, address) = (principal.name(), principal.address);
             let need = need.to_string();
-            tracing::warn!(?user, %address, ?need, left_out, "a closed cluster would refuse this");
+            tracing::warn!(?user, %address, ?need, left_out, "this request would be denied if ACLs were enforced");
         }
     }
 

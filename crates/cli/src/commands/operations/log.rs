@@ -382,15 +382,16 @@ fn verify(args: &DirArgs) -> Result<(), CommandError> {
     }
     match document.damaged {
         0 => Ok(()),
-        damaged => Err(
-            CommandError::failed(format!("{damaged} groups are damaged"))
-                .at("when the node runs, it restores them from the replicas on other nodes")
-                .next(format!(
-                    "if there are no other replicas, keep the readable data:  floe log repair {} \
+        damaged => Err(CommandError::failed(match damaged {
+            1 => "1 group is damaged".to_owned(),
+            _ => format!("{damaged} groups are damaged"),
+        })
+        .at("when the node runs, it restores damaged groups from the replicas on other nodes")
+        .next(format!(
+            "if there are no other replicas, keep the readable data:  floe log repair {} \
                      --accept-loss",
-                    args.dir.display()
-                )),
-        ),
+            args.dir.display()
+        ))),
     }
 }
 

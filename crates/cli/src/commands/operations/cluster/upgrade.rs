@@ -80,10 +80,16 @@ impl LevelDocument {
             false => format!("{}, the newest", self.level),
         };
         let nodes = self.nodes.iter().map(|node| match node.newest {
-            Some(newest) => format!("node {} supports up to {newest} {}", node.id, node.build),
+            Some(newest) if node.build.is_empty() => {
+                format!("node {} supports feature levels up to {newest}", node.id)
+            }
+            Some(newest) => format!(
+                "node {} supports feature levels up to {newest} (build {})",
+                node.id, node.build
+            ),
             None => format!("node {} is unreachable", node.id),
         });
-        let nodes: Vec<String> = nodes.map(|text| text.trim_end().to_owned()).collect();
+        let nodes: Vec<String> = nodes.collect();
         vec![("level", level), ("nodes", nodes.join("; "))]
     }
 }
