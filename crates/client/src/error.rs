@@ -86,7 +86,7 @@ pub(crate) enum Cause {
     ConnectionLost { addr: String },
     #[error("no response from {addr} within {} ms, outcome unknown", .after.as_millis())]
     NoAnswer { addr: String, after: Duration },
-    #[error("timed out after {} ms{}{}", .after.as_millis(), doubt(*.is_unsure), LastErrorText(.last.as_ref()))]
+    #[error("timed out after {} ms{}{}", .after.as_millis(), doubt(*.is_unsure, .last.as_ref()), LastErrorText(.last.as_ref()))]
     DeadlineExceeded {
         after: Duration,
         /// Whether an attempt may have taken effect.
@@ -476,12 +476,15 @@ struct Attempts<'a>(&'a [Attempt]);
 
 impl fmt::Display for Attempts<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let is_rejection = |attempt: &Attempt| attempt.access() == Some(AccessFault::LoginFailed);
-        f.write_str(match self.0.iter().any(is_rejection) {
-            true => {
-                "authentication failed (the password may have changed, or the user was deleted)"
-            }
-            false => "no node of the cluster could be reached",
+        let has = |fault| self.0.iter().any(|attempt| attempt.access() == Some(fault));
+        f.write_str(if has(AccessFault::LoginFailed) {
+            "authentication failed (the password may have changed, or the user was deleted)"
+        } else if has(AccessFault::LoginRequired) {
+            "the cluster requires authentication"
+        } else if self.0.iter().any(Attempt::is_tls_required) {
+            "the cluster requires TLS"
+        } else {
+            "no node of the cluster could be reached"
         })?;
         for (index, attempt) in self.0.iter().enumerate() {
             let before = if index == 0 { ": " } else { ", " };
@@ -491,8 +494,9 @@ impl fmt::Display for Attempts<'_> {
     }
 }
 
-fn doubt(is_unsure: bool) -> &'static str {
-    match is_unsure {
+/// The remark that the outcome is unknown, unless the text of the last error already contains it.
+fn doubt(is_unsure: bool, last: Option<&Error>) -> &'static str {
+    match is_unsure && !last.is_some_and(Error::is_outcome_unknown) {
         true => ", outcome unknown",
         false => "",
     }
@@ -544,5 +548,36 @@ fn kind_of(code: ErrorCode) -> ErrorKind {
         ErrorCode::OutOfOrderSequence | ErrorCode::UnknownProducer | ErrorCode::Internal => {
             ErrorKind::Internal
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_is_mentioned_once() {
+        for code in [ErrorCode::Timeout, ErrorCode::NotController] {
+            let error = Error::from(Cause::DeadlineExceeded {
+                after: Duration::from_secs(2),
+                is_unsure: true,
+                last: Some(Error::code_error(code)),
+            });
+            let text = error.to_string();
+            assert_eq!(text.matches("outcome unknown").count(), 1, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_requires_authentication_is_not_called_unreachable() {
+        let attempts = vec![Attempt {
+            addr: "db1:9192".to_owned(),
+            error: Arc::new(ConnectError::Refused(Refusal::LoginRequired)),
+        }];
+        let text = Error::from(Cause::Unreachable { attempts }).to_string();
+        assert!(
+            text.starts_with("the cluster requires authentication: db1"),
+            "{text}"
+        );
     }
 }
