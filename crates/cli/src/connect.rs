@@ -1,4 +1,5 @@
 //! Selects the cluster that a command works on, and connects to it.
 
+pub(crate) mod acl_advice;
 pub(crate) mod connection;
 pub(crate) mod target;

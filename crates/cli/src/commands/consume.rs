@@ -16,6 +16,7 @@ use futures::FutureExt as _;
 use regex::bytes::Regex;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::{Connection, status_of, topic_name};
 use crate::process::{Signals, real_env};
 use crate::ui::failure::{CommandError, ExitStatus};
@@ -115,7 +116,9 @@ pub(crate) async fn run(args: ConsumeArgs) -> Result<(), CommandError> {
     topic_name(&args.topic, &args.connect.server)?;
     let env = real_env()?;
     let mut signals = Signals::install()?;
+    let needed_acls = NeededAcls::to_consume(&args.topic, args.group.as_deref());
     let connection = Connection::open(&args.connect).await?;
+    let connection = connection.needing(needed_acls.clone());
     let place = args.offset.at(env.clock.wall_ms());
     connection
         .check_partitions(&args.topic, &args.partition)
@@ -137,6 +140,7 @@ pub(crate) async fn run(args: ConsumeArgs) -> Result<(), CommandError> {
         last_check: Duration::ZERO,
         failing_since: None,
         here: connection.here(),
+        needed_acls,
     };
     let outcome = tokio::select! {
         outcome = reading.run(&args.topic) => outcome,
@@ -172,6 +176,7 @@ struct ConsumeRun {
     failing_since: Option<Duration>,
     /// The connection flags to append to suggested commands.
     here: String,
+    needed_acls: NeededAcls,
 }
 
 impl ConsumeRun {
@@ -279,6 +284,9 @@ impl ConsumeRun {
             status_of(error.kind(), ExitStatus::Failed),
             format!("cannot continue to consume: {error}"),
         );
+        if let Some(next) = self.needed_acls.advice(error) {
+            return Err(shown.next(next));
+        }
         let next = match error.kind() {
             ErrorKind::NotFound => "list the topics:  floe topic list",
             _ => "check the cluster:  floe cluster status",

@@ -21,6 +21,7 @@ use futures::stream::FuturesOrdered;
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::{Connection, status_of, topic_name};
 use crate::process::real_env;
 use crate::server::config::value::parse_duration;
@@ -146,6 +147,7 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
     args.check_input()?;
     let env = real_env()?;
     let connection = Connection::open_within(&args.connect, args.delivery_timeout).await?;
+    let connection = connection.needing(NeededAcls::to_produce(&args.topic));
     let building = connection
         .client
         .producer(args.topic.as_str())

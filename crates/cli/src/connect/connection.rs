@@ -13,11 +13,11 @@ use futures::future::select_ok;
 
 use crate::arguments::{ConnectArgs, DEFAULT_SERVER, here};
 use crate::commands::security::acl;
+use crate::connect::acl_advice::{NeededAcls, allow, parse_denial};
 use crate::connect::target::{self, Login, Target, Trust};
 use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus, advice};
 use crate::ui::nearest::nearest;
-use crate::ui::program::quoted;
 use crate::ui::stderr::say;
 
 /// The default timeout for connecting and for read-only requests.
@@ -40,6 +40,8 @@ pub(crate) struct Connection {
     /// The bootstrap addresses.
     pub(crate) server: String,
     timeout: Option<Duration>,
+    /// The ACLs to suggest if a request is denied, instead of the one permission that the denial names.
+    needed_acls: Option<NeededAcls>,
 }
 
 /// The client that the command line describes, before it connects.
@@ -163,7 +165,14 @@ impl Connection {
             client,
             server,
             timeout: args.timeout,
+            needed_acls: None,
         })
+    }
+
+    /// Sets the ACLs to suggest if a request is denied.
+    pub(crate) fn needing(mut self, acls: NeededAcls) -> Self {
+        self.needed_acls = Some(acls);
+        self
     }
 
     /// An admin client with the timeout for read-only requests.
@@ -192,7 +201,15 @@ impl Connection {
 
     /// What to show for `error`.
     pub(crate) fn explain(&self, error: &Error) -> CommandError {
-        describe(error, &self.server, ExitStatus::Failed)
+        let shown = describe(error, &self.server, ExitStatus::Failed);
+        match self
+            .needed_acls
+            .as_ref()
+            .and_then(|acls| acls.advice(error))
+        {
+            Some(next) => shown.next(next),
+            None => shown,
+        }
     }
 
     /// Explains an error about `topic`. If the topic does not exist, suggests creating it.
@@ -396,16 +413,13 @@ fn access_advice(fault: AccessFault, error: &Error, server: &str) -> Option<Stri
 
 /// Builds the `floe acl add` command that would allow the operation named in a denial message.
 fn rule_advice(denial: &str) -> Option<String> {
-    let (user, need) = denial
-        .split_once("User:")?
-        .1
-        .split_once(" is not allowed: ")?;
+    let (user, need) = parse_denial(denial)?;
     let (operation, resource) = need.split_once(" on ")?;
     // Suggest no ACL if the denial message was truncated, or if a single ACL would not be enough.
     let is_whole = matches!(resource, "the cluster" | "any topic") || resource.ends_with('\'');
     is_whole.then(|| {
-        let (user, resource) = (quoted(user), acl::flag_of(resource));
-        format!("unless a deny ACL matches, a superuser can allow it:  floe acl add --allow {user} --operation {operation} {resource}")
+        let resource = acl::flag_of(resource);
+        allow(user, &format!("--operation {operation} {resource}"))
     })
 }
 

@@ -1,0 +1,84 @@
+//! Suggests the ACLs that `floe produce` and `floe consume` need.
+//!
+//! A denial names only the first missing permission. These commands know all the permissions that they need, so they
+//! suggest one `floe acl add` command that grants them all.
+
+use floe_client::{AccessFault, Error};
+
+use crate::ui::program::quoted;
+
+/// The options of `floe acl add` that grant everything a command needs.
+#[derive(Clone)]
+pub(crate) struct NeededAcls(String);
+
+impl NeededAcls {
+    /// The ACLs for producing to `topic`.
+    pub(crate) fn to_produce(topic: &str) -> Self {
+        Self(format!("--producer --topic {}", quoted(topic)))
+    }
+
+    /// The ACLs for consuming from `topic`, as a member of `group` if one is given.
+    pub(crate) fn to_consume(topic: &str, group: Option<&str>) -> Self {
+        let topic = quoted(topic);
+        Self(match group {
+            Some(group) => format!("--consumer --topic {topic} --group {}", quoted(group)),
+            // `--consumer` requires a group, and Read implies Describe.
+            None => format!("--operation Read --topic {topic}"),
+        })
+    }
+
+    /// The advice for `error`, if it reports that a user lacks a permission.
+    pub(crate) fn advice(&self, error: &Error) -> Option<String> {
+        if error.access() != Some(AccessFault::Denied) {
+            return None;
+        }
+        self.advice_for(&error.detail()?.to_string())
+    }
+
+    fn advice_for(&self, denial: &str) -> Option<String> {
+        let (user, _) = parse_denial(denial)?;
+        Some(allow(user, &self.0))
+    }
+}
+
+/// Splits a denial message into the user and the permission that the user lacks.
+pub(super) fn parse_denial(denial: &str) -> Option<(&str, &str)> {
+    denial
+        .split_once("User:")?
+        .1
+        .split_once(" is not allowed: ")
+}
+
+/// The advice to run `floe acl add` with `options` for `user`.
+pub(super) fn allow(user: &str, options: &str) -> String {
+    format!(
+        "unless a deny ACL matches, a superuser can allow it:  floe acl add --allow {} {options}",
+        quoted(user)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_denial_suggests_all_needed_acls() {
+        let denial = "User:bob is not allowed: Describe on topic 'u'";
+        let cases = [
+            (NeededAcls::to_produce("u"), "--producer --topic u"),
+            (
+                NeededAcls::to_consume("u", None),
+                "--operation Read --topic u",
+            ),
+            (
+                NeededAcls::to_consume("u", Some("g")),
+                "--consumer --topic u --group g",
+            ),
+        ];
+        for (needed, options) in cases {
+            let advice = needed.advice_for(denial).unwrap();
+            let command = format!("floe acl add --allow bob {options}");
+            assert!(advice.ends_with(&command), "{advice}");
+        }
+    }
+}
