@@ -57,6 +57,9 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Topic(topic::TopicCommand),
     /// Write records from stdin to a topic, one per line
+    ///
+    /// Records are retried until --delivery-timeout expires. --timeout applies only to connecting and to
+    /// queries.
     Produce(produce::ProduceArgs),
     /// Read records from a topic
     Consume(consume::ConsumeArgs),

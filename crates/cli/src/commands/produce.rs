@@ -33,6 +33,9 @@ use failed_lines::FailedLines;
 use input::RecordEnd;
 use template::{Separator, Template, parse_header};
 
+/// The option that limits the wait for an acknowledgement. `--timeout` does not.
+const DELIVERY_TIMEOUT: &str = "--delivery-timeout";
+
 /// Arguments of `floe produce`.
 #[derive(Args, Debug)]
 pub(crate) struct ProduceArgs {
@@ -158,7 +161,10 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
         .build();
     let producer = match building.await {
         Ok(producer) => producer,
-        Err(error) => return Err(connection.explain_topic(&error, &args.topic).await),
+        Err(error) => {
+            let shown = connection.explain_topic(&error, &args.topic).await;
+            return Err(shown.timeout_set_by(DELIVERY_TIMEOUT));
+        }
     };
     let wanted: Vec<u32> = args.partition.into_iter().collect();
     connection.check_partitions(&args.topic, &wanted).await?;
@@ -335,6 +341,7 @@ impl ProduceRun {
             let shown = connection.explain_topic(error, &topic).await;
             let shown = shown
                 .replace(status, what)
+                .timeout_set_by(DELIVERY_TIMEOUT)
                 .at(failure.written(self.acked, self.sent));
             return Err(match is_keyless && self.input == InputForm::Text {
                 true => shown.next(

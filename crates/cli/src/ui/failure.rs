@@ -94,6 +94,16 @@ impl CommandError {
         self
     }
 
+    /// If the message reports that a timeout expired, names the command-line option that sets the timeout.
+    pub(crate) fn timeout_set_by(mut self, option: &str) -> Self {
+        if let Some(what) = &mut self.what
+            && what.contains("timed out after")
+        {
+            *what = format!("{what} (the timeout is set by {option})");
+        }
+        self
+    }
+
     /// Sets the last line of the error message, which suggests what the user can do next.
     pub(crate) fn next(mut self, next: impl Into<String>) -> Self {
         self.next = Some(next.into());
@@ -221,5 +231,19 @@ mod tests {
         assert_eq!((gone.status, gone.message()), (ExitStatus::Ok, None));
         let full = CommandError::unwritten(&io::ErrorKind::StorageFull.into());
         assert_eq!(full.status, ExitStatus::Failed);
+    }
+
+    #[test]
+    fn only_a_timeout_names_the_option_that_sets_it() {
+        let text = |what: &str| {
+            CommandError::failed(what)
+                .timeout_set_by("--wait")
+                .message()
+        };
+        assert_eq!(
+            text("timed out after 5 ms").unwrap(),
+            "error: timed out after 5 ms (the timeout is set by --wait)"
+        );
+        assert_eq!(text("disk full").unwrap(), "error: disk full");
     }
 }

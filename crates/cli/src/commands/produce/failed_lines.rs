@@ -1,6 +1,6 @@
 //! Maps a failed delivery back to input lines, so that the user knows what to correct and where to resume.
 
-use floe_client::{Error, FailureDetail};
+use floe_client::{Error, ErrorKind, FailureDetail};
 
 /// The first failed delivery of a `floe produce` run, and the input lines that it affects. The cluster refuses whole
 /// batches, so valid lines can fail because an invalid line was in the same batch.
@@ -13,6 +13,8 @@ pub(super) struct FailedLines {
     pub(super) error: Error,
     /// How many records have failed so far in the partition that `error` refers to.
     failed_in_partition: u32,
+    /// Whether any of those records may have been written despite its error.
+    is_outcome_unknown: bool,
 }
 
 impl FailedLines {
@@ -22,6 +24,7 @@ impl FailedLines {
             refused_line: first_line,
             error,
             failed_in_partition: 0,
+            is_outcome_unknown: false,
         }
     }
 
@@ -31,6 +34,7 @@ impl FailedLines {
         if error.partition() != self.error.partition() {
             return;
         }
+        self.is_outcome_unknown |= error.is_outcome_unknown() || may_have_written(error.kind());
         if let Some(FailureDetail::Records { places, .. }) = self.error.detail()
             && places.as_slice().first() == Some(&self.failed_in_partition)
         {
@@ -43,7 +47,7 @@ impl FailedLines {
     pub(super) fn written(&self, acked: u64, sent: u64) -> String {
         let line = self.first_line;
         let stopped = format!("stopped at line {line}; every earlier line was written");
-        let rest = match self.error.is_outcome_unknown() {
+        let rest = match self.is_outcome_unknown {
             true => "that line and later ones of its partition may or may not have been written",
             false => "its partition received nothing from that line on",
         };
@@ -53,5 +57,22 @@ impl FailedLines {
                 "{stopped}; {rest}; other partitions received {later} of the later lines, up to line {sent}"
             ),
         }
+    }
+}
+
+/// Whether an error of this kind gives no proof that the cluster refused the record.
+fn may_have_written(kind: ErrorKind) -> bool {
+    matches!(kind, ErrorKind::TimedOut | ErrorKind::Internal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_proves_that_nothing_was_written() {
+        assert!(may_have_written(ErrorKind::TimedOut));
+        assert!(may_have_written(ErrorKind::Internal));
+        assert!(!may_have_written(ErrorKind::TooLarge));
     }
 }
