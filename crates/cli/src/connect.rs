@@ -2,4 +2,5 @@
 
 pub(crate) mod acl_advice;
 pub(crate) mod connection;
+pub(crate) mod identity;
 pub(crate) mod target;

@@ -191,7 +191,8 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
     let topics = connection.admin().topics().await;
     let topics = topics.map_err(|error| connection.explain(&error))?;
     let rows: Vec<_> = topics.iter().map(TopicRow::new).collect();
-    if rows.is_empty() {
+    connection.note_hidden_topics(args.output.output);
+    if rows.is_empty() && !connection.identity.may_miss_topics(None) {
         say(format_args!(
             "no topics yet; create one:  floe topic create NAME{}",
             connection.here()

@@ -11,9 +11,10 @@ use floe_console::documents::{Diagnosis, FindingRow};
 use floe_env::Env;
 use futures::future::select_ok;
 
-use crate::arguments::{ConnectArgs, DEFAULT_SERVER, here};
+use crate::arguments::{ConnectArgs, DEFAULT_SERVER, OutputForm, here};
 use crate::commands::security::acl;
 use crate::connect::acl_advice::{NeededAcls, allow, parse_denial};
+use crate::connect::identity::Identity;
 use crate::connect::target::{self, Login, Target, Trust};
 use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus, advice};
@@ -39,6 +40,7 @@ pub(crate) struct Connection {
     pub(crate) client: Client,
     /// The bootstrap addresses.
     pub(crate) server: String,
+    pub(crate) identity: Identity,
     timeout: Option<Duration>,
     /// The ACLs to suggest if a request is denied, instead of the one permission that the denial names.
     needed_acls: Option<NeededAcls>,
@@ -50,6 +52,7 @@ pub(crate) struct Unconnected {
     pub(crate) client: ClientBuilder,
     /// The bootstrap addresses.
     pub(crate) server: String,
+    pub(crate) identity: Identity,
     /// Holds the client's DNS lookups.
     env: Env,
 }
@@ -106,6 +109,7 @@ impl Connection {
             trust,
             login,
         } = target::find(args)?;
+        let identity = Identity::of(trust.as_ref(), login.as_ref());
         let env = real_env()?;
         let mut client = Client::builder().from_env(env.clone());
         client = match trust {
@@ -132,6 +136,7 @@ impl Connection {
         Ok(Unconnected {
             client,
             server,
+            identity,
             env,
         })
     }
@@ -164,6 +169,7 @@ impl Connection {
         Ok(Self {
             client,
             server,
+            identity: unconnected.identity,
             timeout: args.timeout,
             needed_acls: None,
         })
@@ -192,6 +198,13 @@ impl Connection {
     /// The connection flags to append to suggested commands.
     pub(crate) fn here(&self) -> String {
         here(&self.server)
+    }
+
+    /// Tells the reader of a table that ACLs may have hidden topics from it.
+    pub(crate) fn note_hidden_topics(&self, form: OutputForm) {
+        if form == OutputForm::Table && self.identity.may_miss_topics(None) {
+            say("if ACLs are enforced, this list covers only the topics that you may describe");
+        }
     }
 
     /// The advice to check the cluster's status.

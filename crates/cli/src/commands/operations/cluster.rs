@@ -91,9 +91,15 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
     let mut document = StatusDocument::new(&cluster, &topics, &nodes, &diagnosis);
     // Leave out the access phase (whether the cluster enforces authentication and ACLs) if the request for it failed:
     // the node's version may be too old, or the user may lack the permission.
-    document.access = access.ok().map(|report| access_word(report.phase));
+    let access = access.ok();
+    document.access = access.as_ref().map(|report| access_word(report.phase));
     Stdout::new().document(args.output.output, &document, |document| {
-        status_cells(document, &here)
+        let mut cells = status_cells(document, &here);
+        if connection.identity.may_miss_topics(access.as_ref()) {
+            let note = "topic and partition counts cover only the topics that you may describe";
+            cells.push(("note", note.to_owned()));
+        }
+        cells
     })
 }
 
@@ -220,6 +226,9 @@ async fn partitions(args: PartitionsArgs) -> Result<(), CommandError> {
         rows.retain(|row| !row.is_healthy());
     }
     add_offsets(&connection, &mut rows).await;
+    if args.topic.is_none() {
+        connection.note_hidden_topics(args.output.output);
+    }
     Stdout::new().rows(
         args.output.output,
         &rows,

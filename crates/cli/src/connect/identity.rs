@@ -1,0 +1,68 @@
+//! Records how a command connects and authenticates, for messages that depend on it.
+
+use floe_client::{AccessReport, Phase};
+
+use crate::connect::target::{Login, Trust};
+
+/// How a command connects and authenticates. It holds no secrets.
+#[derive(Clone)]
+pub(crate) struct Identity {
+    /// Whether the connection uses TLS.
+    pub(crate) is_tls: bool,
+    /// The user who authenticates with a password.
+    user: Option<String>,
+    /// Whether the command presents a client certificate.
+    has_certificate: bool,
+}
+
+impl Identity {
+    pub(super) fn of(trust: Option<&Trust>, login: Option<&Login>) -> Self {
+        Self {
+            is_tls: trust.is_some(),
+            user: match login {
+                Some(Login::User(user, _)) => Some(user.clone()),
+                Some(Login::Local(_)) | None => None,
+            },
+            has_certificate: matches!(trust, Some(Trust::Authority { own: Some(_), .. })),
+        }
+    }
+
+    /// Whether ACLs may hide topics from this principal. They never apply to the local administrator, and an anonymous
+    /// client can connect only if they are not enforced. `report` rules out more cases, but requesting it needs the
+    /// Describe permission on the cluster, and a denial appears in the audit log.
+    pub(crate) fn may_miss_topics(&self, report: Option<&AccessReport>) -> bool {
+        let is_exempt = report.is_some_and(|report| {
+            let mut superusers = report.users.iter().filter(|user| user.is_superuser);
+            report.phase != Phase::Closed
+                || superusers.any(|user| self.user.as_deref() == Some(user.name.as_str()))
+        });
+        (self.user.is_some() || self.has_certificate) && !is_exempt
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_client::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn topics_are_hidden_only_from_users_and_only_if_acls_are_enforced() {
+        let report = |phase| AccessReport {
+            answered_by: NodeId(1),
+            phase,
+            allows_without_rules: false,
+            users: Vec::new(),
+            rules: Vec::new(),
+            quotas: Vec::new(),
+            let_through: Vec::new(),
+            unguarded: Vec::new(),
+        };
+        let mut identity = Identity::of(None, None);
+        assert!(!identity.may_miss_topics(None));
+        identity.user = Some("bob".to_owned());
+        assert!(identity.may_miss_topics(None));
+        assert!(identity.may_miss_topics(Some(&report(Phase::Closed))));
+        assert!(!identity.may_miss_topics(Some(&report(Phase::Prepared))));
+    }
+}
