@@ -150,6 +150,13 @@ async fn close(args: CloseArgs) -> Result<(), CommandError> {
         say("the cluster is already closed");
         return Ok(());
     }
+    // A TLS connection proves that the node has a certificate. Without one, the command cannot tell.
+    if !connection.identity.is_tls {
+        say(
+            "warning: a closed cluster requires HTTPS for /metrics, /stopz, the HTTP API and the console; \
+             on a node without a certificate (tls.cert and tls.key), they will answer 403 tls_required",
+        );
+    }
     if args.yes {
         document.plaintext_warning().into_iter().for_each(say);
     } else {
