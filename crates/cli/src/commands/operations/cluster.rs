@@ -25,6 +25,9 @@ pub(crate) enum ClusterCommand {
     /// List the partitions with their leaders and replicas
     Partitions(PartitionsArgs),
     /// Transfer leadership to the preferred replicas, or to one node
+    ///
+    /// A node transfers its leaderships away again if it is being drained, or if its disk is full or was full
+    /// in the last five minutes.
     Elect(elect::ElectArgs),
     /// Raise the feature level after all nodes have been upgraded
     Upgrade(upgrade::UpgradeArgs),

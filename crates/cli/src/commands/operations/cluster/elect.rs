@@ -1,7 +1,9 @@
 //! `floe cluster elect`: preferred leader election, or a leader transfer to a given node.
 
+use std::time::Duration;
+
 use clap::Args;
-use floe_client::{ElectLeaders, NodeId, PartitionIndex};
+use floe_client::{ElectLeaders, NodeId, NodeOrder, PartitionIndex, StoreHealth};
 use floe_console::documents::PartitionRow;
 
 use super::partition_rows;
@@ -10,6 +12,9 @@ use crate::connect::connection::{Connection, topic_name};
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::stderr::say;
+
+/// The timeout for asking whether the target node will keep its leaderships.
+const TARGET_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `floe cluster elect`.
 #[derive(Args, Debug)]
@@ -72,11 +77,36 @@ pub(super) async fn elect(args: ElectArgs) -> Result<(), CommandError> {
         return Err(stuck.next(connection.see_status()));
     }
     say(format_args!("leader transfers started: {moved}"));
+    if let Some(to) = args.to.filter(|_| moved > 0) {
+        say(Box::pin(ask_outlook(&connection, NodeId(to))).await);
+    }
     let mut out = Stdout::new();
     if args.output.output == OutputForm::Json {
         out.json(&serde_json::json!({ "moved": moved }))?;
     }
     out.flush()
+}
+
+/// Asks for the state of the target node, and describes whether it will keep the leaderships.
+async fn ask_outlook(connection: &Connection, to: NodeId) -> String {
+    let admin = connection.admin().timeout(TARGET_TIMEOUT);
+    let (states, stats) = futures::join!(admin.node_states(), admin.node_stats(to));
+    let mut states = states.iter().flatten();
+    let is_drained = states.any(|one| one.node == to && one.order != NodeOrder::Stay);
+    let is_full = stats.is_ok_and(|stats| stats.store == StoreHealth::Full);
+    outlook(to, is_drained, is_full)
+}
+
+/// Describes whether a node will keep its leaderships. Nodes do not report that their disk was full recently.
+fn outlook(node: NodeId, is_drained: bool, is_full: bool) -> String {
+    let why = match (is_drained, is_full) {
+        (true, _) => "because it is being drained",
+        (false, true) => "while its disk is full, and for five minutes afterwards",
+        (false, false) => {
+            "only if it is drained, or if its disk has a problem or was full in the last five minutes"
+        }
+    };
+    format!("node {node} transfers the leaderships away again {why}")
 }
 
 /// Returns an error if any selected partition has no leader. Without this error, a run that transferred no leadership
@@ -226,5 +256,13 @@ mod tests {
                 .ends_with("1 partition: the replica on node 2 is not in sync")
         );
         assert_eq!((lagging("3"), lagging("4")), (None, None));
+    }
+
+    #[test]
+    fn the_outlook_says_why_the_target_gives_up_its_leaderships() {
+        let text = |is_drained, is_full| outlook(NodeId(3), is_drained, is_full);
+        assert!(text(true, false).ends_with("because it is being drained"));
+        assert!(text(false, true).contains("while its disk is full"));
+        assert!(text(false, false).contains("only if"));
     }
 }
