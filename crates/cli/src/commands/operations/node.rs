@@ -3,15 +3,19 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use floe_client::{MoveOrder, NodeId, NodeOrder, NodeState};
+use floe_client::{MoveOrder, NodeId, NodeInfo, NodeOrder, NodeState};
+use futures::future::join_all;
 use indicatif::{HumanBytes, HumanDuration};
 use serde::Serialize;
 
-use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::commands::operations::moves::{self, Reassignment};
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
+
+/// The timeout for asking a node about the state of its disk.
+const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Subcommands of `floe node`.
 #[derive(Debug, Subcommand)]
@@ -119,11 +123,29 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
         let info = cluster.nodes.iter().find(|info| info.node == node.node);
         NodeRow::new(node, info.and_then(|info| info.kafka_addr.clone()))
     };
-    let rows: Vec<_> = nodes.into_iter().map(row).collect();
+    let mut rows: Vec<_> = nodes.into_iter().map(row).collect();
+    if args.output.output == OutputForm::Table {
+        show_disk_problems(&connection, &cluster.nodes, &mut rows).await;
+    }
     let header = [
         "NODE", "STATE", "BUILD", "DISK", "CLOCK", "LEADERS", "REPLICAS", "VOTER", "RACK", "KAFKA",
     ];
     Stdout::new().rows(args.output.output, &rows, &header, NodeRow::cells)
+}
+
+/// Adds the disk problems that the running nodes report to the states in the table. A node that does not answer keeps
+/// its state.
+async fn show_disk_problems(connection: &Connection, nodes: &[NodeInfo], rows: &mut [NodeRow]) {
+    let admin = connection.admin().timeout(DISK_TIMEOUT);
+    let alive = nodes.iter().filter(|node| node.alive);
+    let answers = join_all(alive.map(|node| admin.findings(&node.client_addr))).await;
+    for answer in answers.into_iter().flatten() {
+        if let Some(row) = rows.iter_mut().find(|row| row.id == answer.node.0) {
+            for finding in &answer.findings {
+                row.show_finding(&finding.name);
+            }
+        }
+    }
 }
 
 async fn drain(args: DrainArgs) -> Result<(), CommandError> {
@@ -200,6 +222,20 @@ impl NodeRow {
             rack: node.rack,
             kafka_addr,
         }
+    }
+
+    /// Adds the node's finding `name` to the state in the table, if it is a disk problem.
+    fn show_finding(&mut self, name: &str) {
+        let problem = match name {
+            "disk_full" => "disk full",
+            "disk_hangs" => "disk hangs",
+            "store_failed" => "disk failed",
+            _ => return,
+        };
+        self.shown_state = match self.shown_state.as_str() {
+            "ok" => problem.to_owned(),
+            state => format!("{state}, {problem}"),
+        };
     }
 
     fn cells(&self) -> Vec<String> {
@@ -279,5 +315,16 @@ mod tests {
         );
         let cells = NodeRow::new(node(NodeOrder::Stay, 3, 0), None).cells();
         assert_eq!(cells[3..5], ["75% of 1.00 TiB", "-1.2s"]);
+    }
+
+    #[test]
+    fn a_disk_problem_changes_the_state_in_the_table_but_not_in_json() {
+        let mut row = NodeRow::new(node(NodeOrder::Stay, 3, 0), None);
+        row.show_finding("at_risk");
+        assert_eq!(row.shown_state, "ok");
+        row.show_finding("disk_full");
+        row.show_finding("disk_hangs");
+        assert_eq!(row.shown_state, "disk full, disk hangs");
+        assert_eq!(row.state, "ok");
     }
 }
