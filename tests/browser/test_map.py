@@ -30,11 +30,11 @@ class MapTest(unittest.TestCase):
             visitor.wait_for(f"{state_of(SECOND)}.includes('running')")
             self.assertRegex(visitor.text(".price"), r"^Node 2 killed: [1-9]\d* ms$")
 
-            behind = "document.querySelector('[data-group=analytics] .behind').innerText.replace(',', '')"
+            behind = "document.querySelector('[data-group=analytics] .behind').innerText.replace(/lag |,/g, '')"
             visitor.wait_for(f"parseInt({behind}) > 1000")
             self.assertIn("keeping up", page.inner_text("[data-group=notifications] .state"))
             page.get_by_role("button", name="Resume Analytics").click()
-            visitor.wait_for(f"{state_of('group=analytics')}.includes('keeps up')")
+            visitor.wait_for(f"{state_of('group=analytics')}.includes('keeping up')")
             visitor.wait_for(ALL_HEARD)
 
             demo.interrupt()
