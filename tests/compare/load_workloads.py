@@ -137,7 +137,8 @@ LOAD_WORKLOADS = (
     flood("single-12-idempotent", "idempotent single records", 12, f"{SINGLE_RECORDS} -idempotent"),
     flood("single-1000", "single records", 1000, SINGLE_RECORDS),
     LoadWorkload("couriers", f"{COURIERS:,} couriers, one record a second each", couriers, (*KAFKA_PROTOCOL, *NATS)),
-    LoadWorkload("live-groups", "three groups reading live at 1,000 records/s", live_groups, BROKERS),
+    # Kafka is overloaded at this rate of unbatched records on a small machine, so a ratio would mislead.
+    LoadWorkload("live-groups", "three groups reading live at 1,000 records/s", live_groups, FLOES),
     LoadWorkload("backlog", f"a consumer that starts {BACKLOG_GB} GB behind", backlog, FLOES, needs_new_cluster=True),
     # The resident memory of the other systems reflects their garbage collectors more than their data.
     LoadWorkload("replica-memory", "an idle replica", replica_memory, FLOES, needs_new_cluster=True),
