@@ -40,6 +40,27 @@ async fn assert_commits(cluster: Cluster, key: PartitionKey) {
     cluster.stop().await;
 }
 
+/// The three nodes, beginning with the controller.
+fn controller_first(cluster: &Cluster) -> [NodeId; 3] {
+    let controller = cluster.broker(1).controller().unwrap();
+    let mut others = cluster.ids();
+    others.retain(|&node| node != controller);
+    [controller, others[0], others[1]]
+}
+
+/// Cuts the link between the first two nodes, and expects the third one to become the controller.
+async fn assert_controller_moves(cluster: Cluster, [controller, cut_off, between]: [NodeId; 3]) {
+    cluster.cut_link(controller, cut_off);
+    eventually("a controller that all nodes reach", || async {
+        let brokers = cluster.brokers();
+        brokers.iter().all(|one| one.controller() == Some(between))
+    })
+    .await;
+    cluster.broker(cut_off.0).init_producer().await.unwrap();
+    cluster.heal();
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_commits_with_a_follower_whose_backlog_exceeds_its_memory() {
     let (mut cluster, key) = cluster_with_backlog().await;
@@ -61,29 +82,15 @@ async fn a_throttled_follower_is_released_when_the_other_one_cannot_write() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_controller_moves_to_the_node_that_both_ends_of_a_cut_link_reach() {
     let cluster = Cluster::start(3).await;
-    let controller = cluster.broker(1).controller().unwrap();
-    let mut others = cluster.ids();
-    others.retain(|&node| node != controller);
-    let (cut_off, between) = (others[0], others[1]);
-    cluster.cut_link(controller, cut_off);
-    eventually("a controller that all nodes reach", || async {
-        let brokers = cluster.brokers();
-        brokers.iter().all(|one| one.controller() == Some(between))
-    })
-    .await;
-    cluster.broker(cut_off.0).init_producer().await.unwrap();
-    cluster.heal();
-    cluster.stop().await;
+    let [controller, cut_off, between] = controller_first(&cluster);
+    assert_controller_moves(cluster, [controller, cut_off, between]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_controller_moves_to_the_only_well_connected_node_although_its_disk_was_full() {
     let cluster = Cluster::start(3).await;
     let topic = create_topic(&cluster.broker(1), "orders", 3).await;
-    let controller = cluster.broker(1).controller().unwrap();
-    let mut others = cluster.ids();
-    others.retain(|&node| node != controller);
-    let (cut_off, between) = (others[0], others[1]);
+    let [controller, cut_off, between] = controller_first(&cluster);
     cluster.fill_disk(between);
     for partition in 0..3 {
         let key = key_of(&topic, partition);
@@ -94,13 +101,5 @@ async fn the_controller_moves_to_the_only_well_connected_node_although_its_disk_
     }
     // The node stays unfit to lead for minutes after its disk has space again.
     cluster.heal();
-    cluster.cut_link(controller, cut_off);
-    eventually("a controller that all nodes reach", || async {
-        let brokers = cluster.brokers();
-        brokers.iter().all(|one| one.controller() == Some(between))
-    })
-    .await;
-    cluster.broker(cut_off.0).init_producer().await.unwrap();
-    cluster.heal();
-    cluster.stop().await;
+    assert_controller_moves(cluster, [controller, cut_off, between]).await;
 }
