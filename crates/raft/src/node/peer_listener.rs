@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_strangers_keep_no_node_from_connecting() {
+    fn idle_unauthenticated_connections_do_not_block_peers() {
         let connections = PeerConnections::new();
         let stops: Vec<_> = (0..=UNIDENTIFIED_MAX)
             .map(|_| CancellationToken::new())

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_strangers_and_excess_restart() {
+    fn a_gap_another_transfer_or_excess_data_restarts_the_snapshot() {
         let mut inbox = SnapshotInbox::default();
         assert_eq!(inbox.take(A, 3, 5, b"de"), ChunkOutcome::Restart);
         assert_eq!(inbox.take(A, 0, 5, b"abc"), ChunkOutcome::More);

@@ -184,9 +184,9 @@ async fn a_certificate_of_another_node_or_of_a_client_is_refused_on_both_ends() 
 /// Never without TLS because of a certificate: somebody in between could bring that about.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn foreign_and_outdated_certificates_are_refused_and_not_gone_around() {
-    let (authority, stranger) = (Authority::new(), Authority::new());
+    let (authority, other_ca) = (Authority::new(), Authority::new());
     let one = authority.node(1, Mode::Optional);
-    let foreign = stranger.node(2, Mode::Optional);
+    let foreign = other_ca.node(2, Mode::Optional);
     refused(
         &met(&one, &foreign, identity(2)).await,
         &["not signed by a trusted certificate authority"],

@@ -353,9 +353,9 @@ async fn a_foreign_disk_and_a_foreign_cluster_are_refused() {
     };
     state(&link, refused).await;
 
-    let mut stranger = identity(1);
-    stranger.cluster_name = "other".to_owned();
-    let (_, me) = watch::channel(stranger);
+    let mut of_other_cluster = identity(1);
+    of_other_cluster.cluster_name = "other".to_owned();
+    let (_, me) = watch::channel(of_other_cluster);
     let target = PeerTarget {
         other_addr: None,
         node_uuid: None,

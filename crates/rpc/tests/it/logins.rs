@@ -146,12 +146,12 @@ async fn users_come_in_with_whichever_password_record_they_have() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closed_cluster_refuses_strangers_and_wrong_passwords_and_tells_no_users_apart() {
+async fn a_closed_cluster_refuses_anonymous_clients_and_wrong_passwords_and_reveals_no_users() {
     let gate = Gate::new(&[("alice", "x", &Mechanism::ALL)]);
     let closed = node(gate.clone()).await;
     let addr = closed.addr.to_string();
-    let stranger = connect_client(&env(), &addr, None).await;
-    assert_eq!(refusal(stranger), Refusal::LoginRequired);
+    let anonymous = connect_client(&env(), &addr, None).await;
+    assert_eq!(refusal(anonymous), Refusal::LoginRequired);
     for (user, password) in [("alice", "y"), ("bob", "x"), ("", "x")] {
         let refused = connect_client_as(&env(), &addr, None, &login(user, password)).await;
         assert_eq!(refusal(refused), Refusal::LoginFailed, "{user}");
@@ -164,16 +164,16 @@ async fn a_closed_cluster_refuses_strangers_and_wrong_passwords_and_tells_no_use
     let unsure_addr = unsure.addr.to_string();
     let refused = connect_client_as(&env(), &unsure_addr, None, &login("bob", "x")).await;
     assert_eq!(refusal(refused), Refusal::NotReady);
-    let stranger = connect_client(&env(), &unsure_addr, None).await;
-    assert_eq!(refusal(stranger), Refusal::NotReady);
+    let anonymous = connect_client(&env(), &unsure_addr, None).await;
+    assert_eq!(refusal(anonymous), Refusal::NotReady);
 
     let open = Gate {
         is_closed: false,
         ..gate
     };
     let open = node(open).await;
-    let stranger = connect_client(&env(), &open.addr.to_string(), None).await;
-    assert!(caller(&stranger.unwrap()).await.contains("Anonymous"));
+    let anonymous = connect_client(&env(), &open.addr.to_string(), None).await;
+    assert!(caller(&anonymous.unwrap()).await.contains("Anonymous"));
     for node in [closed, unsure, open] {
         node.stop().await;
     }
