@@ -62,11 +62,11 @@ pub(crate) fn spawn<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> TaskHandle<T> {
     let (result, told) = oneshot::channel();
-    let task = async move {
-        let outcome = AssertUnwindSafe(task).catch_unwind().await;
+    // An async block would reserve space for `task` twice, and openraft's tasks have several kilobytes each.
+    let task = AssertUnwindSafe(task).catch_unwind().map(|outcome| {
         // The caller may have stopped waiting.
         drop(result.send(outcome.map_err(|_| TaskFailure::Panicked)));
-    };
+    });
     let current = CURRENT.with_borrow(Clone::clone);
     match current {
         Some(shared) => {
