@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::fs::{IFlags, OFlags};
 
@@ -14,6 +15,9 @@ use crate::dir_lock::RealLock;
 /// `O_DSYNC`, which makes a write return once its data is on disk. The rustix constant with that
 /// name is really `O_SYNC`, which also waits for a file system transaction to update timestamps.
 const DSYNC: OFlags = OFlags::from_bits_retain(0o10_000);
+
+/// The number of threads that [`Vfs::run_overlapped`] uses at most.
+const OVERLAPPED_MAX: usize = 8;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -136,6 +140,11 @@ pub trait Vfs: Send + Sync {
     fn is_in_memory(&self, _path: &Path) -> bool {
         false
     }
+    /// Calls `work` once for each number below `count`, and returns when all calls have returned. A real file system
+    /// runs several calls at a time, so that their waits for the disk overlap.
+    fn run_overlapped(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
+        (0..count).for_each(work);
+    }
 }
 
 /// An open file; positions are explicit, so threads can share it.
@@ -145,6 +154,16 @@ pub trait VfsFile: Send + Sync {
     /// # Errors
     /// Returns the operating system's error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// Like [`read_at`](Self::read_at), into a new buffer. A real file does not fill the buffer with zeros first.
+    ///
+    /// # Errors
+    /// Returns the operating system's error.
+    fn read_vec(&self, len_bytes: usize, offset: u64) -> io::Result<Vec<u8>> {
+        let mut buffer = vec![0; len_bytes];
+        let read = self.read_at(&mut buffer, offset)?;
+        buffer.truncate(read);
+        Ok(buffer)
+    }
     /// Writes all of `bytes` at `offset`.
     ///
     /// # Errors
@@ -173,6 +192,8 @@ pub trait VfsFile: Send + Sync {
     fn len_bytes(&self) -> io::Result<u64>;
     /// Advises the operating system that the synced content in this range of bytes need not stay in the page cache.
     fn evict_from_cache(&self, _range: Range<u64>) {}
+    /// Advises the operating system to start reading this range of bytes into the page cache.
+    fn read_ahead(&self, _range: Range<u64>) {}
     /// Whether the file is known to have no name left, so that it exists only while it is open.
     fn is_unlinked(&self) -> bool {
         false
@@ -255,6 +276,21 @@ impl Vfs for RealVfs {
         let kind = rustix::fs::statfs(path).map(|stat| stat.f_type as u32);
         matches!(kind, Ok(TMPFS_MAGIC | RAMFS_MAGIC))
     }
+
+    fn run_overlapped(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
+        let next = AtomicUsize::new(0);
+        let take_turns = || {
+            let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+            numbers.take_while(|number| *number < count).for_each(work);
+        };
+        std::thread::scope(|scope| {
+            for _ in 1..count.min(OVERLAPPED_MAX) {
+                // If no thread can be started, the calling thread does the work.
+                drop(std::thread::Builder::new().spawn_scoped(scope, take_turns));
+            }
+            take_turns();
+        });
+    }
 }
 
 /// Disables copy-on-write for a new file on Btrfs, so that a preallocated journal file can still
@@ -292,6 +328,20 @@ impl VfsFile for RealFile {
             }
         }
         Ok(done)
+    }
+
+    fn read_vec(&self, len_bytes: usize, offset: u64) -> io::Result<Vec<u8>> {
+        let mut buffer = Vec::with_capacity(len_bytes);
+        while buffer.len() < len_bytes {
+            let at = offset + buffer.len() as u64;
+            match rustix::io::pread(&self.0, rustix::buffer::spare_capacity(&mut buffer), at) {
+                Ok(0) => break,
+                Ok(_) | Err(rustix::io::Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        buffer.truncate(len_bytes);
+        Ok(buffer)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -336,14 +386,22 @@ impl VfsFile for RealFile {
 
     #[cfg(target_os = "linux")]
     fn evict_from_cache(&self, range: Range<u64>) {
-        let Some(len_bytes) = std::num::NonZeroU64::new(range.end.saturating_sub(range.start))
-        else {
-            return;
-        };
-        let advice = rustix::fs::Advice::DontNeed;
-        if let Err(error) = rustix::fs::fadvise(&self.0, range.start, Some(len_bytes), advice) {
-            tracing::debug!(%error, "cannot evict a file from the page cache");
-        }
+        advise(&self.0, range, rustix::fs::Advice::DontNeed);
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_ahead(&self, range: Range<u64>) {
+        advise(&self.0, range, rustix::fs::Advice::WillNeed);
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn advise(file: &File, range: Range<u64>, advice: rustix::fs::Advice) {
+    let Some(len_bytes) = std::num::NonZeroU64::new(range.end.saturating_sub(range.start)) else {
+        return;
+    };
+    if let Err(error) = rustix::fs::fadvise(file, range.start, Some(len_bytes), advice) {
+        tracing::debug!(%error, ?advice, "the operating system refused advice about the page cache");
     }
 }
 
@@ -372,5 +430,30 @@ mod tests {
         let flags = u32::from_str_radix(flags.unwrap().trim(), 8).unwrap();
         let (data_only, everything) = (0o10_000, 0o4_010_000);
         assert_eq!(flags & everything, data_only);
+    }
+
+    #[test]
+    fn overlapped_calls_run_at_the_same_time_and_once_each() {
+        let calls: Vec<_> = (0..100).map(|_| AtomicUsize::new(0)).collect();
+        // The first two calls can finish only if they run at the same time.
+        let both = std::sync::Barrier::new(2);
+        RealVfs.run_overlapped(calls.len(), &|nth| {
+            if nth < 2 {
+                both.wait();
+            }
+            calls[nth].fetch_add(1, Ordering::Relaxed);
+        });
+        assert!(calls.iter().all(|count| count.load(Ordering::Relaxed) == 1));
+    }
+
+    #[test]
+    fn a_read_into_a_new_buffer_ends_at_the_requested_length_or_at_the_end_of_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealVfs.open(&dir.path().join("file"), OpenMode::CREATE);
+        let file = file.unwrap();
+        file.write_at(b"0123456789", 0).unwrap();
+        assert_eq!(file.read_vec(3, 2).unwrap(), b"234");
+        assert_eq!(file.read_vec(30, 8).unwrap(), b"89");
+        assert_eq!(file.read_vec(3, 20).unwrap(), b"");
     }
 }

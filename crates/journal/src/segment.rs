@@ -1,6 +1,7 @@
 //! Partition segments and state files: their formats, their indexes and how they are read.
 
 pub(crate) mod cache;
+pub(crate) mod cache_use;
 pub(crate) mod cold_reads;
 pub(crate) mod format;
 pub(crate) mod index_file;

@@ -71,6 +71,10 @@ impl Vfs for BreakableVfs {
         self.inner.remove_file(path)
     }
 
+    fn run_overlapped(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
+        self.inner.run_overlapped(count, work);
+    }
+
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.inner.remove_dir_all(path)
     }
@@ -151,6 +155,10 @@ impl VfsFile for BreakableFile {
 
     fn is_unlinked(&self) -> bool {
         self.inner.is_unlinked()
+    }
+
+    fn read_ahead(&self, range: std::ops::Range<u64>) {
+        self.inner.read_ahead(range);
     }
 
     fn evict_from_cache(&self, range: std::ops::Range<u64>) {

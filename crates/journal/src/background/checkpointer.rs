@@ -1,6 +1,6 @@
 //! Takes checkpoints, which allow old journal segments to be reused.
 //!
-//! A checkpoint syncs the partition segments one group at a time, writes a checkpoint image, and
+//! A checkpoint syncs the partition segments in small steps, writes a checkpoint image, and
 //! then frees the journal segments that are no longer needed. Groups with a high write rate are
 //! also synced after each chunk, which keeps checkpoints short.
 //!
@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use floe_env::OpenMode;
 use floe_model::RaftGroupId;
@@ -28,6 +28,10 @@ use crate::log::state::LogState;
 use crate::metrics::Counters;
 use crate::shared::{Node, groups_dir};
 use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
+
+/// The number of groups that one step of a checkpoint syncs while unwritten entries pile up. One sync after the other
+/// would limit a node with many partitions to one small chunk for each round trip to the disk.
+const GROUPS_PER_STEP_BACKLOG: usize = 64;
 
 /// Files of one group that were written since their last sync.
 struct UnsyncedFiles {
@@ -113,7 +117,7 @@ impl Checkpointer {
             return Ok(false);
         };
         self.sync_new_dirs(node)?;
-        self.sync(node, id)?;
+        self.sync(node, &[id])?;
         Ok(true)
     }
 
@@ -130,21 +134,47 @@ impl Checkpointer {
         Ok(true)
     }
 
-    /// Syncs a group's dirty files. Returns `false` if the group has none.
-    fn sync(&mut self, node: &Node, id: RaftGroupId) -> Result<bool, IoFailure> {
-        let Some(mut dirty) = self.dirty.remove(&id) else {
-            return Ok(false);
-        };
-        let synced = sync_group(node, &dirty);
-        if !matches!(synced, Ok(true)) {
-            // The sync did not complete, so the next checkpoint must sync these files again.
-            dirty.unsynced_bytes = 0;
-            self.dirty.insert(id, dirty);
+    /// Syncs the dirty files of the groups `ids` together.
+    fn sync(&mut self, node: &Node, ids: &[RaftGroupId]) -> Result<(), IoFailure> {
+        let groups: Vec<_> = ids.iter().filter_map(|id| self.dirty.remove(id)).collect();
+        let outcomes: Vec<_> = groups.iter().map(|_| OnceLock::new()).collect();
+        node.vfs.run_overlapped(groups.len(), &|nth| {
+            outcomes[nth].get_or_init(|| sync_group(node, &groups[nth]));
+        });
+        let mut failures = Vec::new();
+        for (mut dirty, outcome) in groups.into_iter().zip(outcomes) {
+            let outcome = outcome.into_inner();
+            if !matches!(outcome, Some(Ok(true))) {
+                // The sync did not complete, so the next checkpoint must sync these files again.
+                dirty.unsynced_bytes = 0;
+                self.dirty.insert(dirty.group.id, dirty);
+            }
+            failures.extend(outcome.and_then(Result::err));
         }
-        synced.map(|_| true)
+        // A failure that can be retried must not hide a failed sync, which must never be retried.
+        let is_fatal = |failure: &IoFailure| matches!(failure, IoFailure::Fatal { .. });
+        failures
+            .into_iter()
+            .max_by_key(is_fatal)
+            .map_or(Ok(()), Err)
     }
 
-    /// Performs one step of the running checkpoint. A step either syncs one Raft group's files or, at the end,
+    /// Takes the groups that the next step of the running checkpoint syncs. While segment writes keep up, that is one
+    /// group, so that journal writes do not queue behind a burst of syncs.
+    fn next_to_sync(&mut self, node: &Node) -> Vec<RaftGroupId> {
+        let count = match node.budget.is_backlogged() {
+            true => GROUPS_PER_STEP_BACKLOG,
+            false => 1,
+        };
+        let Some(running) = &mut self.running else {
+            return Vec::new();
+        };
+        let waiting = std::iter::from_fn(|| running.pop_front());
+        let dirty = waiting.filter(|id| self.dirty.contains_key(id));
+        dirty.take(count).collect()
+    }
+
+    /// Performs one step of the running checkpoint. A step either syncs some Raft groups' files or, at the end,
     /// writes the checkpoint file. Returns `true` when the checkpoint is complete.
     pub(crate) fn advance(&mut self, node: &Node) -> Result<bool, IoFailure> {
         if self.running.is_none() {
@@ -153,10 +183,9 @@ impl Checkpointer {
         if self.sync_new_dirs(node)? {
             return Ok(false);
         }
-        while let Some(id) = self.running.as_mut().and_then(VecDeque::pop_front) {
-            if self.sync(node, id)? {
-                return Ok(false);
-            }
+        let ids = self.next_to_sync(node);
+        if !ids.is_empty() {
+            return self.sync(node, &ids).map(|()| false);
         }
         self.finish(node)?;
         self.running = None;
@@ -290,7 +319,7 @@ pub(crate) fn image_path(dir: &Path, generation: u64) -> PathBuf {
 /// installation makes it uncertain up to which log position the files are synced.
 fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
     let group = &dirty.group;
-    let (written, growing, resets, is_leader) = {
+    let (written, growing, resets, is_cached) = {
         let state = group.lock();
         if state.deleted {
             return Ok(true);
@@ -302,7 +331,7 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
             state.written,
             growing_image(&state),
             state.resets,
-            state.is_leader,
+            state.cache_use.is_worthwhile(node),
         )
     };
     let dir = node.group_dir(group.id);
@@ -317,8 +346,8 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
         file.sync_data()
             .map_err(|error| IoFailure::sync(&path, error))?;
         Counters::add(&node.counters.checkpoint_syncs, 1);
-        if !is_leader {
-            // Consumers do not read a follower's segments. The last block stays, because the next write completes it.
+        if !is_cached {
+            // The last block stays, because the next write completes it.
             let len_bytes = file.len_bytes().unwrap_or(0);
             file.evict_from_cache(0..len_bytes - len_bytes % JOURNAL_BLOCK_BYTES as u64);
         }

@@ -1,7 +1,6 @@
 //! Appends to a partition segment without filling the page cache.
 //!
-//! Consumers never read a follower's segments. Caching them would cost more CPU time than the writes themselves, and
-//! would evict the segments that consumers do read.
+//! [`CacheUse`](crate::segment::cache_use::CacheUse) decides which segments are written this way.
 //!
 //! Invariant: the file's content is the same as after a buffered write. Direct I/O needs whole blocks, so the partial
 //! blocks at both ends go through the page cache, and no block is written both ways.

@@ -80,8 +80,8 @@ struct WritePlan {
     entries: Vec<Arc<Entry>>,
     /// Whether more entries remain than fit in this chunk.
     is_cut_short: bool,
-    /// Whether consumers may read the entries from this node, so that they belong in the page cache.
-    is_leader: bool,
+    /// Whether the entries belong in the page cache.
+    is_cached: bool,
     epoch: (u64, u64),
 }
 
@@ -91,7 +91,11 @@ pub(crate) fn write_chunk(
     group: &Arc<RaftGroupCore>,
     direct: &mut DirectWriter,
 ) -> io::Result<WriteOutcome> {
-    let plan = plan(&group.lock(), node.budget.chunk_bytes());
+    let plan = {
+        let state = group.lock();
+        let is_cached = state.cache_use.is_worthwhile(node);
+        plan(&state, node.budget.chunk_bytes(), is_cached)
+    };
     match plan {
         Plan::Nothing => Ok(WriteOutcome {
             files: Vec::new(),
@@ -106,7 +110,7 @@ pub(crate) fn write_chunk(
     }
 }
 
-fn plan(state: &LogState, chunk_bytes: u64) -> Plan {
+fn plan(state: &LogState, chunk_bytes: u64, is_cached: bool) -> Plan {
     if !state.has_work() {
         return Plan::Nothing;
     }
@@ -149,7 +153,7 @@ fn plan(state: &LogState, chunk_bytes: u64) -> Plan {
         max_timestamp_ms,
         entries,
         is_cut_short: next < Some(state.writable_end()) || !state.segments.rolls.is_empty(),
-        is_leader: state.is_leader,
+        is_cached,
         epoch: state.writer_epoch(),
     })
 }
@@ -312,7 +316,7 @@ fn carry_out_write(
     }
     let bytes = slices.iter().map(|slice| slice.len() as u64).sum();
     let at = if write.is_new { 0 } else { write.len_bytes };
-    let is_direct = !write.is_leader
+    let is_direct = !write.is_cached
         && bytes >= node.budget.direct_write_bytes_min()
         && direct.write(&*node.vfs, &segment, &slices, at)?;
     if !is_direct {
@@ -419,7 +423,7 @@ mod tests {
     /// Plans a write, purges up to `index`, and then completes the write. Returns the total bytes
     /// that both report as written.
     fn counted_with_purge_up_to(state: &mut LogState, index: u64) -> u64 {
-        let Plan::Write(write) = plan(state, WRITE_CHUNK_BYTES_MAX) else {
+        let Plan::Write(write) = plan(state, WRITE_CHUNK_BYTES_MAX, true) else {
             panic!("there is something to write");
         };
         let position = state.tail.position_after(LogIndex(index)).unwrap();
@@ -445,7 +449,7 @@ mod tests {
     fn what_a_purge_leaves_is_written_by_the_next_plan() {
         let (mut state, charged_bytes) = unwritten(4);
         assert_eq!(counted_with_purge_up_to(&mut state, 1), charged_bytes / 2);
-        let Plan::Write(write) = plan(&state, WRITE_CHUNK_BYTES_MAX) else {
+        let Plan::Write(write) = plan(&state, WRITE_CHUNK_BYTES_MAX, true) else {
             panic!("two entries are left");
         };
         assert!(write.is_new);

@@ -100,7 +100,7 @@ impl RaftGroupCore {
         let mut state = self.state.lock();
         state.check_writable()?;
         let stamped = state.stamp(entries, node.entry_bytes_max())?;
-        state.is_leader = is_leader.unwrap_or(state.is_leader);
+        state.cache_use.is_leader = is_leader.unwrap_or(state.cache_use.is_leader);
         let (generation, applied) = (state.generation, state.applied.next_index().0);
         let mut done = Some(done);
         let mut charged_bytes = 0;

@@ -147,8 +147,13 @@ impl RaftGroupCore {
             let mut taken = Batches::new(from, max_bytes, upto);
             let collect = move |out: &mut Vec<StampedBatch>, entry: Entry| {
                 let flow = taken.take(&entry);
+                // Stop if one more batch of the same size would not fit. Its entry would be read from disk twice: now,
+                // and again by the next fetch.
+                let is_full = |last: &StampedBatch| last.size_bytes() > taken.remaining_bytes;
+                let is_full = taken.out.last().is_some_and(is_full);
                 out.append(&mut taken.out);
-                flow
+                flow?;
+                stop_when(is_full)
             };
             if let Some(batches) = self.scan_cold(cold, Seek::Offset(from), collect).await? {
                 return Ok(out_of_chunk(batches));
@@ -246,6 +251,15 @@ impl RaftGroupCore {
             if is_old && matches!(seek, Seek::Index(_)) {
                 let behind = position.saturating_sub(EVICTED_BEHIND_BYTES)..position;
                 opened.file.evict_from_cache(behind);
+            }
+            if let (Seek::Offset(_), Ok(end)) = (seek, &scanned) {
+                group.lock().cache_use.fetched_at = Some(blocking.clock.now());
+                // The disk reads the next fetch's records while the consumer receives and processes these.
+                let read_bytes = end - position;
+                if read_bytes >= CHUNK_BYTES {
+                    let ahead = *end..cold.len_bytes.min(end + read_bytes + CHUNK_BYTES);
+                    opened.file.read_ahead(ahead);
+                }
             }
             if let Some(walk) = walk.filter(|walk| walk.passed_bytes() > 0) {
                 group.lock().segments.fill_gap(cold.first_index, walk);

@@ -22,6 +22,7 @@ use crate::background::checkpoint_image::{GrowingImage, RaftGroupImage};
 use crate::log::position::{LogPosition, next_index};
 use crate::log::tail::{Tail, TailSlot};
 use crate::log::term_index::TermIndex;
+use crate::segment::cache_use::CacheUse;
 use crate::segment::list::{Roll, SegmentList};
 use crate::{AppendError, Damage, JournalConfig, LogKind};
 
@@ -80,8 +81,7 @@ pub(crate) struct LogState {
     pub(crate) uncommitted_bytes: u64,
     pub(crate) queued_bytes: u64,
     pub(crate) segments: SegmentList,
-    /// Whether this replica appended its newest entry as the leader. Only a leader's segments are read by consumers.
-    pub(crate) is_leader: bool,
+    pub(crate) cache_use: CacheUse,
     pub(crate) in_write_queue: bool,
     pub(crate) in_eviction_queue: bool,
 }
@@ -116,7 +116,7 @@ impl LogState {
             uncommitted_bytes: 0,
             queued_bytes: 0,
             segments: SegmentList::default(),
-            is_leader: false,
+            cache_use: CacheUse::default(),
             in_write_queue: false,
             in_eviction_queue: false,
         }

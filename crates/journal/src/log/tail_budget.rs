@@ -115,12 +115,15 @@ impl TailBudget {
             let quarter_bytes = self.gathered_bytes_max / 4;
             return quarter_bytes.clamp(WRITE_CHUNK_BYTES_MAX, WRITE_CHUNK_BYTES_BACKLOG);
         }
-        let is_behind =
-            self.gathered_bytes() > self.gathered_bytes_max + self.gathered_bytes_max / 8;
-        match is_behind {
+        match self.is_backlogged() {
             true => WRITE_CHUNK_BYTES_MAX,
             false => WRITE_CHUNK_BYTES_MIN,
         }
+    }
+
+    /// Whether committed entries accumulate faster than they are written to partition segments.
+    pub(crate) fn is_backlogged(&self) -> bool {
+        self.gathered_bytes() > self.gathered_bytes_max + self.gathered_bytes_max / 8
     }
 
     fn gathered_bytes(&self) -> u64 {
@@ -139,8 +142,7 @@ impl TailBudget {
         self.uncommitted_bytes.load(Ordering::Relaxed) > self.limit_bytes / 8
     }
 
-    /// The smallest write of a follower's entries that bypasses the page cache. Smaller writes are cheaper when they are
-    /// buffered.
+    /// The smallest segment write that bypasses the page cache. Smaller writes are cheaper when they are buffered.
     pub(crate) fn direct_write_bytes_min(&self) -> u64 {
         (self.gathered_bytes_max / 128).clamp(DIRECT_BYTES_MIN, WRITE_CHUNK_BYTES_MIN)
     }

@@ -38,9 +38,9 @@ pub(crate) fn scan(
     while position < range.end {
         let damage = ScanError::Damage(Damage::Checksum { position });
         let want = chunk_bytes.min(range.end - position);
-        let mut chunk = vec![0; usize::try_from(want).unwrap_or(usize::MAX)];
-        let read = file.read_at(&mut chunk, position).map_err(ScanError::Io)?;
-        if read < chunk.len() {
+        let want = usize::try_from(want).unwrap_or(usize::MAX);
+        let chunk = file.read_vec(want, position).map_err(ScanError::Io)?;
+        if chunk.len() < want {
             return Err(damage);
         }
         let mut rest = Bytes::from(chunk);

@@ -1,11 +1,13 @@
 //! Single faults and bounds, each with what must follow.
 #![allow(clippy::unwrap_used)]
 
+mod backlog;
 mod bounds;
 mod damage;
 mod deletion;
 mod direct_writes;
 mod emptied;
+mod lagging_consumer;
 mod lost_journal;
 mod pressure;
 mod refusals;
@@ -13,6 +15,7 @@ mod refusing_disk;
 mod renewal;
 mod restart;
 mod steady_writes;
+mod watched_disk;
 
 use std::sync::Arc;
 use std::time::Duration;
