@@ -18,6 +18,10 @@ const DSYNC: OFlags = OFlags::from_bits_retain(0o10_000);
 
 /// The number of threads that [`Vfs::run_overlapped`] uses at most.
 const OVERLAPPED_MAX: usize = 8;
+/// With this niceness, the additional threads together get about the CPU share of one ordinary thread, so that they
+/// cannot starve the threads that serve requests.
+#[cfg(target_os = "linux")]
+const OVERLAPPED_NICENESS: i32 = 9;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -283,10 +287,16 @@ impl Vfs for RealVfs {
             let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
             numbers.take_while(|number| *number < count).for_each(work);
         };
+        let assist = || {
+            // Only Linux has a priority for each thread. If the change is refused, the work is still correct.
+            #[cfg(target_os = "linux")]
+            let _refused = rustix::process::nice(OVERLAPPED_NICENESS);
+            take_turns();
+        };
         std::thread::scope(|scope| {
             for _ in 1..count.min(OVERLAPPED_MAX) {
                 // If no thread can be started, the calling thread does the work.
-                drop(std::thread::Builder::new().spawn_scoped(scope, take_turns));
+                drop(std::thread::Builder::new().spawn_scoped(scope, assist));
             }
             take_turns();
         });
