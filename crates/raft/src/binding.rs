@@ -17,6 +17,7 @@ pub(crate) mod responder;
 pub(crate) mod runtime;
 pub(crate) mod settings;
 pub(crate) mod type_config;
+pub(crate) mod wake_queue;
 pub(crate) mod watch;
 
 #[cfg(test)]

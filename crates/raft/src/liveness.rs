@@ -273,6 +273,12 @@ impl Liveness {
                 HealthChange::Reach => self.update_fences(now, &mut effects.fences),
             }
         }
+        if let groups @ 1.. = effects.fences.len() {
+            tracing::warn!(
+                groups,
+                "no majority has answered in time; suspending leaderships"
+            );
+        }
         effects
     }
 

@@ -82,6 +82,12 @@ impl RaftNode {
         core.spawn(beats::run_ticks(core.clone()));
         core.spawn(elections::elect_leaders(core.clone()));
         core.spawn(progress::watch_progress(core.clone()));
+        let (stop, wake_queue) = (core.stop.clone(), core.wake_queue.clone());
+        core.spawn(async move {
+            stop.run_until_cancelled(wake_queue.run())
+                .await
+                .unwrap_or(())
+        });
         Ok(Self { core })
     }
 

@@ -24,6 +24,8 @@ use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::wake_queue::WakeQueue;
+
 /// The maximum number of tasks per group. Additional tasks are spawned on the Tokio runtime.
 const TASKS_MAX: usize = 63;
 /// The bit in the `ready` mask that signals newly spawned tasks, which have not been assigned their own bit yet.
@@ -98,6 +100,8 @@ struct TaskScheduler {
     /// it returns.
     is_polled: AtomicBool,
     whole: AtomicWaker,
+    /// The queue in which the group waits for its turn, or `None` if it is woken at once.
+    queue: Option<Arc<WakeQueue>>,
     spawned: Mutex<Vec<BoxFuture<'static, ()>>>,
     /// Whether the group is still being opened, and so may not have spawned its first task yet.
     is_opening: AtomicBool,
@@ -107,7 +111,11 @@ impl TaskScheduler {
     fn wake(&self, bits: u64) {
         let before = self.ready.fetch_or(bits, Ordering::SeqCst);
         if before == 0 && !self.is_polled.load(Ordering::SeqCst) {
-            self.whole.wake();
+            match (self.whole.take(), &self.queue) {
+                (Some(whole), Some(queue)) => queue.push(whole),
+                (Some(whole), None) => whole.wake(),
+                (None, _) => {}
+            }
         }
     }
 }
@@ -157,12 +165,17 @@ impl Drop for CurrentRaftGroup {
 impl RaftGroupTasks {
     /// Creates an empty set of tasks for a Raft group. Also wraps `opening`, the future that opens the group, so that
     /// the tasks that `opening` spawns join the set.
-    pub(crate) fn new<F: Future>(rng: Rng, opening: F) -> (Self, OpeningFuture<F>) {
+    pub(crate) fn new<F: Future>(
+        rng: Rng,
+        queue: Option<Arc<WakeQueue>>,
+        opening: F,
+    ) -> (Self, OpeningFuture<F>) {
         let shared = Arc::new(TaskScheduler {
             rng,
             ready: AtomicU64::new(0),
             is_polled: AtomicBool::new(false),
             whole: AtomicWaker::new(),
+            queue,
             spawned: Mutex::default(),
             is_opening: AtomicBool::new(true),
         });
@@ -305,7 +318,7 @@ mod tests {
 
     /// Runs `opening` as that of a group.
     async fn open<T>(opening: impl Future<Output = T>) -> T {
-        let (tasks, opening) = RaftGroupTasks::new(Rng::from_seed(1), opening);
+        let (tasks, opening) = RaftGroupTasks::new(Rng::from_seed(1), None, opening);
         tasks.start();
         opening.await
     }

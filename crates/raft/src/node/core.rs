@@ -22,6 +22,7 @@ use tokio_util::task::TaskTracker;
 use super::ClusterHandler;
 use super::peer_listener::PeerConnections;
 use crate::binding::settings::openraft_config;
+use crate::binding::wake_queue::WakeQueue;
 use crate::links::Links;
 use crate::liveness::{Effects, Liveness, Need, NodeHealth};
 use crate::recovery::Recovery;
@@ -59,6 +60,7 @@ pub(crate) struct NodeCore {
     pub(crate) budget: Arc<Semaphore>,
     pub(crate) transfers: Arc<AtomicU64>,
     pub(crate) recovery: Arc<Recovery>,
+    pub(crate) wake_queue: Arc<WakeQueue>,
     /// Held by the one proposer that polls the store for capacity. The other proposers wait for
     /// this lock.
     pub(crate) capacity_queue: tokio::sync::Mutex<()>,
@@ -112,6 +114,7 @@ impl NodeCore {
             healths: watch::Sender::default(),
             transfers: Arc::default(),
             recovery: Arc::new(recovery),
+            wake_queue: Arc::default(),
             capacity_queue: tokio::sync::Mutex::default(),
             capacity_polls: AtomicU64::new(0),
             openings: (0..OPENING_LOCKS)

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use bytes::Bytes;
-use floe_journal::{RaftGroupLog, StoreError};
+use floe_journal::{LogKind, RaftGroupLog, StoreError};
 use floe_model::{LogIndex, RaftGroupId, ReplicaId, Term};
 use floe_rpc::LogEnd;
 use openraft::Raft;
@@ -196,7 +196,9 @@ impl NodeCore {
         }
         let direct = store.direct_appends();
         let raft = Raft::new(spec.replica_id.0, config, network, store, applier);
-        let (tasks, raft) = RaftGroupTasks::new(self.env.rng.fork(), raft);
+        // The metadata and committed offsets do not wait behind partitions.
+        let queue = (spec.kind == LogKind::Data).then(|| self.wake_queue.clone());
+        let (tasks, raft) = RaftGroupTasks::new(self.env.rng.fork(), queue, raft);
         tasks.start();
         let raft = raft.await;
         let raft = raft.map_err(|error| OpenRaftGroupError::Raft {
