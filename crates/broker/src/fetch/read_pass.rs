@@ -24,6 +24,11 @@ pub(super) struct ReadPass {
     pub(super) bytes: usize,
     /// Once the response has this many bytes, it is sent without waiting for more records.
     min_bytes: usize,
+    /// The bytes that partitions left unused of their size limits because their next batch did not fit. They count
+    /// towards `min_bytes`, because waiting cannot fill them.
+    unfillable_bytes: usize,
+    /// Whether some partition was read up to its end, so that waiting can add records to the response.
+    can_grow: bool,
     failed: bool,
     /// The number of bytes that the next batch needs, if the node's memory limit for fetch responses prevented reading
     /// that batch.
@@ -74,6 +79,8 @@ impl ReadPass {
             // Cap `min_bytes` at half of the size limit. Whole batches seldom fill a response exactly, so a minimum
             // near the limit would never be reached.
             min_bytes: (bytes_max / 2).max(1).min(request.min_bytes as usize),
+            unfillable_bytes: 0,
+            can_grow: false,
             failed: false,
             lacking_bytes: None,
         };
@@ -95,6 +102,7 @@ impl ReadPass {
                     if let Some((permit, batches)) = permit.zip(reply.outcome.as_mut().ok()) {
                         hold(permit, batches);
                     }
+                    pass.note_rest(part, bounds, asked, &reply);
                     reply
                 }
                 Err(error) => failed(part, error),
@@ -110,10 +118,31 @@ impl ReadPass {
         pass
     }
 
+    /// Records whether a partition has committed records beyond those in `reply`, for which `asked` bytes were allowed.
+    fn note_rest(
+        &mut self,
+        part: &FetchPart,
+        bounds: ReadBounds,
+        asked: usize,
+        reply: &PartitionRead,
+    ) {
+        let batches = reply.outcome.as_deref().unwrap_or_default();
+        if batches
+            .last()
+            .map_or(part.offset, StampedBatch::next_offset)
+            >= bounds.end
+        {
+            self.can_grow = true;
+        } else if !batches.is_empty() {
+            let read_bytes = batches.iter().map(StampedBatch::size_bytes).sum();
+            self.unfillable_bytes += asked.saturating_sub(read_bytes);
+        }
+    }
+
     /// Whether to respond now instead of waiting for more records.
     pub(super) fn is_enough(&self) -> bool {
-        let is_full = self.lacking_bytes.is_some() && self.bytes > 0;
-        self.failed || is_full || self.bytes >= self.min_bytes
+        let is_full = (self.lacking_bytes.is_some() || !self.can_grow) && self.bytes > 0;
+        self.failed || is_full || self.bytes + self.unfillable_bytes >= self.min_bytes
     }
 
     /// Reserves memory for reading `asked` bytes, and at least for the largest batch that the topic allows.

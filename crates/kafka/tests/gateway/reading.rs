@@ -109,6 +109,26 @@ async fn a_long_poll_wakes_for_new_records_and_ends_empty_handed() {
 }
 
 #[tokio::test]
+async fn a_lagging_consumer_does_not_wait_for_a_minimum_that_its_limits_rule_out() {
+    let (server, mut client, _) = filled(3).await;
+    server.topic("idle", 1, &[]).await;
+    let batch_bytes = batch(&["first", "second"]).len();
+    let limit_bytes = i32::try_from(batch_bytes * 3 / 2).unwrap();
+    let mut alone = fetch_request("t", 0);
+    alone.topics[0].partitions[0].partition_max_bytes = limit_bytes;
+    (alone.min_bytes, alone.max_wait_ms) = (10 * limit_bytes, 60_000);
+    // Beside a partition that may still grow, the lagging one counts with its whole limit.
+    let mut beside_idle = alone.clone();
+    beside_idle.topics.extend(fetch_request("idle", 0).topics);
+    beside_idle.min_bytes = limit_bytes;
+    for request in [alone, beside_idle] {
+        let response = tokio::time::timeout(PATIENCE, client.call(11, &request)).await;
+        assert_eq!(size(&response.unwrap()), batch_bytes);
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_failed_partition_does_not_wait_for_the_others() {
     let (server, mut client, _) = filled(1).await;
     let mut request = fetch_request("t", 2);
