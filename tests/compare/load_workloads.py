@@ -30,6 +30,12 @@ class LoadWorkload:
     partitions: int = 12
     # Memory that earlier workloads have freed would hide growth, and their data would occupy the page cache.
     needs_new_cluster: bool = False
+    # Many disks accept only a burst of some gigabytes at full speed, which an earlier workload would have used up.
+    writes_gigabytes: bool = False
+
+    def has_own_cluster(self, system: str) -> bool:
+        """Kafka keeps its cluster, because it does not wait for the disk and would lose its JIT compiler's work."""
+        return self.needs_new_cluster or (self.writes_gigabytes and system != "kafka")
 
 
 def _topic(partitions: int) -> str:
@@ -48,7 +54,8 @@ def flood(key: str, title: str, partitions: int, options: str, systems: Sequence
             Figure("CPU", "µs/batch", result["cpu_us_per_batch"]),
         ]
 
-    return LoadWorkload(key, f"{title}, {partitions:,} partitions", measure, systems, partitions)
+    title = f"{title}, {partitions:,} partitions"
+    return LoadWorkload(key, title, measure, systems, partitions, writes_gigabytes="-records" in options)
 
 
 def couriers(attempt: Attempt) -> list[Figure]:
@@ -153,5 +160,5 @@ def schedule(workloads: Sequence[LoadWorkload], system: str) -> tuple[list[LoadW
     those with equal partitions the last row runs first, which puts the latency workloads before the bulk writes.
     """
     own = [one for one in workloads if system in one.systems]
-    shared = [one for one in reversed(own) if not one.needs_new_cluster]
-    return sorted(shared, key=lambda one: one.partitions), [one for one in own if one.needs_new_cluster]
+    shared = [one for one in reversed(own) if not one.has_own_cluster(system)]
+    return sorted(shared, key=lambda one: one.partitions), [one for one in own if one.has_own_cluster(system)]

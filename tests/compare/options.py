@@ -70,6 +70,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         "The table 'load' uses a cheap load generator and compares Floe with Apache Kafka, NATS JetStream and\n"
         "the floor, a minimal replicated log. The table 'java' uses Kafka's Java client.",
         epilog=f"{_listed('workloads of the table load', load_keys)}\n{_listed('workloads of the table java', java_keys)}\n\n"
+        "Each table takes 20 to 30 minutes; docs/benchmarks.md lists the tools and the disk space that it needs.\n"
         "The other systems are downloaded or built into target/compare, which also keeps the last results\n"
         "(results.json, compare.svg) and logs. Exit codes: 0 measured, 1 a workload failed or records were\n"
         "missing or duplicated, 2 invalid usage. Failed requests are reported in the table.",
@@ -112,7 +113,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         "--floe-bin",
         metavar="FILE",
         default=os.environ.get("FLOE_BIN"),
-        help="default: $FLOE_BIN, else target/release/floe",
+        help="default: $FLOE_BIN, else target/release/floe, which is built if it is missing",
     )
     parser.add_argument(
         "-o", "--output", choices=("table", "json"), default="table", help="default: table, in Markdown"

@@ -74,10 +74,15 @@ class Choice(unittest.TestCase):
                 parse(words.split())
             self.assertEqual(end.exception.code, 2, words)
 
-    def test_large_topics_come_last_and_memory_has_new_clusters(self) -> None:
-        shared, separate = schedule(LOAD_WORKLOADS, "floe")
+    def test_large_topics_come_last(self) -> None:
+        shared, separate = schedule(LOAD_WORKLOADS, "kafka")
         self.assertEqual([one.partitions for one in shared][-4:], [12, 100, 1000, 1000])
-        self.assertEqual([one.key for one in separate], ["backlog", "replica-memory", "connection-memory"])
+        self.assertEqual(separate, [])
+
+    def test_bulk_writes_and_memory_have_new_clusters(self) -> None:
+        _, separate = schedule(LOAD_WORKLOADS, "floe")
+        bulk = ["500k-12", "15k-12", "15k-12-idempotent", "15k-100", "15k-1000"]
+        self.assertEqual([one.key for one in separate], [*bulk, "backlog", "replica-memory", "connection-memory"])
 
 
 class Rounds(unittest.TestCase):
