@@ -254,12 +254,7 @@ impl RaftGroupCore {
             }
             if let (Seek::Offset(_), Ok(end)) = (seek, &scanned) {
                 group.lock().cache_use.fetched_at = Some(blocking.clock.now());
-                // The disk reads the next fetch's records while the consumer receives and processes these.
-                let read_bytes = end - position;
-                if read_bytes >= CHUNK_BYTES {
-                    let ahead = *end..cold.len_bytes.min(end + read_bytes + CHUNK_BYTES);
-                    opened.file.read_ahead(ahead);
-                }
+                read_ahead(&opened, position..*end, cold.len_bytes);
             }
             if let Some(walk) = walk.filter(|walk| walk.passed_bytes() > 0) {
                 group.lock().segments.fill_gap(cold.first_index, walk);
@@ -324,6 +319,15 @@ impl RaftGroupCore {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         opened
+    }
+}
+
+/// Starts reading the records that follow a large fetch, so that the disk works while the consumer processes that fetch.
+fn read_ahead(segment: &CachedSegment, fetched: Range<u64>, len_bytes: u64) {
+    let fetched_bytes = fetched.end - fetched.start;
+    if fetched_bytes >= CHUNK_BYTES {
+        let end = len_bytes.min(fetched.end + fetched_bytes + CHUNK_BYTES);
+        segment.file.read_ahead(fetched.end..end);
     }
 }
 
