@@ -445,11 +445,15 @@ mod tests {
     #[test]
     fn overlapped_calls_run_at_the_same_time_and_once_each() {
         let calls: Vec<_> = (0..100).map(|_| AtomicUsize::new(0)).collect();
-        // The first two calls can finish only if they run at the same time.
-        let both = std::sync::Barrier::new(2);
+        // The first call succeeds only if the second one starts while it waits.
+        let (started, second_started) = std::sync::mpsc::channel();
+        let second_started = parking_lot::Mutex::new(second_started);
+        let limit = std::time::Duration::from_secs(30);
         RealVfs.run_overlapped(calls.len(), &|nth| {
-            if nth < 2 {
-                both.wait();
+            match nth {
+                0 => second_started.lock().recv_timeout(limit).unwrap(),
+                1 => started.send(()).unwrap(),
+                _ => {}
             }
             calls[nth].fetch_add(1, Ordering::Relaxed);
         });
