@@ -8,7 +8,10 @@ use floe_model::{LogIndex, NodeId, Offset, RaftGroupId};
 use futures::future::join_all;
 
 use super::watched_disk::watched;
-use super::{GROUP, append, applied, config, create, disk, entry, life, replicated_entry, until};
+use super::{
+    GROUP, append, applied, config, config_for_large_entries, create, disk, entry, life,
+    replicated_entry, until,
+};
 
 const GROUPS: u64 = 6;
 const ROUNDS: u64 = 8;
@@ -96,14 +99,7 @@ fn a_leader_with_a_backlog_fills_the_page_cache_only_for_a_lagging_consumer() {
     for has_consumer in [false, true] {
         life(&disk(), async |env| {
             let (env, cache) = watched(env);
-            let config = JournalConfig {
-                journal_bytes: 16 << 20,
-                journal_segment_bytes: 4 << 20,
-                partition_segment_bytes: 64 << 20,
-                tail_bytes: 4 << 20,
-                uncommitted_group_bytes: 1 << 20,
-                ..config()
-            };
+            let config = config_for_large_entries();
             let journal = Journal::open(config, NodeId(1), &env).await.unwrap();
             let log = create(&journal, GROUP).await;
             let burst = async |nth: u64| {

@@ -1,10 +1,10 @@
 //! A consumer that reads partition segments causes no more disk reads than it needs, and finds them already started.
 
-use floe_journal::{Journal, JournalConfig};
+use floe_journal::Journal;
 use floe_model::{NodeId, Offset};
 
 use super::watched_disk::watched;
-use super::{GROUP, append, applied, config, create, disk, life, until};
+use super::{GROUP, append, applied, config_for_large_entries, create, disk, life, until};
 
 const VALUE_BYTES: usize = 400_000;
 const FETCH_BYTES: usize = 1 << 20;
@@ -14,14 +14,7 @@ fn a_fetch_reads_only_the_batches_that_fit_and_starts_reading_the_next_ones() {
     let vfs = disk();
     life(&vfs, async |env| {
         let (env, cache) = watched(env);
-        let config = JournalConfig {
-            journal_bytes: 16 << 20,
-            journal_segment_bytes: 4 << 20,
-            partition_segment_bytes: 64 << 20,
-            tail_bytes: 4 << 20,
-            uncommitted_group_bytes: 1 << 20,
-            ..config()
-        };
+        let config = config_for_large_entries();
         let journal = Journal::open(config, NodeId(1), &env).await.unwrap();
         let log = create(&journal, GROUP).await;
         for index in 0..12 {

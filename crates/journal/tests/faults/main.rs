@@ -66,6 +66,18 @@ fn config() -> JournalConfig {
     }
 }
 
+/// A store for entries of hundreds of kilobytes. Segment writes are due once 512 KiB have been committed.
+fn config_for_large_entries() -> JournalConfig {
+    JournalConfig {
+        journal_bytes: 16 << 20,
+        journal_segment_bytes: 4 << 20,
+        partition_segment_bytes: 64 << 20,
+        tail_bytes: 4 << 20,
+        uncommitted_group_bytes: 1 << 20,
+        ..config()
+    }
+}
+
 async fn open(env: &Env) -> Journal {
     Journal::open(config(), NodeId(1), env).await.unwrap()
 }

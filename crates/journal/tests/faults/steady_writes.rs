@@ -7,7 +7,9 @@ use floe_journal::{Journal, JournalConfig};
 use floe_model::NodeId;
 
 use super::watched_disk::watched;
-use super::{GROUP, append, applied, config, create, disk, life, replicate, until};
+use super::{
+    GROUP, append, applied, config, config_for_large_entries, create, disk, life, replicate, until,
+};
 
 #[test]
 fn no_file_has_much_to_sync_at_once() {
@@ -15,13 +17,8 @@ fn no_file_has_much_to_sync_at_once() {
     life(&disk(), async |env| {
         let (env, cache) = watched(env);
         let config = JournalConfig {
-            journal_bytes: 16 * MIB,
-            journal_segment_bytes: 4 * MIB,
-            partition_segment_bytes: 64 * MIB,
-            tail_bytes: 4 * MIB,
-            uncommitted_group_bytes: MIB,
             checkpoint_interval_ms: 3_600_000,
-            ..config()
+            ..config_for_large_entries()
         };
         let journal = Journal::open(config, NodeId(1), &env).await.unwrap();
         let log = create(&journal, GROUP).await;
@@ -64,13 +61,7 @@ fn only_a_leader_keeps_its_segments_in_the_page_cache() {
         vfs.set_refuses_direct(!has_direct_io);
         life(&vfs, async |env| {
             let (env, cache) = watched(env);
-            let config = JournalConfig {
-                journal_bytes: 16 << 20,
-                journal_segment_bytes: 4 << 20,
-                partition_segment_bytes: 64 << 20,
-                tail_bytes: 4 << 20,
-                ..config()
-            };
+            let config = config_for_large_entries();
             let journal = Journal::open(config, NodeId(1), &env).await.unwrap();
             let log = create(&journal, GROUP).await;
             for index in 0..80 {
