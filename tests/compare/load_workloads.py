@@ -1,7 +1,7 @@
 """The workloads of the load generator, in the order of the table."""
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from . import machine
 from .load_report import Figure
@@ -54,8 +54,11 @@ def flood(key: str, title: str, partitions: int, options: str, systems: Sequence
             Figure("CPU", "µs/batch", result["cpu_us_per_batch"]),
         ]
 
-    title = f"{title}, {partitions:,} partitions"
-    return LoadWorkload(key, title, measure, systems, partitions, writes_gigabytes="-records" in options)
+    return LoadWorkload(key, f"{title}, {partitions:,} partitions", measure, systems, partitions)
+
+
+def bulk_flood(key: str, title: str, partitions: int, options: str) -> LoadWorkload:
+    return replace(flood(key, title, partitions, options), writes_gigabytes=True)
 
 
 def couriers(attempt: Attempt) -> list[Figure]:
@@ -135,11 +138,11 @@ def warm_up_kafka(attempt: Attempt) -> None:
 
 
 LOAD_WORKLOADS = (
-    flood("500k-12", "500 KiB batches", 12, LARGE_BATCHES),
-    flood("15k-12", "15 KiB batches", 12, f"{SMALL_BATCHES} -spread 4"),
-    flood("15k-12-idempotent", "idempotent 15 KiB batches", 12, f"{SMALL_BATCHES} -spread 4 -idempotent"),
-    flood("15k-100", "15 KiB batches", 100, f"{SMALL_BATCHES} -spread 16"),
-    flood("15k-1000", "15 KiB batches", 1000, f"{SMALL_BATCHES} -spread 16"),
+    bulk_flood("500k-12", "500 KiB batches", 12, LARGE_BATCHES),
+    bulk_flood("15k-12", "15 KiB batches", 12, f"{SMALL_BATCHES} -spread 4"),
+    bulk_flood("15k-12-idempotent", "idempotent 15 KiB batches", 12, f"{SMALL_BATCHES} -spread 4 -idempotent"),
+    bulk_flood("15k-100", "15 KiB batches", 100, f"{SMALL_BATCHES} -spread 16"),
+    bulk_flood("15k-1000", "15 KiB batches", 1000, f"{SMALL_BATCHES} -spread 16"),
     flood("single-12", "single records", 12, SINGLE_RECORDS, (*KAFKA_PROTOCOL, *NATS)),
     flood("single-12-idempotent", "idempotent single records", 12, f"{SINGLE_RECORDS} -idempotent"),
     flood("single-1000", "single records", 1000, SINGLE_RECORDS),

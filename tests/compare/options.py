@@ -70,7 +70,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         "The table 'load' uses a cheap load generator and compares Floe with Apache Kafka, NATS JetStream and\n"
         "the floor, a minimal replicated log. The table 'java' uses Kafka's Java client.",
         epilog=f"{_listed('workloads of the table load', load_keys)}\n{_listed('workloads of the table java', java_keys)}\n\n"
-        "Each table takes 20 to 30 minutes; docs/benchmarks.md lists the tools and the disk space that it needs.\n"
+        "The table 'load' takes about 25 minutes. docs/benchmarks.md lists the required tools and disk space.\n"
         "The other systems are downloaded or built into target/compare, which also keeps the last results\n"
         "(results.json, compare.svg) and logs. Exit codes: 0 measured, 1 a workload failed or records were\n"
         "missing or duplicated, 2 invalid usage. Failed requests are reported in the table.",
