@@ -24,8 +24,10 @@ impl Level {
     pub const FIFTH: Self = Self(5);
     /// ACLs can apply to address ranges.
     pub const SIXTH: Self = Self(6);
+    /// Adds log compaction and the key index.
+    pub const TABLES: Self = Self(7);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::SIXTH;
+    pub const NEWEST: Self = Self::TABLES;
 }
 
 impl Default for Level {
