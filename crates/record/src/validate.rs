@@ -132,7 +132,11 @@ pub fn records(batch: &StampedBatch, limits: &Limits) -> Result<Vec<(Offset, Rec
 }
 
 /// Checks a batch's size and CRC, and returns its decompressed records.
-fn open(batch: &StampedBatch, header: &BatchHeader, limits: &Limits) -> Result<Bytes, BatchError> {
+pub(crate) fn open(
+    batch: &StampedBatch,
+    header: &BatchHeader,
+    limits: &Limits,
+) -> Result<Bytes, BatchError> {
     let (size_bytes, limit_bytes) = (batch.size_bytes(), limits.batch_bytes_max);
     if size_bytes > limit_bytes {
         return Err(BatchError::TooLarge {
@@ -149,7 +153,7 @@ fn open(batch: &StampedBatch, header: &BatchHeader, limits: &Limits) -> Result<B
         .decompress(batch.payload(), limits.decompressed_bytes_max)
 }
 
-fn check_end(rest: &[u8]) -> Result<(), BatchError> {
+pub(crate) fn check_end(rest: &[u8]) -> Result<(), BatchError> {
     match rest.len() {
         0 => Ok(()),
         count => Err(BatchError::TrailingBytes { count }),
