@@ -225,7 +225,11 @@ impl Vfs for RealVfs {
         let mut entries = Vec::new();
         for entry in fs::read_dir(path)? {
             let entry = entry?;
-            let metadata = entry.metadata()?;
+            let metadata = match entry.metadata() {
+                // Another thread has removed or renamed the file during the listing.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                metadata => metadata?,
+            };
             // Skip names that are not UTF-8, because Floe never creates such files.
             if let Ok(name) = entry.file_name().into_string() {
                 let is_dir = metadata.is_dir();
