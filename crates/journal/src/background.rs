@@ -5,6 +5,6 @@ pub(crate) mod checkpointer;
 pub(crate) mod direct_write;
 pub(crate) mod file_removal;
 pub(crate) mod queue;
-mod reclaim;
+pub(crate) mod reclaim;
 pub(crate) mod segment_write;
 pub(crate) mod worker;

@@ -20,6 +20,7 @@
 //!   terms and offsets, and knows nothing about Raft roles, topics or Kafka.
 
 mod background;
+mod compacted;
 mod config;
 mod crash_recovery;
 mod durable;
@@ -36,6 +37,10 @@ mod sync_latency;
 mod tools;
 mod wal;
 
+pub use compacted::cleaner::{CleanerPass, CleanerRequest, CleanerStep};
+pub use compacted::status::{CompactionStatus, DirtyRange, FinishedPass};
+pub use compacted::store::CompactionError;
+pub use compacted::transfer::{OutgoingSegments, SegmentChunk, TransferId};
 pub use config::{JournalConfig, LogKind, NodeIdentity};
 pub use durable::{OnDurable, SyncReceipt};
 pub use error::{AppendError, Damage, OpenError, PoisonCause, ReadError, StoreError, StoreStatus};

@@ -9,6 +9,7 @@ use floe_model::{NodeUuid, RaftGroupId};
 use parking_lot::Mutex;
 
 use crate::background::queue::BackgroundQueue;
+use crate::compacted::OpenSegments;
 use crate::health::Health;
 use crate::io_failure::IoFailure;
 use crate::log::table::RaftGroupTable;
@@ -37,6 +38,7 @@ pub(crate) struct Node {
     pub(crate) work: BackgroundQueue,
     pub(crate) budget: TailBudget,
     pub(crate) cache: SegmentCache,
+    pub(crate) compacted: OpenSegments,
     pub(crate) counters: Counters,
     pub(crate) cold_reads: ColdReads,
     pub(crate) write_mode: WriteMode,

@@ -23,7 +23,7 @@ use crate::segment::format::{FileKind, parse_name};
 use crate::shared::{Node, groups_dir};
 
 /// The maximum number of files removed per step. Each removal costs a file system transaction.
-const FILES_PER_STEP: usize = 16;
+pub(crate) const FILES_PER_STEP: usize = 16;
 
 /// Removes files of `group` that precede its durable log start. Returns `true` if more such files
 /// remain.
@@ -97,7 +97,7 @@ pub(crate) fn reclaim_group(
 }
 
 /// Makes the deletions in `dir` durable, and then queues the deleted files for truncation.
-fn reclaim(
+pub(crate) fn reclaim(
     node: &Node,
     dir: &Path,
     held: Vec<HeldFile>,

@@ -20,6 +20,8 @@ use crate::log::renewal::SetAside;
 pub(crate) enum FileWork {
     /// Remove the files that lie entirely before the group's log start.
     Clean(Arc<RaftGroupCore>),
+    /// Remove the group's compacted segment files that are no longer in use.
+    RemoveCompacted(Arc<RaftGroupCore>),
     /// Remove all files of a deleted group.
     RemoveGroup(RaftGroupId),
     /// Move all files of a Raft group out of its directory, before the group is replaced by an empty group with the

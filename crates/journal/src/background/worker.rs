@@ -23,6 +23,7 @@ use crate::background::file_removal::{clean, reclaim_group};
 use crate::background::queue::{DirtyRaftGroup, FileWork, PendingWork};
 use crate::background::reclaim::Reclaimer;
 use crate::background::segment_write::write_chunk;
+use crate::compacted::removal::remove_unused;
 use crate::io_failure::IoFailure;
 use crate::node_meta::NodeMeta;
 use crate::shared::Node;
@@ -180,6 +181,9 @@ impl BackgroundWorker {
         };
         let removed = match &work {
             FileWork::Clean(group) => clean(&self.node, group, &mut self.reclaimer),
+            FileWork::RemoveCompacted(group) => {
+                remove_unused(&self.node, group, &mut self.reclaimer)
+            }
             FileWork::RemoveGroup(id) => {
                 reclaim_group(&self.node, *id, &mut self.reclaimer).map(|()| false)
             }
@@ -193,7 +197,10 @@ impl BackgroundWorker {
                 self.checkpointer.forget(files.id);
                 files.finish();
             }
-            (Ok(false), FileWork::Clean(_) | FileWork::RemoveGroup(_)) => {}
+            (
+                Ok(false),
+                FileWork::Clean(_) | FileWork::RemoveCompacted(_) | FileWork::RemoveGroup(_),
+            ) => {}
             (Err(source), work) => {
                 // Retry the file operation later, except for moving a Raft group's files away (`SetAside`). The
                 // caller of a move blocks group deletions while it waits, and those deletions could free disk

@@ -87,6 +87,10 @@ pub(crate) fn recover_group(
     state.tail = crate::log::tail::Tail::new(segments.written);
     refill_tail(&mut state, vfs, dir, replay, slots, accept_loss).map_err(io)?;
     settle(&mut state, replay);
+    let compaction_damage = segments.compaction.as_ref().and_then(|found| found.damage);
+    state.damage = state.damage.or(compaction_damage);
+    state.damage_recorded |= image.damaged && compaction_damage.is_some();
+    state.recovered_compaction = segments.compaction;
     let may_write = mode != RecoveryMode::ReadOnly;
     if may_write && state.damage.is_none() {
         forget_later_states(vfs, dir, &mut state).map_err(io)?;

@@ -18,6 +18,7 @@ use crate::background::checkpointer::Checkpointer;
 use crate::background::queue::{BackgroundQueue, FileWork};
 use crate::background::segment_write::WriteOutcome;
 use crate::background::worker::BackgroundWorker;
+use crate::compacted::OpenSegments;
 use crate::crash_recovery::segments::RecoveryMode;
 use crate::crash_recovery::store::{RecoveredRaftGroup, RecoveredStore, recover};
 use crate::health::Health;
@@ -91,6 +92,7 @@ impl Journal {
             work: BackgroundQueue::new(wakes.segments.clone()),
             budget: TailBudget::new(config.tail_bytes, config.journal_bytes),
             cache: SegmentCache::new(config.segment_files_open),
+            compacted: OpenSegments::default(),
             counters: Counters::new(),
             cold_reads: ColdReads::new(),
             write_mode: WriteMode::default(),
@@ -252,6 +254,7 @@ fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Che
         Arc::downgrade(node),
         state,
     ));
+    group.adopt_compacted(node);
     node.budget.appended(unwritten_bytes);
     node.budget.committed(unwritten_bytes - uncommitted_bytes);
     checkpointer.note(&group, WriteOutcome::unsynced(unsynced));

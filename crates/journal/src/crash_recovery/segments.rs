@@ -20,6 +20,7 @@ use crate::Damage;
 use crate::LogKind;
 use crate::background::checkpoint_image::RaftGroupImage;
 use crate::background::segment_write::note_entry;
+use crate::compacted::recovery::{RecoveredCompaction, recover_compaction};
 use crate::crash_recovery::write_back::{write_back, write_back_all};
 use crate::log::position::LogPosition;
 use crate::log::term_index::TermIndex;
@@ -51,6 +52,7 @@ pub(crate) struct RecoveredSegments {
     /// Where written entries end.
     pub(crate) written: LogPosition,
     pub(crate) damage: Option<Damage>,
+    pub(crate) compaction: Option<Box<RecoveredCompaction>>,
 }
 
 /// Reads the directory of a group.
@@ -83,6 +85,7 @@ pub(crate) fn recover_segments(
             terms: TermIndex::default(),
             written: image.start,
             damage: None,
+            compaction: recover_compaction(vfs, dir, &entries, image.id, mode)?,
         },
     };
     for (nth, first_index) in logs.iter().enumerate() {

@@ -7,7 +7,7 @@
 //! - No code waits for I/O while it holds either lock.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId};
@@ -16,6 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::background::queue::FileWork;
+use crate::compacted::store::CompactedLog;
 use crate::log::position::next_index;
 use crate::log::state::LogState;
 use crate::shared::Node;
@@ -37,6 +38,8 @@ pub(crate) struct RaftGroupCore {
     pub(crate) state_file_turn: Arc<tokio::sync::Mutex<()>>,
     /// Whether the group's directory entry has been synced to disk.
     dir_is_durable: AtomicBool,
+    /// Set once the group has compacted segments.
+    pub(crate) compacted: OnceLock<Box<CompactedLog>>,
 }
 
 impl RaftGroupCore {
@@ -57,6 +60,7 @@ impl RaftGroupCore {
             high_watermark,
             state_file_turn: Arc::default(),
             dir_is_durable: AtomicBool::new(false),
+            compacted: OnceLock::new(),
         }
     }
 

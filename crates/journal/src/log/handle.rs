@@ -12,7 +12,6 @@ use floe_record::{Entry, StampedBatch};
 use tokio::sync::watch;
 
 use crate::log::core::RaftGroupCore;
-use crate::log::read::first_offset;
 use crate::{AppendError, Damage, LogKind, OnDurable, ReadError, StoreError, SyncReceipt};
 
 /// The log of one group.
@@ -26,7 +25,7 @@ pub struct RaftGroupLog {
 pub struct SegmentInfo {
     /// The offset of the segment's first record.
     pub base_offset: Offset,
-    /// Index of its first entry.
+    /// Index of its first entry, or 0 for a compacted segment, which has no entries.
     pub first_index: LogIndex,
     /// The offset after the segment's last record.
     pub next_offset: Offset,
@@ -333,12 +332,15 @@ impl RaftGroupLog {
     /// The lowest offset that this replica still stores.
     #[must_use]
     pub fn first_offset(&self) -> Offset {
-        first_offset(&self.core.lock())
+        self.core.first_stored_offset()
     }
 
     /// Reads whole batches, starting with the batch that contains offset `from`. Only batches that
     /// end at or before both `upto` and the high watermark are returned. The first batch is always
     /// included; after that the read stops at `max_bytes` or at the end of a segment.
+    ///
+    /// If compaction has removed the batch at `from`, the read starts with the next batch that exists. A compacted
+    /// batch can have fewer records than offsets, or none.
     ///
     /// # Errors
     /// Returns `OffsetOutOfRange` if `from` is below the first stored offset or above the log end,
@@ -349,7 +351,14 @@ impl RaftGroupLog {
         max_bytes: usize,
         upto: Offset,
     ) -> Result<Vec<StampedBatch>, ReadError> {
-        self.core.fetch(from, max_bytes, upto).await
+        if self.core.compacted.get().is_none() {
+            match self.core.fetch(from, max_bytes, upto).await {
+                // The partition's first compaction has overtaken this call.
+                Err(ReadError::OffsetOutOfRange { .. }) if self.core.compacted.get().is_some() => {}
+                read => return read,
+            }
+        }
+        Box::pin(self.core.fetch_compacted(from, max_bytes, upto)).await
     }
 
     /// The first applied record at or after `timestamp_ms`, with its timestamp.
@@ -360,20 +369,22 @@ impl RaftGroupLog {
         &self,
         timestamp_ms: i64,
     ) -> Result<Option<(Offset, i64)>, ReadError> {
-        self.core.offset_for_timestamp(timestamp_ms).await
+        Box::pin(self.core.compacted_offset_for_timestamp(timestamp_ms)).await
     }
 
-    /// Bytes of the partition segments.
+    /// Bytes of the partition segments, compacted or not.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        let segments = self.segments();
-        segments.iter().map(|segment| segment.size_bytes).sum()
+        let segments = self.core.segment_infos();
+        let in_log: u64 = segments.iter().map(|segment| segment.size_bytes).sum();
+        in_log + self.core.compacted_bytes()
     }
 
-    /// The partition's segments, oldest first. The last one is the active segment.
+    /// The segments from which records are read, oldest first. The last one is the active segment. Compacted segments
+    /// take the place of the part of the Raft log that they cover.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentInfo> {
-        self.core.segment_infos()
+        self.core.readable_segments()
     }
 
     /// The base offset of the segment that will receive the next applied entry. All earlier

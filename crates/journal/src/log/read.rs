@@ -476,12 +476,20 @@ fn timestamp_in_tail(state: &LogState, timestamp_ms: i64) -> Option<(Offset, i64
 
 /// The first record of `entry` at or after `timestamp_ms`.
 fn first_at(entry: &Entry, timestamp_ms: i64) -> Option<(Offset, i64)> {
+    first_in_batches(entry.batches(), timestamp_ms)
+}
+
+/// The first record of `batches` at or after `timestamp_ms`.
+pub(crate) fn first_in_batches(
+    batches: &[StampedBatch],
+    timestamp_ms: i64,
+) -> Option<(Offset, i64)> {
     let limits = Limits {
         batch_bytes_max: limits::BATCH_BYTES_MAX,
         decompressed_bytes_max: 4 * limits::BATCH_BYTES_MAX,
     };
     let late = |batch: &&StampedBatch| batch.header().max_timestamp_ms >= timestamp_ms;
-    entry.batches().iter().filter(late).find_map(|batch| {
+    batches.iter().filter(late).find_map(|batch| {
         match records(batch, &limits) {
             Ok(records) => records
                 .into_iter()

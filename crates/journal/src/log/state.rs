@@ -19,6 +19,7 @@ use floe_model::{LeaderEpoch, LogId, LogIndex, Offset, RaftGroupId};
 use floe_record::{Entry, EntryKind};
 
 use crate::background::checkpoint_image::{GrowingImage, RaftGroupImage};
+use crate::compacted::recovery::RecoveredCompaction;
 use crate::log::position::{LogPosition, next_index};
 use crate::log::tail::{Tail, TailSlot};
 use crate::log::term_index::TermIndex;
@@ -82,6 +83,8 @@ pub(crate) struct LogState {
     pub(crate) queued_bytes: u64,
     pub(crate) segments: SegmentList,
     pub(crate) cache_use: CacheUse,
+    /// The compacted segments that crash recovery found, until the group takes them over.
+    pub(crate) recovered_compaction: Option<Box<RecoveredCompaction>>,
     pub(crate) in_write_queue: bool,
     pub(crate) in_eviction_queue: bool,
 }
@@ -117,6 +120,7 @@ impl LogState {
             queued_bytes: 0,
             segments: SegmentList::default(),
             cache_use: CacheUse::default(),
+            recovered_compaction: None,
             in_write_queue: false,
             in_eviction_queue: false,
         }

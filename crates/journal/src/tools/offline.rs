@@ -13,9 +13,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use floe_env::{DirLock, OpenMode, Vfs};
-use floe_model::RaftGroupId;
-use floe_record::Entry;
+use floe_model::{LogIndex, RaftGroupId};
+use floe_record::{Entry, EntryBody};
 
+use crate::compacted::segment_file::{self, FileError, SegmentFile};
 use crate::crash_recovery::group::{SlotFiles, recover_group};
 use crate::crash_recovery::segments::RecoveryMode;
 use crate::crash_recovery::store::{JournalReplay, replay_journal};
@@ -48,6 +49,10 @@ pub struct OfflineRaftGroup {
     pub records: u64,
     /// Bytes of partition segments and state files.
     pub file_bytes: u64,
+    /// The records in compacted segments. The Raft log may still hold some of them too.
+    pub compacted_records: u64,
+    /// Bytes of compacted segments.
+    pub compacted_bytes: u64,
     /// The first damage found in the group, with the affected file.
     pub damage: Option<(PathBuf, Damage)>,
 }
@@ -57,6 +62,9 @@ pub struct OfflineRaftGroup {
 pub enum EntryLocation {
     /// In a partition segment, at this byte.
     Segment(PathBuf, u64),
+    /// In a compacted segment, at this byte. Such a segment stores batches and no entries, so each batch is presented
+    /// as an entry with the batch's leader epoch as its term, and with index and append time 0.
+    Compacted(PathBuf, u64),
     /// Only in the journal.
     Journal,
 }
@@ -161,6 +169,8 @@ impl OfflineStore {
             entries: 0,
             records: 0,
             file_bytes: 0,
+            compacted_records: 0,
+            compacted_bytes: 0,
             damage: state.damage.map(|damage| (dir.clone(), damage)),
         };
         let mut reading = LogPass {
@@ -185,6 +195,9 @@ struct LogPass<'a> {
 impl LogPass<'_> {
     fn all(&mut self, state: &LogState) -> io::Result<()> {
         self.states(state)?;
+        if self.compacted(state)?.is_break() {
+            return Ok(());
+        }
         for segment in &state.segments.list {
             let path = self
                 .dir
@@ -214,6 +227,46 @@ impl LogPass<'_> {
             }
         }
         Ok(())
+    }
+
+    fn compacted(&mut self, state: &LogState) -> io::Result<ControlFlow<()>> {
+        let recovered = state.recovered_compaction.iter();
+        let manifests = recovered.filter_map(|found| found.manifest.as_ref());
+        for summary in manifests.flat_map(|manifest| &manifest.segments) {
+            let path = self.dir.join(segment_file::file_name(summary.id));
+            self.group.compacted_bytes += summary.len_bytes;
+            match self.compacted_segment(&path) {
+                Ok(ControlFlow::Break(())) => return Ok(ControlFlow::Break(())),
+                Ok(ControlFlow::Continue(())) => {}
+                Err(FileError::Damage(damage)) => self.damaged(path, damage),
+                Err(FileError::Io(error)) => return Err(error),
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn compacted_segment(&mut self, path: &Path) -> Result<ControlFlow<()>, FileError> {
+        let file = SegmentFile::load(self.vfs.open(path, OpenMode::READ)?, self.group.id)?;
+        for block in &file.blocks {
+            let mut batches = Vec::new();
+            file.visit(block, |batch, position| batches.push((batch, position)))?;
+            for (batch, position) in batches {
+                self.group.compacted_records +=
+                    u64::from(batch.header().record_count.unsigned_abs());
+                let entry = Entry {
+                    term: batch.leader_epoch().term(),
+                    index: LogIndex(0),
+                    base_offset: batch.base_offset(),
+                    appended_at_ms: 0,
+                    body: EntryBody::Data(vec![batch]),
+                };
+                let location = EntryLocation::Compacted(path.to_owned(), position);
+                if (self.visit)(&entry, &location).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     fn states(&mut self, state: &LogState) -> io::Result<()> {

@@ -16,7 +16,7 @@ use floe_model::{LogIndex, NodeId, RaftGroupId};
 use crate::crash_recovery::segments::RecoveryMode;
 use crate::durable::on_durable;
 use crate::tools::offline::OfflineStore;
-use crate::{Damage, Journal, JournalConfig, OpenError, StoreError};
+use crate::{CompactionError, Damage, Journal, JournalConfig, OpenError, RaftGroupLog, StoreError};
 
 /// Describes the data that a repair discarded from one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +41,9 @@ pub enum RepairError {
     /// Writing failed.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The readable part of the compacted segments could not be saved.
+    #[error(transparent)]
+    Compacted(#[from] CompactionError),
 }
 
 /// Repairs the data directory of a stopped node by discarding damaged data.
@@ -58,6 +61,11 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Vec<GivenUp>, RepairError> 
     node.groups.lock().lost.clear();
     journal.set_unknown_groups_aside().await?;
     let groups: Vec<_> = node.groups.lock().live.values().cloned().collect();
+    for group in &groups {
+        if group.lock().damage.is_none() {
+            RaftGroupLog::new(group.clone()).salvage_compacted().await?;
+        }
+    }
     let mut last = None;
     for group in &groups {
         group.reappend(&node, u64::MAX);

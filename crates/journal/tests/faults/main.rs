@@ -3,6 +3,7 @@
 
 mod backlog;
 mod bounds;
+mod compaction;
 mod damage;
 mod deletion;
 mod direct_writes;

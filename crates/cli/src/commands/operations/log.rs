@@ -11,7 +11,7 @@ use floe_journal::offline::{EntryLocation, OfflineRaftGroup, OfflineStore};
 use floe_journal::repair::RepairError;
 use floe_journal::{LogKind, OpenError};
 use floe_model::RaftGroupId;
-use floe_record::{Entry, EntryKind};
+use floe_record::{ENTRY_HEADER_BYTES, Entry, EntryKind};
 use serde::Serialize;
 
 use crate::arguments::{OutputArgs, OutputForm};
@@ -103,6 +103,8 @@ struct RaftGroupRow {
     entries: u64,
     records: u64,
     file_bytes: u64,
+    compacted_records: u64,
+    compacted_bytes: u64,
     damage: Option<String>,
     damaged_file: Option<String>,
 }
@@ -143,7 +145,9 @@ async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     let given_up = floe_journal::repair::repair(&args.dir, &real_env()?).await;
     let given_up = given_up.map_err(|error| match error {
         RepairError::Open(error) => explain(&error, &args.dir),
-        RepairError::Store(error) => CommandError::failed(error.to_string()),
+        RepairError::Store(_) | RepairError::Compacted(_) => {
+            CommandError::failed(error.to_string())
+        }
     })?;
     let rows: Vec<_> = given_up
         .iter()
@@ -311,11 +315,16 @@ impl DumpPrinter {
 impl EntryRow {
     fn new(group: RaftGroupId, entry: &Entry, found: &EntryLocation) -> Self {
         let (file, position) = match found {
-            EntryLocation::Segment(path, position) => {
+            EntryLocation::Segment(path, position) | EntryLocation::Compacted(path, position) => {
                 (Some(path.display().to_string()), Some(*position))
             }
             EntryLocation::Journal => (None, None),
         };
+        let is_compacted = matches!(found, EntryLocation::Compacted(..));
+        let counts = entry
+            .batches()
+            .iter()
+            .map(|batch| batch.header().record_count);
         Self {
             group: group.0,
             term: entry.term.0,
@@ -323,12 +332,13 @@ impl EntryRow {
             kind: match entry.kind() {
                 EntryKind::Blank => "blank",
                 EntryKind::Membership => "membership",
+                EntryKind::Data if is_compacted => "compacted",
                 EntryKind::Data => "data",
                 EntryKind::Control => "control",
             },
             base_offset: entry.base_offset.0,
-            records: entry.offset_count(),
-            size_bytes: entry.encoded_len(),
+            records: counts.map(|count| u64::from(count.unsigned_abs())).sum(),
+            size_bytes: entry.encoded_len() - if is_compacted { ENTRY_HEADER_BYTES } else { 0 },
             appended_at_ms: entry.appended_at_ms,
             file,
             position,
@@ -407,6 +417,8 @@ impl RaftGroupRow {
             entries: group.entries,
             records: group.records,
             file_bytes: group.file_bytes,
+            compacted_records: group.compacted_records,
+            compacted_bytes: group.compacted_bytes,
             damage: damage.map(|damage| damage.to_string()),
             damaged_file: file.map(|file| file.display().to_string()),
         }
@@ -417,8 +429,8 @@ impl RaftGroupRow {
             self.group.to_string(),
             self.kind.to_owned(),
             self.entries.to_string(),
-            self.records.to_string(),
-            self.file_bytes.to_string(),
+            (self.records + self.compacted_records).to_string(),
+            (self.file_bytes + self.compacted_bytes).to_string(),
             self.damage.clone().unwrap_or_else(|| "none".to_owned()),
         ]
     }

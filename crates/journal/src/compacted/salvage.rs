@@ -1,0 +1,147 @@
+//! Keeps the readable part of a partition's compacted segments, for `floe log repair` and disaster recovery.
+//!
+//! Damaged blocks become gaps. Records at or beyond the end of the Raft log are discarded, because new records will get
+//! their offsets. If the manifest is lost, the newest file for each range of offsets is used.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use floe_env::OpenMode;
+use floe_model::Offset;
+
+use crate::RaftGroupLog;
+use crate::compacted::manifest::Coverage;
+use crate::compacted::output::Output;
+use crate::compacted::segment::Segment;
+use crate::compacted::segment_file::{FileError, SegmentFile, file_name, parse_name};
+use crate::compacted::store::{CompactionError, ManifestState, SegmentSet};
+use crate::io_failure::IoFailure;
+use crate::log::core::RaftGroupCore;
+
+impl RaftGroupLog {
+    /// Discards the parts of the compacted segments that are damaged or lie beyond the end of the Raft log. Nothing else
+    /// may use the log during the call.
+    ///
+    /// # Errors
+    /// A file cannot be read or written for another reason than damage.
+    pub async fn salvage_compacted(&self) -> Result<(), CompactionError> {
+        let group = self.core();
+        let Some(set) = group.stored_set() else {
+            return Ok(());
+        };
+        let (start, end) = {
+            let state = group.lock();
+            (state.start, state.tail.end())
+        };
+        let (mut coverage, mut segments) = (set.coverage.clone(), Vec::new());
+        if group.compacted_log().files.lock().manifest == ManifestState::Lost {
+            coverage = Coverage::starting_at(Offset::ZERO);
+            coverage.end = start.next_offset;
+            let appended_ms = end.appended_at_ms..end.appended_at_ms;
+            for file in newest_files(group).await? {
+                coverage.end = coverage.end.max(file.offsets.end);
+                segments.extend(copy(group, file, appended_ms.clone(), end.next_offset).await?);
+            }
+        }
+        for segment in &set.segments {
+            let summary = segment.summary;
+            let Some(file) = load(group, summary.id).await? else {
+                continue;
+            };
+            if summary.next_offset <= end.next_offset && is_intact(group, file.clone()).await? {
+                segments.push(segment.clone());
+            } else {
+                let appended_ms = summary.first_appended_at_ms..summary.last_appended_at_ms;
+                segments.extend(copy(group, file, appended_ms, end.next_offset).await?);
+            }
+        }
+        coverage.end = coverage.end.min(end.next_offset);
+        coverage.first_offset = coverage.first_offset.min(coverage.end);
+        coverage.clean_before = coverage.clean_before.min(coverage.end);
+        coverage
+            .passes
+            .retain(|pass| pass.clean_before <= end.next_offset);
+        group
+            .commit_set(&set, SegmentSet { coverage, segments })
+            .await
+            .map(drop)
+    }
+}
+
+/// Opens a segment file. Returns `None` if it is missing or its index is damaged.
+async fn load(group: &RaftGroupCore, id: u64) -> Result<Option<Arc<SegmentFile>>, CompactionError> {
+    let group_id = group.id;
+    let loaded = group.run_blocking(move |node| {
+        let path = node.group_dir(group_id).join(file_name(id));
+        let opened = node
+            .vfs
+            .open(&path, OpenMode::READ)
+            .map_err(FileError::from);
+        match opened.and_then(|file| SegmentFile::load(file, group_id)) {
+            Ok(file) => Ok(Some(Arc::new(file))),
+            Err(FileError::Damage(_)) => Ok(None),
+            Err(FileError::Io(error)) => Err(IoFailure::sync(&path, error)),
+        }
+    });
+    loaded.await
+}
+
+/// The readable files that no newer file overlaps, in offset order.
+async fn newest_files(group: &RaftGroupCore) -> Result<Vec<Arc<SegmentFile>>, CompactionError> {
+    let id = group.id;
+    let listed = group.run_blocking(move |node| {
+        let dir = node.group_dir(id);
+        node.vfs
+            .list(&dir)
+            .map_err(|error| IoFailure::sync(&dir, error))
+    });
+    let entries = listed.await?;
+    let ids: Vec<u64> = entries
+        .iter()
+        .filter_map(|entry| parse_name(&entry.name))
+        .collect();
+    let mut files: Vec<Arc<SegmentFile>> = Vec::new();
+    for id in ids.into_iter().rev() {
+        let is_apart = |file: &Arc<SegmentFile>| {
+            let mut newer = files.iter().map(|newer| &newer.offsets);
+            newer.all(|newer| newer.end <= file.offsets.start || file.offsets.end <= newer.start)
+        };
+        let file = load(group, id).await?.filter(is_apart);
+        files.extend(file);
+    }
+    files.sort_by_key(|file| file.offsets.start);
+    Ok(files)
+}
+
+async fn is_intact(group: &RaftGroupCore, file: Arc<SegmentFile>) -> Result<bool, CompactionError> {
+    let verified = group.run_blocking(move |_| {
+        let mut blocks = file.blocks.iter();
+        Ok(blocks.all(|block| file.visit(block, |_, _| ()).is_ok()))
+    });
+    verified.await
+}
+
+/// Copies the readable batches of `file` that end at or before `upto` to a new segment.
+async fn copy(
+    group: &Arc<RaftGroupCore>,
+    file: Arc<SegmentFile>,
+    appended_ms: Range<i64>,
+    upto: Offset,
+) -> Result<Option<Arc<Segment>>, CompactionError> {
+    let mut output = Output::new(file.offsets.start, appended_ms);
+    // Any record may be a tombstone. The next pass of the cleaner finds out.
+    output.first_tombstone = file.offsets.start;
+    for block in file.blocks.clone() {
+        let source = file.clone();
+        let batches = group.run_blocking(move |_| Ok(source.batches(&block).unwrap_or_default()));
+        for batch in batches
+            .await?
+            .iter()
+            .filter(|batch| batch.next_offset() <= upto)
+        {
+            output.push(batch);
+        }
+        output.write_if_due(group).await?;
+    }
+    output.finish(group, file.offsets.end.min(upto)).await
+}

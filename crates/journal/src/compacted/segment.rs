@@ -1,0 +1,124 @@
+//! A compacted segment in memory: its summary, the lease that keeps its file on disk, and its open file.
+//!
+//! Invariants:
+//! - A file is not removed while its lease exists, so a reader or a transfer can finish with a replaced segment.
+//! - A node keeps at most [`OPEN_MAX`] segments open, apart from those that are being read.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+
+use floe_env::OpenMode;
+use parking_lot::Mutex;
+
+use crate::background::queue::FileWork;
+use crate::compacted::manifest::SegmentSummary;
+use crate::compacted::segment_file::{FileError, SegmentFile, file_name};
+use crate::log::core::RaftGroupCore;
+use crate::shared::Node;
+use crate::{Damage, ReadError};
+
+/// The maximum number of compacted segments whose file and block index a node keeps for later reads.
+const OPEN_MAX: usize = 128;
+
+/// Keeps the file with the number `id` from being removed.
+pub(super) struct Lease {
+    pub(super) id: u64,
+    pub(super) group: Weak<RaftGroupCore>,
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if let Some(group) = self.group.upgrade()
+            && let Ok(node) = group.node()
+        {
+            node.work.push_files(FileWork::RemoveCompacted(group));
+        }
+    }
+}
+
+/// A complete and synced compacted segment.
+pub(super) struct Segment {
+    pub(super) summary: SegmentSummary,
+    _lease: Arc<Lease>,
+    opened: Mutex<Option<Arc<SegmentFile>>>,
+}
+
+/// The compacted segments that a node has open, in the order in which they were opened.
+#[derive(Default)]
+pub(crate) struct OpenSegments(Mutex<VecDeque<Weak<Segment>>>);
+
+impl Segment {
+    pub(super) fn new(summary: SegmentSummary, lease: Arc<Lease>) -> Arc<Self> {
+        Arc::new(Self {
+            summary: SegmentSummary {
+                id: lease.id,
+                ..summary
+            },
+            _lease: lease,
+            opened: Mutex::default(),
+        })
+    }
+
+    /// Opens the file, unless it is open already. Blocks.
+    pub(super) fn open(
+        self: &Arc<Self>,
+        node: &Node,
+        group: &RaftGroupCore,
+    ) -> Result<Arc<SegmentFile>, FileError> {
+        if let Some(file) = self.opened.lock().clone() {
+            return Ok(file);
+        }
+        let file = node.vfs.open(&self.path(node, group), OpenMode::READ)?;
+        let file = Arc::new(SegmentFile::load(file, group.id)?);
+        if file.offsets != (self.summary.base_offset..self.summary.next_offset) {
+            return Err(FileError::Damage(Damage::Checksum { position: 0 }));
+        }
+        *self.opened.lock() = Some(file.clone());
+        let oldest = {
+            let mut open = node.compacted.0.lock();
+            open.retain(|segment| segment.strong_count() > 0);
+            open.push_back(Arc::downgrade(self));
+            (open.len() > OPEN_MAX).then(|| open.pop_front()).flatten()
+        };
+        if let Some(oldest) = oldest.as_ref().and_then(Weak::upgrade) {
+            oldest.opened.lock().take();
+        }
+        Ok(file)
+    }
+
+    /// Runs `read` on the open file, on the blocking pool. Damage that it finds marks the group as damaged.
+    pub(super) async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        group: &Arc<RaftGroupCore>,
+        read: impl FnOnce(&SegmentFile) -> Result<T, FileError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let failed = |path, source| ReadError::Io {
+            path,
+            source: Arc::new(source),
+        };
+        let stopped = || failed(PathBuf::new(), std::io::ErrorKind::BrokenPipe.into());
+        let node = group.node().map_err(|_| stopped())?;
+        let turn = node.cold_reads.turn().await;
+        let (segment, blocking, owner) = (self.clone(), node.clone(), group.clone());
+        let work = move || {
+            let _turn = turn;
+            read(&*segment.open(&blocking, &owner)?)
+        };
+        let outcome = node.spawn.blocking(work).await.map_err(|_| stopped())?;
+        match outcome {
+            // The files of a deleted group are removed regardless of leases, and a new group may reuse their names.
+            _ if group.lock().deleted => Err(stopped()),
+            Ok(value) => Ok(value),
+            Err(FileError::Io(error)) => Err(failed(self.path(&node, group), error)),
+            Err(FileError::Damage(damage)) => {
+                group.set_damage(damage);
+                Err(ReadError::Damaged(damage))
+            }
+        }
+    }
+
+    fn path(&self, node: &Node, group: &RaftGroupCore) -> PathBuf {
+        node.group_dir(group.id).join(file_name(self.summary.id))
+    }
+}
