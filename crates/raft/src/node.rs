@@ -2,6 +2,7 @@
 
 mod appending;
 mod beats;
+mod compacted;
 pub(crate) mod core;
 mod elections;
 mod opening;

@@ -144,6 +144,11 @@ impl Recovery {
         })
     }
 
+    /// Waits until the throttle lets `size_bytes` pass that are not log entries, such as a part of a compacted segment.
+    pub(crate) async fn admit(&self, size_bytes: u64) {
+        self.throttle.turn().await.charge(size_bytes);
+    }
+
     fn lane(&self, peer: NodeId, is_throttled: bool) -> Arc<Lane> {
         let mut lanes = self.lanes.lock();
         if let Some(lane) = lanes.get(&(peer, is_throttled)).and_then(Weak::upgrade) {

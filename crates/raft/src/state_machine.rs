@@ -7,7 +7,7 @@
 //!   replicas.
 
 use bytes::Bytes;
-use floe_model::LogId;
+use floe_model::{LogId, Offset};
 use floe_record::Entry;
 
 /// The replicated state of one group. The group's apply task owns it.
@@ -24,6 +24,12 @@ pub trait StateMachine: Send + 'static {
     /// closed when the next entry without records is applied, so that the segment's file can be deleted.
     fn is_emptied(&self) -> bool {
         false
+    }
+
+    /// The offset below which `command` lets compaction replace the log, if it is such a command. If the active segment
+    /// holds records below that offset, it is closed before the command, so that its file can be deleted.
+    fn compacts_before(&self, _command: &[u8]) -> Option<Offset> {
+        None
     }
 
     /// Encodes the state after the last applied entry, including a version byte.

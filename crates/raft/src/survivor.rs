@@ -75,6 +75,10 @@ pub async fn make_only_member(
     log: &RaftGroupLog,
     known: Term,
 ) -> io::Result<()> {
+    if log.compacted_end() > Some(log.next_offset()) {
+        // The replica had received the leader's compacted segments, but not yet the entries up to their end.
+        log.salvage_compacted().await.map_err(io::Error::other)?;
+    }
     let (id, membership) = take_over(journal, log, known).await?;
     let entry = LogEntry::new(to_raft(id), EntryPayload::Membership(membership)).into_entry()?;
     let (done, appended) = oneshot::channel();

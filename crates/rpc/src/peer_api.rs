@@ -1,11 +1,11 @@
 //! The protocol between nodes: the `PeerApi` service and its messages.
 //!
 //! The encoding is positional, so methods and fields may only be appended, together with a new
-//! protocol version. `append` uses the data connection, `snapshot_chunk` the bulk connection, and
-//! everything else the control connection. Raft votes are opaque bytes here. A message names the
+//! protocol version. `append` uses the data connection, `snapshot_chunk` and `compacted_transfer` the bulk
+//! connection, and everything else the control connection. Raft votes are opaque bytes here. A message names the
 //! replica and the disk that it is addressed to, and any other replica rejects it.
 
-use floe_model::{Incarnation, LeaderEpoch, LogId, NodeUuid, RaftGroupId, ReplicaId, Term};
+use floe_model::{Incarnation, LeaderEpoch, LogId, NodeUuid, Offset, RaftGroupId, ReplicaId, Term};
 use serde::{Deserialize, Serialize};
 
 use crate::{ClusterReply, ClusterRequest, Failure, Payload, WireEntry};
@@ -32,6 +32,8 @@ pub trait PeerApi {
     async fn last_log_ids(request: LastLogIds) -> LastLogIdsReply;
     /// Cluster matters: formation, registration, metadata.
     async fn cluster(request: ClusterRequest) -> Result<ClusterReply, Failure>;
+    /// Performs one step of the transfer of compacted segments that precedes a snapshot. Requires feature level 7.
+    async fn compacted_transfer(request: CompactedTransfer) -> CompactedReply;
 }
 
 /// The sender and the recipient of a Raft message.
@@ -187,6 +189,51 @@ pub enum SnapshotReply {
     /// The receiving node has no replica of this Raft group, or its replica is not the one that was addressed.
     UnknownReplica,
     /// The store cannot take it.
+    Failed,
+}
+
+/// One step of the transfer of a partition's compacted segments.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompactedTransfer {
+    /// The sender and the recipient.
+    pub route: Route,
+    /// Distinguishes the transfers of one sender.
+    pub transfer_id: u64,
+    /// The step.
+    pub step: CompactedStep,
+}
+
+/// The steps of a [`CompactedTransfer`], in the order in which they are sent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CompactedStep {
+    /// Describes the sender's compacted segments.
+    Offer {
+        /// The sender's encoded manifest.
+        manifest: Payload,
+        /// The offset at which the Raft log starts after the snapshot.
+        log_start: Offset,
+    },
+    /// Carries a part of one segment's file.
+    Chunk {
+        /// The segment's index in the manifest.
+        segment: u32,
+        /// The position of `data` in the file.
+        offset_bytes: u64,
+        /// The bytes.
+        data: Payload,
+    },
+    /// Asks the recipient to replace its compacted segments with the offered ones.
+    Commit,
+}
+
+/// The answer to a [`CompactedTransfer`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CompactedReply {
+    /// The step is complete. For an offer, this means that the recipient's own segments suffice.
+    Done,
+    /// The recipient accepts the offer, and needs the segments with these indexes.
+    Wanted(Vec<u32>),
+    /// The step failed, and the sender must start again with an offer.
     Failed,
 }
 

@@ -129,6 +129,12 @@ impl Applier {
         if !matches!(entry.body, EntryBody::Data(_)) && self.machine.get_mut().is_emptied() {
             self.close_segment();
         }
+        if let EntryBody::Control(command) = &entry.body
+            && let Some(before) = self.machine.get_mut().compacts_before(command)
+            && self.log.growing_from() < before
+        {
+            self.close_segment();
+        }
         let outcome = match &entry.body {
             EntryBody::Membership(bytes) => {
                 let membership = layout::decode_membership(bytes).map_err(invalid_data)?;

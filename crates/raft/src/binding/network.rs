@@ -8,6 +8,7 @@
 
 mod appends;
 mod commit_delay;
+mod compacted;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -298,6 +299,8 @@ impl ReplicaClient {
         // Wait without a timeout: sending a snapshot does not block a purge.
         let link = self.links.up(self.location.node_id).await;
         let transfer_id = self.transfers.fetch_add(1, Ordering::Relaxed);
+        let state = layout::decode_state(&data).map_err(|error| unreachable(&error))?;
+        Box::pin(self.send_compacted(&link, transfer_id, state.next_offset)).await?;
         let term = Term(vote.leader_id.term);
         let (to, asked) = (self.route.to, self.acknowledged.ask(self.route.to));
         let mut offset = 0;

@@ -9,10 +9,10 @@ use floe_journal::StoreStatus;
 use floe_model::{LeaderEpoch, RaftGroupId};
 use floe_rpc::{
     AgreeLeaderless, AgreeLeaderlessReply, AppendEntries, AppendReply, Beat, BeatReply,
-    ClusterReply, ClusterRequest, Context, Failure, LastLogIds, LastLogIdsReply,
-    LeaderlessQuestion, LeaderlessVerdict, LogEnd, PeerApi, PeerApiRequest, PeerApiResponse,
-    PeerIdentity, Route, Serve as _, ServerError, SnapshotChunk, SnapshotReply, TransferLeader,
-    TransferReply, VoteReply, VoteRequest,
+    ClusterReply, ClusterRequest, CompactedReply, CompactedTransfer, Context, Failure, LastLogIds,
+    LastLogIdsReply, LeaderlessQuestion, LeaderlessVerdict, LogEnd, PeerApi, PeerApiRequest,
+    PeerApiResponse, PeerIdentity, Route, Serve as _, ServerError, SnapshotChunk, SnapshotReply,
+    TransferLeader, TransferReply, VoteReply, VoteRequest,
 };
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -258,5 +258,9 @@ impl PeerApi for PeerService {
     async fn cluster(self, _: Context, request: ClusterRequest) -> Result<ClusterReply, Failure> {
         let handler = self.core.cluster.clone();
         handler.handle(self.peer, request).await
+    }
+
+    async fn compacted_transfer(self, _: Context, request: CompactedTransfer) -> CompactedReply {
+        Box::pin(super::compacted::receive(&self.core, request)).await
     }
 }

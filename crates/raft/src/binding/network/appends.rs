@@ -28,7 +28,6 @@ use tokio::time::Sleep;
 use super::commit_delay::CommitDelay;
 use super::{ReplicaClient, RpcResult, unreachable};
 use crate::binding::type_config::{LogEntry, RaftVote, Types, from_raft};
-use crate::liveness::Need;
 use crate::recovery::{Chunk, CommitStall, LogGrowth, size_bytes};
 
 /// The maximum number of unacknowledged appends to one follower, for entries that are cached in memory. Appends whose
@@ -36,7 +35,7 @@ use crate::recovery::{Chunk, CommitStall, LogGrowth, size_bytes};
 const WINDOW: usize = 8;
 /// While the recovery throttle delays entries for a lagging replica, the leader checks at this interval whether it now
 /// needs that replica in order to commit.
-const RECHECK_THROTTLE: Duration = Duration::from_millis(100);
+pub(super) const RECHECK_THROTTLE: Duration = Duration::from_millis(100);
 
 type Reply = RpcResult<StreamAppendResult<Types>>;
 
@@ -261,14 +260,7 @@ where
         if log.kind() != LogKind::Data || self.growth.covers_chunk(log.size_bytes()) {
             return false;
         }
-        match (client.need_of)(client.location.node_id) {
-            Need::None => true,
-            Need::Voter => {
-                let (log, now) = (log.progress(), client.clock.now());
-                !self.stall.is_stalled(log.applied, log.last, now)
-            }
-            Need::Essential => false,
-        }
+        client.is_throttled(&mut self.stall)
     }
 
     /// Whether the request stream has ended after the request that was just taken.

@@ -1,0 +1,56 @@
+//! Receives the compacted segments that a leader sends ahead of a snapshot.
+//!
+//! The sender's term is not checked. Compacted segments hold only committed records, so those of a deposed leader are
+//! as valid as those of the current one.
+
+use floe_journal::{CompactionError, RaftGroupLog, SegmentChunk, StoreStatus};
+use floe_rpc::{CompactedReply, CompactedStep, CompactedTransfer};
+
+use super::core::NodeCore;
+
+/// Performs one step of a transfer.
+pub(super) async fn receive(core: &NodeCore, request: CompactedTransfer) -> CompactedReply {
+    let replica = core.addressed_replica(&request.route);
+    let is_full = matches!(
+        *core.store_status.borrow(),
+        StoreStatus::Full { disk: true, .. }
+    );
+    let Some(replica) = replica.filter(|replica| !is_full && !replica.is_stopped()) else {
+        return CompactedReply::Failed;
+    };
+    let group = request.route.group;
+    store(&replica.log, request).await.unwrap_or_else(|error| {
+        tracing::warn!(%group, %error, "could not store the leader's compacted segments");
+        CompactedReply::Failed
+    })
+}
+
+async fn store(
+    log: &RaftGroupLog,
+    request: CompactedTransfer,
+) -> Result<CompactedReply, CompactionError> {
+    let transfer = (request.route.from.0, request.transfer_id);
+    match request.step {
+        CompactedStep::Offer {
+            manifest,
+            log_start,
+        } => {
+            let wanted = log.receive_offer(transfer, &manifest, log_start).await?;
+            return Ok(wanted.map_or(CompactedReply::Done, CompactedReply::Wanted));
+        }
+        CompactedStep::Chunk {
+            segment,
+            offset_bytes,
+            data,
+        } => {
+            let chunk = SegmentChunk {
+                segment,
+                position: offset_bytes,
+                data: data.0,
+            };
+            log.receive_chunk(transfer, chunk).await?;
+        }
+        CompactedStep::Commit => log.commit_received(transfer).await?,
+    }
+    Ok(CompactedReply::Done)
+}
