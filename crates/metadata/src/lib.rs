@@ -33,8 +33,8 @@ pub use state::replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet
 pub use state::topic::{OffsetsPartition, Partition, Tombstone, Topic};
 pub use state::{RaftGroupOwner, State, offsets_partition_of};
 pub use topic_config::{
-    ConfigEdit, ConfigError, Effect, SETTINGS, Setting, SettingKind, StoredCompression,
-    TopicConfig, setting, setting_at, settings_table,
+    CompactionSettings, ConfigEdit, ConfigError, Effect, SETTINGS, Setting, SettingKind,
+    StoredCompression, TopicConfig, setting, setting_at, settings_table,
 };
 
 use floe_model::versioned;

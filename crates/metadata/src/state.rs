@@ -10,6 +10,7 @@
 
 mod answered_requests;
 pub(crate) mod cluster;
+mod compaction;
 pub(crate) mod group_record;
 pub(crate) mod indexes;
 pub(crate) mod layout_log;
@@ -71,6 +72,10 @@ pub struct State {
     pub(crate) operations: Arc<Operations>,
     #[serde(skip)]
     pub(crate) access: Arc<Access>,
+    /// The id of the first Raft group that was created at feature level 7 or higher. Older topics are compacted only
+    /// after an opt-in. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) compacted_groups_from: u64,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -121,6 +126,7 @@ impl Default for State {
             answered: Arc::default(),
             operations: Arc::default(),
             access: Arc::default(),
+            compacted_groups_from: 0,
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }

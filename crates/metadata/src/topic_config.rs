@@ -75,6 +75,19 @@ pub enum StoredCompression {
     Zstd,
 }
 
+/// The settings that schedule the compaction of a topic.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct CompactionSettings {
+    /// `min.cleanable.dirty.ratio`.
+    pub dirty_ratio: f64,
+    /// `min.compaction.lag.ms`.
+    pub lag_min_ms: i64,
+    /// `max.compaction.lag.ms`. The minimum lag takes precedence if it is larger.
+    pub lag_max_ms: i64,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: i64,
+}
+
 /// The settings of one topic, stored as validated overrides of the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicConfig {
@@ -200,6 +213,23 @@ impl TopicConfig {
     #[must_use]
     pub fn requires_keys(&self) -> bool {
         self.cleans_up_by("compact")
+    }
+
+    /// The settings that schedule compaction. Whether the topic is compacted at all is decided by
+    /// [`State::compacts`](crate::State::compacts).
+    #[must_use]
+    pub fn compaction(&self) -> CompactionSettings {
+        let ratio = self.value(table::MIN_CLEANABLE_DIRTY_RATIO);
+        CompactionSettings {
+            dirty_ratio: ratio.and_then(|ratio| ratio.parse().ok()).unwrap_or(0.5),
+            lag_min_ms: self.number(table::MIN_COMPACTION_LAG_MS, 0),
+            lag_max_ms: self.number(table::MAX_COMPACTION_LAG_MS, i64::MAX),
+            delete_retention_ms: self.number(table::DELETE_RETENTION_MS, i64::MAX),
+        }
+    }
+
+    pub(crate) fn opts_in_to_compaction(&self) -> bool {
+        self.value(table::COMPACTION_OPT_IN) == Some("true")
     }
 
     fn cleans_up_by(&self, policy: &str) -> bool {

@@ -15,9 +15,20 @@ pub(super) fn raise_level(state: &mut State, level: Level, at_ms: i64) -> (Metad
     if level <= state.level() {
         return (MetadataEffect::Done, Reach::Nothing);
     }
+    if state.level() < Level::TABLES && level >= Level::TABLES {
+        state.compacted_groups_from = state.next_raft_group.0;
+    }
     let operations = Arc::make_mut(&mut state.operations);
     (operations.level, operations.raised_at_ms) = (level, at_ms);
     (MetadataEffect::Done, Reach::Facts)
+}
+
+/// Lets the topics from before feature level 7 be compacted without an opt-in.
+pub(super) fn waive_compaction_opt_in(state: &mut State) -> (MetadataEffect, Reach) {
+    match std::mem::take(&mut state.compacted_groups_from) {
+        0 => (MetadataEffect::Done, Reach::Nothing),
+        _ => (MetadataEffect::Done, Reach::Facts),
+    }
 }
 
 /// Moves the given voters to the front of the metadata replica list. The controller then changes

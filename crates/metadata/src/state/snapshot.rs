@@ -34,6 +34,8 @@ const OPERATIONS: u16 = 3;
 const ACCESS: u16 = 4;
 /// The ACLs for address ranges, from feature level 6 on.
 const RANGE_ACLS: u16 = 5;
+/// Which topics predate log compaction, from feature level 7 on.
+const COMPACTION: u16 = 6;
 
 impl State {
     /// The whole state as bytes.
@@ -55,6 +57,9 @@ impl State {
         }
         if self.level() >= Level::SIXTH {
             sections.push((RANGE_ACLS, versioned::encode(&self.access.range_acls())));
+        }
+        if self.level() >= Level::TABLES {
+            sections.push((COMPACTION, versioned::encode(&self.compacted_groups_from)));
         }
         for (number, body) in sections {
             bytes.extend(number.to_le_bytes());
@@ -85,7 +90,7 @@ impl State {
 
 fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut state, mut answered, mut operations) = (None, None, None);
-    let (mut access, mut range_acls) = (None, None);
+    let (mut access, mut range_acls, mut compaction) = (None, None, None);
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
         let number = u16::from_le_bytes([n0, n1]);
@@ -97,6 +102,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             OPERATIONS => operations = Some(versioned::decode::<Operations, BYTES_MAX>(body)?),
             ACCESS => access = Some(versioned::decode::<Access, BYTES_MAX>(body)?),
             RANGE_ACLS => range_acls = Some(versioned::decode::<Vec<Acl>, BYTES_MAX>(body)?),
+            COMPACTION => compaction = Some(versioned::decode::<u64, BYTES_MAX>(body)?),
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
@@ -105,7 +111,8 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     match (bytes.len(), state, answered, operations) {
         (0, Some(_), Some(_), Some(operations))
             if (access.is_none() && operations.level >= Level::ACCESS)
-                || (range_acls.is_none() && operations.level >= Level::SIXTH) =>
+                || (range_acls.is_none() && operations.level >= Level::SIXTH)
+                || (compaction.is_none() && operations.level >= Level::TABLES) =>
         {
             Err(DecodeError::Empty)
         }
@@ -117,6 +124,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
                     .unwrap_or_default()
                     .with_range_acls(range_acls.unwrap_or_default()),
             ),
+            compacted_groups_from: compaction.unwrap_or_default(),
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

@@ -10,9 +10,14 @@ use floe_model::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, REPLICATION_MAX};
 use super::setting::{Effect, Setting, SettingKind};
 
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(super) const COMPACTION_OPT_IN: &str = "compaction.opt.in";
 pub(super) const COMPRESSION_TYPE: &str = "compression.type";
+pub(super) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
+pub(super) const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 pub(super) const MAX_DECOMPRESSED_MESSAGE_BYTES: &str = "max.decompressed.message.bytes";
 pub(super) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
+pub(super) const MIN_CLEANABLE_DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
+pub(super) const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
 pub(super) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
 pub(super) const RETENTION_MS: &str = "retention.ms";
@@ -83,7 +88,6 @@ const fn since(since: Level, setting: Setting) -> Setting {
 }
 
 const NO_TIERS: &str = "No effect: records are never moved to remote storage.";
-const NO_COMPACTION: &str = "No effect: a compacted topic keeps every record.";
 const PACED: &str = "No effect: replica recovery is throttled automatically.";
 const SYNCED: &str =
     "No effect: a majority of the replicas syncs every record before it is acknowledged.";
@@ -97,8 +101,19 @@ pub const SETTINGS: &[Setting] = &[
         SettingKind::Words(&["delete", "compact"]),
         "delete",
         "How old records are cleaned up. `delete` removes them according to retention.ms and \
-         retention.bytes. `compact` alone keeps every record and rejects records without a key. \
-         An empty list keeps every record.",
+         retention.bytes. `compact` keeps the newest record of each key and rejects records without \
+         a key. An empty list keeps every record.",
+    ),
+    since(
+        Level::TABLES,
+        topic_only(honoured(
+            COMPACTION_OPT_IN,
+            "",
+            SettingKind::Boolean,
+            "false",
+            "Allows the compaction of a topic that was created before feature level 7. Newer \
+             topics do not need it. Specific to Floe.",
+        )),
     ),
     honoured(
         COMPRESSION_TYPE,
@@ -128,12 +143,13 @@ pub const SETTINGS: &[Setting] = &[
         "3",
         LEVEL,
     ),
-    kept(
-        "delete.retention.ms",
+    honoured(
+        DELETE_RETENTION_MS,
         "log.cleaner.delete.retention.ms",
         long(0),
         "86400000",
-        NO_COMPACTION,
+        "How long a tombstone stays after compaction has removed the older records of its key, \
+         in milliseconds.",
     ),
     since(
         Level::THIRD,
@@ -201,12 +217,13 @@ pub const SETTINGS: &[Setting] = &[
         "-2",
         NO_TIERS,
     ),
-    kept(
-        "max.compaction.lag.ms",
+    honoured(
+        MAX_COMPACTION_LAG_MS,
         "log.cleaner.max.compaction.lag.ms",
         long(1),
         FOREVER,
-        NO_COMPACTION,
+        "The age in milliseconds at which a record is compacted regardless of the dirty ratio, \
+         even on an idle topic.",
     ),
     since(
         Level::THIRD,
@@ -268,19 +285,19 @@ pub const SETTINGS: &[Setting] = &[
         "CreateTime",
         "Whether records keep the producer's timestamp or get the broker's append time.",
     ),
-    kept(
-        "min.cleanable.dirty.ratio",
+    honoured(
+        MIN_CLEANABLE_DIRTY_RATIO,
         "log.cleaner.min.cleanable.ratio",
         SettingKind::Fraction,
         "0.5",
-        NO_COMPACTION,
+        "The share of uncompacted bytes in closed segments above which a partition is compacted.",
     ),
-    kept(
-        "min.compaction.lag.ms",
+    honoured(
+        MIN_COMPACTION_LAG_MS,
         "log.cleaner.min.compaction.lag.ms",
         long(0),
         "0",
-        NO_COMPACTION,
+        "The minimum time in milliseconds between the append of a record and its compaction.",
     ),
     honoured(
         MIN_INSYNC_REPLICAS,

@@ -60,7 +60,11 @@ fn every_key_of_kafka_is_known_once_and_its_default_is_legal_on_any_topic() {
     for key in KAFKA_KEYS {
         assert!(setting(key).is_some(), "{key}");
     }
-    assert_eq!(SETTINGS.len(), KAFKA_KEYS.len() + 1, "and durability");
+    assert_eq!(
+        SETTINGS.len(),
+        KAFKA_KEYS.len() + 2,
+        "and Floe's own settings"
+    );
     for (place, row) in SETTINGS.iter().enumerate() {
         assert_eq!(
             canonical(row, row.default, 1).as_deref(),
