@@ -54,6 +54,10 @@ pub struct NodeConfig {
     pub consumer_groups: floe_group::consumer::Limits,
     /// How often the node checks for expired records and expired committed offsets.
     pub retention_check: Duration,
+    /// The rate limit of the log cleaner. Four bytes that it reads count as one byte that it writes.
+    pub compaction_bytes_per_s: u64,
+    /// The memory limit for the log cleaner's map of keys. More keys take more passes.
+    pub compaction_memory_bytes: usize,
     /// How long the committed offsets of a group without members are kept.
     pub offsets_retention: Duration,
     /// The memory limit for produce requests in progress. Further requests wait.
@@ -185,6 +189,8 @@ impl NodeConfig {
             classic_groups: floe_group::classic::Limits::default(),
             consumer_groups: floe_group::consumer::Limits::default(),
             retention_check: Duration::from_secs(30),
+            compaction_bytes_per_s: 50 << 20,
+            compaction_memory_bytes: 64 << 20,
             offsets_retention: Duration::from_secs(7 * 86_400),
             produce_bytes_max: 64 << 20,
             answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,

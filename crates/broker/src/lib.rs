@@ -12,6 +12,7 @@
 pub mod api;
 mod broker;
 mod cluster;
+mod compaction;
 mod config;
 mod controller;
 mod core;

@@ -183,8 +183,12 @@ impl Core {
 
     /// A timer for the tasks that enforce the retention of records and of committed offsets.
     pub(crate) fn expiry_timer(&self) -> ExpiryTimer {
-        let (clock, metadata) = (Arc::clone(&self.clock), self.metadata.clone());
-        ExpiryTimer::new(clock, metadata, self.config.retention_check)
+        self.expiry_timer_every(self.config.retention_check)
+    }
+
+    /// Like [`expiry_timer`](Self::expiry_timer), with another interval.
+    pub(crate) fn expiry_timer_every(&self, interval: Duration) -> ExpiryTimer {
+        ExpiryTimer::new(Arc::clone(&self.clock), self.metadata.clone(), interval)
     }
 
     pub(crate) fn count_examined(&self, count: usize) {

@@ -5,6 +5,7 @@
 //! Findings are computed on request and are not stored. `docs/troubleshooting.md` describes each of them.
 
 mod cluster;
+mod compaction;
 mod finding;
 mod local;
 mod messages;
@@ -60,6 +61,7 @@ impl Core {
         let mut findings = cluster::check(self, state);
         findings.extend(survey.findings());
         findings.extend(placement::check(self, state));
+        findings.extend(compaction::check(state));
         findings.extend(local::check(self, state));
         findings.sort_by_key(Finding::severity);
         findings

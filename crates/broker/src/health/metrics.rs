@@ -6,6 +6,7 @@
 //!
 //! Invariant: every label has a bounded number of values. Series beyond a limit are omitted and counted.
 
+mod compaction;
 mod consumers;
 mod findings;
 mod gauges;
@@ -64,6 +65,7 @@ pub(crate) fn render(core: &Core) -> String {
     findings::add(core, &state, &survey, own);
     replication::add(core, own);
     storage::add(core, own);
+    compaction::add(core, own);
     own.register(
         "metrics_omitted",
         "Partitions or consumer group series that are omitted because a limit was exceeded",

@@ -14,6 +14,7 @@ use floe_rpc::{Levels, PeerIdentity};
 use futures::future::BoxFuture;
 
 use crate::cluster::node_facts;
+use crate::compaction;
 use crate::core::{ClusterClock, Core};
 use crate::groups::expiry;
 use crate::health;
@@ -114,6 +115,7 @@ fn start_background_tasks(core: &Arc<Core>) {
     let one = Arc::clone(core);
     core.spawn_until_stop(async move { one.clock.follow(&one.cluster.peer_facts).await });
     core.spawn_until_stop(retention::run(Arc::clone(core)));
+    core.spawn_until_stop(compaction::run(Arc::clone(core)));
     core.spawn_until_stop(expiry::run(Arc::clone(core)));
     core.spawn_until_stop(node_facts::run(Arc::clone(core)));
     health::start(core);

@@ -66,19 +66,23 @@ pub(super) async fn record_at(
 /// The timestamp of the first record at or after `from`; `None` if no such record is committed.
 pub(crate) async fn time_of(partition: &Partition, from: Offset) -> Result<Option<i64>, Error> {
     let log = partition.log();
-    let (from, end) = (from.max(partition.log_start_offset()), log.high_watermark());
-    if from >= end {
-        return Ok(None);
+    let (mut from, end) = (from.max(partition.log_start_offset()), log.high_watermark());
+    while from < end {
+        let batches = log.fetch(from, 1, end).await;
+        let batches = batches.map_err(|error| read_failure(partition, &error))?;
+        let Some(batch) = batches.first() else {
+            break;
+        };
+        let Ok(kept) = records(batch, &LIMITS) else {
+            return Ok(Some(batch.header().max_timestamp_ms));
+        };
+        if let Some((_, record)) = kept.iter().find(|(offset, _)| *offset >= from) {
+            return Ok(Some(record.timestamp_ms));
+        }
+        // Compaction has removed the rest of this batch.
+        from = batch.next_offset();
     }
-    let batches = log.fetch(from, 1, end).await;
-    let batches = batches.map_err(|error| read_failure(partition, &error))?;
-    let time = batches.first().map(|batch| {
-        let kept = records(batch, &LIMITS).into_iter().flatten();
-        let mut behind = kept.filter(|(offset, _)| *offset >= from);
-        let first = behind.next().map(|(_, record)| record.timestamp_ms);
-        first.unwrap_or(batch.header().max_timestamp_ms)
-    });
-    Ok(time)
+    Ok(None)
 }
 
 /// The first record at or after `start` whose timestamp is `at_ms` or later. It scans the records, but skips
@@ -147,34 +151,32 @@ pub(super) async fn largest(partition: &Partition) -> Result<Option<FoundOffset>
 /// start offset lies inside a segment, the remaining records of that segment are scanned.
 async fn latest_written(partition: &Partition) -> Result<i64, Error> {
     let (log, start) = (partition.log(), partition.log_start_offset());
-    let segments = log.segments();
-    let cut = segments.partition_point(|segment| segment.base_offset < start);
-    let whole = segments[cut..]
-        .iter()
-        .map(|segment| segment.max_timestamp_ms);
-    let mut latest_ms = whole.max().unwrap_or(i64::MIN);
-    let end = match (cut, segments.get(cut)) {
-        (0, _) => start,
-        (_, Some(next)) => next.base_offset,
-        (_, None) => log.high_watermark(),
-    };
-    let mut from = start;
-    while from < end {
-        let batches = log.fetch(from, READ_BYTES, end).await;
-        let batches = batches.map_err(|error| read_failure(partition, &error))?;
-        let Some(last) = batches.last() else {
-            break;
-        };
-        from = last.next_offset();
-        let times = batches.iter().map(|batch| latest_in(batch, start));
-        latest_ms = times.fold(latest_ms, i64::max);
+    let (segments, compacted_end) = (log.segments(), log.compacted_end());
+    let mut latest_ms = i64::MIN;
+    for segment in segments.iter().filter(|one| one.next_offset > start) {
+        // The first segment after the compacted ones may also hold records that compaction has removed.
+        if segment.base_offset >= start && Some(segment.base_offset) != compacted_end {
+            latest_ms = latest_ms.max(segment.max_timestamp_ms);
+            continue;
+        }
+        let mut from = start.max(segment.base_offset);
+        while from < segment.next_offset {
+            let batches = log.fetch(from, READ_BYTES, segment.next_offset).await;
+            let batches = batches.map_err(|error| read_failure(partition, &error))?;
+            let Some(last) = batches.last() else {
+                break;
+            };
+            from = last.next_offset();
+            let times = batches.iter().map(|batch| latest_in(batch, start));
+            latest_ms = times.fold(latest_ms, i64::max);
+        }
     }
     Ok(latest_ms)
 }
 
 /// The largest timestamp among the records of a batch whose offset is `start` or later.
 fn latest_in(batch: &StampedBatch, start: Offset) -> i64 {
-    if batch.base_offset() >= start {
+    if batch.base_offset() >= start && batch.header().record_count > 0 {
         return batch.header().max_timestamp_ms;
     }
     let kept = records(batch, &LIMITS).into_iter().flatten();

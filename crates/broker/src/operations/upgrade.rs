@@ -214,5 +214,15 @@ pub(crate) async fn raise(
             tracing::warn!(cluster_level = %level, %error, "could not raise the feature level")
         }
     }
+    // No earlier release has promised to keep the records of a cluster that this process has just founded.
+    if level == Level::TABLES
+        && core.has_just_founded()
+        && let Err(error) = core
+            .controller
+            .propose(&Command::WaiveCompactionOptIn, METADATA_TIMEOUT)
+            .await
+    {
+        tracing::warn!(%error, "the first topics of the new cluster need an opt-in to be compacted");
+    }
     Ok(())
 }

@@ -1,19 +1,47 @@
 //! The control entries of a partition's log, which carry a command instead of records.
 //!
 //! Layout, little-endian: version u8 = 1, kind u8, then the fields of that kind. Kind 1 (trim) has an offset
-//! i64.
+//! i64. Kind 2 (compaction, from feature level 7 on) has the offsets `before` i64 and `tombstones_before` i64.
 
 use bytes::Bytes;
 use floe_model::Offset;
 
 const VERSION: u8 = 1;
 const TRIM_BEFORE: u8 = 1;
+const CLEAN_BEFORE: u8 = 2;
+
+/// How far the replicas of a partition may compact it. Both offsets only grow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CompactionMarks {
+    /// Below this offset, only the newest record of each key has to be kept.
+    pub(crate) before: Offset,
+    /// Tombstones below this offset may have been removed. It is at most `before`.
+    pub(crate) tombstones_before: Offset,
+}
+
+impl CompactionMarks {
+    pub(super) fn encode(self) -> Vec<u8> {
+        [self.before, self.tombstones_before]
+            .map(|offset| offset.0.to_le_bytes())
+            .concat()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (before, tombstones_before) = bytes.split_first_chunk()?;
+        Some(Self {
+            before: Offset(i64::from_le_bytes(*before)),
+            tombstones_before: Offset(i64::from_le_bytes(tombstones_before.try_into().ok()?)),
+        })
+    }
+}
 
 /// A command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Control {
     /// Moves the log start offset forward to this offset, or to the high watermark if that is lower.
     TrimBefore(Offset),
+    /// Raises the partition's compaction marks, but not beyond the high watermark.
+    CleanBefore(CompactionMarks),
 }
 
 impl Control {
@@ -24,6 +52,9 @@ impl Control {
                 bytes.extend_from_slice(&offset.0.to_le_bytes());
                 bytes.into()
             }
+            Self::CleanBefore(marks) => [vec![VERSION, CLEAN_BEFORE], marks.encode()]
+                .concat()
+                .into(),
         }
     }
 
@@ -33,6 +64,9 @@ impl Control {
             [VERSION, TRIM_BEFORE, offset @ ..] => {
                 let offset = i64::from_le_bytes(offset.try_into().ok()?);
                 Some(Self::TrimBefore(Offset(offset)))
+            }
+            [VERSION, CLEAN_BEFORE, marks @ ..] => {
+                CompactionMarks::decode(marks).map(Self::CleanBefore)
             }
             _ => None,
         }
@@ -53,5 +87,20 @@ mod tests {
         );
         assert_eq!(Control::decode(&bytes[..9]), None);
         assert_eq!(Control::decode(&[2, 1]), None);
+    }
+
+    #[test]
+    fn a_compaction_command_has_these_bytes() {
+        let command = Control::CleanBefore(CompactionMarks {
+            before: Offset(258),
+            tombstones_before: Offset(7),
+        });
+        let bytes = command.encode();
+        assert_eq!(
+            floe_model::to_hex(&bytes),
+            "010202010000000000000700000000000000"
+        );
+        assert_eq!(Control::decode(&bytes), Some(command));
+        assert_eq!(Control::decode(&bytes[..17]), None);
     }
 }

@@ -7,12 +7,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use floe_model::RaftGroupId;
+use floe_model::{Offset, RaftGroupId};
 use floe_raft::{CorruptState, StateMachine, UnreadableEntry};
 use floe_record::{Entry, EntryBody};
 use parking_lot::Mutex;
 
-use super::control::Control;
+use super::control::{CompactionMarks, Control};
 use super::due_queue::DueQueue;
 use super::snapshot;
 use super::state::PartitionState;
@@ -42,6 +42,14 @@ impl PartitionMachine {
             metadata,
         }
     }
+
+    /// Schedules the checks that a change of the state calls for.
+    fn request_checks(&self) {
+        self.due.add(self.group);
+        if self.state.lock().compaction != CompactionMarks::default() {
+            self.due.watch_compaction(self.group);
+        }
+    }
 }
 
 impl StateMachine for PartitionMachine {
@@ -56,13 +64,20 @@ impl StateMachine for PartitionMachine {
         state.apply(entry);
         drop(state);
         if was_empty || matches!(entry.body, EntryBody::Control(_)) {
-            self.due.add(self.group);
+            self.request_checks();
         }
         Ok(Bytes::new())
     }
 
     fn is_emptied(&self) -> bool {
         self.state.lock().is_empty()
+    }
+
+    fn compacts_before(&self, command: &[u8]) -> Option<Offset> {
+        match Control::decode(command)? {
+            Control::CleanBefore(marks) => Some(marks.before),
+            Control::TrimBefore(_) => None,
+        }
     }
 
     fn snapshot(&mut self) -> Bytes {
@@ -81,7 +96,7 @@ impl StateMachine for PartitionMachine {
             None => PartitionState::default(),
         };
         *self.state.lock() = restored;
-        self.due.add(self.group);
+        self.request_checks();
         Ok(())
     }
 }

@@ -41,7 +41,7 @@ use crate::error::{Error, not_leader};
 use crate::partition::produce_policy::ProducePolicy;
 
 pub(crate) use append::PendingAppend;
-pub(crate) use control::Control;
+pub(crate) use control::{CompactionMarks, Control};
 pub(crate) use due_queue::DueQueue;
 pub(crate) use machine::PartitionMachine;
 pub(crate) use produce_memory::ProduceMemory;
@@ -151,6 +151,11 @@ impl Partition {
 
     pub(crate) fn log_start_offset(&self) -> Offset {
         self.state.lock().log_start_offset
+    }
+
+    /// How far the replicas may have compacted the partition.
+    pub(crate) fn compaction_marks(&self) -> CompactionMarks {
+        self.state.lock().compaction
     }
 
     /// The leader epochs that have records, each with its first offset, in ascending order.

@@ -4,6 +4,10 @@
 //! count u32, each {epoch i32, first offset i64}; producer count u32, each {id i64, epoch i16, `last_seen_ms`
 //! i64, batch count u8, each {`base_sequence` i32, `last_sequence` i32, `base_offset` i64}}.
 //!
+//! Version 2 appends numbered sections to these fields, each {number u16, length u32, body}. Section 1 holds the
+//! compaction marks. A section is written only once its feature is in use, and a state without sections is written as
+//! version 1. A partition that uses no newer feature therefore stays readable for older releases.
+//!
 //! The encoding has no checksum, because the journal adds one to every state file.
 
 use std::collections::VecDeque;
@@ -12,15 +16,19 @@ use bytes::{Buf, BufMut, Bytes};
 use floe_model::limits::PRODUCER_BATCHES_KEPT;
 use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
+use super::control::CompactionMarks;
 use super::producer::{KeptBatch, Producer, Producers};
 use super::state::PartitionState;
 
-const VERSION: u8 = 1;
+const WITHOUT_SECTIONS: u8 = 1;
+const VERSION: u8 = 2;
+/// The number of the section with the compaction marks.
+const COMPACTION: u16 = 1;
 
 /// Why an encoded partition state cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SnapshotError {
-    #[error("the state has version {0}, but this build reads version {VERSION}")]
+    #[error("the state has version {0}, but this build reads versions up to {VERSION}")]
     Version(u8),
     #[error("the state is truncated")]
     Short,
@@ -28,11 +36,18 @@ pub(crate) enum SnapshotError {
     Trailing(usize),
     #[error("a producer has too many batches: {0}")]
     Batches(u8),
+    #[error("section {0} of the state is unknown or malformed")]
+    Section(u16),
 }
 
 pub(crate) fn encode(state: &PartitionState) -> Bytes {
     let mut out = Vec::with_capacity(64 + state.epochs.len() * 12);
-    out.put_u8(VERSION);
+    let sections = sections(state);
+    out.put_u8(if sections.is_empty() {
+        WITHOUT_SECTIONS
+    } else {
+        VERSION
+    });
     out.put_i64_le(state.log_start_offset.0);
     out.put_i64_le(state.next_offset.0);
     out.put_i64_le(state.log_time_ms);
@@ -53,16 +68,46 @@ pub(crate) fn encode(state: &PartitionState) -> Bytes {
             out.put_i64_le(batch.base_offset.0);
         }
     }
+    for (number, body) in sections {
+        out.put_u16_le(number);
+        out.put_u32_le(count(body.len()));
+        out.put_slice(&body);
+    }
     out.into()
+}
+
+/// The sections that the state needs, in ascending order of their numbers.
+fn sections(state: &PartitionState) -> Vec<(u16, Vec<u8>)> {
+    let mut sections = Vec::new();
+    if state.compaction != CompactionMarks::default() {
+        sections.push((COMPACTION, state.compaction.encode()));
+    }
+    sections
+}
+
+fn read_section(rest: &mut &[u8], state: &mut PartitionState) -> Result<(), SnapshotError> {
+    let number = rest.try_get_u16_le().map_err(|_| SnapshotError::Short)?;
+    let length = read_u32(rest)? as usize;
+    let body = rest.split_off(..length).ok_or(SnapshotError::Short)?;
+    let unreadable = SnapshotError::Section(number);
+    match number {
+        COMPACTION => state.compaction = CompactionMarks::decode(body).ok_or(unreadable)?,
+        // Skipping an unknown section would lose its data and make the replicas diverge.
+        _ => return Err(unreadable),
+    }
+    Ok(())
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<PartitionState, SnapshotError> {
     let mut rest = bytes;
     let version = rest.try_get_u8().map_err(|_| SnapshotError::Short)?;
-    if version != VERSION {
+    if !(WITHOUT_SECTIONS..=VERSION).contains(&version) {
         return Err(SnapshotError::Version(version));
     }
-    let state = read_state(&mut rest)?;
+    let mut state = read_state(&mut rest)?;
+    while version > WITHOUT_SECTIONS && !rest.is_empty() {
+        read_section(&mut rest, &mut state)?;
+    }
     match rest.len() {
         0 => Ok(state),
         excess => Err(SnapshotError::Trailing(excess)),

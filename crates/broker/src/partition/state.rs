@@ -1,4 +1,4 @@
-//! The replicated state of a partition: its producers, its leader epochs and its log start offset.
+//! The replicated state of a partition: its producers, leader epochs, log start offset and compaction marks.
 //!
 //! Invariants:
 //! - The state is a pure function of the committed entries and reads no clock, so it is equal on all replicas
@@ -9,7 +9,7 @@
 use floe_model::{LeaderEpoch, Offset};
 use floe_record::{Entry, EntryBody};
 
-use super::control::Control;
+use super::control::{CompactionMarks, Control};
 use super::producer::{BatchIdentity, IDLE_STEP_MAX_MS, Producers};
 
 /// The replicated state of a partition, apart from its records.
@@ -25,6 +25,8 @@ pub(crate) struct PartitionState {
     pub(crate) next_offset: Offset,
     /// The largest `appended_at_ms` of all applied entries.
     pub(crate) log_time_ms: i64,
+    /// How far the partition may be compacted.
+    pub(crate) compaction: CompactionMarks,
 }
 
 impl PartitionState {
@@ -47,6 +49,7 @@ impl PartitionState {
             }
             EntryBody::Control(bytes) => match Control::decode(bytes) {
                 Some(Control::TrimBefore(offset)) => self.trim_before(offset),
+                Some(Control::CleanBefore(marks)) => self.clean_before(marks),
                 None => {}
             },
             EntryBody::Blank | EntryBody::Membership(_) => {}
@@ -75,6 +78,14 @@ impl PartitionState {
             }
             self.epochs.push((epoch, entry.base_offset));
         }
+    }
+
+    fn clean_before(&mut self, marks: CompactionMarks) {
+        let own = &mut self.compaction;
+        own.before = own.before.max(marks.before.min(self.next_offset));
+        own.tombstones_before = own
+            .tombstones_before
+            .max(marks.tombstones_before.min(own.before));
     }
 
     fn trim_before(&mut self, offset: Offset) {

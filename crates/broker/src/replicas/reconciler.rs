@@ -240,7 +240,7 @@ impl Reconciler {
         }
     }
 
-    /// Applies the segment size and age settings of these topics to their local replicas.
+    /// Applies the segment and compaction settings of these topics to their local replicas.
     fn follow_rolls(&self, topics: &[&Topic]) {
         for topic in topics {
             let roll = roll_of(topic);
@@ -248,6 +248,9 @@ impl Reconciler {
                 let group = partition.replica_set.raft_group;
                 if let Some(here) = self.core.partitions.by_group(group) {
                     here.log().set_roll(roll.0, roll.1);
+                    if topic.config.requires_keys() {
+                        self.core.due.watch_compaction(group);
+                    }
                 }
             }
         }

@@ -3,6 +3,7 @@
 
 mod classic_groups;
 mod clocks;
+mod compaction;
 mod consumer_groups;
 mod coordinators;
 mod damage;

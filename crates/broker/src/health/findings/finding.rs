@@ -136,6 +136,8 @@ pub(crate) enum Finding {
     },
     /// Topics with record timestamps in the future.
     DatedAhead(Names),
+    /// Topics with the `compact` policy that keep every record, because they predate compaction and have not opted in.
+    NotCompacted(Names),
     /// A node's clock differs from those of the other nodes.
     ClockOff {
         /// The node.
@@ -205,6 +207,7 @@ impl Finding {
             | Self::DiskFilling { .. }
             | Self::ReplicasDamaged { .. }
             | Self::DatedAhead(_)
+            | Self::NotCompacted(_)
             | Self::ClockOff { .. }
             | Self::CertificateEnds { .. }
             | Self::CertificateKept { .. }
@@ -241,6 +244,7 @@ impl Finding {
             Self::ReplicasDamaged { .. } => "replicas_damaged",
             Self::RecordsLost { .. } => "records_lost",
             Self::DatedAhead(_) => "dated_ahead",
+            Self::NotCompacted(_) => "not_compacted",
             Self::DiskFilling { .. } => "disk_filling",
             Self::ClockOff { .. } => "clock_off",
             Self::CertificateEnds { .. } => "certificate_ends",
@@ -283,6 +287,7 @@ impl Finding {
             | Self::NodesUnreachable { .. }
             | Self::FewReplicas { .. }
             | Self::DatedAhead(_)
+            | Self::NotCompacted(_)
             | Self::OldBuilds { .. } => None,
         }
     }

@@ -85,6 +85,7 @@ pub(super) fn of(finding: &Finding) -> Message {
         Finding::ReplicasDamaged { node, replicas } => replicas_damaged(*node, *replicas),
         Finding::RecordsLost { node, groups } => records_lost(*node, groups),
         Finding::DatedAhead(topics) => dated_ahead(topics),
+        Finding::NotCompacted(topics) => not_compacted(topics),
         Finding::DiskFilling {
             node,
             used_percent,
@@ -533,6 +534,15 @@ fn dated_ahead(topics: &Names) -> Message {
         "floe topic alter {} --set message.timestamp.after.max.ms=3600000",
         topics.or("TOPIC")
     ))
+}
+
+fn not_compacted(topics: &Names) -> Message {
+    let (have, keep) = (topics.choose("has", "have"), topics.choose("keeps", "keep"));
+    Message::new(
+        format!("{} {have} cleanup.policy=compact but {keep} every record", topics.as_topics()),
+        "a topic from before feature level 7 is compacted only after an opt-in, which permanently removes superseded records",
+    )
+    .command(format!("floe topic alter {} --set compaction.opt.in=true", topics.or("TOPIC")))
 }
 
 /// The text that tells the operator how a full disk or a full journal (write-ahead log) affects producers.

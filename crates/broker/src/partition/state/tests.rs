@@ -142,6 +142,37 @@ fn a_state_has_these_bytes() {
     assert_eq!(&snapshot::encode(&state)[..], &expected[..]);
 }
 
+fn clean_before(before: i64, tombstones_before: i64) -> EntryBody {
+    let marks = CompactionMarks {
+        before: Offset(before),
+        tombstones_before: Offset(tombstones_before),
+    };
+    EntryBody::Control(Control::CleanBefore(marks).encode())
+}
+
+#[test]
+fn compaction_marks_only_grow_and_are_stored_in_a_numbered_section() {
+    let mut state = PartitionState::default();
+    let data = entry(&state, 1, 0, EntryBody::Data(vec![batch(3, None)]));
+    state.apply(&data);
+    let mut expected = snapshot::encode(&state).to_vec();
+    for (before, tombstones_before) in [(2, 9), (9, 1), (1, 0)] {
+        let command = entry(&state, 1, 0, clean_before(before, tombstones_before));
+        state.apply(&command);
+    }
+    expected[0] = 2;
+    expected.extend([1, 0, 16, 0, 0, 0]);
+    expected.extend([3_i64, 2].map(i64::to_le_bytes).concat());
+    assert_eq!(snapshot::encode(&state), expected);
+    assert_eq!(snapshot::decode(&expected), Ok(state));
+    assert!(snapshot::decode(&expected[..expected.len() - 1]).is_err());
+    expected.extend([9, 0, 0, 0, 0, 0]);
+    assert_eq!(
+        snapshot::decode(&expected),
+        Err(snapshot::SnapshotError::Section(9))
+    );
+}
+
 fn bodies() -> impl Strategy<Value = EntryBody> {
     let data = prop::collection::vec((1..4_usize, prop::option::of((0..4_i64, 0..9_i32))), 1..4)
         .prop_map(|batches| {
@@ -154,7 +185,9 @@ fn bodies() -> impl Strategy<Value = EntryBody> {
         });
     let trim = (0..40_i64)
         .prop_map(|offset| EntryBody::Control(Control::TrimBefore(Offset(offset)).encode()));
-    prop_oneof![4 => data, 1 => trim, 1 => Just(EntryBody::Blank)]
+    let clean =
+        (0..40_i64, 0..40_i64).prop_map(|(before, tombstones)| clean_before(before, tombstones));
+    prop_oneof![4 => data, 1 => trim, 1 => clean, 1 => Just(EntryBody::Blank)]
 }
 
 proptest! {

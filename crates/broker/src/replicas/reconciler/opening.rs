@@ -13,7 +13,7 @@ use super::Roll;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::groups::coordinator;
 use crate::offsets_partition::OffsetsMachine;
-use crate::partition::{Partition, PartitionMachine};
+use crate::partition::{CompactionMarks, Partition, PartitionMachine};
 
 /// The delay before a replica that stopped because of an error is reopened.
 const REOPEN: Duration = Duration::from_secs(5);
@@ -63,7 +63,11 @@ pub(super) async fn open(
             let (env, tasks) = (core.env.clone(), core.tasks.clone());
             let append_seconds = core.metrics.append_seconds.clone();
             let partition = Partition::new(key, name, raft, applied, env, tasks, append_seconds);
+            let was_compacted = partition.compaction_marks() != CompactionMarks::default();
             core.partitions.insert(partition);
+            if was_compacted || topic.config.requires_keys() {
+                core.due.watch_compaction(group);
+            }
             // Schedule a retention check for the segments that the replica already has.
             core.due.add(group);
             Ok(())

@@ -171,6 +171,9 @@ keys! {
          segments and synced.";
     DISK_RESERVE = "storage.disk_reserve", Kind::Bytes(0, TIB), "256 MiB",
         "Produce requests are refused while the disk has less free space than this.";
+    COMPACTION_RATE = "storage.compaction_rate", Kind::Bytes(MIB, TIB), "50 MiB",
+        "The bytes per second that log compaction may write. Bytes that it reads count a quarter. \
+         Compaction exceeds the limit if producers would otherwise outrun it.";
     TAIL_MEMORY = "limits.tail_memory", Kind::Bytes(MIB, TIB), "256 MiB",
         "The memory limit for the recent records of all partitions. Up to a quarter of it caches \
          records that are already on disk.";
@@ -179,6 +182,9 @@ keys! {
     PRODUCE_MEMORY = "limits.produce_memory", Kind::Bytes(16 * MIB, TIB), "64 MiB",
         "The memory limit for produce requests in progress on this node. Further requests wait \
          for memory until they time out.";
+    COMPACTION_MEMORY = "limits.compaction_memory", Kind::Bytes(MIB, 2 * GIB), "64 MiB",
+        "The memory limit for the keys that one pass of log compaction handles. More keys take \
+         more passes.";
     CONNECTIONS_PER_ADDRESS = "limits.connections_per_address", Kind::Integer(0, 1_000_000), "0",
         "The maximum number of Kafka connections from one IP address. Further connections are \
          closed immediately. 0 means no limit.";

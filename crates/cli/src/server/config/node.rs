@@ -60,6 +60,8 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
             session_timeout_ms: small(settings, &keys::CONSUMER_SESSION),
         },
         retention_check: time(settings, &keys::RETENTION_CHECK),
+        compaction_bytes_per_s: settings.number(&keys::COMPACTION_RATE),
+        compaction_memory_bytes: settings.number(&keys::COMPACTION_MEMORY) as usize,
         offsets_retention: time(settings, &keys::OFFSETS_RETENTION),
         produce_bytes_max: settings.number(&keys::PRODUCE_MEMORY) as usize,
         answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,

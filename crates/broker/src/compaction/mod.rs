@@ -1,0 +1,175 @@
+//! Compacts the partitions of topics with `cleanup.policy=compact`.
+//!
+//! The leader decides how far a partition may be compacted, and replicates that decision as a `CleanBefore` entry. Each
+//! replica then runs its own cleaner, and purges its Raft log behind the compacted segments. One task per node does all
+//! of this: a scheduler checks the partitions that are due, and a cleaner works on one partition at a time.
+//!
+//! Invariants:
+//! - A replica removes only what a committed `CleanBefore` entry allows, whatever its own copy of the topic's settings
+//!   says.
+//! - A tombstone stays for `delete.retention.ms` after this replica has removed the older records of its key.
+//! - Partitions that were never compacted and lack the `compact` policy are never checked.
+
+mod cleaner;
+mod plan;
+mod purge;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_journal::CleanerRequest;
+use floe_metadata::{State, Topic};
+use floe_model::RaftGroupId;
+
+use self::cleaner::CleanerQueue;
+use self::plan::{Backlog, Plan, Rules};
+use crate::core::{Core, Moment};
+use crate::partition::{CompactionMarks, Control, Partition};
+
+/// The minimum time between two rounds of checks.
+const CHECK_PAUSE: Duration = Duration::from_millis(50);
+/// The delay before a partition is checked again while it waits for a segment to be written or synced.
+const DISK_POLL: Duration = Duration::from_millis(250);
+/// The longest delay before work that has failed or was held back is tried again.
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
+/// Runs until the future is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    let queue = CleanerQueue::default();
+    tokio::join!(schedule(&core, &queue), cleaner::run(&core, &queue));
+}
+
+async fn schedule(core: &Core, queue: &CleanerQueue) {
+    let mut timer = core.expiry_timer_every(CHECK_PAUSE);
+    let mut now_ms = i64::MIN;
+    loop {
+        let woken = core.due.compaction_woken();
+        match core.due.next_compaction_ms() {
+            None => woken.await,
+            Some(at_ms) => {
+                // The wall clock can change during the wait, so wait no longer than retention does.
+                let wait_ms = u64::try_from(at_ms.saturating_sub(now_ms)).unwrap_or(0);
+                let wait = Duration::from_millis(wait_ms).min(core.config.retention_check);
+                drop(tokio::time::timeout(wait, woken).await);
+            }
+        }
+        let moment = timer.tick().await;
+        now_ms = moment.now_ms;
+        for group in core.due.take_compactions(now_ms) {
+            let next_ms = check(core, queue, group, moment).await;
+            core.due.postpone_compaction(group, next_ms);
+        }
+    }
+}
+
+/// Does what is due for one replica. Returns the time of its next check, or `None` if it needs no more checks.
+async fn check(
+    core: &Core,
+    queue: &CleanerQueue,
+    group: RaftGroupId,
+    moment: Moment,
+) -> Option<i64> {
+    let partition = core.partitions.by_group(group)?;
+    let state = core.metadata.state();
+    let topic = state.topic(&partition.key.topic_id)?;
+    let marks = partition.compaction_marks();
+    if !topic.config.requires_keys() && marks == CompactionMarks::default() {
+        return None;
+    }
+    // If the cleaner or a transfer has found damage, stop the replica so that it is replaced.
+    if partition.raft().withdraw_damaged() {
+        return None;
+    }
+    let (log, rules) = (partition.log(), rules_of(core, topic));
+    limit_segment_age(&state, topic, &partition, &rules);
+    let backlog = Backlog::of(&partition);
+    let request = CleanerRequest {
+        before: marks.before,
+        tombstones_before: marks
+            .tombstones_before
+            .min(backlog.expired_before(&rules, moment)),
+        log_start_offset: partition.log_start_offset(),
+        segment_bytes: segment_bytes(core, topic),
+        merge_span_ms: topic
+            .config
+            .retention_ms()
+            .map_or(i64::MAX, |_| segment_ms(core, topic)),
+        key_map_bytes: core.config.compaction_memory_bytes,
+    };
+    let mut delay = purge::run(core, &partition, request.segment_bytes).await;
+    let mut recheck_after =
+        |after: Duration| delay = Some(delay.map_or(after, |delay| delay.min(after)));
+    let mut next_ms = backlog.next_tombstone_expiry_ms(&rules, moment);
+    if log.needs_cleaning(&request) {
+        // The cleaner asks for the next check after each commit. The delay covers a pass that fails.
+        queue.push(group, request);
+        recheck_after(retry_pause(core));
+    } else if state.compacts(topic) {
+        match backlog.plan(&rules, moment) {
+            Plan::WaitUntil(at_ms) => next_ms = next_ms.min(at_ms),
+            Plan::Propose(marks) => {
+                propose(&partition, marks).await;
+                // A follower also checks again, because it may become the leader before the entry is proposed.
+                recheck_after(retry_pause(core));
+            }
+        }
+    } else if topic.config.requires_keys() {
+        // A change of the feature level can start compaction without a change of the topic.
+        recheck_after(core.config.retention_check);
+    }
+    if log.is_closing_segment() {
+        recheck_after(DISK_POLL);
+    }
+    let delay_ms = delay.map_or(i64::MAX, |delay| {
+        i64::try_from(delay.as_millis()).unwrap_or(i64::MAX)
+    });
+    Some(next_ms.min(moment.now_ms.saturating_add(delay_ms)))
+}
+
+/// Replicates `marks` if this replica leads. Applying the entry schedules the partition's next check.
+async fn propose(partition: &Partition, marks: CompactionMarks) {
+    if partition.serving_epoch().is_ok()
+        && let Err(failure) = partition.control(Control::CleanBefore(marks)).await
+    {
+        tracing::debug!(group = %partition.group(), %failure, "failed to start a compaction");
+    }
+}
+
+/// Makes `max.compaction.lag.ms` close segments, because the minimum lag is measured per segment.
+fn limit_segment_age(state: &State, topic: &Topic, partition: &Partition, rules: &Rules) {
+    if state.compacts(topic) && rules.lag_max_ms < i64::MAX {
+        partition
+            .log()
+            .set_roll(topic.config.segment_bytes(), Some(rules.segment_ms));
+    }
+}
+
+fn rules_of(core: &Core, topic: &Topic) -> Rules {
+    let settings = topic.config.compaction();
+    Rules {
+        dirty_ratio: settings.dirty_ratio,
+        lag_min_ms: settings.lag_min_ms,
+        lag_max_ms: settings.lag_max_ms,
+        tombstone_ms: settings.delete_retention_ms,
+        segment_ms: segment_ms(core, topic).min(settings.lag_max_ms),
+        created_at_ms: topic.created_at_ms,
+    }
+}
+
+fn segment_bytes(core: &Core, topic: &Topic) -> u64 {
+    topic
+        .config
+        .segment_bytes()
+        .unwrap_or(core.config.journal.partition_segment_bytes)
+}
+
+fn segment_ms(core: &Core, topic: &Topic) -> i64 {
+    topic
+        .config
+        .segment_ms()
+        .unwrap_or(core.config.journal.partition_segment_ms)
+}
+
+fn retry_pause(core: &Core) -> Duration {
+    core.config.retention_check.min(RETRY_MAX)
+}

@@ -1,0 +1,67 @@
+//! Metrics of log compaction on this node.
+
+use std::time::Duration;
+
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::{Registry, Unit};
+
+use super::gauges::seconds;
+use crate::core::Core;
+
+pub(super) fn add(core: &Core, to: &mut Registry) {
+    add_backlog(core, to);
+    to.register(
+        "storage_compaction_read_bytes",
+        "Bytes of record batches that the log cleaner has read",
+        core.metrics.compaction_read_bytes.clone(),
+    );
+    to.register(
+        "storage_compaction_written_bytes",
+        "Bytes of record batches that the log cleaner has written",
+        core.metrics.compaction_written_bytes.clone(),
+    );
+    to.register(
+        "storage_compaction_errors",
+        "Passes of the log cleaner that failed and will be retried",
+        core.metrics.compaction_errors.clone(),
+    );
+}
+
+fn add_backlog(core: &Core, to: &mut Registry) {
+    let (state, now_ms) = (core.metadata.state(), core.clock.wall_ms());
+    let (mut clean_bytes, mut dirty_bytes, mut oldest_ms) = (0, 0, now_ms);
+    let groups = core.due.compacted_groups().into_iter();
+    for partition in groups.filter_map(|group| core.partitions.by_group(group)) {
+        let status = partition.log().compaction_status();
+        clean_bytes += status.size_bytes;
+        let topic = state.topic(&partition.key.topic_id);
+        let Some(topic) = topic.filter(|topic| state.compacts(topic)) else {
+            continue;
+        };
+        let dirty = partition
+            .log()
+            .dirty_ranges(status.end.max(partition.log_start_offset()));
+        for range in dirty.iter().filter(|range| range.is_closed) {
+            dirty_bytes += range.size_bytes;
+            oldest_ms = oldest_ms.min(range.first_appended_at_ms.max(topic.created_at_ms));
+        }
+    }
+    to.register_with_unit(
+        "storage_compaction_clean",
+        "Size of the compacted segments on this node",
+        Unit::Bytes,
+        ConstGauge::new(clean_bytes),
+    );
+    to.register_with_unit(
+        "storage_compaction_dirty",
+        "Size of the closed segments of compacted topics that are not compacted yet",
+        Unit::Bytes,
+        ConstGauge::new(dirty_bytes),
+    );
+    to.register_with_unit(
+        "storage_compaction_dirty_age",
+        "Age of the oldest closed segment of a compacted topic that is not compacted yet",
+        Unit::Seconds,
+        seconds(Duration::from_millis(now_ms.abs_diff(oldest_ms))),
+    );
+}
