@@ -73,7 +73,8 @@ impl Source {
             _ => Offset::ZERO,
         };
         let admin = connection.admin();
-        let topic_id = admin.describe_topic(topic).await?.topic_id;
+        let info = admin.describe_topic(topic).await?;
+        let topic_id = info.topic_id;
         if let Some(group) = args.group.as_deref() {
             let builder = connection
                 .client
@@ -98,8 +99,11 @@ impl Source {
         let mut begins = find_offsets(connection, topic, place).await?;
         starts.retain(|index, _| ends.contains_key(index));
         begins.retain(|index, _| ends.contains_key(index));
-        // Offsets have no gaps, so it is enough to read the last N offsets of each partition.
-        let enough = args.last.filter(|_| !args.filter().is_set()).map(i64::from);
+        // Unless compaction leaves gaps, it is enough to read the last N offsets of each partition.
+        let policy = info.configs.get("cleanup.policy");
+        let has_gaps = policy.is_some_and(|policy| policy.contains("compact"));
+        let enough = args.last.filter(|_| !has_gaps && !args.filter().is_set());
+        let enough = enough.map(i64::from);
         let mut builder = connection.client.reader();
         for (index, begin) in &mut begins {
             let start = starts.get(index).copied().unwrap_or(Offset::ZERO);
