@@ -56,6 +56,8 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "checksum-unchecked" "index-shifted" "disk-full-swallowed" "snapshot-not-durable"
         "retention-greedy" "truncation-lost" "direct-append-unsynced"
         "direct-append-unreported"
+        "newest-cleaned" "tombstone-early" "compacted-not-sent" "rewrite-unsynced" "gap-ends-fetch"
+        "purged-uncompacted"
         "ack-before-quorum" "uncommitted-read" "watermark-regresses" "applied-twice"
         "suffix-cut-at-open" "epoch-not-bumped" "fence-ignored" "acked-in-transfer"
         "backoff-unbounded" "accept-loop-ends" "calls-never-time-out" "commit-withheld"

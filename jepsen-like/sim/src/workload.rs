@@ -16,6 +16,7 @@ mod probe;
 mod produce;
 mod setup;
 mod storm;
+mod tables_compared;
 mod throttle;
 mod trim;
 mod zombie;

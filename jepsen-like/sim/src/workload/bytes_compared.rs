@@ -6,6 +6,7 @@ use std::time::Duration;
 use floe_model::{LogIndex, RaftGroupId};
 use floe_raft::RaftGroupLog;
 
+use super::tables_compared::compare_tables;
 use crate::book::Book;
 use crate::cluster::Server;
 use crate::verdict::Fnv64;
@@ -27,6 +28,7 @@ pub async fn compare_replicas(book: &Book, servers: &[Server], limit: Duration) 
                 }
             }
         }
+        compare_tables(book, servers).await;
     };
     if tokio::time::timeout(limit, comparing).await.is_err() {
         book.doubt("the replicas were not compared to the end".to_owned());

@@ -1,0 +1,104 @@
+//! Checks that the replicas of a compacted partition agree on the newest record of every key.
+//!
+//! Their compacted segments may differ in their borders, and in which superseded records and tombstones they still hold.
+
+use std::collections::BTreeMap;
+
+use floe_broker::Broker;
+use floe_model::{Offset, RaftGroupId, limits};
+use floe_raft::RaftGroupLog;
+use floe_record::{Limits, Record, records};
+
+use crate::book::Book;
+use crate::cluster::Server;
+
+/// Bytes of one read.
+const READ_BYTES: usize = 1 << 20;
+const LIMITS: Limits = Limits {
+    batch_bytes_max: limits::BATCH_BYTES_MAX,
+    decompressed_bytes_max: 64 << 20,
+};
+
+/// The newest record of each key that is not deleted.
+type Table = BTreeMap<Vec<u8>, (Offset, Record)>;
+
+/// Compares the replicas that have the same log start offset and high watermark.
+pub async fn compare_tables(book: &Book, servers: &[Server]) {
+    let mut first: BTreeMap<(RaftGroupId, Offset, Offset), (Table, String)> = BTreeMap::new();
+    for server in servers {
+        for (log, start) in server
+            .broker()
+            .map(|broker| compacted(&broker))
+            .unwrap_or_default()
+        {
+            let (group, end, node) = (log.id(), log.high_watermark(), server.name());
+            let before = (log.compaction_status(), log.progress());
+            let read = read(&log, start, end).await;
+            // A reader may miss a tombstone that is removed during the read. A replica that has just received its
+            // segments has compacted records that it has not applied yet.
+            if before != (log.compaction_status(), log.progress()) || before.0.end > end {
+                continue;
+            }
+            match (read, first.get(&(group, start, end))) {
+                (Err(what), _) if server.rots() == 0 => book.trouble(format!("{group} on {node}: {what}")),
+                (Ok(Some(table)), Some((known, other))) if table != *known => book.trouble(format!(
+                    "{group}: the keys below offset {end} have other values on {node} than on {other}"
+                )),
+                (Ok(Some(table)), None) => {
+                    first.insert((group, start, end), (table, node));
+                }
+                (Ok(_) | Err(_), _) => {}
+            }
+        }
+    }
+}
+
+/// The logs of a node's replicas of compacted topics, each with its log start offset.
+fn compacted(broker: &Broker) -> Vec<(RaftGroupLog, Offset)> {
+    let (state, replicas) = (broker.metadata_state(), broker.replicas());
+    let partitions = broker.status().partitions.into_iter();
+    let of_tables = partitions.filter(|one| {
+        state
+            .topic_named(&one.topic)
+            .is_some_and(|topic| state.compacts(topic))
+    });
+    of_tables
+        .filter_map(|one| {
+            let replica = replicas
+                .iter()
+                .find(|replica| replica.id() == one.raft_group)?;
+            Some((replica.log().clone(), one.log_start_offset))
+        })
+        .collect()
+}
+
+/// Reads the offsets `start..end`. Returns `None` if the disk fails, and an error if records are missing.
+async fn read(log: &RaftGroupLog, start: Offset, end: Offset) -> Result<Option<Table>, String> {
+    let (mut table, mut from) = (Table::new(), start);
+    if log.first_offset() > start {
+        return Err(format!(
+            "the records below offset {} are missing",
+            log.first_offset()
+        ));
+    }
+    while from < end {
+        let Ok(batches) = log.fetch(from, READ_BYTES, end).await else {
+            return Ok(None);
+        };
+        let last = batches
+            .last()
+            .ok_or_else(|| format!("a reader is stuck at offset {from}"))?;
+        from = last.next_offset();
+        for batch in &batches {
+            let decoded = records(batch, &LIMITS).map_err(|error| error.to_string())?;
+            for (offset, record) in decoded.into_iter().filter(|(offset, _)| *offset >= start) {
+                let key = record.key.as_deref().unwrap_or_default().to_vec();
+                match record.value {
+                    Some(_) => table.insert(key, (offset, record)),
+                    None => table.remove(&key),
+                };
+            }
+        }
+    }
+    Ok(Some(table))
+}
