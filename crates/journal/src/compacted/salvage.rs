@@ -19,8 +19,8 @@ use crate::io_failure::IoFailure;
 use crate::log::core::RaftGroupCore;
 
 impl RaftGroupLog {
-    /// Discards the parts of the compacted segments that are damaged or lie beyond the end of the Raft log. Nothing else
-    /// may use the log during the call.
+    /// Discards the parts of the compacted segments that are damaged or lie beyond the end of the Raft log. Nothing
+    /// else may use the log during the call.
     ///
     /// # Errors
     /// A file cannot be read or written for another reason than damage.

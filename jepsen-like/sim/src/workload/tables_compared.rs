@@ -1,6 +1,6 @@
 //! Checks that the replicas of a compacted partition agree on the newest record of every key.
 //!
-//! Their compacted segments may differ in their borders, and in which superseded records and tombstones they still hold.
+//! Their compacted segments may differ in their boundaries, and in the superseded records and tombstones they hold.
 
 use std::collections::BTreeMap;
 
