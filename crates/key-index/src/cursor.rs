@@ -1,0 +1,98 @@
+//! Reads key files in key order, one at a time or several as one sequence.
+//!
+//! Invariant: if several files contain a key, the merged sequence has only the entry of the newest file.
+
+use std::sync::Arc;
+
+use floe_env::{Vfs, VfsFile};
+
+use crate::block::BlockReader;
+use crate::file::KeyFile;
+use crate::{IndexError, Position};
+
+/// A position in one key file.
+pub(crate) struct FileCursor {
+    file: Arc<KeyFile>,
+    handle: Arc<dyn VfsFile>,
+    block: BlockReader,
+    next_block: usize,
+    /// `None` at the end of the file.
+    position: Option<Position>,
+}
+
+impl FileCursor {
+    /// Opens a file at its first entry whose key is not below `start`.
+    pub(crate) fn seek(
+        vfs: &dyn Vfs,
+        file: &Arc<KeyFile>,
+        start: &[u8],
+    ) -> Result<Self, IndexError> {
+        let mut cursor = Self {
+            file: Arc::clone(file),
+            handle: file.open(vfs)?,
+            block: BlockReader::default(),
+            next_block: file.block_of(start),
+            position: None,
+        };
+        cursor.advance()?;
+        while cursor.entry().is_some_and(|(key, _)| key < start) {
+            cursor.advance()?;
+        }
+        Ok(cursor)
+    }
+
+    pub(crate) fn entry(&self) -> Option<(&[u8], Position)> {
+        Some((self.block.key(), self.position?))
+    }
+
+    fn advance(&mut self) -> Result<(), IndexError> {
+        self.position = None;
+        if self.block.is_finished() {
+            let Some(block) = self.file.read_block(&*self.handle, self.next_block)? else {
+                return Ok(());
+            };
+            self.block = block;
+            self.next_block += 1;
+        }
+        let position = self.block.advance();
+        self.position = Some(position.ok_or_else(|| self.file.mark_damaged())?);
+        Ok(())
+    }
+}
+
+/// The entries of several files, in key order.
+pub(crate) struct MergedCursor {
+    newest_first: Vec<FileCursor>,
+    key: Vec<u8>,
+}
+
+impl MergedCursor {
+    /// Opens `files`, which are ordered oldest first, at the first key that is not below `start`.
+    pub(crate) fn seek(
+        vfs: &dyn Vfs,
+        files: &[Arc<KeyFile>],
+        start: &[u8],
+    ) -> Result<Self, IndexError> {
+        let files = files.iter().rev();
+        let cursors = files.map(|file| FileCursor::seek(vfs, file, start));
+        Ok(Self {
+            newest_first: cursors.collect::<Result<_, _>>()?,
+            key: Vec::new(),
+        })
+    }
+
+    pub(crate) fn next_entry(&mut self) -> Result<Option<(&[u8], Position)>, IndexError> {
+        let entries = self.newest_first.iter().filter_map(FileCursor::entry);
+        // Of equal keys, `min_by_key` returns the first, which is that of the newest file.
+        let Some((key, position)) = entries.min_by_key(|(key, _)| *key) else {
+            return Ok(None);
+        };
+        key.clone_into(&mut self.key);
+        for cursor in &mut self.newest_first {
+            if cursor.entry().is_some_and(|(key, _)| key == self.key) {
+                cursor.advance()?;
+            }
+        }
+        Ok(Some((&self.key, position)))
+    }
+}
