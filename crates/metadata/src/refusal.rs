@@ -243,6 +243,11 @@ pub enum MetadataRefusal {
     /// A change of users, ACLs or quotas is invalid.
     #[error(transparent)]
     Access(#[from] EditRefusal),
+    /// The topic has a key index. More partitions would move its keys away from their older records.
+    #[error(
+        "partitions cannot be added to a topic with key.index.enable=true, because its keys would move to other partitions"
+    )]
+    PartitionsOfIndexedTopic,
 }
 
 /// The reason why a replica assignment is invalid.
@@ -291,7 +296,9 @@ impl MetadataRefusal {
             Self::UnknownTopic { .. }
             | Self::UnknownPartition { .. }
             | Self::UnknownRaftGroup { .. } => ErrorCode::UnknownTopicOrPartition,
-            Self::InvalidPartitions { .. } => ErrorCode::InvalidPartitions,
+            Self::InvalidPartitions { .. } | Self::PartitionsOfIndexedTopic => {
+                ErrorCode::InvalidPartitions
+            }
             Self::InvalidReplication { .. } | Self::InvalidAssignment { .. } => {
                 ErrorCode::InvalidReplication
             }

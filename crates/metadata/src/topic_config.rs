@@ -265,6 +265,12 @@ impl TopicConfig {
         bytes.parse().ok()
     }
 
+    /// Whether the replicas keep an index of the newest record of each key.
+    #[must_use]
+    pub fn has_key_index(&self) -> bool {
+        self.value(table::KEY_INDEX) == Some("true")
+    }
+
     /// The form in which batches are stored.
     #[must_use]
     pub fn stored_compression(&self) -> StoredCompression {

@@ -199,6 +199,9 @@ fn extend(
             max,
         });
     }
+    if topic.config.has_key_index() {
+        return Err(MetadataRefusal::PartitionsOfIndexedTopic);
+    }
     let Some(nodes) = nodes else {
         return grow(state, topic, count);
     };

@@ -13,6 +13,7 @@ pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(super) const COMPACTION_OPT_IN: &str = "compaction.opt.in";
 pub(super) const COMPRESSION_TYPE: &str = "compression.type";
 pub(super) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
+pub(super) const KEY_INDEX: &str = "key.index.enable";
 pub(super) const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 pub(super) const MAX_DECOMPRESSED_MESSAGE_BYTES: &str = "max.decompressed.message.bytes";
 pub(super) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
@@ -405,6 +406,17 @@ pub const SETTINGS: &[Setting] = &[
         SettingKind::Boolean,
         "false",
         "No effect: a replica that lacks an acknowledged record is never elected leader.",
+    ),
+    since(
+        Level::TABLES,
+        topic_only(honoured(
+            KEY_INDEX,
+            "",
+            SettingKind::Boolean,
+            "false",
+            "Whether the brokers index the newest record of each key, for `floe get` and \
+             `floe watch`. Specific to Floe.",
+        )),
     ),
     topic_only(honoured(
         "durability",
