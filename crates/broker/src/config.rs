@@ -64,6 +64,11 @@ pub struct NodeConfig {
     pub produce_bytes_max: usize,
     /// The memory limit for fetch responses that have not been sent yet. Further fetches wait.
     pub answer_bytes_max: usize,
+    /// The memory for the newest entries of all key indexes. Older entries are written to files.
+    pub key_map_bytes_max: usize,
+    /// How long records are held back before they enter a key index. Only the simulator sets it, so that reads meet
+    /// an index that lags.
+    pub indexing_delay: Duration,
     /// The maximum number of connections from clients of Floe's own (native) protocol. Further connections are closed
     /// at once.
     pub client_connections_max: usize,
@@ -156,6 +161,8 @@ impl Default for RaftTimings {
 impl NodeConfig {
     /// The default of `answer_bytes_max`.
     pub const ANSWER_BYTES_MAX: usize = 128 << 20;
+    /// The default of `key_map_bytes_max`.
+    pub const KEY_MAP_BYTES_MAX: usize = 128 << 20;
     /// The default of `client_connections_max`.
     pub const CLIENT_CONNECTIONS_MAX: usize = 4096;
 
@@ -194,6 +201,8 @@ impl NodeConfig {
             offsets_retention: Duration::from_secs(7 * 86_400),
             produce_bytes_max: 64 << 20,
             answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,
+            key_map_bytes_max: NodeConfig::KEY_MAP_BYTES_MAX,
+            indexing_delay: Duration::ZERO,
             client_connections_max: NodeConfig::CLIENT_CONNECTIONS_MAX,
             connections_per_address: None,
             controller: ControllerTimings::default(),

@@ -49,6 +49,13 @@ pub enum Error {
     OffsetRemoved,
     /// The offset is not known to be committed yet.
     OffsetNotAvailable,
+    /// The partition's key index has not caught up with the log yet.
+    KeyIndexBehind {
+        /// The first offset that is not indexed.
+        indexed: Offset,
+        /// The high watermark.
+        high_watermark: Offset,
+    },
     /// A produced batch failed validation.
     InvalidBatch {
         /// The position of the batch among the request's batches for its partition.

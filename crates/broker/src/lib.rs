@@ -49,6 +49,7 @@ pub use lifecycle::failure::{NodeFailure, ShutdownError, StartError};
 pub use lifecycle::node::{Node, start_node};
 pub use partition::ProducerAccount;
 pub use produce::ProduceAdmission;
+pub use replicas::key_index::remove_key_files;
 pub use security::audit::AuditedChange;
 pub use security::authentication::LoginRefusal;
 pub use security::authorization::{Authorization, Denial};

@@ -16,7 +16,7 @@
 //! Invariants:
 //! - Only a completed sync produces an acknowledgement ([`SyncReceipt`]).
 //! - A failed sync is never retried. It poisons the store.
-//! - This is the only crate that accesses the data directory. It deals with groups, log indexes,
+//! - This is the only crate that accesses the logs on disk. It deals with groups, log indexes,
 //!   terms and offsets, and knows nothing about Raft roles, topics or Kafka.
 
 mod background;

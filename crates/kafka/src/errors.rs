@@ -40,7 +40,9 @@ pub(crate) fn kafka_error(error: &Error, asked: RequestFamily) -> KafkaError {
         Error::UnknownTopicOrPartition => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
         Error::InvalidTopicName(_) => KafkaError::INVALID_TOPIC_EXCEPTION,
         Error::OffsetOutOfRange { .. } | Error::OffsetRemoved => KafkaError::OFFSET_OUT_OF_RANGE,
-        Error::OffsetNotAvailable => KafkaError::OFFSET_NOT_AVAILABLE,
+        Error::OffsetNotAvailable | Error::KeyIndexBehind { .. } => {
+            KafkaError::OFFSET_NOT_AVAILABLE
+        }
         Error::InvalidBatch { fault, .. } => invalid_batch(fault),
         Error::EntryTooLarge => KafkaError::MESSAGE_TOO_LARGE,
         Error::OutOfOrderSequence => KafkaError::OUT_OF_ORDER_SEQUENCE_NUMBER,

@@ -12,6 +12,7 @@ mod chaos;
 mod detail;
 mod findings;
 mod group;
+mod latest;
 mod nodes;
 mod positions;
 mod records;
@@ -32,6 +33,7 @@ pub use group::{
     GroupHeartbeat, GroupHeartbeatReply, GroupListing, GroupMember, GroupPhase, JoinGroup,
     JoinGroupReply, LeaveGroup,
 };
+pub use latest::{KeySelection, Latest, LatestPage, LatestRecord};
 pub use nodes::{
     CopyOf, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
 };
@@ -210,4 +212,6 @@ pub trait ClientApi {
     async fn alter_acls(edits: Vec<AclEdit>) -> Result<(), Failure>;
     /// The lowest replication throttle that is configured for any node, in bytes per second.
     async fn replication_throttle() -> Result<Option<u64>, Failure>;
+    /// Returns the newest records of some keys of a partition, and optionally waits until one of them changes.
+    async fn latest(request: Latest) -> Result<LatestPage, Failure>;
 }

@@ -195,6 +195,9 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         },
         R::ListAcls {},
         R::ReplicationThrottle {},
+        R::Latest {
+            request: crate::Latest::new(key(), crate::KeySelection::Keys(vec![vec![7].into()])),
+        },
         R::AlterAcls {
             edits: vec![AclEdit::Remove(range_acl())],
         },

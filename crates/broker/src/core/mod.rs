@@ -14,6 +14,7 @@ mod counters;
 mod fetch_budget;
 mod gateway_metrics;
 mod health;
+pub(crate) mod key_indexes;
 mod leadership;
 mod lifecycle;
 mod partitions;
@@ -53,6 +54,7 @@ pub(crate) use self::fetch_budget::{FetchBudget, hold};
 pub use self::gateway_metrics::GatewayMetrics;
 use self::health::Health;
 pub(crate) use self::health::{MissingSeed, UnresolvedName};
+use self::key_indexes::KeyIndexes;
 use self::leadership::LeadershipState;
 use self::lifecycle::LifecycleState;
 pub(crate) use self::lifecycle::objections::{Objection, Objections};
@@ -86,6 +88,7 @@ pub(crate) struct Core {
     pub(crate) controller: ControllerClient,
     pub(crate) confirmer: Confirmer,
     pub(crate) partitions: Partitions,
+    pub(crate) key_indexes: KeyIndexes,
     pub(crate) offsets_partitions: OffsetsPartitions,
     pub(crate) coordinators: Coordinators,
     pub(crate) due: DueQueue,
@@ -130,6 +133,7 @@ impl Core {
             confirmer: Confirmer::new(),
             metadata,
             partitions: Partitions::default(),
+            key_indexes: KeyIndexes::default(),
             offsets_partitions: OffsetsPartitions::default(),
             coordinators: Coordinators::default(),
             due: DueQueue::default(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use floe_model::{RaftGroupId, TopicIdPartition};
 use parking_lot::RwLock;
+use tokio::sync::Notify;
 
 use crate::partition::Partition;
 
@@ -13,6 +14,8 @@ use crate::partition::Partition;
 #[derive(Default)]
 pub(crate) struct Partitions {
     open: RwLock<OpenPartitions>,
+    /// Wakes the task that starts and stops key indexes, after a replica was added or removed.
+    pub(crate) changed: Notify,
 }
 
 #[derive(Default)]
@@ -39,12 +42,14 @@ impl Partitions {
         open.by_group
             .insert(partition.group(), Arc::clone(&partition));
         open.by_key.insert(partition.key, partition);
+        self.changed.notify_one();
     }
 
     pub(crate) fn remove(&self, group: RaftGroupId) {
         let mut open = self.open.write();
         if let Some(partition) = open.by_group.remove(&group) {
             open.by_key.remove(&partition.key);
+            self.changed.notify_one();
         }
     }
 

@@ -6,6 +6,7 @@
 //! - A member of a native group receives records only if metadata that was confirmed after the fetch arrived
 //!   still shows it as the partition's owner.
 
+mod latest;
 mod read_pass;
 
 use std::sync::Arc;

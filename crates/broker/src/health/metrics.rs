@@ -10,6 +10,7 @@ mod compaction;
 mod consumers;
 mod findings;
 mod gauges;
+mod key_indexes;
 mod partitions;
 mod replication;
 mod storage;
@@ -66,6 +67,7 @@ pub(crate) fn render(core: &Core) -> String {
     replication::add(core, own);
     storage::add(core, own);
     compaction::add(core, own);
+    key_indexes::add(core, own);
     own.register(
         "metrics_omitted",
         "Partitions or consumer group series that are omitted because a limit was exceeded",

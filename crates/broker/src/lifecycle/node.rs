@@ -24,6 +24,7 @@ use crate::lifecycle::cluster_handler::PeerRequestHandler;
 use crate::metadata;
 use crate::native::listener;
 use crate::operations::upgrade;
+use crate::replicas::key_index;
 use crate::retention;
 use crate::security::audit;
 use crate::security::enforcement;
@@ -116,6 +117,7 @@ fn start_background_tasks(core: &Arc<Core>) {
     core.spawn_until_stop(async move { one.clock.follow(&one.cluster.peer_facts).await });
     core.spawn_until_stop(retention::run(Arc::clone(core)));
     core.spawn_until_stop(compaction::run(Arc::clone(core)));
+    core.spawn(key_index::run(Arc::clone(core)));
     core.spawn_until_stop(expiry::run(Arc::clone(core)));
     core.spawn_until_stop(node_facts::run(Arc::clone(core)));
     health::start(core);

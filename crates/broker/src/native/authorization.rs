@@ -141,6 +141,14 @@ impl ClientService {
         Ok(replies)
     }
 
+    /// Fails if the client's session has ended, for example because its user was deleted.
+    pub(crate) fn check_session(&self) -> Result<(), Error> {
+        match self.principal.has_session_ended() {
+            true => Err(Error::Denied(SESSION_ENDED.to_owned())),
+            false => Ok(()),
+        }
+    }
+
     /// The user name that quotas are charged to.
     pub(crate) fn user_name(&self) -> &str {
         self.principal.name()

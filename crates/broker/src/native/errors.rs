@@ -26,7 +26,7 @@ impl Error {
             Self::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
             Self::InvalidTopicName(_) => ErrorCode::InvalidName,
             Self::OffsetOutOfRange { .. } | Self::OffsetRemoved => ErrorCode::OffsetOutOfRange,
-            Self::OffsetNotAvailable => ErrorCode::OffsetNotAvailable,
+            Self::OffsetNotAvailable | Self::KeyIndexBehind { .. } => ErrorCode::OffsetNotAvailable,
             Self::InvalidBatch { fault, .. } => batch_code(fault),
             Self::EntryTooLarge => ErrorCode::BatchTooLarge,
             Self::OutOfOrderSequence => ErrorCode::OutOfOrderSequence,
@@ -59,6 +59,12 @@ impl From<Error> for Failure {
             Error::InvalidTopicName(text) => Some(reason(text)),
             Error::InvalidRequest(text) => text.map(reason),
             Error::AboveQuota => Some(reason("this client is above its quota")),
+            Error::KeyIndexBehind {
+                indexed,
+                high_watermark,
+            } => Some(reason(format!(
+                "the key index is being built, and has reached offset {indexed} of {high_watermark}"
+            ))),
             Error::InvalidBatch { index, fault } => Some(batch_detail(index, *fault)),
             Error::Offsets(refusal) => Some(offsets_detail(&refusal)),
             Error::Metadata(refusal) => metadata_detail(&refusal),

@@ -174,6 +174,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::RecordTimes(answer) => answer.as_ref().err(),
         R::DescribeAccess(answer) | R::DescribeUser(answer) => answer.as_ref().err(),
         R::ReplicationThrottle(answer) => answer.as_ref().err(),
+        R::Latest(answer) => answer.as_ref().err(),
         R::ListAcls(answer) => answer.as_ref().err(),
         R::Trim(answer)
         | R::AlterAcls(answer)

@@ -11,10 +11,11 @@ use floe_rpc::{
     AccessEdits, AccessQuestion, AccessReport, AclListing, AlterTopic, ChaosRequest, ChaosState,
     ClientApi, ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset, CreateTopic,
     ElectLeaders, Failure, Fetch, FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat,
-    GroupHeartbeatReply, GroupListing, JoinGroup, JoinGroupReply, LeaveGroup, ListOffsets,
-    ListedOffset, MoveOrder, MovePlan, NodeFindings, NodeOrder, NodeState, NodeStats, OrderMoves,
-    PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity, RecordTime,
-    RecordTimes, SetReplication, TopicInfo, Topics, TopicsRequest, Trim, UpgradeCluster,
+    GroupHeartbeatReply, GroupListing, JoinGroup, JoinGroupReply, Latest, LatestPage, LeaveGroup,
+    ListOffsets, ListedOffset, MoveOrder, MovePlan, NodeFindings, NodeOrder, NodeState, NodeStats,
+    OrderMoves, PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity,
+    RecordTime, RecordTimes, SetReplication, TopicInfo, Topics, TopicsRequest, Trim,
+    UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -436,6 +437,16 @@ impl ClientApi for ClientService {
     async fn alter_access(self, _: Context, request: AccessEdits) -> Result<(), Failure> {
         let (broker, principal) = self.for_edits();
         Ok(broker.alter_or_close(principal, request.edits).await?)
+    }
+
+    async fn latest(self, _: Context, request: Latest) -> Result<LatestPage, Failure> {
+        let topic = [request.key.topic_id];
+        let broker = self.with_topics(Operation::Read, topic).await?;
+        let page = Box::pin(broker.latest(request)).await?;
+        // The request may have waited, and the permission or the session may have ended meanwhile.
+        self.check_session()?;
+        self.with_topics(Operation::Read, topic).await?;
+        Ok(page)
     }
 }
 

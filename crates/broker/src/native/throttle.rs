@@ -58,12 +58,23 @@ pub(crate) async fn answer(
             }
             request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
         }
+        ClientApiRequest::Latest { request } => {
+            let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
+            hold(wait).await;
+            if wait > HOLD_MAX {
+                return Ok(ClientApiResponse::Latest(Err(Error::AboveQuota.into())));
+            }
+            request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
+        }
         _ => {}
     }
     let answering = Box::pin(service.clone().serve().serve(context, request));
     let (answer, busy) = broker.timed(answering).await;
     if let Ok(ClientApiResponse::Fetch(Ok(parts))) = &answer {
         let _of_the_next = charge(QuotaKey::ConsumerByteRate, read_bytes(parts) as f64);
+    }
+    if let Ok(ClientApiResponse::Latest(Ok(page))) = &answer {
+        let _of_the_next = charge(QuotaKey::ConsumerByteRate, page.size_bytes() as f64);
     }
     let wait = charge(QuotaKey::RequestPercentage, busy.as_secs_f64() * 100.0);
     hold(wait.max(answer_at.saturating_sub(clock.now()))).await;

@@ -158,6 +158,11 @@ impl Partition {
         self.state.lock().compaction
     }
 
+    /// The offset below which compaction may have removed tombstones.
+    pub(crate) fn tombstones_before(&self) -> Offset {
+        self.compaction_marks().tombstones_before
+    }
+
     /// The leader epochs that have records, each with its first offset, in ascending order.
     pub(crate) fn epochs(&self) -> Vec<(LeaderEpoch, Offset)> {
         self.state.lock().epochs.clone()

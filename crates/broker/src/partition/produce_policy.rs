@@ -6,7 +6,7 @@ use floe_metadata::{StoredCompression, TopicConfig};
 use floe_record::{Compression, Limits};
 
 /// The limit on the decompressed size of one batch.
-const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+pub(crate) const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// What one topic requires of produced batches.
 pub(crate) struct ProducePolicy {

@@ -14,6 +14,7 @@ mod groups;
 mod growth;
 mod harness;
 mod health;
+mod latest;
 mod leaders;
 mod levels;
 mod limits;

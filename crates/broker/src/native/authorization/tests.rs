@@ -70,6 +70,7 @@ fn expected(request: &Request) -> Answer {
         | Request::DescribeUser { .. }
         | Request::ListAcls { .. }
         | Request::ReplicationThrottle { .. }
+        | Request::Latest { .. }
         | Request::AlterAcls { .. }
         | Request::AlterAccess { .. } => Answer::Refusal,
     }
@@ -260,6 +261,9 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         },
         Request::ListAcls {},
         Request::ReplicationThrottle {},
+        Request::Latest {
+            request: floe_rpc::Latest::new(key, floe_rpc::KeySelection::Prefix(Vec::new().into())),
+        },
         Request::AlterAcls {
             edits: vec![floe_access::AclEdit::Add(floe_access::Acl {
                 kind: floe_access::ResourceKind::Topic,

@@ -149,6 +149,8 @@ async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
             CommandError::failed(error.to_string())
         }
     })?;
+    floe_broker::remove_key_files(&*real_env()?.vfs, &args.dir)
+        .map_err(|error| CommandError::failed(format!("cannot remove the key files: {error}")))?;
     let rows: Vec<_> = given_up
         .iter()
         .map(|of_group| RepairRow {

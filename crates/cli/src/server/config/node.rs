@@ -65,6 +65,8 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         offsets_retention: time(settings, &keys::OFFSETS_RETENTION),
         produce_bytes_max: settings.number(&keys::PRODUCE_MEMORY) as usize,
         answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,
+        key_map_bytes_max: NodeConfig::KEY_MAP_BYTES_MAX,
+        indexing_delay: Duration::ZERO,
         client_connections_max: NodeConfig::CLIENT_CONNECTIONS_MAX,
         connections_per_address: match settings.number(&keys::CONNECTIONS_PER_ADDRESS) {
             0 => None,

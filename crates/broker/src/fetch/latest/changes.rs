@@ -1,0 +1,192 @@
+//! Finds the keys of one page, with the offsets of their newest records.
+//!
+//! Named keys are looked up in the index. A prefix is scanned in the index, unless the client is only a little
+//! behind. Reading the end of the log is then cheaper, and gives the same result.
+//!
+//! Invariant: a result reflects the log at one offset, which is not below the high watermark at the call.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use floe_key_index::{IndexError, Scan};
+use floe_model::Offset;
+use floe_rpc::{KeySelection, Latest, LatestRecord, Payload};
+
+use super::{behind, catch_up, records};
+use crate::core::Core;
+use crate::core::key_indexes::IndexedReplica;
+use crate::error::Error;
+
+/// The changes of a prefix are read from the log if they span at most this many offsets and bytes.
+const RECENT_OFFSETS_MAX: i64 = 4096;
+const RECENT_BYTES_MAX: usize = 1 << 20;
+/// How often a query is attempted. It fails if a merge replaces one of its files, or if a file is damaged.
+const ATTEMPTS: usize = 3;
+/// The pause after a failed query, in which the indexer discards a damaged file.
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(5);
+
+/// The keys of a page, before their records are read.
+#[derive(Default)]
+pub(super) struct Found {
+    /// In key order.
+    pub(super) keys: Vec<(Bytes, Offset)>,
+    /// The records that had to be read to find the keys.
+    pub(super) records: BTreeMap<Offset, LatestRecord>,
+    pub(super) resume_after: Option<Bytes>,
+    /// The first offset that was not looked at.
+    pub(super) end: Offset,
+}
+
+/// Whether one of the selected keys may have a record at or after `from`. Does no I/O.
+pub(super) fn may_have_changed(
+    replica: &IndexedReplica,
+    selection: &KeySelection,
+    from: Offset,
+) -> bool {
+    match selection {
+        KeySelection::Keys(keys) => {
+            let lookup = replica.index.lookup(&bytes_of(keys), from);
+            lookup.needs_files() || !lookup.finish().is_ok_and(|found| found.is_empty())
+        }
+        KeySelection::Prefix(_) => replica.index.end() > from,
+    }
+}
+
+fn bytes_of(keys: &[Payload]) -> Vec<&[u8]> {
+    keys.iter().map(|key| &key[..]).collect()
+}
+
+pub(super) async fn find(
+    core: &Core,
+    replica: &Arc<IndexedReplica>,
+    request: &Latest,
+) -> Result<Found, Error> {
+    if let (KeySelection::Prefix(prefix), Some(from)) = (&request.selection, request.from)
+        && let Some(found) = in_recent_log(core, replica, prefix, request, from).await?
+    {
+        return Ok(found);
+    }
+    for _ in 0..ATTEMPTS {
+        let complete_end = catch_up(replica).await?;
+        match in_index(core, replica, request).await? {
+            // The index moves back when it discards a damaged file.
+            Ok(found) if found.end < complete_end.max(replica.progress.borrow().complete_at) => {}
+            Ok(found) => return Ok(found),
+            Err(error) => {
+                tracing::debug!(%error, "could not read the key index");
+                replica.damaged.notify_one();
+                tokio::time::sleep(ATTEMPT_PAUSE).await;
+            }
+        }
+    }
+    Err(behind(replica))
+}
+
+async fn in_index(
+    core: &Core,
+    replica: &Arc<IndexedReplica>,
+    request: &Latest,
+) -> Result<Result<Found, IndexError>, Error> {
+    let log_start = replica.partition.log_start_offset();
+    let from = request.from.unwrap_or_default().max(log_start);
+    let found = match &request.selection {
+        KeySelection::Keys(keys) => {
+            let keys: Vec<_> = keys.iter().map(|key| key.0.clone()).collect();
+            let lookup = replica.index.lookup(&keys, from);
+            let (end, needs_files) = (lookup.end, lookup.needs_files());
+            let finish = move || {
+                let keys = lookup.finish()?.into_iter();
+                Ok(Found {
+                    keys: keys.map(|(key, position)| (key, position.offset)).collect(),
+                    end,
+                    ..Found::default()
+                })
+            };
+            match needs_files {
+                true => core.env.spawn.blocking(finish).await,
+                false => Ok(finish()),
+            }
+        }
+        KeySelection::Prefix(prefix) => {
+            let (replica, prefix, request) = (Arc::clone(replica), prefix.clone(), request.clone());
+            let scanning = move || scan(&replica, &prefix, &request, from);
+            core.env.spawn.blocking(scanning).await
+        }
+    };
+    found.map_err(|_| Error::ShuttingDown)
+}
+
+fn scan(
+    replica: &IndexedReplica,
+    prefix: &[u8],
+    request: &Latest,
+    from: Offset,
+) -> Result<Found, IndexError> {
+    let page = replica.index.scan(&Scan {
+        prefix,
+        after: request.after.as_deref(),
+        from,
+        includes_tombstones: request.from.is_some(),
+        entries_max: request.records_max as usize,
+    })?;
+    let keys = page.entries.into_iter();
+    Ok(Found {
+        keys: keys.map(|(key, at)| (key.into(), at.offset)).collect(),
+        records: BTreeMap::new(),
+        resume_after: page.resume_after.map(Bytes::from),
+        end: page.end,
+    })
+}
+
+/// Finds the changes of a prefix in the log. Returns `None` if there is too much to read, or if compaction has
+/// removed some of the records.
+async fn in_recent_log(
+    core: &Core,
+    replica: &IndexedReplica,
+    prefix: &[u8],
+    request: &Latest,
+    from: Offset,
+) -> Result<Option<Found>, Error> {
+    let end = catch_up(replica).await?;
+    if end - from > RECENT_OFFSETS_MAX {
+        return Ok(None);
+    }
+    let mut newest = BTreeMap::new();
+    let (mut next, mut read_bytes, mut copied_bytes) = (from, 0, 0);
+    while next < end {
+        let read = replica.partition.log().fetch(next, RECENT_BYTES_MAX, end);
+        // If the read fails, the caller uses the index, and reports the error when it reads a record.
+        let batches = read.await.unwrap_or_default();
+        if batches.is_empty() {
+            return Ok(None);
+        }
+        for batch in batches {
+            read_bytes += batch.size_bytes();
+            let has_gap = batch.base_offset() > next
+                || i64::from(batch.header().record_count) != i64::from(batch.offset_count());
+            if has_gap || read_bytes.max(copied_bytes) > RECENT_BYTES_MAX {
+                return Ok(None);
+            }
+            next = batch.next_offset();
+            for record in records::decode(core, batch).await? {
+                let is_on_page = Some(&record.key[..]) > request.after.as_deref();
+                if record.offset >= from && record.key.starts_with(prefix) && is_on_page {
+                    let record = record.copy();
+                    copied_bytes += record.size_bytes();
+                    newest.insert(record.key.0.clone(), record);
+                }
+            }
+        }
+    }
+    let keys = newest
+        .iter()
+        .map(|(key, record)| (key.clone(), record.offset));
+    Ok(Some(Found {
+        keys: keys.collect(),
+        records: newest.into_values().map(|one| (one.offset, one)).collect(),
+        resume_after: None,
+        end,
+    }))
+}

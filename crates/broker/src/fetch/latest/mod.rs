@@ -1,0 +1,197 @@
+//! Serves the `latest` request, on which get, list and watch are built.
+//!
+//! Invariants:
+//! - A response reflects every record that this leader had committed when the request arrived. For a linearizable
+//!   request, a majority first confirms the leadership.
+//! - `next_offset` never passes a record that was not looked at.
+//! - If a tombstone at or after `from` may have been removed, the response says so instead of omitting the deletion.
+
+mod changes;
+mod page;
+mod records;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_model::Offset;
+use floe_rpc::{KeySelection, Latest, LatestPage};
+
+use super::WAIT_MAX;
+use crate::Broker;
+use crate::core::METADATA_TIMEOUT;
+use crate::core::key_indexes::IndexedReplica;
+use crate::error::Error;
+use crate::partition::Partition;
+
+/// How long a request waits for the index to catch up with the log. It is below a client's timeout, so that the
+/// client receives the progress.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
+
+impl Broker {
+    /// Returns one page of the newest records of the selected keys, waiting up to `wait_ms_max` if there is none.
+    ///
+    /// # Errors
+    /// This node does not lead the partition, the topic has no key index, or the index is still being built.
+    pub async fn latest(&self, mut request: Latest) -> Result<LatestPage, Error> {
+        self.check_serving()?;
+        normalize(&mut request)?;
+        let (partition, _) = self.led(request.key).await?;
+        let replica = self.indexed(&partition, request.partition_count).await?;
+        let is_beyond_log = || request.from > Some(partition.log().high_watermark());
+        // Only a confirmed leader can tell that an offset does not exist.
+        if request.is_linearizable || is_beyond_log() {
+            let round = async { partition.raft().read_index().await.is_ok() };
+            if !replica.read_index.confirm(round).await {
+                return Err(partition
+                    .serving_epoch()
+                    .err()
+                    .unwrap_or(Error::NotLeader(None)));
+            }
+            if is_beyond_log() {
+                return Ok(expired());
+            }
+        }
+        let wait = Duration::from_millis(request.wait_ms_max.into()).min(WAIT_MAX);
+        let mut waited = pin!(tokio::time::sleep(wait));
+        let mut may_wait = !wait.is_zero() && request.from.is_some() && request.after.is_none();
+        loop {
+            let page = Box::pin(page::read(&self.core, &replica, &request)).await?;
+            let is_empty = page.records.is_empty() && page.resume_after.is_none();
+            if !may_wait || !is_empty || page.is_expired {
+                return Ok(page);
+            }
+            request.from = Some(page.next_offset);
+            let changed = self.wait_for_change(&replica, &request.selection, page.next_offset);
+            tokio::select! {
+                biased;
+                // Look once more, so that the client's position moves past the records of other keys.
+                () = &mut waited => may_wait = false,
+                changed = changed => changed?,
+            }
+        }
+    }
+
+    /// Finds the key index of a local replica, and waits briefly if it is still being opened.
+    async fn indexed(
+        &self,
+        partition: &Arc<Partition>,
+        partition_count: u32,
+    ) -> Result<Arc<IndexedReplica>, Error> {
+        let (indexes, topic_id) = (&self.core.key_indexes, partition.key.topic_id);
+        let mut state = self.core.metadata.state();
+        if !state
+            .topic(&topic_id)
+            .is_some_and(|topic| topic.config.has_key_index())
+        {
+            // The setting may have been changed through another node a moment ago.
+            state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        }
+        let topic = state
+            .topic(&topic_id)
+            .ok_or(Error::UnknownTopicOrPartition)?;
+        if !topic.config.has_key_index() {
+            return Err(Error::invalid_request(format!(
+                "the topic has no key index; enable it with: floe topic alter {} --set key.index.enable=true",
+                topic.name
+            )));
+        }
+        if topic.partitions.len() > partition_count as usize {
+            let reason = "partitions were added to the topic; open the table again";
+            return Err(Error::invalid_request(reason));
+        }
+        let opened = async {
+            loop {
+                let opened = indexes.opened.notified();
+                match indexes.get(partition.group()) {
+                    Some(replica) if Arc::ptr_eq(&replica.partition, partition) => return replica,
+                    Some(_) | None => opened.await,
+                }
+            }
+        };
+        let opened = tokio::time::timeout(CATCH_UP_LIMIT, opened).await;
+        opened.map_err(|_| Error::KeyIndexBehind {
+            indexed: partition.log_start_offset(),
+            high_watermark: partition.log().high_watermark(),
+        })
+    }
+
+    /// Waits until one of the selected keys may have a record at or after `from`. Fails when this node stops leading.
+    async fn wait_for_change(
+        &self,
+        replica: &IndexedReplica,
+        selection: &KeySelection,
+        from: Offset,
+    ) -> Result<(), Error> {
+        let waiting = &self.core.key_indexes.waiting;
+        let _permit = waiting.try_acquire().map_err(|_| Error::Busy)?;
+        let mut role = replica.partition.raft().watch_role();
+        role.mark_unchanged();
+        replica.partition.serving_epoch()?;
+        let registration = replica.waiters.register(selection);
+        // Records that were indexed before the registration have not woken it.
+        if changes::may_have_changed(replica, selection, from) {
+            return Ok(());
+        }
+        tokio::select! {
+            biased;
+            () = registration.changed() => {}
+            _ = role.changed() => {}
+            () = replica.closed.cancelled() => return Err(Error::NotLeader(None)),
+            () = self.core.draining.cancelled() => return Err(Error::ShuttingDown),
+        }
+        replica.partition.serving_epoch().map(drop)
+    }
+}
+
+/// Checks the limits of a request, sorts its keys, and drops those of earlier pages.
+fn normalize(request: &mut Latest) -> Result<(), Error> {
+    let (count, key_bytes) = match &request.selection {
+        KeySelection::Keys(keys) => (keys.len(), keys.iter().map(|key| key.len()).sum()),
+        KeySelection::Prefix(prefix) => (1, prefix.len()),
+    };
+    if count > Latest::KEYS_MAX || key_bytes > Latest::BYTES_MAX {
+        return Err(Error::invalid_request(format!(
+            "the request has {count} keys of {key_bytes} bytes in total; the limits are {} keys and {} bytes",
+            Latest::KEYS_MAX,
+            Latest::BYTES_MAX
+        )));
+    }
+    if request.from.is_some_and(|from| from < Offset::ZERO) {
+        return Err(Error::invalid_request("the offset must not be negative"));
+    }
+    if let KeySelection::Keys(keys) = &mut request.selection {
+        let after = request.after.as_deref();
+        keys.retain(|key| Some(&key[..]) > after);
+        keys.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        keys.dedup();
+    }
+    request.records_max = request.records_max.clamp(1, Latest::KEYS_MAX as u32);
+    request.bytes_max = request.bytes_max.min(Latest::BYTES_MAX as u32);
+    Ok(())
+}
+
+fn expired() -> LatestPage {
+    LatestPage {
+        is_expired: true,
+        ..LatestPage::default()
+    }
+}
+
+/// Waits until the index has reached the current high watermark, and returns the offset up to which it is complete.
+async fn catch_up(replica: &IndexedReplica) -> Result<Offset, Error> {
+    let high_watermark = replica.partition.log().high_watermark();
+    let mut progress = replica.progress.subscribe();
+    let covered = progress.wait_for(|progress| progress.covers(high_watermark));
+    match tokio::time::timeout(CATCH_UP_LIMIT, covered).await {
+        Ok(Ok(progress)) => Ok(progress.end),
+        Ok(Err(_)) | Err(_) => Err(behind(replica)),
+    }
+}
+
+fn behind(replica: &IndexedReplica) -> Error {
+    Error::KeyIndexBehind {
+        indexed: replica.index.end(),
+        high_watermark: replica.partition.log().high_watermark(),
+    }
+}

@@ -1,0 +1,138 @@
+//! Builds one page of the response to `latest`, within limits of size, time and memory.
+//!
+//! Invariants:
+//! - A page that ends early says where to continue, and has examined at least one key.
+//! - A large page holds memory of the node's fetch budget until it has been sent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use floe_model::limits::FRAME_BYTES_MAX;
+use floe_rpc::{Latest, LatestPage, LatestRecord, Payload};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::records::RecordReader;
+use super::{changes, expired};
+use crate::core::Core;
+use crate::core::key_indexes::IndexedReplica;
+use crate::error::Error;
+
+/// A page ends after its records were read for this long, because each of them can need a disk read.
+const READ_LIMIT: Duration = Duration::from_millis(500);
+/// Smaller pages need no reservation in the fetch budget.
+const UNRESERVED_BYTES_MAX: usize = 16 << 10;
+/// The largest record that fits into a response together with its key as `resume_after`.
+const RECORD_BYTES_MAX: usize = FRAME_BYTES_MAX - (64 << 10);
+
+pub(super) async fn read(
+    core: &Core,
+    replica: &Arc<IndexedReplica>,
+    request: &Latest,
+) -> Result<LatestPage, Error> {
+    let mut found = changes::find(core, replica, request).await?;
+    let mut reader = RecordReader::new(core, replica, request, &mut found);
+    let mut page = PageBuilder::new(core, request);
+    let (mut resume_after, mut last_key) = (found.resume_after, None);
+    for (key, offset) in found.keys {
+        let record = reader.newest(&key, offset).await?;
+        if !page.push(record, last_key.is_none())? {
+            resume_after = last_key;
+            break;
+        }
+        last_key = Some(key);
+    }
+    // Check last, because a tombstone can be removed while the page is being read.
+    let partition = &replica.partition;
+    let known_from = partition
+        .log_start_offset()
+        .max(partition.tombstones_before());
+    if request.from.is_some_and(|from| from < known_from) {
+        return Ok(expired());
+    }
+    Ok(LatestPage {
+        records: page.finish(),
+        next_offset: found.end.max(request.from.unwrap_or_default()),
+        resume_after: resume_after.map(Payload),
+        is_expired: false,
+    })
+}
+
+struct PageBuilder<'a> {
+    core: &'a Core,
+    request: &'a Latest,
+    deadline: Duration,
+    records: Vec<LatestRecord>,
+    size_bytes: usize,
+    memory: Option<OwnedSemaphorePermit>,
+}
+
+impl<'a> PageBuilder<'a> {
+    fn new(core: &'a Core, request: &'a Latest) -> Self {
+        Self {
+            core,
+            request,
+            deadline: core.env.clock.now() + READ_LIMIT,
+            records: Vec::new(),
+            size_bytes: 0,
+            memory: None,
+        }
+    }
+
+    /// Adds the record of the next key, if the key has one. Returns false if the page must end before that key.
+    fn push(&mut self, record: Option<LatestRecord>, is_first: bool) -> Result<bool, Error> {
+        let bytes_max = self.request.bytes_max as usize;
+        let size_bytes = self.size_bytes + record.as_ref().map_or(0, LatestRecord::size_bytes);
+        let is_full = size_bytes > bytes_max
+            || self.records.len() >= self.request.records_max as usize
+            || self.core.env.clock.now() > self.deadline;
+        if is_full && !is_first {
+            return Ok(false);
+        }
+        let Some(record) = record else {
+            return Ok(true);
+        };
+        if size_bytes + record.key.len() > RECORD_BYTES_MAX {
+            return Err(Error::invalid_request(format!(
+                "the record at offset {} has {size_bytes} bytes after decompression, which is too large for a response",
+                record.offset
+            )));
+        }
+        if size_bytes > UNRESERVED_BYTES_MAX && self.memory.is_none() {
+            self.memory = self.core.fetch_budget.take(None, size_bytes.max(bytes_max));
+            if self.memory.is_none() {
+                return if is_first {
+                    Err(Error::Busy)
+                } else {
+                    Ok(false)
+                };
+            }
+        }
+        self.size_bytes = size_bytes;
+        self.records.push(record);
+        Ok(true)
+    }
+
+    fn finish(mut self) -> Vec<LatestRecord> {
+        if let Some((last, memory)) = self.records.last_mut().zip(self.memory) {
+            let key = ReservedBytes {
+                bytes: std::mem::take(&mut last.key.0),
+                _memory: memory,
+            };
+            last.key.0 = Bytes::from_owner(key);
+        }
+        self.records
+    }
+}
+
+/// Bytes that release a reservation when they are dropped.
+struct ReservedBytes {
+    bytes: Bytes,
+    _memory: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for ReservedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}

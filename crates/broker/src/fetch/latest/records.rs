@@ -1,0 +1,117 @@
+//! Reads the records of a page from the log, by the offsets that the index has returned.
+//!
+//! Invariant: a record is returned only if the log has it at that offset with that key. The index alone never
+//! proves that a record exists, because compaction and retention remove records without updating the index.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use floe_journal::ReadError;
+use floe_model::Offset;
+use floe_record::StampedBatch;
+use floe_rpc::{KeySelection, Latest, LatestRecord};
+
+use super::changes::{self, Found};
+use crate::core::Core;
+use crate::core::key_indexes::IndexedReplica;
+use crate::core::key_indexes::decoding::{KeyedRecord, is_slow_to_decode, keyed_records};
+use crate::error::Error;
+use crate::fetch::read_failure;
+
+/// The size limit of the records that are kept for later keys of the page, because they were in the same batch.
+const READ_AHEAD_BYTES_MAX: usize = Latest::BYTES_MAX;
+
+pub(super) async fn decode(core: &Core, batch: StampedBatch) -> Result<Vec<KeyedRecord>, Error> {
+    let decoded = match is_slow_to_decode(std::slice::from_ref(&batch)) {
+        true => core.env.spawn.blocking(move || keyed_records(&batch)).await,
+        false => Ok(keyed_records(&batch)),
+    };
+    decoded.map_err(|_| Error::ShuttingDown)?.map_err(|error| {
+        tracing::error!(%error, "a stored batch cannot be decoded");
+        Error::Internal
+    })
+}
+
+/// Reads the records of one page.
+pub(super) struct RecordReader<'a> {
+    core: &'a Core,
+    replica: &'a Arc<IndexedReplica>,
+    request: &'a Latest,
+    /// The offsets of the page that are not read yet.
+    wanted: BTreeSet<Offset>,
+    read_ahead: BTreeMap<Offset, LatestRecord>,
+    read_ahead_bytes: usize,
+}
+
+impl<'a> RecordReader<'a> {
+    pub(super) fn new(
+        core: &'a Core,
+        replica: &'a Arc<IndexedReplica>,
+        request: &'a Latest,
+        found: &mut Found,
+    ) -> Self {
+        Self {
+            core,
+            replica,
+            request,
+            wanted: found.keys.iter().map(|(_, offset)| *offset).collect(),
+            read_ahead: std::mem::take(&mut found.records),
+            read_ahead_bytes: 0,
+        }
+    }
+
+    /// Returns the record of `key` at `offset`. If that record has been removed, returns the newer record that
+    /// replaced it, or `None` if the key no longer exists.
+    pub(super) async fn newest(
+        &mut self,
+        key: &Bytes,
+        mut offset: Offset,
+    ) -> Result<Option<LatestRecord>, Error> {
+        loop {
+            let record = self.read(offset).await?;
+            if let Some(record) = record.filter(|record| record.key.0 == *key) {
+                return Ok(Some(record));
+            }
+            let again = Latest::new(
+                self.request.key,
+                KeySelection::Keys(vec![key.clone().into()]),
+            );
+            let found = Box::pin(changes::find(self.core, self.replica, &again)).await?;
+            match found.keys.first() {
+                Some((_, newer)) if *newer > offset => offset = *newer,
+                Some(_) | None => return Ok(None),
+            }
+        }
+    }
+
+    async fn read(&mut self, offset: Offset) -> Result<Option<LatestRecord>, Error> {
+        self.wanted.remove(&offset);
+        let known = self.read_ahead.remove(&offset);
+        if let Some(record) = known.or_else(|| self.replica.waiters.cached(offset)) {
+            return Ok(Some(record));
+        }
+        let partition = &self.replica.partition;
+        let log = partition.log();
+        // A size limit of one byte returns exactly one batch.
+        let batch = match log.fetch(offset, 1, log.high_watermark()).await {
+            Ok(batches) => batches.into_iter().next(),
+            Err(ReadError::OffsetOutOfRange { first, .. }) if offset < first => return Ok(None),
+            Err(error) => return Err(read_failure(partition, &error)),
+        };
+        let batch = batch.ok_or(Error::OffsetNotAvailable)?;
+        let mut found = None;
+        for record in decode(self.core, batch).await? {
+            if record.offset == offset {
+                found = Some(record.copy());
+            } else if self.read_ahead_bytes < READ_AHEAD_BYTES_MAX
+                && self.wanted.remove(&record.offset)
+            {
+                let record = record.copy();
+                self.read_ahead_bytes += record.size_bytes();
+                self.read_ahead.insert(record.offset, record);
+            }
+        }
+        Ok(found)
+    }
+}
