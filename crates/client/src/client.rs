@@ -19,6 +19,7 @@ use crate::layout::Layouts;
 use crate::piece::PieceReader;
 use crate::producer::ProducerBuilder;
 use crate::routing::NewerRequests;
+use crate::table::TableConnections;
 use crate::{Error, seeds};
 
 /// How long `connect` tries to reach a node, counted from when the first seed address resolves.
@@ -66,6 +67,8 @@ pub(crate) struct Core {
     /// Separate connections and state for requests that older releases do not support. A node of an older release
     /// closes the connection when it receives such a request.
     pub(crate) newer: NewerRequests,
+    /// The connections of all tables and their watches.
+    pub(crate) tables: TableConnections,
 }
 
 /// Counts of events that the client has handled transparently. Returned by [`Client::stats`].
@@ -121,6 +124,7 @@ impl Client {
         let core = Core {
             control: Connections::new(Arc::clone(&dialler)),
             newer: NewerRequests::new(Arc::clone(&dialler)),
+            tables: TableConnections::default(),
             seeds,
             layouts: Layouts::default(),
             retries: AtomicU64::new(0),

@@ -1,4 +1,4 @@
-//! The native Rust client for Floe: producers, consumers and cluster administration.
+//! The native Rust client for Floe: producers, consumers, tables and cluster administration.
 //!
 //! A [`Client`] starts from one or more seed addresses, discovers the rest of the cluster, and
 //! routes each request to the node that can serve it. It retries after leader changes, lost
@@ -56,6 +56,7 @@ mod producer;
 mod record;
 mod routing;
 mod seeds;
+mod table;
 
 pub use admin::{Admin, AlterTopicRequest, CreateTopicRequest, GroupList};
 pub use builder::ClientBuilder;
@@ -69,6 +70,9 @@ pub use partitioner::{murmur2, partition_for_key};
 pub use piece::{Piece, PieceReader};
 pub use producer::{Ack, Delivery, Producer, ProducerBuilder, Undelivered, UndeliveredRecord};
 pub use record::Record;
+pub use table::{
+    Change, InvalidCursor, ListBuilder, Listing, Table, Watch, WatchBuilder, WatchCursor,
+};
 
 pub use floe_access::{
     AccessEdit, Acl, AclEdit, AclHost, AddressRange, Grant, InvalidHost, Mechanism, NamePattern,
@@ -99,3 +103,8 @@ pub type StuckReplica = StuckCopy;
 #[cfg(all(doctest, feature = "tls"))]
 #[doc = include_str!("../../../docs/rust-client.md")]
 struct Guide;
+
+/// Compiles the example of tables.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/latest-values.md")]
+struct TableGuide;

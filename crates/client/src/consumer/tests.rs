@@ -28,6 +28,7 @@ pub(super) fn member(auto_commit: Option<Duration>) -> Arc<ConsumerCore> {
     let core = Core {
         control: Connections::new(Arc::clone(&dialler)),
         newer: NewerRequests::new(Arc::clone(&dialler)),
+        tables: Default::default(),
         seeds: Vec::new(),
         layouts: Layouts::default(),
         retries: AtomicU64::new(0),

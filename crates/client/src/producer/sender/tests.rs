@@ -93,6 +93,7 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
     let core = Core {
         control: Connections::new(Arc::clone(&dialler)),
         newer: NewerRequests::new(Arc::clone(&dialler)),
+        tables: Default::default(),
         seeds: Vec::new(),
         layouts: Layouts::default(),
         retries: Default::default(),

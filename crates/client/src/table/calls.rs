@@ -1,0 +1,110 @@
+//! Sends a table's requests to the leaders of its partitions, and retries them across failovers.
+//!
+//! A node processes a limited number of requests per connection, and the request of a watch waits for seconds. The
+//! tables of a client therefore share a pool of connections that grows with the number of requests in progress.
+//!
+//! Invariant: no connection has so many requests in progress that the node stops reading from it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use floe_model::ErrorCode;
+use floe_rpc::{Latest, LatestPage};
+use parking_lot::Mutex;
+
+use super::Table;
+use crate::Error;
+use crate::connection::{Connections, Dialler};
+use crate::error::Cause;
+use crate::routing::{ATTEMPT_TIMEOUT, Call, RetryState, is_final};
+
+/// The maximum number of requests in progress on one set of connections. A node allows 256.
+const REQUESTS_MAX: usize = 200;
+
+/// The connections of all tables of a client.
+#[derive(Default)]
+pub(crate) struct TableConnections {
+    /// Each request holds a clone of its set, so the reference count tells how many requests use the set.
+    sets: Mutex<Vec<Arc<Connections>>>,
+    /// Whether a node has ever responded, which proves that the cluster's release supports tables.
+    is_supported: AtomicBool,
+}
+
+impl TableConnections {
+    fn lease(&self, dialler: &Arc<Dialler>) -> Arc<Connections> {
+        let mut sets = self.sets.lock();
+        if let Some(set) = sets
+            .iter()
+            .find(|set| Arc::strong_count(set) <= REQUESTS_MAX)
+        {
+            return Arc::clone(set);
+        }
+        let set = Arc::new(Connections::new(Arc::clone(dialler)));
+        sets.push(Arc::clone(&set));
+        set
+    }
+}
+
+impl Table {
+    /// Sends a request until it succeeds, fails permanently or the table's timeout expires.
+    pub(super) async fn ask(&self, request: &Latest) -> Result<LatestPage, Error> {
+        let asked = Box::pin(self.ask_with_retries(request)).await;
+        asked.map_err(|error| match error.topic() {
+            Some(_) => error,
+            None => error.in_partition(&self.topic, request.key.partition),
+        })
+    }
+
+    async fn ask_with_retries(&self, request: &Latest) -> Result<LatestPage, Error> {
+        let (client, gone) = (&self.client, ErrorCode::UnknownTopicOrPartition);
+        let wait = Duration::from_millis(request.wait_ms_max.into());
+        let mut retry = RetryState::new(client, self.timeout + wait);
+        loop {
+            let timeout = retry.left().min(wait + ATTEMPT_TIMEOUT);
+            let error = match self.attempt(request, timeout).await {
+                // Whether the topic is gone is decided below, from the cluster's metadata.
+                Err(error) if !is_final(&error) || error.code() == Some(gone) => error,
+                outcome => return outcome,
+            };
+            if let Cause::Refused { failure, .. } = error.cause()
+                && let Some(hint) = &failure.leader
+                && client.core.layouts.learn(request.key, hint)
+            {
+                continue;
+            }
+            retry.pause(error).await?;
+            match client
+                .fresh_layout_of(&self.topic, false, retry.left())
+                .await
+            {
+                Ok(layout) if layout.topic_id != self.topic_id => {
+                    return Err(Error::code_error(gone).in_topic(&self.topic));
+                }
+                Err(error) if is_final(&error) => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+    }
+
+    async fn attempt(&self, request: &Latest, timeout: Duration) -> Result<LatestPage, Error> {
+        let core = &self.client.core;
+        let (_, _, addr) = core.layouts.leader(request.key).ok_or(Cause::NoLeader)?;
+        let ask = |call: Call| {
+            let request = request.clone();
+            async move { call.api.latest(call.context, request).await }
+        };
+        let connections = core.tables.lease(&core.dialler);
+        let is_supported = &core.tables.is_supported;
+        match connections.ask(&addr, timeout, false, ask).await {
+            // A node of an older release closes the connection when it receives this request.
+            Err(error)
+                if matches!(error.cause(), Cause::ConnectionLost { .. })
+                    && !is_supported.load(Ordering::Relaxed) =>
+            {
+                Box::pin(self.client.ask_newer(&addr, "latest", timeout, ask)).await
+            }
+            outcome => outcome.inspect(|_| is_supported.store(true, Ordering::Relaxed)),
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! [`Watch`]: a stream of the current records of some keys, and then of their changes.
+//!
+//! A watch repeatedly asks each partition's leader what has changed since its position. No node keeps a queue for it.
+//!
+//! Invariants:
+//! - A watch holds at most one page per partition, and asks for the next page only after the application has taken
+//!   the changes of the previous one.
+//! - Requests run in their own tasks, so a watch that is not polled does not block the shared connections.
+
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use floe_rpc::{KeySelection, Latest, LatestPage, Payload};
+use futures::stream::{FuturesUnordered, Stream, StreamExt as _};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::tracker::{Step, Tracker};
+use super::{Table, WatchCursor, check_key_count, copied};
+use crate::error::Cause;
+use crate::{Error, Message};
+
+/// How long a leader holds a request if nothing changes. It also bounds how long a frozen leader goes unnoticed.
+const WAIT_MS: u32 = 5_000;
+/// The pages of all partitions share this much memory, but each page may have [`PAGE_BYTES_MIN`].
+const PAGES_BYTES_MAX: u32 = 8 << 20;
+const PAGE_BYTES_MIN: u32 = 16 << 10;
+
+/// What a [`Watch`] reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Change {
+    /// The key has this record now.
+    Record(Message),
+    /// The key has no value now.
+    Deleted(Bytes),
+    /// Deletions may have been missed. Discard all keys: the current record of each key follows. Only a watch of a
+    /// prefix reports this.
+    Restart,
+}
+
+/// Selects what a [`Watch`] reports. Returned by [`Table::watch`].
+#[derive(Debug)]
+#[must_use = "call start() to watch the keys"]
+pub struct WatchBuilder {
+    table: Table,
+    selection: KeySelection,
+    resumed: Option<WatchCursor>,
+    interval: Duration,
+}
+
+impl WatchBuilder {
+    pub(super) fn new(table: Table) -> Self {
+        Self {
+            table,
+            selection: KeySelection::Prefix(Payload::default()),
+            resumed: None,
+            interval: Duration::ZERO,
+        }
+    }
+
+    /// Watches these keys, at most [`Table::KEYS_MAX`], instead of all keys or a prefix.
+    pub fn keys<K: AsRef<[u8]>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
+        self.selection = KeySelection::Keys(copied(keys).into_iter().map(Payload).collect());
+        self
+    }
+
+    /// Watches the keys that start with `prefix`, instead of all keys or named keys.
+    pub fn prefix(mut self, prefix: impl AsRef<[u8]>) -> Self {
+        self.selection = KeySelection::Prefix(prefix.as_ref().to_vec().into());
+        self
+    }
+
+    /// Reports only what has changed since an earlier watch of the same keys had this [`cursor`](Watch::cursor).
+    /// Some changes may be reported again, and each named key that does not exist is reported as deleted.
+    pub fn resume(mut self, cursor: WatchCursor) -> Self {
+        self.resumed = Some(cursor);
+        self
+    }
+
+    /// Waits this long after each response that had changes, so that a key is reported at most once per interval.
+    pub fn interval(mut self, interval: Duration) -> Self {
+        self.interval = interval;
+        self
+    }
+
+    /// Returns the stream of changes. The watch begins when the stream is first polled.
+    pub fn start(self) -> Watch {
+        let table = self.table;
+        let failure = match &self.selection {
+            KeySelection::Keys(keys) => check_key_count(keys.len()).err(),
+            KeySelection::Prefix(_) => None,
+        };
+        let count = table.partition_count;
+        let mut tracker = Tracker::new(self.selection, count, table.has_default_partitioner);
+        let mut cursor = WatchCursor {
+            topic_id: Some(table.topic_id),
+            ..WatchCursor::default()
+        };
+        if let Some(resumed) = self.resumed {
+            if resumed.topic_id == cursor.topic_id {
+                cursor = resumed;
+            }
+            tracker.resume(&cursor.offsets);
+        }
+        Watch {
+            due: (0..count).map(|one| (one, Duration::ZERO)).collect(),
+            requests: FuturesUnordered::new(),
+            interval: self.interval,
+            is_ended: failure.is_some(),
+            failure,
+            table,
+            tracker,
+            cursor,
+        }
+    }
+}
+
+type Response = (u32, Result<LatestPage, Error>);
+
+/// The current record of each watched key, followed by changes as they are committed.
+///
+/// For each key, offsets never decrease, and the newest record arrives in the end. Records in between are skipped if
+/// the key changes faster than the application reads. Different keys have no order. A record that retention removes
+/// is not reported as deleted.
+///
+/// The watch follows leader changes. If a partition stays unavailable for the table's timeout, the stream yields an
+/// error for which [`Error::is_retriable`] is true, and continues. Any other error ends the stream.
+#[must_use = "streams do nothing unless polled"]
+pub struct Watch {
+    table: Table,
+    tracker: Tracker,
+    cursor: WatchCursor,
+    interval: Duration,
+    /// The partitions that have no request in progress, each with the delay before its next request.
+    due: Vec<(u32, Duration)>,
+    requests: FuturesUnordered<AbortOnDropHandle<Response>>,
+    /// The error that the stream yields next.
+    failure: Option<Error>,
+    is_ended: bool,
+}
+
+impl Watch {
+    /// Waits for the next change. Returns `None` after an error that is not retriable. This method is cancel safe.
+    pub async fn next(&mut self) -> Option<Result<Change, Error>> {
+        std::future::poll_fn(|context| self.poll_change(context)).await
+    }
+
+    /// The position after the changes that were returned so far, for [`WatchBuilder::resume`].
+    #[must_use]
+    pub fn cursor(&self) -> &WatchCursor {
+        &self.cursor
+    }
+
+    fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Change, Error>>> {
+        loop {
+            if self.failure.is_some() || self.is_ended {
+                return Poll::Ready(self.failure.take().map(Err));
+            }
+            if let Some(change) = self.take_change() {
+                return Poll::Ready(Some(Ok(change)));
+            }
+            while let Some((partition, delay)) = self.due.pop() {
+                self.ask(partition, delay);
+            }
+            match ready!(self.requests.poll_next_unpin(context)) {
+                Some(Ok((partition, Ok(page)))) => self.accept(partition, page),
+                Some(Ok((partition, Err(error)))) if error.is_retriable() => {
+                    self.due.push((partition, Duration::ZERO));
+                    self.failure = Some(error);
+                }
+                Some(Ok((_, Err(error)))) => self.end(error),
+                // The runtime is shutting down.
+                Some(Err(_)) | None => self.end(Cause::Closed.into()),
+            }
+        }
+    }
+
+    /// Takes the next change, and moves the cursor as far as that change allows.
+    fn take_change(&mut self) -> Option<Change> {
+        let mut change = None;
+        loop {
+            let steps = &mut self.tracker.steps;
+            if change.is_some() && !matches!(steps.front(), Some(Step::Advance(..))) {
+                return change;
+            }
+            match steps.pop_front()? {
+                Step::Record(partition, record) => {
+                    change = Some(Change::Record(self.table.message(partition, record)));
+                }
+                Step::Deleted(key) => change = Some(Change::Deleted(key)),
+                Step::Restart => {
+                    self.cursor.offsets.clear();
+                    change = Some(Change::Restart);
+                }
+                Step::Advance(partition, offset) => {
+                    self.cursor.offsets.insert(partition, offset);
+                }
+            }
+        }
+    }
+
+    fn ask(&mut self, partition: u32, delay: Duration) {
+        let Some(question) = self.tracker.question(partition) else {
+            return;
+        };
+        let table = self.table.clone();
+        let request = Latest {
+            from: question.from,
+            after: question.after,
+            // The current state is read linearizably. Changes are committed records in any case.
+            is_linearizable: question.from.is_none(),
+            wait_ms_max: question.from.map_or(0, |_| WAIT_MS),
+            bytes_max: (PAGES_BYTES_MAX / table.partition_count).max(PAGE_BYTES_MIN),
+            ..table.request(partition, question.selection)
+        };
+        let task = self.table.client.core.env.spawn.task(async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            (partition, table.ask(&request).await)
+        });
+        self.requests.push(AbortOnDropHandle::new(task));
+    }
+
+    fn accept(&mut self, partition: u32, page: LatestPage) {
+        let ends_changes = page.resume_after.is_none() && !page.records.is_empty();
+        let delay = if ends_changes {
+            self.interval
+        } else {
+            Duration::ZERO
+        };
+        if self.tracker.accept(partition, page) {
+            self.requests.clear();
+            let all = 0..self.table.partition_count;
+            self.due = all.map(|one| (one, self.interval)).collect();
+        } else {
+            self.due.push((partition, delay));
+        }
+    }
+
+    fn end(&mut self, error: Error) {
+        self.requests.clear();
+        (self.failure, self.is_ended) = (Some(error), true);
+    }
+}
+
+impl Stream for Watch {
+    type Item = Result<Change, Error>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.get_mut().poll_change(context)
+    }
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch")
+            .field("topic", &self.table.topic)
+            .field("cursor", &self.cursor)
+            .finish_non_exhaustive()
+    }
+}
