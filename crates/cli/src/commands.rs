@@ -10,6 +10,7 @@ pub(crate) mod consume;
 pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod group;
+pub(crate) mod latest;
 pub(crate) mod operations;
 pub(crate) mod produce;
 pub(crate) mod security;
@@ -63,6 +64,15 @@ pub(crate) enum Command {
     Produce(produce::ProduceArgs),
     /// Read records from a topic
     Consume(consume::ConsumeArgs),
+    /// Print the newest record of keys, or of all keys with a prefix
+    ///
+    /// The topic needs key.index.enable=true. The exit code is 3 if one of the named keys has no value.
+    Get(latest::GetArgs),
+    /// Print the newest record of keys, and then their changes
+    ///
+    /// The topic needs key.index.enable=true. A deletion is printed as a record with a null value. If a key
+    /// changes faster than the output is read, only its newest record is printed.
+    Watch(latest::WatchArgs),
     /// List, describe and delete consumer groups, and reset their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),

@@ -1,8 +1,8 @@
 //! The `floe` command. It is the only binary, and the only crate that prints.
 //!
 //! Invariants:
-//! - Stdout carries only data. With `-o json` that is one document, or one per line for `produce` and
-//!   `consume`. All messages go to stderr.
+//! - Stdout carries only data. With `-o json` that is one document, or one per line for `produce`,
+//!   `consume`, `get` and `watch`. All messages go to stderr.
 //! - Every failure becomes a [`CommandError`], which determines the exit code.
 //! - If stdout is closed, a command that only prints exits successfully. Any other command continues.
 
@@ -23,8 +23,8 @@ use crate::arguments::OutputForm;
 use crate::commands::operations::{cluster, doctor, log, node};
 use crate::commands::security::{access, acl, cert, quota, user};
 use crate::commands::{
-    Cli, Command, bench, chaos, completions, consume, demo, dev, group, produce, serve, topic,
-    version,
+    Cli, Command, bench, chaos, completions, consume, demo, dev, group, latest, produce, serve,
+    topic, version,
 };
 use crate::server::config;
 use crate::ui::failure::CommandError;
@@ -85,6 +85,8 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Topic(command) => topic::run(command).await,
         Command::Produce(args) => produce::run(args).await,
         Command::Consume(args) => consume::run(args).await,
+        Command::Get(args) => latest::get(args).await,
+        Command::Watch(args) => latest::watch(args).await,
         Command::Group(command) => group::run(command).await,
         Command::Cluster(command) => cluster::run(command).await,
         Command::Doctor(args) => doctor::run(args).await,

@@ -23,7 +23,7 @@ const INTRODUCTION: &str = "\
 This page lists the `--help` text of every `floe` command.
 
 Commands write only data to stdout. With `-o json`, that is exactly one JSON document, or one object
-per line for `produce` and `consume`. All messages go to stderr. An error message states the problem,
+per line for `produce`, `consume`, `get` and `watch`. All messages go to stderr. An error message states the problem,
 its context, and usually a command to run next. If a command fails before it has a result, stdout stays
 empty, even with `-o json`.
 

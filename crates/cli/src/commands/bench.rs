@@ -3,6 +3,7 @@
 
 mod consume;
 mod failover;
+mod get;
 mod journal;
 mod latency;
 mod produce;
@@ -34,6 +35,8 @@ pub(crate) enum BenchCommand {
     Consume(ConsumeArgs),
     /// Measure produce latency at a fixed rate
     Latency(LatencyArgs),
+    /// Measure the latency of reading the newest record of random keys
+    Get(get::GetArgs),
     /// Measure how long partitions are unavailable after a command causes a failure
     Failover(FailoverArgs),
 }
@@ -201,6 +204,7 @@ async fn measure(command: BenchCommand, stop: &CancellationToken) -> Result<(), 
         BenchCommand::Produce(args) => produce::run(args, stop).await,
         BenchCommand::Consume(args) => consume::run(args, stop).await,
         BenchCommand::Latency(args) => latency::run(args, stop).await,
+        BenchCommand::Get(args) => get::run(args, stop).await,
         BenchCommand::Failover(args) => failover::run(args, stop).await,
     }
 }

@@ -2,7 +2,7 @@
 
 mod filter;
 mod finish;
-mod format;
+pub(super) mod format;
 mod last;
 mod printer;
 mod source;
