@@ -211,7 +211,7 @@ const shown = (text, hex) => {
 const length = 160;
 const excerpt = (text) => (text.length > length ? `${text.slice(0, length)}…` : text);
 
-function Record({ row, allows }) {
+export function Record({ row, allows }) {
   const key = shown(row.key, row.key_hex);
   const value = shown(row.value, row.value_hex);
   const one = `/api/v1/topics/${encodeURIComponent(row.topic)}/records/${place(row)}`;

@@ -6,6 +6,7 @@ import { Chart, Facts, Table, known, marks, name, rate, topicLink } from "./part
 import { GROUP_COLUMNS, TOPIC_COLUMNS } from "./cluster.js";
 import { open } from "./changes.js";
 import { Records, closeRecords, openRecords, showRecords } from "./records.js";
+import { Latest, closeLatest, openLatest, showLatest } from "./latest.js";
 
 /** The address of this page with other parameters. */
 export function withQuery(changes) {
@@ -75,7 +76,7 @@ export const topics = {
   },
 };
 
-const TABS = [["", "Records"], ["partitions", "Partitions"], ["groups", "Groups"], ["settings", "Settings"]];
+const TABS = [["", "Records"], ["latest", "Latest values"], ["partitions", "Partitions"], ["groups", "Groups"], ["settings", "Settings"]];
 
 const PARTITION_COLUMNS = [
   { title: "Partition", cell: (row) => row.partition },
@@ -125,14 +126,23 @@ const tabOf = () => {
 export const topic = {
   title: ([topic]) => topic,
   source: ([topic]) => `/api/v1/topics/${encodeURIComponent(topic)}`,
-  open: () => openRecords(),
-  close: () => closeRecords(),
-  visible: (isVisible) => showRecords(isVisible),
+  open() {
+    openRecords();
+    openLatest();
+  },
+  close() {
+    closeRecords();
+    closeLatest();
+  },
+  visible(isVisible) {
+    showRecords(isVisible);
+    showLatest(isVisible);
+  },
   view({ document, params }) {
     if (!document) return null;
     const { topic, groups, allows } = document;
     const tab = tabOf();
-    const tabs = TABS.filter(([key]) => key !== "" || allows.records);
+    const tabs = TABS.filter(([key]) => (key !== "" && key !== "latest") || allows.records);
     return html`
       <div class="title">
         <h1>${name(topic.name)}</h1>
@@ -151,6 +161,7 @@ export const topic = {
         ${tabs.map(([key, title]) => html`<a href=${topicLink(params[0]) + (key ? `?tab=${key}` : "")} aria-current=${key === tab ? "page" : null}>${title}</a>`)}
       </nav>
       ${tab === "" && html`<${Records} topic=${topic} allows=${allows} />`}
+      ${tab === "latest" && html`<${Latest} allows=${allows} />`}
       ${tab === "partitions" && html`<${Partitions} topic=${topic} />`}
       ${tab === "groups" && html`<${Groups} groups=${groups} />`}
       ${tab === "settings" && html`<${Settings} topic=${topic} allows=${allows} />`}

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::error::ApiError;
+use crate::latest::Watches;
 use crate::query::parameter;
 use crate::snapshot::{ClusterSnapshot, Poller};
 use crate::{ConsoleOptions, search};
@@ -26,13 +27,14 @@ use crate::{ConsoleOptions, search};
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
-const PATHS: [&str; 20] = [
+const PATHS: [&str; 21] = [
     "GET /api/v1/cluster",
     "GET /api/v1/nodes/N",
     "GET /api/v1/topics",
     "GET /api/v1/topics/T",
     "GET /api/v1/topics/T/records",
     "GET /api/v1/topics/T/records/P/OFFSET",
+    "GET /api/v1/topics/T/latest",
     "GET /api/v1/groups",
     "GET /api/v1/group?name=G",
     "POST /api/v1/topics",
@@ -57,6 +59,7 @@ pub(crate) struct Api {
     /// Limits concurrent searches, because they read a lot of data.
     pub(crate) searches: Semaphore,
     pub(crate) streams: Arc<Semaphore>,
+    pub(crate) watches: Arc<Watches>,
     pub(crate) stop: CancellationToken,
     /// Cancelled when the viewer's user is deleted.
     pub(crate) session_ended: CancellationToken,
@@ -88,6 +91,7 @@ impl Api {
             pieces: OnceCell::new(),
             searches: Semaphore::new(search::AT_ONCE),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            watches: Arc::default(),
             stop: stop.clone(),
             session_ended: session_ended.clone(),
             tasks: tasks.clone(),
@@ -134,6 +138,10 @@ impl Api {
                     .map(Answer::from),
                 _ => Err(no_such_path(path)),
             };
+        }
+        if let ["topics", topic, "latest"] = path {
+            self.check_records()?;
+            return Box::pin(self.latest(request, topic)).await;
         }
         let document = match path {
             [] | [""] => Document::json(StatusCode::OK, &json!({ "paths": PATHS })),

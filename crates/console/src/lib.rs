@@ -18,6 +18,7 @@ mod error;
 mod health;
 mod history;
 mod lag;
+mod latest;
 mod live;
 mod offsets;
 mod position;

@@ -61,6 +61,7 @@ impl Console {
             "cluster.js",
             "topics.js",
             "records.js",
+            "latest.js",
             "groups.js",
             "changes.js",
         ];

@@ -37,6 +37,9 @@ pub enum Answer {
     /// 200, because a browser's `EventSource` does not reconnect after any other status. Handlers must therefore
     /// report errors as events.
     Events(mpsc::Receiver<Event>),
+    /// Like `Events`, for cheap streams of which there may be thousands. They have their own connection limit, so
+    /// that they cannot keep other requests out. Above that limit, the client receives only an `end` event.
+    Watch(mpsc::Receiver<Event>),
 }
 
 impl From<Document> for Answer {

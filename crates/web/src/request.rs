@@ -91,6 +91,14 @@ impl Request {
         Some(value.into_owned())
     }
 
+    /// All decoded values of the query parameter `name`, in order.
+    #[must_use]
+    pub fn parameters(&self, name: &str) -> Vec<String> {
+        let query = self.head.uri.query().unwrap_or_default().as_bytes();
+        let named = form_urlencoded::parse(query).filter(|(key, _)| key == name);
+        named.map(|(_, value)| value.into_owned()).collect()
+    }
+
     /// A header, if it is text.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {

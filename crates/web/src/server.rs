@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,23 +13,25 @@ use floe_env::{
 };
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use hyper::header::{ACCEPT_ENCODING, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::answer::{Body, protect};
 use crate::events;
 use crate::timed_writes::TimedWrites;
-use crate::{Answer, Assets, Document, Guards, Peer, Request};
+use crate::{Answer, Assets, Document, Event, Guards, Peer, Request};
 
 /// The maximum number of connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 512;
+/// The maximum number of connections with an [`Answer::Watch`]. They do not count toward [`CONNECTIONS_MAX`].
+const WATCHES_MAX: usize = 10_000;
 /// The maximum number of open connections on which the handler has not yet accepted an `/api` request. When this
 /// limit is exceeded, the oldest such connection is closed.
 const UNADMITTED_MAX: usize = 256;
@@ -91,6 +93,7 @@ impl Server {
             assets,
             guards,
             api_requests: Semaphore::new(API_REQUESTS_MAX),
+            watches: Arc::new(Semaphore::new(WATCHES_MAX)),
             net: Arc::clone(&env.net),
             vfs: Arc::clone(&env.vfs),
         });
@@ -133,16 +136,22 @@ async fn accept<H: Handler>(
 ) {
     let mut connections = JoinSet::new();
     let unauthenticated = UnauthenticatedConnections::new(UNADMITTED_MAX);
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         while connections.try_join_next().is_some() {}
-        let full = connections.len() >= CONNECTIONS_MAX;
+        let next = async {
+            let permit = Arc::clone(&permits).acquire_owned().await;
+            (permit.ok(), listener.accept().await)
+        };
         tokio::select! {
             () = stop.cancelled() => break,
-            _ = connections.join_next(), if full => {}
-            accepted = listener.accept(), if !full => match accepted {
+            (permit, accepted) = next => match accepted {
                 Ok(connection) => {
                     let end = CancellationToken::new();
-                    let place = unauthenticated.enter(end.clone());
+                    let place = ConnectionSlots {
+                        unadmitted: unauthenticated.enter(end.clone()),
+                        permit: Mutex::new(permit),
+                    };
                     let serving = serve(connection, place, Arc::clone(&site), stop.clone());
                     connections.spawn(end.run_until_cancelled_owned(serving));
                 }
@@ -157,10 +166,17 @@ async fn accept<H: Handler>(
     while connections.join_next().await.is_some() {}
 }
 
+/// What one connection holds of the server's limits.
+struct ConnectionSlots {
+    unadmitted: UnauthenticatedSlot,
+    /// A permit for an ordinary connection, or for a watch.
+    permit: Mutex<Option<OwnedSemaphorePermit>>,
+}
+
 /// Serves one connection. Errors are not reported, because they affect only that client.
 async fn serve<H: Handler>(
     connection: Connection,
-    place: UnauthenticatedSlot,
+    place: ConnectionSlots,
     site: Arc<Site<H>>,
     stop: CancellationToken,
 ) {
@@ -233,6 +249,7 @@ struct Site<H> {
     assets: Assets,
     guards: Guards,
     api_requests: Semaphore,
+    watches: Arc<Semaphore>,
     net: Arc<dyn Net>,
     vfs: Arc<dyn Vfs>,
 }
@@ -242,7 +259,7 @@ impl<H: Handler> Site<H> {
         &self,
         request: hyper::Request<Incoming>,
         peer: Peer,
-        place: &UnauthenticatedSlot,
+        place: &ConnectionSlots,
     ) -> Response<Body> {
         let encodings = request.headers().get(ACCEPT_ENCODING);
         let encodings = encodings.and_then(|value| value.to_str().ok());
@@ -256,16 +273,33 @@ impl<H: Handler> Site<H> {
             }
             Ok(Some(Answer::Document(document))) => document.into_response(),
             Ok(Some(Answer::Asset(name))) => self.assets.page(name, takes_gzip, &*self.vfs),
-            Ok(Some(Answer::Events(events))) => {
-                let mut response = Response::new(events::body(events));
-                let headers = response.headers_mut();
-                let stream_type = HeaderValue::from_static("text/event-stream");
-                headers.insert(CONTENT_TYPE, stream_type);
-                headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-                response
-            }
+            Ok(Some(Answer::Events(events))) => event_stream(events),
+            Ok(Some(Answer::Watch(events))) => self.watch(events, place),
         };
         protect(&mut response);
+        response
+    }
+
+    /// Moves a connection from the limit of ordinary connections to the limit of watches.
+    fn watch(&self, mut events: mpsc::Receiver<Event>, place: &ConnectionSlots) -> Response<Body> {
+        match (
+            Arc::clone(&self.watches).try_acquire_owned(),
+            place.permit.lock(),
+        ) {
+            (Ok(watch), Ok(mut permit)) => *permit = Some(watch),
+            _ => {
+                let reason =
+                    format!("the server already has {WATCHES_MAX} watches; try again later");
+                let end = serde_json::json!({ "code": "busy", "reason": reason });
+                let (sender, refusal) = mpsc::channel(1);
+                // The channel is empty, so this send cannot fail.
+                drop(sender.try_send(Event::json("end", &end)));
+                events = refusal;
+            }
+        }
+        let mut response = event_stream(events);
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(CONNECTION, close);
         response
     }
 
@@ -274,7 +308,7 @@ impl<H: Handler> Site<H> {
         &self,
         request: hyper::Request<Incoming>,
         peer: Peer,
-        place: &UnauthenticatedSlot,
+        place: &ConnectionSlots,
     ) -> Result<Option<Answer>, Document> {
         let (head, body) = request.into_parts();
         let request = Request::new(head, peer)?;
@@ -283,8 +317,13 @@ impl<H: Handler> Site<H> {
             Some(&"assets") => return Ok(None),
             Some(&"api") => {
                 self.handler.admit(&request).await?;
-                place.leave();
-                Some(self.api_requests.try_acquire().map_err(|_| busy())?)
+                place.unadmitted.leave();
+                // An `EventSource` never reconnects after an error status, so its request waits for a slot.
+                let turn = match request.wants_events() {
+                    true => self.api_requests.acquire().await.ok(),
+                    false => self.api_requests.try_acquire().ok(),
+                };
+                Some(turn.ok_or_else(busy)?)
             }
             _ => None,
         };
@@ -299,6 +338,14 @@ impl<H: Handler> Site<H> {
             Document::error(StatusCode::GATEWAY_TIMEOUT, "timed_out", error)
         })
     }
+}
+
+fn event_stream(events: mpsc::Receiver<Event>) -> Response<Body> {
+    let mut response = Response::new(events::body(events));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
 }
 
 async fn read(body: Incoming) -> Result<Bytes, Document> {

@@ -71,7 +71,10 @@ async fn records_and_changes_stay_away_unless_they_are_allowed() {
     let cluster = served.get("/api/v1/cluster").await;
     assert_eq!(cluster["allows"]["records"], false);
     for (method, path) in paths(&served).await {
-        let (is_change, is_record) = (method != "GET", path.contains("/records"));
+        let (is_change, is_record) = (
+            method != "GET",
+            path.contains("/records") || path.contains("/latest"),
+        );
         if !path.starts_with("/api") || !(is_change || is_record) {
             continue;
         }

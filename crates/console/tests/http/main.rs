@@ -5,6 +5,7 @@ mod api;
 mod changes;
 mod closed;
 mod guards;
+mod latest;
 mod records;
 
 use std::collections::BTreeSet;

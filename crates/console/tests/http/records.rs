@@ -99,7 +99,7 @@ async fn listen(served: &TestServer) -> Stream {
 }
 
 /// Reads until `text` came.
-async fn hear(stream: &mut Stream, text: &str) -> String {
+pub(super) async fn hear(stream: &mut Stream, text: &str) -> String {
     let mut heard = Vec::new();
     let hearing = async {
         while !String::from_utf8_lossy(&heard).contains(text) {

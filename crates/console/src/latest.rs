@@ -1,0 +1,125 @@
+//! The route `topics/T/latest`: gets the newest record of a key, lists a prefix, or streams changes.
+
+mod shared;
+mod stream;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use floe_client::{Error, PartitionIndex, Table};
+use floe_web::{Answer, Document, Request, StatusCode};
+use serde_json::json;
+
+pub(crate) use self::stream::Watches;
+use crate::api::Api;
+use crate::documents::RecordRow;
+use crate::error::ApiError;
+use crate::query::number;
+use crate::records::shown;
+use crate::snapshot::Poller;
+
+/// The default and maximum number of records per response.
+const RECORDS: usize = 100;
+const RECORDS_MAX: usize = 1000;
+/// How long a request to one partition is retried.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The keys that a request names.
+enum Selection {
+    Keys(Vec<Bytes>),
+    Prefix(String),
+}
+
+impl Selection {
+    fn of(request: &Request) -> Result<Self, ApiError> {
+        let mut keys: Vec<_> = request
+            .parameters("key")
+            .into_iter()
+            .map(Bytes::from)
+            .collect();
+        for hex in request.parameters("key_hex") {
+            let invalid = || ApiError::invalid("key_hex must be hexadecimal");
+            keys.push(from_hex(&hex).ok_or_else(invalid)?);
+        }
+        match (keys.is_empty(), request.parameter("prefix")) {
+            (true, prefix) => Ok(Self::Prefix(prefix.unwrap_or_default())),
+            (false, None) => Ok(Self::Keys(keys)),
+            (false, Some(_)) => Err(ApiError::invalid(
+                "specify either keys or a prefix, not both",
+            )),
+        }
+    }
+}
+
+fn from_hex(text: &str) -> Option<Bytes> {
+    let byte = |start| floe_model::from_hex::<1>(text.get(start..start + 2)?).map(|[byte]| byte);
+    (0..text.len()).step_by(2).map(byte).collect()
+}
+
+async fn open(poller: &Poller, topic: &str) -> Result<Table, Error> {
+    let table = poller.client().await?.table(topic).await?;
+    Ok(table.timeout(READ_TIMEOUT))
+}
+
+impl Api {
+    /// Handles `GET topics/T/latest`.
+    pub(crate) async fn latest(&self, request: &Request, topic: &str) -> Result<Answer, ApiError> {
+        if request.wants_events() {
+            return Ok(self.watch(request, topic));
+        }
+        let selection = Selection::of(request)?;
+        let table = open(&self.poller, topic).await?;
+        let document = match selection {
+            Selection::Keys(keys) => get(&table, &keys).await?,
+            Selection::Prefix(prefix) => list(&table, &prefix, request).await?,
+        };
+        Ok(document.into())
+    }
+}
+
+async fn get(table: &Table, keys: &[Bytes]) -> Result<Document, ApiError> {
+    let [key] = keys else {
+        return Err(ApiError::invalid(
+            "specify one key; only an event stream accepts several",
+        ));
+    };
+    let message = table.get(key).await?;
+    let missing = || ApiError::new(StatusCode::NOT_FOUND, "no_value", "the key has no value");
+    let message = message.ok_or_else(missing)?;
+    Ok(Document::json(StatusCode::OK, &RecordRow::new(&message)))
+}
+
+async fn list(table: &Table, prefix: &str, request: &Request) -> Result<Document, ApiError> {
+    let limit = number(request, "limit")?.unwrap_or(RECORDS);
+    let limit = limit.clamp(1, RECORDS_MAX);
+    // Ask for one more record, to learn whether there is another page.
+    let mut builder = table.list().prefix(prefix).limit(limit + 1);
+    if let Some(after) = request.parameter("after") {
+        let (partition, key) = parse_cursor(&after).ok_or_else(|| {
+            ApiError::invalid(
+                "invalid cursor; pass the 'next' value of the previous response unchanged",
+            )
+        })?;
+        builder = builder.after(partition, key);
+    }
+    let mut listing = builder.start();
+    let (mut records, mut cursor, mut next) = (Vec::new(), None, None);
+    while let Some(message) = listing.next().await {
+        let message = message?;
+        if records.len() == limit {
+            next = cursor.take();
+            break;
+        }
+        records.push(shown(&message));
+        cursor = Some((message.partition, message.key.unwrap_or_default()));
+    }
+    let next = next.map(|(partition, key)| format!("{partition}:{}", floe_model::to_hex(&key)));
+    let page = json!({ "records": records, "next": next });
+    Ok(Document::json(StatusCode::OK, &page))
+}
+
+/// Parses the cursor of a list: the partition and, in hexadecimal, the key of the last record.
+fn parse_cursor(text: &str) -> Option<(PartitionIndex, Bytes)> {
+    let (partition, key) = text.split_once(':')?;
+    Some((PartitionIndex(partition.parse().ok()?), from_hex(key)?))
+}
