@@ -226,6 +226,27 @@ export class City {
         context.drawImage(sprite, points[i] - half, points[i + 1] - half, 2 * half, 2 * half);
       }
     });
+    const followed = this.couriers.get(this.followed);
+    if (followed) {
+      const [x, y, phase] = this.placeAt(followed, now);
+      context.strokeStyle = this.colors[phase];
+      context.lineWidth = 2.5;
+      context.beginPath();
+      context.arc(x, y, this.radius() + 8, 0, 2 * Math.PI);
+      context.stroke();
+    }
+  }
+
+  /** The courier that is drawn nearest to a point of the canvas, or undefined if there are no couriers. */
+  nearest(left, top) {
+    const now = performance.now() - this.offset - this.delay;
+    let [nearest, shortest] = [undefined, Infinity];
+    for (const [id, seen] of this.couriers) {
+      const [x, y] = this.placeAt(seen, now);
+      const distance = Math.hypot(x - left, y - top);
+      if (distance < shortest) [nearest, shortest] = [id, distance];
+    }
+    return nearest;
   }
 
   /** Where a courier was at a time, between the positions before and after it, and what it did. */

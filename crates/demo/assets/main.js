@@ -2,12 +2,14 @@
 
 import { City, PHASES, outline } from "./city.js";
 import { Groups, Nodes } from "./cards.js";
+import { Follow } from "./follow.js";
 import { Strip } from "./strip.js";
 import { ask, count, html, render } from "./ui.js";
 
 const element = (id) => document.getElementById(id);
 const city = new City(element("streets"), element("couriers"));
 const strip = new Strip(element("strip"));
+const follow = new Follow(city, element("follow"));
 const calm = matchMedia("(prefers-reduced-motion: reduce)");
 const dark = matchMedia("(prefers-color-scheme: dark)");
 /** Two a second make a minute. */
@@ -44,6 +46,7 @@ function listen() {
   });
   on("report", (report) => {
     page.report = report;
+    follow.stop();
     close();
     show();
   });

@@ -4,6 +4,7 @@
 //! The demo process serves the page, so that the page stays available when any node fails. One consumer and one task
 //! serve all browsers, and nothing is consumed while no browser is connected.
 
+mod follow;
 mod places;
 mod reader;
 mod streets;
@@ -19,6 +20,7 @@ use serde_json::json;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
+use self::follow::Follower;
 use self::places::CourierPositions;
 use self::streets::Streets;
 use self::viewers::{Viewer, Viewers};
@@ -33,6 +35,7 @@ const PAGE: &[(&str, &[u8])] = assets![
     "city.js",
     "strip.js",
     "cards.js",
+    "follow.js",
     "icon.svg",
 ];
 /// How many events a browser may fall behind before it is disconnected and must reconnect.
@@ -96,6 +99,8 @@ impl Map {
             is_watched,
         );
         tasks.spawn(viewers.run(arriving));
+        let (followers, following) = mpsc::channel(ORDERS_MAX);
+        tasks.spawn(follow::run(client.clone(), following, news.subscribe()));
         let speed = options.speed;
         tasks.spawn(reader::run(env.clone(), client, speed, reader, places));
         let host = options.map.rsplit_once(':').map_or("", |(host, _)| host);
@@ -105,7 +110,11 @@ impl Map {
             takes_any_host: |_| false,
         };
         let assets = Assets::new(PAGE).with("streets.json", streets.into_json());
-        let pages = Pages { arrivals, orders };
+        let pages = Pages {
+            arrivals,
+            followers,
+            orders,
+        };
         let server = Server::start(listener, pages, assets, guards, env);
         let map = Self {
             server,
@@ -138,6 +147,7 @@ impl Map {
 
 struct Pages {
     arrivals: mpsc::Sender<Viewer>,
+    followers: mpsc::Sender<Follower>,
     orders: mpsc::Sender<ControlRequest>,
 }
 
@@ -147,7 +157,12 @@ impl Handler for Pages {
         let action = match parts.as_slice() {
             [""] if request.is_read_only() => return Answer::Asset("index.html"),
             ["api", "events"] if request.is_read_only() => return self.events().await,
-            [""] | ["api", "events"] => return Document::not_allowed("GET, HEAD").into(),
+            ["api", "couriers", courier] if request.is_read_only() => {
+                return self.follow(courier).await;
+            }
+            [""] | ["api", "events"] | ["api", "couriers", _] => {
+                return Document::not_allowed("GET, HEAD").into();
+            }
             ["api", "nodes", node, "kill"] => match node.parse() {
                 Ok(node) => Action::Kill { node },
                 Err(_) => return not_found(),
@@ -180,6 +195,16 @@ impl Pages {
         // browser's event stream immediately.
         drop(self.arrivals.send(viewer).await);
         Answer::Events(events)
+    }
+
+    async fn follow(&self, courier: &str) -> Answer {
+        let Ok(courier) = courier.parse() else {
+            return not_found();
+        };
+        let (events, answer) = mpsc::channel(1);
+        // If the demo has ended, this send fails and drops `events`, which ends the stream.
+        drop(self.followers.send(Follower { courier, events }).await);
+        Answer::Events(answer)
     }
 
     async fn order(&self, action: Action) -> Result<(), ControlError> {

@@ -45,7 +45,12 @@ impl Position {
     /// The record's key.
     #[must_use]
     pub fn key(&self) -> String {
-        format!("courier-{}", self.courier)
+        Self::key_of(self.courier)
+    }
+
+    /// The key of a courier's records.
+    pub(crate) fn key_of(courier: u32) -> String {
+        format!("courier-{courier}")
     }
 
     /// The record's value.
