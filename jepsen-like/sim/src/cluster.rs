@@ -434,6 +434,9 @@ impl Server {
         config.seeds = (1..=self.nodes).map(seed).collect();
         // Purge a trimmed log within seconds, so that a replica that was down needs a snapshot.
         config.retention_check = Duration::from_millis(500);
+        // Write a key file after a few keys, so that files are merged within seconds.
+        config.key_map_bytes_max = 512;
+        config.indexing_delay = Duration::from_millis(40);
         config.journal = JournalConfig {
             partition_segment_bytes: 128 << 10,
             disk_reserve_bytes: 1 << 20,

@@ -67,6 +67,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "zombie-commit-accepted" "commits-lost-at-failover" "two-owners" "partition-unassigned"
         "live-offsets-dropped" "token-not-bumped" "generation-unchecked" "member-epoch-unchecked"
         "raft-group-reused" "leaving-replica-dropped"
+        "stale-get" "index-behind" "uncommitted-indexed" "cursor-ahead" "deletion-skipped"
         "nemesis-idle" "drain-skipped" "clock-not-monotone" "checker-skips" "oracle-blind"
     }
 });

@@ -26,7 +26,7 @@ use crate::verdict::Verdict;
 use crate::workload::{
     GROUP, GroupProtocol, KAFKA_GROUP, TOPIC, Topic, Workload, churn, client_host,
     compare_replicas, connect, contend, look_up, make_topics, probe, run_zombies, storm, trim,
-    witness, write_backlog,
+    use_table, witness, write_backlog,
 };
 
 const CLIENTS: u32 = 3;
@@ -219,11 +219,12 @@ fn start_other_clients(
     sim.client("others", async move {
         let env = || client_env("others", &rng, &links);
         let (director, prober, trimmer, zombie, asker) = (env(), env(), env(), env(), env());
-        let (rivals, writer, newcomer) = (env(), env(), env());
+        let (rivals, writer, newcomer, table_user) = (env(), env(), env(), env());
         tokio::join!(
             direct(&workload, &director, &servers),
             probe(&workload, &prober),
             trim(&workload, &trimmer),
+            use_table(&workload, &table_user),
             run_zombies(&workload, &zombie),
             look_up(&workload, &asker),
             contend(&workload, &rivals),

@@ -42,6 +42,10 @@ pub enum Progress {
     Commit(&'static str, u32),
     /// A member of a consumer group received an assignment.
     Assignment(&'static str),
+    /// A linearizable read returned a record of this partition of the table.
+    Get(u32),
+    /// A watch reported a record of this partition of the table.
+    Watch(u32),
 }
 
 impl fmt::Display for Progress {
@@ -52,6 +56,8 @@ impl fmt::Display for Progress {
             Self::Produce(topic, partition) => write!(f, "produce to {topic}/{partition}"),
             Self::Commit(group, partition) => write!(f, "commits of {group} to {partition}"),
             Self::Assignment(group) => write!(f, "assignments of {group}"),
+            Self::Get(partition) => write!(f, "reads of table/{partition}"),
+            Self::Watch(partition) => write!(f, "watches of table/{partition}"),
         }
     }
 }

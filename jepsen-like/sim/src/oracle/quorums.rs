@@ -12,7 +12,9 @@ use floe_model::{GroupName, NodeId, RaftGroupId, ReplicaId, TopicName};
 
 use crate::cluster::Server;
 use crate::signals::Progress;
-use crate::workload::{BACKLOG_TOPIC, GROUP, KAFKA_GROUP, TOPIC, TRIMMED_TOPIC, ZOMBIE_GROUP};
+use crate::workload::{
+    BACKLOG_TOPIC, GROUP, KAFKA_GROUP, TABLE_TOPIC, TOPIC, TRIMMED_TOPIC, ZOMBIE_GROUP,
+};
 
 /// The progress for which all nodes except `minority` hold the necessary quorums now.
 pub fn required_progress(servers: &[Server], minority: u32) -> Vec<Progress> {
@@ -48,6 +50,13 @@ pub fn required_progress(servers: &[Server], minority: u32) -> Vec<Progress> {
     required.extend(available.iter().copied().map(Progress::Leader));
     for topic in [TOPIC, BACKLOG_TOPIC, TRIMMED_TOPIC] {
         required.extend(available_partitions(topic).map(|index| Progress::Produce(topic, index)));
+    }
+    // The table has one writer, and a read can ask every partition, so its workload needs all partitions.
+    if available_partitions(TABLE_TOPIC).count() == partitions(&state, TABLE_TOPIC).len() {
+        for index in available_partitions(TABLE_TOPIC) {
+            let produce = Progress::Produce(TABLE_TOPIC, index);
+            required.extend([produce, Progress::Get(index), Progress::Watch(index)]);
+        }
     }
     for group in [GROUP, KAFKA_GROUP].into_iter().filter(has_coordinator) {
         required.extend(available_partitions(TOPIC).map(|index| Progress::Commit(group, index)));
