@@ -10,14 +10,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_env::{OpenMode, Vfs, VfsFile};
 use floe_model::LogIndex;
 use floe_record::Entry;
+use parking_lot::Mutex;
 
+use crate::crash_recovery::journal_scan::JournalFile;
 use crate::crash_recovery::replay::{Locator, RaftGroupReplay};
 use crate::crash_recovery::rescue;
 use crate::crash_recovery::segments::{RecoveryMode, recover_segments};
@@ -29,25 +31,31 @@ use crate::{Damage, LogKind, OpenError};
 
 /// Journal files opened to read single entries.
 pub(crate) struct SlotFiles<'a> {
-    pub(crate) vfs: &'a dyn Vfs,
-    pub(crate) paths: BTreeMap<u32, PathBuf>,
-    pub(crate) open: BTreeMap<u32, Arc<dyn VfsFile>>,
+    vfs: &'a dyn Vfs,
+    files: &'a [JournalFile],
+    open: Mutex<BTreeMap<u32, Arc<dyn VfsFile>>>,
 }
 
-impl SlotFiles<'_> {
-    pub(crate) fn read(&mut self, locator: &Locator) -> io::Result<Option<Entry>> {
-        let file = match self.open.get(&locator.slot) {
-            Some(file) => file.clone(),
-            None => {
-                let path = self
-                    .paths
-                    .get(&locator.slot)
-                    .ok_or(io::ErrorKind::NotFound)?;
-                let file = self.vfs.open(path, OpenMode::READ)?;
-                self.open.insert(locator.slot, file.clone());
-                file
-            }
-        };
+impl<'a> SlotFiles<'a> {
+    pub(crate) fn new(vfs: &'a dyn Vfs, files: &'a [JournalFile]) -> Self {
+        let open = Mutex::default();
+        Self { vfs, files, open }
+    }
+
+    fn file(&self, slot: u32) -> io::Result<Arc<dyn VfsFile>> {
+        let mut open = self.open.lock();
+        if let Some(file) = open.get(&slot) {
+            return Ok(file.clone());
+        }
+        let listed = self.files.iter().find(|file| file.slot == slot);
+        let path = &listed.ok_or(io::ErrorKind::NotFound)?.path;
+        let file = self.vfs.open(path, OpenMode::READ)?;
+        open.insert(slot, file.clone());
+        Ok(file)
+    }
+
+    pub(crate) fn read(&self, locator: &Locator) -> io::Result<Option<Entry>> {
+        let file = self.file(locator.slot)?;
         let mut bytes = vec![0; locator.len as usize];
         let read = file.read_at(&mut bytes, locator.position)?;
         bytes.truncate(read);
@@ -62,7 +70,7 @@ pub(crate) fn recover_group(
     vfs: &dyn Vfs,
     dir: &Path,
     replay: &RaftGroupReplay,
-    slots: &mut SlotFiles<'_>,
+    slots: &SlotFiles<'_>,
     mode: RecoveryMode,
 ) -> Result<LogState, OpenError> {
     let image = &replay.image;
@@ -125,7 +133,7 @@ fn refill_tail(
     vfs: &dyn Vfs,
     dir: &Path,
     replay: &RaftGroupReplay,
-    slots: &mut SlotFiles<'_>,
+    slots: &SlotFiles<'_>,
     accept_loss: bool,
 ) -> io::Result<()> {
     let rescued = match accept_loss {

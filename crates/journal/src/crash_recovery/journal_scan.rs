@@ -89,7 +89,8 @@ pub(crate) fn list_files(
             HeaderReading::Newer(version) => return Err(ListError::Newer(path, version)),
             HeaderReading::Unreadable if start.iter().all(|&byte| byte == 0) => None,
             HeaderReading::Unreadable => {
-                let whole = read_direct(vfs, &path).map_err(io)?;
+                let mut whole = AlignedBuffer::default();
+                read_direct(vfs, &path, &mut whole).map_err(io)?;
                 let found = header_from_bundles(whole.as_slice(), node_uuid, scan_from_seq);
                 found.map(|(header, bundle_end)| {
                     start = whole.as_slice()[..bundle_end].to_vec();
@@ -117,23 +118,31 @@ fn read_start(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
 
 /// Reads a whole journal file, with direct I/O if the file system supports it. The file was written
 /// with direct I/O, and reading it through the page cache is several times slower.
-pub(crate) fn read_direct(vfs: &dyn Vfs, path: &Path) -> io::Result<AlignedBuffer> {
+pub(crate) fn read_direct(
+    vfs: &dyn Vfs,
+    path: &Path,
+    buffer: &mut AlignedBuffer,
+) -> io::Result<()> {
     let direct = OpenMode {
         direct_sync: true,
         ..OpenMode::READ
     };
     let refused = |error: &io::Error| error.kind() == io::ErrorKind::InvalidInput;
-    match read_into_aligned(vfs, path, direct) {
+    match read_into_aligned(vfs, path, direct, buffer) {
         // Direct I/O can be rejected if the file was not prewritten and ends in a partial block.
-        Err(error) if refused(&error) => read_into_aligned(vfs, path, OpenMode::READ),
+        Err(error) if refused(&error) => read_into_aligned(vfs, path, OpenMode::READ, buffer),
         read => read,
     }
 }
 
-fn read_into_aligned(vfs: &dyn Vfs, path: &Path, mode: OpenMode) -> io::Result<AlignedBuffer> {
+fn read_into_aligned(
+    vfs: &dyn Vfs,
+    path: &Path,
+    mode: OpenMode,
+    buffer: &mut AlignedBuffer,
+) -> io::Result<()> {
     let file = vfs.open(path, mode)?;
     let len = usize::try_from(file.len_bytes()?).map_err(io::Error::other)?;
-    let mut buffer = AlignedBuffer::default();
     buffer.prepare(len);
     buffer.pad_to(len);
     let mut at = 0;
@@ -145,7 +154,7 @@ fn read_into_aligned(vfs: &dyn Vfs, path: &Path, mode: OpenMode) -> io::Result<A
         }
         at = end;
     }
-    Ok(buffer)
+    Ok(())
 }
 
 /// Reconstructs a torn or corrupt segment header from the segment's first valid bundle (a set of records written

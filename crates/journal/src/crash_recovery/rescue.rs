@@ -29,7 +29,7 @@ pub(crate) fn write(
     vfs: &dyn Vfs,
     dir: &Path,
     replay: &RaftGroupReplay,
-    slots: &mut SlotFiles<'_>,
+    slots: &SlotFiles<'_>,
 ) -> Result<(), OpenError> {
     if replay.entries.is_empty() {
         return Ok(());

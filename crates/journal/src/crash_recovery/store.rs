@@ -18,6 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use floe_env::{OpenMode, Vfs};
 use floe_model::{LogIndex, RaftGroupId};
+use parking_lot::Mutex;
 
 use crate::background::checkpoint_image::{CheckpointImage, ImageError};
 use crate::background::checkpointer::image_path;
@@ -100,27 +101,7 @@ pub(crate) fn recover(
         });
     }
     make_durable(vfs, dir, &journal)?;
-    let mut slots = SlotFiles {
-        vfs,
-        paths: journal
-            .files
-            .iter()
-            .map(|file| (file.slot, file.path.clone()))
-            .collect(),
-        open: BTreeMap::new(),
-    };
-    let mut groups = Vec::new();
-    for (id, replay) in std::mem::take(&mut journal.replay.groups) {
-        let path = group_dir(dir, id);
-        let state = recover_group(vfs, &path, &replay, &mut slots, mode)?;
-        groups.push(RecoveredRaftGroup {
-            id,
-            kind: replay.image.kind,
-            meta: replay.image.meta,
-            unsynced: unsynced_files(&state),
-            state,
-        });
-    }
+    let groups = recover_groups(vfs, dir, &mut journal, mode)?;
     let next_slot = journal
         .files
         .iter()
@@ -141,6 +122,38 @@ pub(crate) fn recover(
         generation: journal.generation,
         scan_from_seq: journal.scan_from_seq,
     })
+}
+
+/// Recovers all groups. Their segments may have bypassed the page cache, so several groups are read at a time.
+fn recover_groups(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    journal: &mut JournalReplay,
+    mode: RecoveryMode,
+) -> Result<Vec<RecoveredRaftGroup>, OpenError> {
+    let replays: Vec<_> = std::mem::take(&mut journal.replay.groups)
+        .into_iter()
+        .collect();
+    let slots = SlotFiles::new(vfs, &journal.files);
+    let states = Mutex::new(BTreeMap::new());
+    vfs.run_overlapped(replays.len(), &|nth| {
+        let (id, replay) = &replays[nth];
+        let state = recover_group(vfs, &group_dir(dir, *id), replay, &slots, mode);
+        states.lock().insert(nth, state);
+    });
+    let recovered = replays.into_iter().zip(states.into_inner().into_values());
+    recovered
+        .map(|((id, replay), state)| {
+            let state = state?;
+            Ok(RecoveredRaftGroup {
+                id,
+                kind: replay.image.kind,
+                meta: replay.image.meta,
+                unsynced: unsynced_files(&state),
+                state,
+            })
+        })
+        .collect()
 }
 
 /// Loads the last checkpoint and replays the journal on top of it. Does not change the contents of any file.
@@ -178,6 +191,8 @@ pub(crate) fn replay_journal(
     };
     let live = in_order(&files);
     let mut prev_crc = None;
+    // All segments share one buffer, because touching new memory takes longer than reading into it.
+    let mut bytes = AlignedBuffer::default();
     for (nth, (file, header)) in live.iter().enumerate() {
         if header.seg_seq > journal.end.next_seg_seq {
             journal.lose_segment();
@@ -186,8 +201,8 @@ pub(crate) fn replay_journal(
         let next = live.get(nth + 1).map(|(_, next)| next);
         let next = next.filter(|next| next.seg_seq == header.seg_seq + 1);
         let next_lsn = next.map(|next| next.first_lsn);
-        let bytes = read_segment(vfs, file, mode);
-        let bytes = bytes.map_err(|error| OpenError::io(&file.path, error))?;
+        let read = read_segment(vfs, file, mode, &mut bytes);
+        read.map_err(|error| OpenError::io(&file.path, error))?;
         prev_crc = journal.take_segment(bytes.as_slice(), file, header, next_lsn, prev_crc);
     }
     if journal.end.next_seg_seq <= u64::from(meta.journal_seq) {
@@ -249,10 +264,11 @@ fn read_segment(
     vfs: &dyn Vfs,
     file: &JournalFile,
     mode: RecoveryMode,
-) -> io::Result<AlignedBuffer> {
-    let mut bytes = read_direct(vfs, &file.path)?;
+    bytes: &mut AlignedBuffer,
+) -> io::Result<()> {
+    read_direct(vfs, &file.path, bytes)?;
     if mode == RecoveryMode::ReadOnly {
-        return Ok(bytes);
+        return Ok(());
     }
     let (opened, direct) = open_for_writing(vfs, &file.path)?;
     if !direct {
@@ -262,7 +278,7 @@ fn read_segment(
         bytes.bytes_from(0)[..file.start.len()].copy_from_slice(&file.start);
         keep(&*opened, bytes.as_slice())?;
     }
-    Ok(bytes)
+    Ok(())
 }
 
 /// Reads both checkpoint files, and returns the newest valid one (by generation number) with its raw bytes.

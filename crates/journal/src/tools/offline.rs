@@ -155,14 +155,9 @@ impl OfflineStore {
             return Ok(None);
         };
         let dir = group_dir(&self.dir, id);
-        let files = self.journal.files.iter();
-        let mut slots = SlotFiles {
-            vfs: &*self.vfs,
-            paths: files.map(|file| (file.slot, file.path.clone())).collect(),
-            open: std::collections::BTreeMap::new(),
-        };
+        let slots = SlotFiles::new(&*self.vfs, &self.journal.files);
         let io = |error| OpenError::io(&dir, error);
-        let state = recover_group(&*self.vfs, &dir, replay, &mut slots, RecoveryMode::ReadOnly)?;
+        let state = recover_group(&*self.vfs, &dir, replay, &slots, RecoveryMode::ReadOnly)?;
         let mut group = OfflineRaftGroup {
             id,
             kind: replay.image.kind,
