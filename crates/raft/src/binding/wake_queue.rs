@@ -136,8 +136,10 @@ mod tests {
         let (queued_before, finished) = queue_tasks(&queue).await;
         assert_eq!(finished.load(Ordering::Relaxed), 0);
         drop(running);
-        assert_eq!(queued_before.join_all().await.len(), TASKS);
         let (queued_after, _) = queue_tasks(&queue).await;
-        assert_eq!(queued_after.join_all().await.len(), TASKS);
+        for tasks in [queued_before, queued_after] {
+            let joined = tokio::time::timeout(std::time::Duration::from_secs(60), tasks.join_all());
+            assert_eq!(joined.await.map(|done| done.len()), Ok(TASKS));
+        }
     }
 }
