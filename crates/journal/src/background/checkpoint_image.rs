@@ -12,17 +12,18 @@
 //! bytes), then the groups, then the u64 ids of the deleted groups and of the lost groups, then
 //! crc32c u32 of all preceding bytes.
 //!
-//! A group: id u64 | kind u8 | flags u8 (1 vote, 2 growing, 4 state, 8 damaged) | reserved u16 |
+//! A group: id u64 | kind u8 | flags u8 (1 vote, 2 growing, 4 state, 8 damaged, 16 points) | reserved u16 |
 //! meta_len u32 | meta | [vote_len u32 | vote] | start position | synced position | applied u64 (index + 1) | [growing:
-//! first_index u64 | len_bytes u64 | max_timestamp_ms i64 | term_count u32 | {index u64, term
-//! u64}...] | [state: position | len u32 | bytes]. A position: has_id u8 | term u64 | index u64 |
-//! next_offset i64 | appended_at_ms i64.
+//! first_index u64 | len_bytes u64 | max_timestamp_ms i64 | term_count u32 | {index u64, term u64}... | [points, from
+//! format 7 on: count u32 | {base_offset i64, index u64, max_timestamp_ms i64, position u64}...]] | [state: position |
+//! len u32 | bytes]. A position: has_id u8 | term u64 | index u64 | next_offset i64 | appended_at_ms i64.
 
 use bytes::{Buf, BufMut as _, Bytes};
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId, Term};
 
 use crate::LogKind;
 use crate::log::position::LogPosition;
+use crate::segment::sparse_index::IndexPoint;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"FCKP");
 const VERSION: u16 = 1;
@@ -31,6 +32,7 @@ const FLAG_VOTE: u8 = 1;
 const FLAG_GROWING: u8 = 2;
 const FLAG_STATE: u8 = 4;
 const FLAG_DAMAGED: u8 = 8;
+const FLAG_POINTS: u8 = 16;
 
 /// The contents of one checkpoint image file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,6 +74,9 @@ pub(crate) struct GrowingImage {
     pub(crate) len_bytes: u64,
     pub(crate) max_timestamp_ms: i64,
     pub(crate) terms: Vec<(LogIndex, Term)>,
+    /// The last points of the segment's sparse index. They let a restart find the entries that it replays without
+    /// scanning the segment from its start.
+    pub(crate) last_points: Vec<IndexPoint>,
 }
 
 /// The reason why a file cannot be decoded as a checkpoint image (the file in which a checkpoint saves each Raft
@@ -154,11 +159,14 @@ impl RaftGroupImage {
         out.put_u64_le(self.id.0);
         out.put_u8(self.kind as u8);
         let flag = |set: bool, flag: u8| if set { flag } else { 0 };
+        let points = self.growing.as_ref().map(|growing| &growing.last_points);
+        let points = points.filter(|points| !points.is_empty());
         out.put_u8(
             flag(self.vote.is_some(), FLAG_VOTE)
                 | flag(self.growing.is_some(), FLAG_GROWING)
                 | flag(self.state.is_some(), FLAG_STATE)
-                | flag(self.damaged, FLAG_DAMAGED),
+                | flag(self.damaged, FLAG_DAMAGED)
+                | flag(points.is_some(), FLAG_POINTS),
         );
         out.put_u16_le(0);
         put_bytes(&self.meta, out);
@@ -176,6 +184,12 @@ impl RaftGroupImage {
             for (index, term) in &growing.terms {
                 out.put_u64_le(index.0);
                 out.put_u64_le(term.0);
+            }
+        }
+        if let Some(points) = points {
+            out.put_u32_le(u32::try_from(points.len()).unwrap_or(u32::MAX));
+            for point in points {
+                point.put(out);
             }
         }
         if let Some((position, state)) = &self.state {
@@ -204,7 +218,7 @@ impl RaftGroupImage {
             synced: read_position(fields)?,
             applied: fields.try_get_u64_le().ok()?,
             growing: if has(FLAG_GROWING) {
-                Some(GrowingImage::read(fields)?)
+                Some(GrowingImage::read(fields, has(FLAG_POINTS))?)
             } else {
                 None
             },
@@ -218,18 +232,24 @@ impl RaftGroupImage {
 }
 
 impl GrowingImage {
-    fn read(fields: &mut &[u8]) -> Option<Self> {
+    fn read(fields: &mut &[u8], has_points: bool) -> Option<Self> {
         let mut growing = Self {
             first_index: LogIndex(fields.try_get_u64_le().ok()?),
             len_bytes: fields.try_get_u64_le().ok()?,
             max_timestamp_ms: fields.try_get_i64_le().ok()?,
             terms: Vec::new(),
+            last_points: Vec::new(),
         };
         for _ in 0..fields.try_get_u32_le().ok()? {
             let index = LogIndex(fields.try_get_u64_le().ok()?);
             growing
                 .terms
                 .push((index, Term(fields.try_get_u64_le().ok()?)));
+        }
+        if has_points {
+            for _ in 0..fields.try_get_u32_le().ok()? {
+                growing.last_points.push(IndexPoint::read(fields)?);
+            }
         }
         Some(growing)
     }
@@ -295,6 +315,7 @@ mod tests {
                 len_bytes: 999,
                 max_timestamp_ms: 6,
                 terms: vec![(LogIndex(0), Term(2))],
+                last_points: Vec::new(),
             }),
             state: Some((position, Bytes::from_static(b"s"))),
             damaged: false,
@@ -326,6 +347,32 @@ mod tests {
                         0b000000000000000c00000000000000";
         assert_eq!(floe_model::to_hex(&bytes[..bytes.len() - 4]), expected);
         assert_eq!(CheckpointImage::decode(&bytes), Ok(image()));
+    }
+
+    #[test]
+    fn index_points_follow_the_terms_of_the_active_segment() {
+        let mut with_points = image();
+        let growing = with_points.groups[0]
+            .growing
+            .as_mut()
+            .expect("the sample has one");
+        growing.last_points.push(IndexPoint {
+            base_offset: Offset(1),
+            index: LogIndex(2),
+            max_timestamp_ms: 3,
+            position: 4,
+        });
+        let bytes = with_points.encode();
+        let terms = "0100000000000000000000000200000000000000";
+        let points = "01000000\
+                      0100000000000000020000000000000003000000000000000400000000000000";
+        let hex = floe_model::to_hex(&bytes);
+        assert!(
+            hex.contains("e80300000000000000170000"),
+            "the flag is set: {hex}"
+        );
+        assert!(hex.contains(&format!("{terms}{points}0102")), "{hex}");
+        assert_eq!(CheckpointImage::decode(&bytes), Ok(with_points));
     }
 
     #[test]

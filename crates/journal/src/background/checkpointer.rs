@@ -17,7 +17,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use floe_env::OpenMode;
+use floe_env::{OpenMode, VfsFile};
 use floe_model::RaftGroupId;
 
 use crate::background::checkpoint_image::{CheckpointImage, GrowingImage};
@@ -26,12 +26,15 @@ use crate::io_failure::IoFailure;
 use crate::log::core::RaftGroupCore;
 use crate::log::state::LogState;
 use crate::metrics::Counters;
+use crate::segment::format::{FileKind, file_name};
 use crate::shared::{Node, groups_dir};
 use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
 
 /// The number of groups that one step of a checkpoint syncs while unwritten entries pile up. One sync after the other
 /// would limit a node with many partitions to one small chunk for each round trip to the disk.
 const GROUPS_PER_STEP_BACKLOG: usize = 64;
+/// The kernel evicts only whole folios (groups of pages), which have at most this size.
+const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
 /// Files of one group that were written since their last sync.
 struct UnsyncedFiles {
@@ -243,12 +246,17 @@ impl Checkpointer {
             }
             free_up_to = Some(seg_seq);
         }
+        let level = node.meta.now().level;
         let image = CheckpointImage {
             generation: self.generation + 1,
             scan_from_seq: free_up_to.map_or(self.scan_from_seq, |seq| seq + 1),
             groups: live
                 .iter()
-                .map(|group| group.lock().image(group.id, group.kind, group.meta.clone()))
+                .map(|group| {
+                    group
+                        .lock()
+                        .image(group.id, group.kind, group.meta.clone(), level)
+                })
                 .collect(),
             deleted,
             lost,
@@ -319,7 +327,7 @@ pub(crate) fn image_path(dir: &Path, generation: u64) -> PathBuf {
 /// installation makes it uncertain up to which log position the files are synced.
 fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
     let group = &dirty.group;
-    let (written, growing, resets, is_cached) = {
+    let (written, growing, resets, is_cached, synced_before) = {
         let state = group.lock();
         if state.deleted {
             return Ok(true);
@@ -332,6 +340,7 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
             growing_image(&state),
             state.resets,
             state.cache_use.is_worthwhile(node),
+            state.synced_growing.clone(),
         )
     };
     let dir = node.group_dir(group.id);
@@ -347,9 +356,10 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
             .map_err(|error| IoFailure::sync(&path, error))?;
         Counters::add(&node.counters.checkpoint_syncs, 1);
         if !is_cached {
-            // The last block stays, because the next write completes it.
-            let len_bytes = file.len_bytes().unwrap_or(0);
-            file.evict_from_cache(0..len_bytes - len_bytes % JOURNAL_BLOCK_BYTES as u64);
+            let is_this_file =
+                |before: &&GrowingImage| *name == file_name(before.first_index, FileKind::Log);
+            let before = synced_before.as_ref().filter(is_this_file);
+            evict_new_part(&*file, before.map_or(0, |before| before.len_bytes));
         }
     }
     if dirty.new_names {
@@ -371,6 +381,14 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
     Ok(true)
 }
 
+/// Evicts what was written to `file` since it had `old_bytes`. The older part may have been cached for consumers.
+fn evict_new_part(file: &dyn VfsFile, old_bytes: u64) {
+    let len_bytes = file.len_bytes().unwrap_or(0);
+    // The last block stays, because the next write completes it.
+    let end = len_bytes - len_bytes % JOURNAL_BLOCK_BYTES as u64;
+    file.evict_from_cache(old_bytes - old_bytes % FOLIO_BYTES_MAX..end);
+}
+
 fn growing_image(state: &LogState) -> Option<GrowingImage> {
     let last = state.segments.list.last().filter(|last| !last.sealed)?;
     let first_index = last.first.next_index();
@@ -379,5 +397,6 @@ fn growing_image(state: &LogState) -> Option<GrowingImage> {
         len_bytes: last.len_bytes,
         max_timestamp_ms: last.max_timestamp_ms,
         terms: state.terms.between(first_index, last.end.next_index()),
+        last_points: Vec::new(),
     })
 }

@@ -183,8 +183,9 @@ impl Recovery<'_> {
         if let Some(growing) = growing {
             meta.end = self.image.synced;
             meta.len_bytes = growing.len_bytes;
-            meta.index = Some(SparseIndex::with_gap(
+            meta.index = Some(SparseIndex::from_last_points(
                 SEGMENT_HEADER_BYTES..growing.len_bytes,
+                &growing.last_points,
             ));
             meta.max_timestamp_ms = growing.max_timestamp_ms;
             self.push_terms(&growing.terms);

@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use floe_model::{LeaderEpoch, LogId, LogIndex, Offset, RaftGroupId};
+use floe_model::{LeaderEpoch, Level, LogId, LogIndex, Offset, RaftGroupId};
 use floe_record::{Entry, EntryKind};
 
 use crate::background::checkpoint_image::{GrowingImage, RaftGroupImage};
@@ -360,7 +360,13 @@ impl LogState {
 
     /// Returns the data that a checkpoint saves for this Raft group. The vote and the state machine snapshot may be
     /// newer than what is durable in the journal, but the log start is always the durable one.
-    pub(crate) fn image(&self, id: RaftGroupId, kind: LogKind, meta: Bytes) -> RaftGroupImage {
+    pub(crate) fn image(
+        &self,
+        id: RaftGroupId,
+        kind: LogKind,
+        meta: Bytes,
+        level: Level,
+    ) -> RaftGroupImage {
         let floor = self.applied_floor();
         let recent = self.recent_state.as_ref();
         RaftGroupImage {
@@ -371,10 +377,23 @@ impl LogState {
             start: self.durable_start,
             synced: self.synced,
             applied: next_index(floor).0,
-            growing: self.synced_growing.clone(),
+            growing: self.growing_image(level),
             state: recent.filter(|(position, _)| position.id <= floor).cloned(),
             damaged: self.damage.is_some(),
         }
+    }
+
+    /// Describes the synced part of the active segment for a data directory of `level`.
+    fn growing_image(&self, level: Level) -> Option<GrowingImage> {
+        let mut growing = self.synced_growing.clone()?;
+        let segment = self.segments.by_index(growing.first_index);
+        let index = segment.and_then(|segment| segment.index.as_ref());
+        if let Some(index) = index.filter(|_| level >= Level::TABLES) {
+            // A restart replays from the most recent snapshot of the state machine, which lies within this span.
+            let points = index.last_points(growing.len_bytes, STATE_EVERY_BYTES);
+            growing.last_points = points.to_vec();
+        }
+        Some(growing)
     }
 
     /// Whether journal segment `seg_seq` holds the only durable copy of any of this group's data.

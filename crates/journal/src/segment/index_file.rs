@@ -59,10 +59,7 @@ pub(crate) fn encode(group: RaftGroupId, summary: &SegmentSummary, index: &Spars
     out.put_u32_le(crc32c::crc32c(&out));
     let points_at = out.len();
     for point in points {
-        out.put_i64_le(point.base_offset.0);
-        out.put_u64_le(point.index.0);
-        out.put_i64_le(point.max_timestamp_ms);
-        out.put_u64_le(point.position);
+        point.put(&mut out);
     }
     out.put_u32_le(crc32c::crc32c(&out[points_at..]));
     out
@@ -122,13 +119,8 @@ pub(crate) fn decode_points(group: RaftGroupId, bytes: &[u8]) -> Option<SparseIn
     }
     let points = points
         .chunks_exact(POINT_BYTES)
-        .map(|mut point| IndexPoint {
-            base_offset: Offset(point.get_i64_le()),
-            index: LogIndex(point.get_u64_le()),
-            max_timestamp_ms: point.get_i64_le(),
-            position: point.get_u64_le(),
-        });
-    SparseIndex::from_points(points.collect())
+        .map(|mut point| IndexPoint::read(&mut point));
+    SparseIndex::from_points(points.collect::<Option<_>>()?)
 }
 
 #[cfg(test)]

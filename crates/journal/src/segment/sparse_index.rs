@@ -1,8 +1,8 @@
 //! A sparse index that maps log indexes, offsets and timestamps to positions in a partition
 //! segment. It has one point per 64 KiB of entries.
 //!
-//! Crash recovery scans only the unsynced part of a growing segment, so after a restart the older
-//! part has no points. That range is the *gap*. Reads that pass through the gap fill it from the
+//! Crash recovery scans only the unsynced part of a growing segment, and the checkpoint saves only the last points, so
+//! after a restart the older part has no points. That range is the *gap*. Reads that pass through the gap fill it from the
 //! front, so each byte is scanned unnecessarily at most once.
 //!
 //! Invariants:
@@ -13,6 +13,7 @@
 
 use std::ops::Range;
 
+use bytes::{Buf as _, BufMut as _};
 use floe_model::{LogIndex, Offset};
 use floe_record::Entry;
 
@@ -26,6 +27,26 @@ pub(crate) struct IndexPoint {
     pub(crate) index: LogIndex,
     pub(crate) max_timestamp_ms: i64,
     pub(crate) position: u64,
+}
+
+impl IndexPoint {
+    /// Appends the point as index files and checkpoint images store it.
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_i64_le(self.base_offset.0);
+        out.put_u64_le(self.index.0);
+        out.put_i64_le(self.max_timestamp_ms);
+        out.put_u64_le(self.position);
+    }
+
+    /// Reads what [`put`](Self::put) wrote.
+    pub(crate) fn read(fields: &mut &[u8]) -> Option<Self> {
+        Some(Self {
+            base_offset: Offset(fields.try_get_i64_le().ok()?),
+            index: LogIndex(fields.try_get_u64_le().ok()?),
+            max_timestamp_ms: fields.try_get_i64_le().ok()?,
+            position: fields.try_get_u64_le().ok()?,
+        })
+    }
 }
 
 /// The points of one segment.
@@ -53,6 +74,25 @@ impl SparseIndex {
                 max_timestamp_ms: i64::MIN,
             }),
         }
+    }
+
+    /// Creates the sparse index of the byte range `bytes` from its last points. The gap ends at the first of them.
+    pub(crate) fn from_last_points(bytes: Range<u64>, points: &[IndexPoint]) -> Self {
+        let gap_end = points.first().map_or(bytes.end, |point| point.position);
+        Self {
+            points: points.to_vec(),
+            ..Self::with_gap(bytes.start..gap_end)
+        }
+    }
+
+    /// Returns the last points that lie after the gap and before byte `end`, which cover at least `span_bytes` if
+    /// there are enough.
+    pub(crate) fn last_points(&self, end: u64, span_bytes: u64) -> &[IndexPoint] {
+        let before = |limit: u64| self.points.partition_point(|point| point.position < limit);
+        let covering = before(end.saturating_sub(span_bytes)).saturating_sub(1);
+        let after_gap = self.gap.as_ref().map_or(0, |gap| before(gap.bytes.end));
+        let points = self.points.get(covering.max(after_gap)..before(end));
+        points.unwrap_or_default()
     }
 
     /// Where points are missing.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use floe_env::{CrashPlan, Env, OpenMode, SimVfs, Vfs};
 use floe_journal::{Journal, JournalConfig, LogKind, RaftGroupLog, StoreError};
-use floe_model::{LogIndex, NodeId, Offset};
+use floe_model::{Level, LogIndex, NodeId, Offset};
 use floe_record::{Entry, EntryBody};
 
 use crate::{GROUP, append, applied, config, create, disk, entry, id, life, open, until};
@@ -200,6 +200,31 @@ fn reads_of_the_older_part_of_a_growing_segment_are_short_after_a_restart() {
             assert!(bytes <= FEW_BYTES, "{bytes} bytes read for {index}");
         }
     });
+}
+
+#[test]
+fn the_end_of_an_active_segment_is_found_without_a_scan_after_each_restart() {
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let (journal, _log) = open_large(env).await;
+        journal.seal(Level::TABLES).await.unwrap();
+        journal.shutdown().await.unwrap();
+    });
+    large_growing_segment(&vfs);
+    for _restart in 0..2 {
+        life(&vfs, async |env| {
+            let (journal, log) = open_large(env).await;
+            for index in [LARGE - 1, LARGE - 140] {
+                let bytes = read_each_way(&vfs, &log, index).await;
+                assert!(bytes <= FEW_BYTES, "{bytes} bytes read for {index}");
+            }
+            // The reads check that the points before the saved ones are found as well.
+            for index in [30, 1, 45] {
+                read_each_way(&vfs, &log, index).await;
+            }
+            journal.shutdown().await.unwrap();
+        });
+    }
 }
 
 #[test]

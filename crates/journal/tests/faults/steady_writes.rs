@@ -79,7 +79,10 @@ fn only_a_leader_keeps_its_segments_in_the_page_cache() {
                 true => assert!(cached_bytes > 4_000_000, "{cached_bytes}"),
                 false => assert!(cached_bytes < 400_000, "{cached_bytes}"),
             }
-            assert_eq!(cache.evictions.load(Ordering::Relaxed) == 0, is_leader);
+            let last_evicted = cache.evicted.lock().pop();
+            assert_eq!(last_evicted.is_none(), is_leader);
+            let spares_older_part = last_evicted.is_none_or(|range| range.start > 0);
+            assert!(spares_older_part);
         });
     }
 }

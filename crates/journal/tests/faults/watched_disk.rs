@@ -20,7 +20,8 @@ pub(crate) struct Cache {
     pub(crate) segment_writes: AtomicU64,
     /// The bytes of partition segments that were written through the page cache.
     pub(crate) cached_segment_bytes: AtomicU64,
-    pub(crate) evictions: AtomicU64,
+    /// The ranges of bytes that were evicted.
+    pub(crate) evicted: Mutex<Vec<Range<u64>>>,
     /// The largest number of operations that were allowed to overlap.
     pub(crate) most_overlapped: AtomicUsize,
     /// The ranges of bytes that were read ahead.
@@ -154,7 +155,7 @@ impl VfsFile for WatchedFile {
         self.cache.read_ahead.lock().push(range);
     }
 
-    fn evict_from_cache(&self, _range: Range<u64>) {
-        self.cache.evictions.fetch_add(1, Ordering::Relaxed);
+    fn evict_from_cache(&self, range: Range<u64>) {
+        self.cache.evicted.lock().push(range);
     }
 }
