@@ -10,6 +10,7 @@ use std::sync::Arc;
 use floe_model::{LogIndex, Offset};
 use floe_record::StampedBatch;
 
+use crate::compacted::cleaner::size_bytes;
 use crate::compacted::segment_file::{BLOCK_BYTES, FileError, SegmentFile};
 use crate::compacted::store::SegmentSet;
 use crate::log::core::RaftGroupCore;
@@ -28,21 +29,17 @@ impl RaftGroupCore {
         upto: Offset,
     ) -> Result<Vec<StampedBatch>, ReadError> {
         let mut batches = self.fetch_one_segment(from, max_bytes, upto).await?;
-        // The last batch of a segment may have no record left at or after `from`. Some clients advance their position
-        // only by records and would fetch that batch forever, so add what follows it.
-        if let [only] = &batches[..]
-            && only.header().record_count.unsigned_abs() < only.offset_count()
-            && let Some(left_bytes @ 1..) = max_bytes.checked_sub(only.size_bytes())
+        // The last batches of a segment may have no record left at or after `from`. Some clients advance their position
+        // only by records and would fetch those batches forever, so add what follows them.
+        while !batches.iter().any(|batch| has_record_from(batch, from))
+            && let Some(next) = batches.last().map(StampedBatch::next_offset)
+            && let Some(left_bytes @ 1..) = max_bytes.checked_sub(size_bytes(&batches) as usize)
         {
-            let more = self
-                .fetch_one_segment(only.next_offset(), left_bytes, upto)
-                .await?;
-            if more
-                .first()
-                .is_some_and(|next| next.size_bytes() <= left_bytes)
-            {
-                batches.extend(more);
+            let more = self.fetch_one_segment(next, left_bytes, upto).await?;
+            if more.first().is_none_or(|one| one.size_bytes() > left_bytes) {
+                break;
             }
+            batches.extend(more);
         }
         Ok(batches)
     }
@@ -206,6 +203,12 @@ impl RaftGroupCore {
     pub(crate) fn compacted_bytes(&self) -> u64 {
         self.stored_set().map_or(0, |set| set.size_bytes())
     }
+}
+
+/// Whether the header of `batch` proves that it has a record at or after offset `from`.
+fn has_record_from(batch: &StampedBatch, from: Offset) -> bool {
+    let below = (from.0 - batch.base_offset().0).max(0);
+    i64::from(batch.header().record_count) > below
 }
 
 /// Describes the part of a segment from offset `from` on. Its size is an estimate, and its largest timestamp is an
