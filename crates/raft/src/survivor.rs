@@ -7,14 +7,15 @@
 //! Invariants:
 //! - Only the logs of a stopped node are changed, and each change is durable before the node
 //!   starts.
-//! - Every entry in a log is kept, committed or not, because the only member commits all of them.
+//! - Every entry in a log is kept, committed or not, because the only member commits all of them. The
+//!   exception is a log that compacted segments cover entirely.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
 use floe_journal::{Journal, LogKind, RaftGroupLog, StoreError};
-use floe_model::{LogId, LogIndex, RaftGroupId, ReplicaId, Term};
+use floe_model::{LogId, LogIndex, Offset, RaftGroupId, ReplicaId, Term};
 use floe_record::EntryBody;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
@@ -65,6 +66,14 @@ pub async fn create_empty(
     created.map_err(io::Error::other)
 }
 
+/// The offset after the last record on this disk. A replica that was catching up may have received compacted segments
+/// that reach beyond the end of its log.
+#[must_use]
+pub fn end_offset(log: &RaftGroupLog) -> Offset {
+    log.next_offset()
+        .max(log.compacted_end().unwrap_or_default())
+}
+
 /// Makes the replica on this disk the only member of its group. `known` is the group's newest term
 /// according to another source, such as the metadata.
 ///
@@ -75,10 +84,6 @@ pub async fn make_only_member(
     log: &RaftGroupLog,
     known: Term,
 ) -> io::Result<()> {
-    if log.compacted_end() > Some(log.next_offset()) {
-        // The replica had received the leader's compacted segments, but not yet the entries up to their end.
-        log.salvage_compacted().await.map_err(io::Error::other)?;
-    }
     let (id, membership) = take_over(journal, log, known).await?;
     let entry = LogEntry::new(to_raft(id), EntryPayload::Membership(membership)).into_entry()?;
     let (done, appended) = oneshot::channel();
@@ -88,8 +93,8 @@ pub async fn make_only_member(
     written.map(drop).map_err(io::Error::other)
 }
 
-/// Like [`make_only_member`], but for the metadata group or an offsets partition. In addition, atomically replaces the
-/// whole log with a snapshot of `machine`.
+/// Like [`make_only_member`], but also atomically replaces the whole log with a snapshot of `machine`. The new log
+/// starts at [`end_offset`].
 ///
 /// # Errors
 /// The log cannot be read or written.
@@ -100,7 +105,7 @@ pub async fn make_only_member_with_state(
     machine: Bytes,
 ) -> io::Result<()> {
     let (id, membership) = take_over(journal, log, known).await?;
-    let next_offset = log.next_offset();
+    let next_offset = end_offset(log);
     let state = layout::encode_state(&RaftGroupState {
         membership: StoredMembership::new(Some(to_raft(id)), membership),
         next_offset,

@@ -8,6 +8,7 @@
 //! - Afterwards no id, epoch, generation or committed offset refers to lost data (ADR 43).
 //! - The metadata is written last. Until then the node cannot serve, and an interrupted run can be repeated.
 
+mod compacted;
 mod offsets;
 
 use std::collections::BTreeMap;
@@ -131,7 +132,8 @@ async fn survive_in(
     state.skip_lost_ids();
     let fenced = stored.values().flat_map(OffsetsState::generations);
     state.evict_all_members(&fenced.map(|(name, at)| (name.clone(), at)).collect());
-    let end_of = |group| readable(journal, group).map_or(Offset::ZERO, |log| log.next_offset());
+    let end_of =
+        |group| readable(journal, group).map_or(Offset::ZERO, |log| survivor::end_offset(&log));
     for (&group, stored) in &mut stored {
         let reset = offsets::reconcile(stored, &state, end_of, now_ms);
         let reset = reset.map_err(io::Error::other).map_err(in_group(group))?;
@@ -142,7 +144,7 @@ async fn survive_in(
     }
     let groups: Vec<_> = state.replica_sets().map(|set| set.raft_group).collect();
     for group in groups {
-        let taken = take_over(journal, &mut state, group, stored.get(&group)).await;
+        let taken = take_over(journal, &metadata, &mut state, group, stored.get(&group)).await;
         taken.map_err(in_group(group))?;
     }
     let snapshot = state.snapshot().into();
@@ -178,7 +180,7 @@ fn inventory(journal: &Journal, state: &State) -> Survival {
             Some(log) => survival.kept.push(KeptPartition {
                 topic,
                 partition,
-                end: log.next_offset(),
+                end: survivor::end_offset(&log),
                 last_appended_at_ms: log
                     .segments()
                     .last()
@@ -194,6 +196,7 @@ fn inventory(journal: &Journal, state: &State) -> Survival {
 /// has no log for that group, the replica starts with an empty log.
 async fn take_over(
     journal: &Journal,
+    metadata: &MetadataWatch,
     state: &mut State,
     group: RaftGroupId,
     offsets: Option<&OffsetsState>,
@@ -207,7 +210,11 @@ async fn take_over(
         None => survivor::create_empty(journal, group, kind, replica).await?,
     };
     let known = newest_term(state, group);
-    match offsets.map(|offsets| offsets.snapshot().into()) {
+    let snapshot = match offsets {
+        Some(offsets) => Some(offsets.snapshot().into()),
+        None => compacted::state_beyond_log(&log, metadata).await?,
+    };
+    match snapshot {
         Some(snapshot) => {
             survivor::make_only_member_with_state(journal, &log, known, snapshot).await
         }
