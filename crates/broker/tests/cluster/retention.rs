@@ -73,8 +73,18 @@ pub(crate) fn replicas(cluster: &Cluster) -> Vec<PartitionStatus> {
     statuses.collect()
 }
 
+/// Waits until every running node has opened its replica. A topic is created and written to once a majority has.
+async fn all_open(cluster: &Cluster) {
+    eventually("a replica on every node", || async {
+        let is_open = |broker: &Broker| !broker.status().partitions.is_empty();
+        cluster.brokers().iter().all(is_open)
+    })
+    .await;
+}
+
 /// Waits until all replicas begin at one offset beyond `after` and are smaller than `bytes`.
 async fn trimmed(cluster: &Cluster, after: Offset, bytes: u64) -> Offset {
+    all_open(cluster).await;
     eventually("a trim on all replicas", || async {
         let found = replicas(cluster);
         let start = found[0].log_start_offset;
@@ -144,6 +154,7 @@ async fn what_is_too_old_goes_and_the_segment_of_a_young_record_stays() {
     fill(&cluster, key, 4).await;
     let newest = batch_of(now_ms(), &["newest"], None);
     cluster.produce(key, &newest).await;
+    all_open(&cluster).await;
     assert!(
         replicas(&cluster)
             .iter()
@@ -173,6 +184,7 @@ async fn a_topic_that_nobody_writes_to_any_more_is_emptied_on_all_replicas() {
     let key = key_of(&topic, 0);
     let visits = batch_of(now_ms(), &["Ada", "Grace", "Barbara"], None);
     cluster.produce(key, &visits).await;
+    all_open(&cluster).await;
     let group = replicas(&cluster)[0].raft_group;
     let is_named = |file: &PathBuf| {
         // One that is dropped right now names nobody.
