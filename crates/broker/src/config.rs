@@ -196,7 +196,7 @@ impl NodeConfig {
             classic_groups: floe_group::classic::Limits::default(),
             consumer_groups: floe_group::consumer::Limits::default(),
             retention_check: Duration::from_secs(30),
-            compaction_bytes_per_s: 50 << 20,
+            compaction_bytes_per_s: 16 << 20,
             compaction_memory_bytes: 64 << 20,
             offsets_retention: Duration::from_secs(7 * 86_400),
             produce_bytes_max: 64 << 20,

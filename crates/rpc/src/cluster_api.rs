@@ -73,6 +73,12 @@ pub enum ClusterRequest {
         /// The Raft groups. Those that the receiver does not lead are left out of the reply.
         groups: Vec<RaftGroupId>,
     },
+    /// Asks whether the receiver's log cleaner keeps up with the producers of a partition. The receiver must support
+    /// feature level 7.
+    CleanerState {
+        /// The partition's Raft group.
+        group: RaftGroupId,
+    },
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -119,6 +125,19 @@ pub enum ClusterReply {
     Replicas(StoredReplicas),
     /// To `LogPositions`.
     LogPositions(Vec<LogPosition>),
+    /// To `CleanerState`.
+    CleanerState(CleanerState),
+}
+
+/// What a node's log cleaner is doing with one partition, from the least to the most urgent state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum CleanerState {
+    /// It is not cleaning the partition.
+    Idle,
+    /// It is cleaning the partition, and keeps up with the producers.
+    KeepingUp,
+    /// It is cleaning the partition at full speed, and the producers are faster.
+    Behind,
 }
 
 /// The position of a Raft group's log, according to its leader.

@@ -30,8 +30,8 @@ pub use client_connection::{
     ClientCalls, ClientConnection, connect_client, connect_client_as, connect_client_at,
 };
 pub use cluster_api::{
-    ClusterReply, ClusterRequest, Founder, FoundingRecord, LogPosition, MetadataGroup,
-    MetadataReplica, SeedState, StopVerdict, StoredReplicas,
+    CleanerState, ClusterReply, ClusterRequest, Founder, FoundingRecord, LogPosition,
+    MetadataGroup, MetadataReplica, SeedState, StopVerdict, StoredReplicas,
 };
 pub use entry_form::WireEntry;
 pub use limits::{LinkLimits, ServerLimits};

@@ -3,23 +3,27 @@
 //! Invariants:
 //! - A partition is queued at most once, and partitions take turns pass by pass.
 //! - A failed pass affects only its own partition, and is tried again after a pause.
-//! - The rate limit never lets the cleaner fall behind the producers of the partition that it is cleaning.
+//! - The rate limit is lifted before the cleaner reports that it is behind the producers of a partition.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use floe_journal::{CleanerRequest, CleanerStep, CompactionError, RaftGroupLog};
+use floe_journal::{CleanerRequest, CleanerStep, CompactionError, RaftGroupLog, ReadError};
 use floe_model::RaftGroupId;
+use floe_rpc::CleanerState;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::retry_pause;
 use crate::core::Core;
 
 /// A byte that is read counts this many times less against the rate limit than a byte that is written and synced.
 const READS_PER_WRITE: u64 = 4;
-/// For each byte that producers add to the partition during a pass, the cleaner may do this much unthrottled work.
-const CREDIT_PER_NEW_BYTE: u64 = 8;
+/// The cleaner keeps up if it reads this many bytes for each byte that producers add. At the default dirty ratio, a
+/// pass reads three to four times the live records, so the partition grows by at most half of them in the meantime.
+const READS_PER_NEW_BYTE: u64 = 8;
+/// How many bytes producers may add beyond their share before the cleaner is behind.
+const BURST_BYTES: u64 = 16 << 20;
 
 /// The partitions that wait for the cleaner.
 #[derive(Default)]
@@ -31,66 +35,87 @@ pub(super) struct CleanerQueue {
 #[derive(Default)]
 struct Waiting {
     order: VecDeque<RaftGroupId>,
-    requests: BTreeMap<RaftGroupId, CleanerRequest>,
+    jobs: BTreeMap<RaftGroupId, Job>,
+}
+
+#[derive(Clone, Copy)]
+struct Job {
+    request: CleanerRequest,
+    /// The log's counter of applied bytes when the pass became due.
+    applied_bytes: u64,
 }
 
 impl CleanerQueue {
     /// Queues a pass. If the partition is queued already, it keeps its place and gets the new request.
-    pub(super) fn push(&self, group: RaftGroupId, request: CleanerRequest) {
+    pub(super) fn push(&self, log: &RaftGroupLog, request: CleanerRequest) {
+        let (group, now_bytes) = (log.id(), log.applied_bytes());
         let mut waiting = self.waiting.lock();
-        if waiting.requests.insert(group, request).is_none() {
+        let same = waiting
+            .jobs
+            .get(&group)
+            .filter(|job| job.request.before == request.before);
+        let job = Job {
+            request,
+            applied_bytes: same.map_or(now_bytes, |job| job.applied_bytes),
+        };
+        if waiting.jobs.insert(group, job).is_none() {
             waiting.order.push_back(group);
         }
         self.pushed.notify_one();
     }
 
-    fn pop(&self) -> Option<(RaftGroupId, CleanerRequest)> {
+    fn pop(&self) -> Option<(RaftGroupId, Job)> {
         let mut waiting = self.waiting.lock();
         let group = waiting.order.pop_front()?;
-        waiting.requests.remove_entry(&group)
+        waiting.jobs.remove_entry(&group)
     }
 }
 
-/// Runs until the future is dropped.
-pub(super) async fn run(core: &Core, queue: &CleanerQueue) {
+/// Runs until the future is dropped. Sends each partition that this node leads to `begun` when its pass begins.
+pub(super) async fn run(
+    core: &Core,
+    queue: &CleanerQueue,
+    begun: watch::Sender<Option<RaftGroupId>>,
+) {
     let mut retry_at = BTreeMap::new();
     loop {
-        let Some((group, request)) = queue.pop() else {
+        let Some((group, job)) = queue.pop() else {
             queue.pushed.notified().await;
             continue;
         };
         retry_at.retain(|_, at| *at > core.env.clock.now());
         // The scheduler queues a partition again for as long as it needs cleaning.
         let partition = core.partitions.by_group(group);
-        let Some(partition) = partition.filter(|_| !retry_at.contains_key(&group)) else {
+        let Some(partition) = partition
+            .filter(|one| !retry_at.contains_key(&group) && one.log().needs_cleaning(&job.request))
+        else {
             continue;
         };
-        match clean(core, partition.log(), request).await {
-            Ok(()) => {}
-            Err(CompactionError::Superseded) => {
-                retry_at.insert(group, core.env.clock.now() + retry_pause(core));
-            }
-            Err(error) => {
-                let (topic, index) = (&partition.topic, partition.key.partition);
-                tracing::warn!(%topic, partition = %index, %error, "compaction failed and will be retried");
-                core.metrics.compaction_errors.inc();
-                retry_at.insert(group, core.env.clock.now() + retry_pause(core));
-            }
+        core.cleaner.report(group, CleanerState::KeepingUp);
+        if partition.check_elected().is_ok() {
+            begun.send_replace(Some(group));
+        }
+        let cleaned = clean(core, partition.log(), job).await;
+        core.cleaner.report(group, CleanerState::Idle);
+        let Err(error) = cleaned else { continue };
+        retry_at.insert(group, core.env.clock.now() + retry_pause(core));
+        // Retention or a snapshot has removed what the pass was about to read or replace.
+        let is_overtaken = matches!(
+            error,
+            CompactionError::Superseded | CompactionError::Read(ReadError::OffsetOutOfRange { .. })
+        );
+        if !is_overtaken {
+            let (topic, index) = (&partition.topic, partition.key.partition);
+            tracing::warn!(%topic, partition = %index, %error, "compaction failed and will be retried");
+            core.metrics.compaction_errors.inc();
         }
     }
 }
 
-async fn clean(
-    core: &Core,
-    log: &RaftGroupLog,
-    request: CleanerRequest,
-) -> Result<(), CompactionError> {
-    let mut pass = log.clean(request);
-    let mut throttle = Throttle::new(core.config.compaction_bytes_per_s, log.size_bytes());
-    loop {
-        let Some(step) = Box::pin(pass.step(core.clock.wall_ms())).await? else {
-            return Ok(());
-        };
+async fn clean(core: &Core, log: &RaftGroupLog, job: Job) -> Result<(), CompactionError> {
+    let mut pass = log.clean(job.request);
+    let (mut progress, mut has_checkpoint) = (Progress::default(), false);
+    while let Some(step) = Box::pin(pass.step(core.clock.wall_ms())).await? {
         core.metrics.compaction_read_bytes.inc_by(step.read_bytes);
         core.metrics
             .compaction_written_bytes
@@ -98,42 +123,56 @@ async fn clean(
         if step.has_committed {
             core.due.watch_compaction(log.id());
         }
-        let pause = throttle.pause_after(step, log.size_bytes());
-        if !pause.is_zero() {
-            tokio::time::sleep(pause).await;
+        progress.read_bytes += step.read_bytes;
+        progress.grown_bytes = log.applied_bytes().saturating_sub(job.applied_bytes);
+        core.cleaner.report(log.id(), progress.state());
+        pass.set_hurried(progress.is_urgent());
+        if progress.is_urgent() && !std::mem::replace(&mut has_checkpoint, true) {
+            // Only synced segments can be purged. Sync them now, so that each commit frees space at once.
+            log.request_checkpoint();
+        }
+        // While the disk is full, producers are waiting for the space that the pass frees.
+        if !progress.is_unthrottled() && !core.has_full_disk(core.config.node_id) {
+            tokio::time::sleep(pause_after(step, core.config.compaction_bytes_per_s)).await;
         }
     }
+    Ok(())
 }
 
-/// Computes the pauses between the steps of one pass.
-struct Throttle {
-    bytes_per_s: u64,
-    log_bytes: u64,
-    /// The work that may be done without a pause, because the log has grown.
-    credit_bytes: u64,
+/// The pause after `step` that keeps the cleaner at its rate limit.
+fn pause_after(step: CleanerStep, bytes_per_s: u64) -> Duration {
+    let cost_bytes = step.written_bytes + step.read_bytes / READS_PER_WRITE;
+    Duration::from_secs_f64(cost_bytes as f64 / bytes_per_s.max(1) as f64)
 }
 
-impl Throttle {
-    fn new(bytes_per_s: u64, log_bytes: u64) -> Self {
-        Self {
-            bytes_per_s: bytes_per_s.max(1),
-            log_bytes,
-            credit_bytes: 0,
-        }
+/// Compares the work of a pass with what producers have added to the partition since the pass became due.
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    read_bytes: u64,
+    grown_bytes: u64,
+}
+
+impl Progress {
+    /// How much producers may have added by now.
+    fn share_bytes(self) -> u64 {
+        self.read_bytes / READS_PER_NEW_BYTE
     }
 
-    /// The pause after `step`. `log_bytes` is the current size of the partition.
-    fn pause_after(&mut self, step: CleanerStep, log_bytes: u64) -> Duration {
-        let grown_bytes =
-            log_bytes.saturating_sub(std::mem::replace(&mut self.log_bytes, log_bytes));
-        // A commit changes the size of the partition without any help from producers.
-        if !step.has_committed {
-            self.credit_bytes += CREDIT_PER_NEW_BYTE * grown_bytes;
+    /// Whether producers have used more than half of their share, which lifts the rate limit.
+    fn is_unthrottled(self) -> bool {
+        self.grown_bytes > self.share_bytes() / 2
+    }
+
+    /// Whether the speed of the pass matters more than the latency of producers.
+    fn is_urgent(self) -> bool {
+        self.grown_bytes > self.share_bytes() / 2 + BURST_BYTES / 4
+    }
+
+    fn state(self) -> CleanerState {
+        match self.grown_bytes > self.share_bytes() + BURST_BYTES {
+            true => CleanerState::Behind,
+            false => CleanerState::KeepingUp,
         }
-        let cost_bytes = step.written_bytes + step.read_bytes / READS_PER_WRITE;
-        let unpaid_bytes = cost_bytes.saturating_sub(self.credit_bytes);
-        self.credit_bytes = self.credit_bytes.saturating_sub(cost_bytes);
-        Duration::from_secs_f64(unpaid_bytes as f64 / self.bytes_per_s as f64)
     }
 }
 
@@ -142,20 +181,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cleaner_keeps_its_rate_unless_producers_are_faster() {
+    fn a_read_counts_a_quarter_against_the_rate_limit() {
         let step = CleanerStep {
             read_bytes: 2000,
             written_bytes: 500,
             has_committed: false,
         };
-        let mut throttle = Throttle::new(1000, 0);
-        assert_eq!(throttle.pause_after(step, 0), Duration::from_secs(1));
-        assert_eq!(throttle.pause_after(step, 250), Duration::ZERO);
-        assert_eq!(throttle.pause_after(step, 250), Duration::ZERO);
-        let commit = CleanerStep {
-            has_committed: true,
-            ..step
+        assert_eq!(pause_after(step, 1000), Duration::from_secs(1));
+    }
+
+    #[test]
+    fn the_cleaner_speeds_up_before_it_asks_producers_to_slow_down() {
+        let after = |grown_mib: u64| {
+            let progress = Progress {
+                read_bytes: 160 << 20,
+                grown_bytes: grown_mib << 20,
+            };
+            (
+                progress.is_unthrottled(),
+                progress.is_urgent(),
+                progress.state(),
+            )
         };
-        assert_eq!(throttle.pause_after(commit, 9000), Duration::from_secs(1));
+        assert_eq!(after(10), (false, false, CleanerState::KeepingUp));
+        assert_eq!(after(11), (true, false, CleanerState::KeepingUp));
+        assert_eq!(after(36), (true, true, CleanerState::KeepingUp));
+        assert_eq!(after(37), (true, true, CleanerState::Behind));
     }
 }

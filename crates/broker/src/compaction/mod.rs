@@ -2,7 +2,8 @@
 //!
 //! The leader decides how far a partition may be compacted, and replicates that decision as a `CleanBefore` entry. Each
 //! replica then runs its own cleaner, and purges its Raft log behind the compacted segments. One task per node does all
-//! of this: a scheduler checks the partitions that are due, and a cleaner works on one partition at a time.
+//! of this: a scheduler checks the partitions that are due, a cleaner works on one partition at a time, and
+//! [`back_pressure`] slows down producers that outrun it.
 //!
 //! Invariants:
 //! - A replica removes only what a committed `CleanBefore` entry allows, whatever its own copy of the topic's settings
@@ -10,6 +11,7 @@
 //! - A tombstone stays for `delete.retention.ms` after this replica has removed the older records of its key.
 //! - Partitions that were never compacted and lack the `compact` policy are never checked.
 
+mod back_pressure;
 mod cleaner;
 mod plan;
 mod purge;
@@ -20,6 +22,7 @@ use std::time::Duration;
 use floe_journal::CleanerRequest;
 use floe_metadata::{State, Topic};
 use floe_model::RaftGroupId;
+use tokio::sync::watch;
 
 use self::cleaner::CleanerQueue;
 use self::plan::{Backlog, Plan, Rules};
@@ -32,11 +35,19 @@ const CHECK_PAUSE: Duration = Duration::from_millis(50);
 const DISK_POLL: Duration = Duration::from_millis(250);
 /// The longest delay before work that has failed or was held back is tried again.
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// The size limit of a compacted segment, whatever `segment.bytes` is. A pass needs free space for one segment, which
+/// must fit into the disk reserve.
+const COMPACTED_SEGMENT_BYTES_MAX: u64 = 64 << 20;
 
 /// Runs until the future is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let queue = CleanerQueue::default();
-    tokio::join!(schedule(&core, &queue), cleaner::run(&core, &queue));
+    let (begin, begun) = watch::channel(None);
+    tokio::join!(
+        schedule(&core, &queue),
+        cleaner::run(&core, &queue, begin),
+        back_pressure::run(&core, begun),
+    );
 }
 
 async fn schedule(core: &Core, queue: &CleanerQueue) {
@@ -80,7 +91,7 @@ async fn check(
     if partition.raft().withdraw_damaged() {
         return None;
     }
-    let (log, rules) = (partition.log(), rules_of(core, topic));
+    let (log, rules) = (partition.log(), rules_of(core, topic, &partition));
     limit_segment_age(&state, topic, &partition, &rules);
     let backlog = Backlog::of(&partition);
     let request = CleanerRequest {
@@ -89,24 +100,30 @@ async fn check(
             .tombstones_before
             .min(backlog.expired_before(&rules, moment)),
         log_start_offset: partition.log_start_offset(),
-        segment_bytes: segment_bytes(core, topic),
+        segment_bytes: segment_bytes(core, topic).min(COMPACTED_SEGMENT_BYTES_MAX),
         merge_span_ms: topic
             .config
             .retention_ms()
             .map_or(i64::MAX, |_| segment_ms(core, topic)),
         key_map_bytes: core.config.compaction_memory_bytes,
     };
-    let mut delay = purge::run(core, &partition, request.segment_bytes).await;
+    let mut delay = purge::run(core, &partition, segment_bytes(core, topic)).await;
     let mut recheck_after =
         |after: Duration| delay = Some(delay.map_or(after, |delay| delay.min(after)));
     let mut next_ms = backlog.next_tombstone_expiry_ms(&rules, moment);
     if log.needs_cleaning(&request) {
         // The cleaner asks for the next check after each commit. The delay covers a pass that fails.
-        queue.push(group, request);
+        queue.push(log, request);
         recheck_after(retry_pause(core));
     } else if state.compacts(topic) {
         match backlog.plan(&rules, moment) {
-            Plan::WaitUntil(at_ms) => next_ms = next_ms.min(at_ms),
+            Plan::WaitUntil(at_ms) => {
+                next_ms = next_ms.min(at_ms);
+                // No event reports that a disk has become full.
+                if backlog.has_closed_segments() {
+                    recheck_after(core.config.retention_check);
+                }
+            }
             Plan::Propose(marks) => {
                 propose(&partition, marks).await;
                 // A follower also checks again, because it may become the leader before the entry is proposed.
@@ -144,10 +161,17 @@ fn limit_segment_age(state: &State, topic: &Topic, partition: &Partition, rules:
     }
 }
 
-fn rules_of(core: &Core, topic: &Topic) -> Rules {
+fn rules_of(core: &Core, topic: &Topic, partition: &Partition) -> Rules {
     let settings = topic.config.compaction();
+    // A full disk stops the producers, so the partition would never reach its dirty ratio.
+    let voters = partition.raft().voters();
+    let lacks_space = voters.iter().any(|voter| core.has_full_disk(voter.node_id));
     Rules {
-        dirty_ratio: settings.dirty_ratio,
+        dirty_ratio: if lacks_space {
+            0.0
+        } else {
+            settings.dirty_ratio
+        },
         lag_min_ms: settings.lag_min_ms,
         lag_max_ms: settings.lag_max_ms,
         tombstone_ms: settings.delete_retention_ms,

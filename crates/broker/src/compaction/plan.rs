@@ -55,6 +55,11 @@ impl Backlog {
         }
     }
 
+    /// Whether a closed segment waits for compaction.
+    pub(super) fn has_closed_segments(&self) -> bool {
+        self.dirty.first().is_some_and(|range| range.is_closed)
+    }
+
     /// The offset below which this replica's tombstones have been kept for long enough.
     pub(super) fn expired_before(&self, rules: &Rules, moment: Moment) -> Offset {
         let passes = self.status.passes.iter();

@@ -1,17 +1,21 @@
 //! Purges the part of a replica's Raft log that its compacted segments have replaced.
 //!
-//! A leader keeps the entries that a lagging member still needs, as long as they are not much larger than the compacted
-//! segments. Sending them is then cheaper than a snapshot, and a member that is receiving a snapshot finds the entries
-//! after it. The limit bounds the disk space that an unreachable member can cost.
+//! A leader keeps the entries that a lagging member still needs, up to a limit that bounds the disk space which the
+//! member can cost. For an unreachable member, the limit is where a snapshot becomes cheaper than the entries. For a
+//! reachable member it is higher, because a member that is receiving a snapshot must find the entries after it.
 
 use std::time::Duration;
 
-use floe_model::{LogIndex, Offset};
+use floe_model::{LogIndex, NodeId, Offset};
 
 use super::{DISK_POLL, retry_pause};
 use crate::core::Core;
 use crate::partition::Partition;
 
+/// For an unreachable member, a leader keeps entries of at most this multiple of the compacted segments' size.
+const KEPT_FOR_UNREACHABLE: u64 = 2;
+/// For a reachable member, a leader keeps at most this multiple of the compacted segments' size and of one segment.
+const KEPT_FOR_REACHABLE: u64 = 6;
 /// A purge that frees this many bytes does not wait for the periodic checkpoint.
 const URGENT_BYTES: u64 = 16 << 20;
 /// The delay between two attempts of a purge that waits for the periodic checkpoint.
@@ -26,9 +30,14 @@ pub(super) async fn run(
     let log = partition.log();
     let status = log.compaction_status();
     let purgeable_bytes = log.purgeable_bytes(log.compacted_end()?)?;
-    let may_keep = purgeable_bytes <= 2 * status.size_bytes + segment_bytes
-        && !core.has_full_disk(core.config.node_id);
-    let needed_from = needed_by_members(partition).filter(|_| may_keep);
+    let may_keep_for = |node| {
+        let limit_bytes = match core.is_alive(node) {
+            true => KEPT_FOR_REACHABLE * (status.size_bytes + segment_bytes),
+            false => KEPT_FOR_UNREACHABLE * status.size_bytes,
+        };
+        purgeable_bytes <= limit_bytes && !core.has_full_disk(core.config.node_id)
+    };
+    let needed_from = needed_by_members(partition, may_keep_for);
     let before = needed_from.map_or(status.end, |needed| needed.min(status.end));
     let Some(freed_bytes) = log.purgeable_bytes(before) else {
         return Some(retry_pause(core));
@@ -45,12 +54,17 @@ pub(super) async fn run(
     Some(DISK_POLL)
 }
 
-/// On the leader, the offset up to which the log can be purged without making any member need a snapshot.
-fn needed_by_members(partition: &Partition) -> Option<Offset> {
+/// On the leader, the offset up to which the log can be purged without making a member on one of the
+/// selected nodes need a snapshot.
+fn needed_by_members(
+    partition: &Partition,
+    is_selected: impl Fn(NodeId) -> bool,
+) -> Option<Offset> {
     partition.check_elected().ok()?;
     let raft = partition.raft();
     let members = raft.members().into_iter();
     let others = members.filter(|member| member.replica.replica_id != raft.replica_id());
-    let needed = others.map(|member| member.matching.map_or(LogIndex(0), |id| id.index.next()));
+    let selected = others.filter(|member| is_selected(member.replica.node_id));
+    let needed = selected.map(|member| member.matching.map_or(LogIndex(0), |id| id.index.next()));
     Some(partition.log().purge_limit_for(needed.min()?))
 }

@@ -6,6 +6,7 @@
 //! the folders that work on that state. `tests/shape` checks this.
 
 mod byte_budget;
+mod cleaner;
 mod cluster;
 mod cluster_clock;
 mod coordinator_request;
@@ -38,6 +39,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::cleaner::CleanerActivity;
 use self::cluster::ClusterState;
 pub(crate) use self::cluster::inventory::Inventory;
 pub(crate) use self::cluster::peer_facts::PeerFacts;
@@ -92,6 +94,7 @@ pub(crate) struct Core {
     pub(crate) offsets_partitions: OffsetsPartitions,
     pub(crate) coordinators: Coordinators,
     pub(crate) due: DueQueue,
+    pub(crate) cleaner: CleanerActivity,
     pub(crate) fetch_budget: FetchBudget,
     pub(crate) metrics: Counters,
     pub(crate) produce: ProduceState,
@@ -137,6 +140,7 @@ impl Core {
             offsets_partitions: OffsetsPartitions::default(),
             coordinators: Coordinators::default(),
             due: DueQueue::default(),
+            cleaner: CleanerActivity::default(),
             fetch_budget: FetchBudget::new(config.answer_bytes_max),
             metrics: Counters::default(),
             produce: ProduceState::new(&config, &env),

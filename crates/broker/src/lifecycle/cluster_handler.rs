@@ -95,6 +95,9 @@ impl ClusterHandler for PeerRequestHandler {
                     let positions = health::log_positions(&core, &groups);
                     Ok(ClusterReply::LogPositions(positions))
                 }
+                ClusterRequest::CleanerState { group } => {
+                    Ok(ClusterReply::CleanerState(core.cleaner.state_of(group)))
+                }
             }
         })
     }

@@ -60,6 +60,13 @@ impl Partition {
         drop(self.env.spawn.task(self.tasks.track_future(propose_all)));
     }
 
+    /// Lets producers add only `bytes` more until the next call, or removes that limit. Further batches stay queued.
+    pub(crate) fn allow_produce(self: &Arc<Self>, bytes: Option<i32>) {
+        let mut sequencer = self.sequencer.lock();
+        sequencer.allow(bytes);
+        self.propose_soon(&mut sequencer);
+    }
+
     async fn propose_all(self: Arc<Self>) {
         // The requests that have already arrived on other connections can share the first entry.
         yield_to_ready_tasks().await;

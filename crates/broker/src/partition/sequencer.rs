@@ -111,6 +111,9 @@ pub(crate) struct Sequencer {
     unapplied: BTreeMap<ProducerId, VecDeque<UnappliedBatch<BatchId>>>,
     missing: MissingBatches,
     entries_in_flight: usize,
+    /// While producers are slowed down for the log cleaner, the bytes that may still be proposed. An entry is never
+    /// split, so the value can become negative.
+    allowance_bytes: Option<i32>,
     /// Whether the partition's proposer runs.
     pub(super) has_proposer: bool,
 }
@@ -198,12 +201,21 @@ impl Sequencer {
 
     /// Whether an entry may be proposed.
     pub(super) fn has_next_entry(&self) -> bool {
+        if self.allowance_bytes.is_some_and(|bytes| bytes <= 0) {
+            return false;
+        }
         let is_gathered =
             self.queued_bytes >= GATHERED_BYTES_MIN || self.queue.len() >= ENTRY_BATCHES_MAX;
         match self.entries_in_flight {
             0 => !self.queue.is_empty(),
             in_flight => in_flight < ENTRIES_IN_FLIGHT_MAX && is_gathered,
         }
+    }
+
+    /// Allows only `bytes` more to be proposed, less any excess over the previous allowance. `None` removes the limit.
+    pub(super) fn allow(&mut self, bytes: Option<i32>) {
+        let excess_bytes = self.allowance_bytes.unwrap_or(0).min(0);
+        self.allowance_bytes = bytes.map(|bytes| bytes + excess_bytes);
     }
 
     /// Takes the batches of the next entry from the queue, if an entry may be proposed now.
@@ -221,6 +233,9 @@ impl Sequencer {
             }
             let (id, batch) = self.queue.pop_front().expect("the queue has a front");
             self.queued_bytes -= batch.size_bytes();
+            if let Some(bytes) = &mut self.allowance_bytes {
+                *bytes -= i32::try_from(batch.size_bytes()).unwrap_or(0);
+            }
             wants_local |= self
                 .accepted
                 .get(&id)

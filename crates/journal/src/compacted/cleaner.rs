@@ -22,7 +22,9 @@ use crate::log::core::RaftGroupCore;
 use crate::log::read::first_offset;
 
 /// How many bytes one step reads.
-pub(super) const STEP_BYTES: usize = 512 << 10;
+const STEP_BYTES: usize = 512 << 10;
+/// How many bytes one step reads in a hurry. Each step waits for threads and for a sync, which is slow on a busy node.
+const HURRIED_STEP_BYTES: usize = 4 << 20;
 
 /// What the cleaner may remove. The offsets must come from committed entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +60,7 @@ pub struct CleanerPass {
     group: Arc<RaftGroupCore>,
     request: CleanerRequest,
     phase: Phase,
+    step_bytes: usize,
 }
 
 enum Phase {
@@ -101,11 +104,20 @@ impl RaftGroupLog {
             group: self.core().clone(),
             request,
             phase: Phase::Start,
+            step_bytes: STEP_BYTES,
         }
     }
 }
 
 impl CleanerPass {
+    /// Selects large steps, which finish the pass sooner, or small ones, which delay the journal's writes less.
+    pub fn set_hurried(&mut self, is_hurried: bool) {
+        self.step_bytes = match is_hurried {
+            true => HURRIED_STEP_BYTES,
+            false => STEP_BYTES,
+        };
+    }
+
     /// Performs the next step. Returns `None` once the pass has ended. `now_ms` is the current wall time.
     ///
     /// # Errors
@@ -115,10 +127,12 @@ impl CleanerPass {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::Start => self.start(&mut step).await?,
             Phase::Map(mapping) => self.map(mapping, &mut step).await?,
-            Phase::Rewrite(mut rewrite) => match rewrite.step(now_ms, &mut step).await? {
-                true => Phase::Rewrite(rewrite),
-                false => Phase::Done,
-            },
+            Phase::Rewrite(mut rewrite) => {
+                match rewrite.step(now_ms, self.step_bytes, &mut step).await? {
+                    true => Phase::Rewrite(rewrite),
+                    false => Phase::Done,
+                }
+            }
             Phase::Done => return Ok(None),
         };
         Ok(Some(step))
@@ -156,7 +170,10 @@ impl CleanerPass {
             let clean_before = mapping.coverage.clean_before;
             return Ok(self.rewrite(mapping, before.max(clean_before), before));
         }
-        let batches = self.group.fetch_compacted(from, STEP_BYTES, before).await?;
+        let batches = self
+            .group
+            .fetch_compacted(from, self.step_bytes, before)
+            .await?;
         mapping.position = match batches.last() {
             Some(last) => last.next_offset(),
             // Only compacted segments have gaps.

@@ -12,6 +12,7 @@ use floe_env::VfsFile;
 use floe_model::Offset;
 use floe_record::StampedBatch;
 
+use crate::compacted::cleaner::size_bytes;
 use crate::compacted::manifest::{NO_OFFSET, SegmentSummary};
 use crate::compacted::segment::{Lease, Segment};
 use crate::compacted::segment_file::{BLOCK_BYTES, Block, encode_footer, file_name};
@@ -19,8 +20,8 @@ use crate::compacted::store::CompactionError;
 use crate::io_failure::IoFailure;
 use crate::log::core::RaftGroupCore;
 
-/// Complete blocks are written and synced once they amount to this many bytes.
-const WRITE_BYTES: usize = 256 << 10;
+/// The size of one synced write, unless the caller chooses another.
+pub(super) const WRITE_BYTES: usize = 256 << 10;
 
 /// A segment file that is written from front to back.
 pub(super) struct NewFile {
@@ -120,15 +121,28 @@ impl Output {
         self.blocks.push(block);
     }
 
-    /// Writes the added batches to the file if enough of them have accumulated.
-    pub(super) async fn write_if_due(
-        &mut self,
+    /// Adds `batches` on the blocking pool, and writes them to the file once `write_bytes` have accumulated.
+    pub(super) async fn extend(
+        mut self,
         group: &Arc<RaftGroupCore>,
-    ) -> Result<(), CompactionError> {
-        if self.unwritten.len() >= WRITE_BYTES {
-            self.file = Some(self.write(group).await?);
+        batches: Vec<StampedBatch>,
+        write_bytes: usize,
+    ) -> Result<Self, CompactionError> {
+        if batches.is_empty() {
+            return Ok(self);
         }
-        Ok(())
+        let copied = group.run_blocking(move |_| {
+            self.unwritten.reserve(size_bytes(&batches) as usize);
+            for batch in &batches {
+                self.push(batch);
+            }
+            Ok(self)
+        });
+        let mut output = copied.await?;
+        if output.unwritten.len() >= write_bytes {
+            output.file = Some(output.write(group, write_bytes).await?);
+        }
+        Ok(output)
     }
 
     /// Completes the segment so that it ends at `next_offset`. Returns `None` if it has no batches.
@@ -143,7 +157,7 @@ impl Output {
         };
         let footer = encode_footer(group.id, &(self.base_offset..next_offset), &self.blocks);
         self.unwritten.extend(footer);
-        let file = self.write(group).await?;
+        let file = self.write(group, WRITE_BYTES).await?;
         let summary = SegmentSummary {
             id: file.lease.id,
             base_offset: self.base_offset,
@@ -158,16 +172,21 @@ impl Output {
         Ok(Some(Segment::new(summary, file.lease)))
     }
 
-    async fn write(&mut self, group: &Arc<RaftGroupCore>) -> Result<NewFile, CompactionError> {
+    /// Writes the added batches in synced parts of `write_bytes`. The last part may be up to twice as large.
+    async fn write(
+        &mut self,
+        group: &Arc<RaftGroupCore>,
+        write_bytes: usize,
+    ) -> Result<NewFile, CompactionError> {
         let mut file = match self.file.take() {
             Some(file) => file,
             None => NewFile::create(group).await?,
         };
         let mut rest = Bytes::from(std::mem::take(&mut self.unwritten));
         while !rest.is_empty() {
-            let part_bytes = match rest.len() < 2 * WRITE_BYTES {
+            let part_bytes = match rest.len() < 2 * write_bytes {
                 true => rest.len(),
-                false => WRITE_BYTES,
+                false => write_bytes,
             };
             file = file.append(group, rest.split_to(part_bytes)).await?;
         }

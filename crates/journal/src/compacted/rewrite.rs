@@ -16,7 +16,7 @@ use floe_model::Offset;
 use floe_record::StampedBatch;
 
 use crate::RaftGroupLog;
-use crate::compacted::cleaner::{CleanerRequest, CleanerStep, STEP_BYTES, size_bytes};
+use crate::compacted::cleaner::{CleanerRequest, CleanerStep, size_bytes};
 use crate::compacted::filter::RecordFilter;
 use crate::compacted::manifest::Coverage;
 use crate::compacted::output::Output;
@@ -99,10 +99,11 @@ impl Rewrite {
         }
     }
 
-    /// Filters the next few batches. Returns `false` after the last commit.
+    /// Filters the next batches, up to `step_bytes`. Returns `false` after the last commit.
     pub(super) async fn step(
         &mut self,
         now_ms: i64,
+        step_bytes: usize,
         step: &mut CleanerStep,
     ) -> Result<bool, CompactionError> {
         let Some(input) = self.inputs.front().cloned() else {
@@ -120,7 +121,7 @@ impl Rewrite {
             }
             self.position = input.offsets.start;
         }
-        let (batches, read_end) = self.read(&input).await?;
+        let (batches, read_end) = self.read(&input, step_bytes).await?;
         step.read_bytes = size_bytes(&batches);
         let (filter, has_batches) = (self.filter.clone(), !batches.is_empty());
         let filtered = self
@@ -132,16 +133,16 @@ impl Rewrite {
             self.commit(step).await?;
         }
         let new = || Output::new(self.position, input.appended_ms.clone());
-        let output = self.output.get_or_insert_with(new);
+        let mut output = self.output.take().unwrap_or_else(new);
         if output.size_bytes() == 0 {
             output.appended_ms = input.appended_ms.clone();
         }
         if !filtered.kept.is_empty() {
             output.appended_ms.end = output.appended_ms.end.max(input.appended_ms.end);
         }
-        filtered.kept.iter().for_each(|batch| output.push(batch));
         output.first_tombstone = output.first_tombstone.min(filtered.first_tombstone);
-        output.write_if_due(&self.group).await?;
+        let output = output.extend(&self.group, filtered.kept, step_bytes / 2);
+        self.output = Some(output.await?);
         self.coverage.unfiltered_from = self.coverage.unfiltered_from.min(filtered.unfiltered_from);
         if has_batches {
             self.emptied_last = filtered.emptied_last;
@@ -154,14 +155,18 @@ impl Rewrite {
     }
 
     /// Reads the next batches of `input`, and returns them with the offset up to which `input` has been read.
-    async fn read(&self, input: &Input) -> Result<(Vec<StampedBatch>, Offset), CompactionError> {
+    async fn read(
+        &self,
+        input: &Input,
+        max_bytes: usize,
+    ) -> Result<(Vec<StampedBatch>, Offset), CompactionError> {
         let (from, end) = (self.position, input.offsets.end);
         let batches = match &input.segment {
             Some(segment) => {
-                let read = segment.read(&self.group, move |file| file.fetch(from, STEP_BYTES, end));
+                let read = segment.read(&self.group, move |file| file.fetch(from, max_bytes, end));
                 read.await?
             }
-            None => self.group.fetch(from, STEP_BYTES, end).await?,
+            None => self.group.fetch(from, max_bytes, end).await?,
         };
         match batches.last().map(StampedBatch::next_offset) {
             Some(read_end) => Ok((batches, read_end)),

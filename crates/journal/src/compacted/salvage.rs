@@ -1,4 +1,4 @@
-//! Keeps the readable part of a partition's compacted segments, for `floe log repair` and disaster recovery.
+//! Keeps the readable part of a partition's compacted segments, for `floe log repair`.
 //!
 //! Damaged blocks become gaps. Records at or beyond the end of the Raft log are discarded, because new records will get
 //! their offsets. If the manifest is lost, the newest file for each range of offsets is used.
@@ -11,7 +11,7 @@ use floe_model::Offset;
 
 use crate::RaftGroupLog;
 use crate::compacted::manifest::Coverage;
-use crate::compacted::output::Output;
+use crate::compacted::output::{Output, WRITE_BYTES};
 use crate::compacted::segment::Segment;
 use crate::compacted::segment_file::{FileError, SegmentFile, file_name, parse_name};
 use crate::compacted::store::{CompactionError, ManifestState, SegmentSet};
@@ -134,14 +134,9 @@ async fn copy(
     for block in file.blocks.clone() {
         let source = file.clone();
         let batches = group.run_blocking(move |_| Ok(source.batches(&block).unwrap_or_default()));
-        for batch in batches
-            .await?
-            .iter()
-            .filter(|batch| batch.next_offset() <= upto)
-        {
-            output.push(batch);
-        }
-        output.write_if_due(group).await?;
+        let mut batches = batches.await?;
+        batches.retain(|batch| batch.next_offset() <= upto);
+        output = output.extend(group, batches, WRITE_BYTES).await?;
     }
     output.finish(group, file.offsets.end.min(upto)).await
 }

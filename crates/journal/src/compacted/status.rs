@@ -115,6 +115,13 @@ impl RaftGroupLog {
         ranges
     }
 
+    /// A counter of the bytes of applied entries. Unlike the log's size, it is not affected by purges or compaction, so
+    /// the difference between two readings is what producers have added. Installing a snapshot may reset it.
+    #[must_use]
+    pub fn applied_bytes(&self) -> u64 {
+        self.core().lock().segments.applied_bytes
+    }
+
     /// Whether a segment is full but has not been written and closed yet.
     #[must_use]
     pub fn is_closing_segment(&self) -> bool {

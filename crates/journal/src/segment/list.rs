@@ -72,6 +72,8 @@ pub(crate) struct SegmentList {
     pub(crate) states: Vec<LogPosition>,
     /// Applied bytes since the last roll decision.
     pub(crate) planned_bytes: u64,
+    /// The total size of the entries that were applied since the log was opened.
+    pub(crate) applied_bytes: u64,
     /// The append time of the first entry in the segment that receives newly applied entries.
     pub(crate) planned_first_ms: Option<i64>,
 }
@@ -154,6 +156,7 @@ impl SegmentList {
         let max_bytes = self.roll_bytes.unwrap_or(config.partition_segment_bytes);
         let max_ms = self.roll_ms.unwrap_or(config.partition_segment_ms);
         self.planned_bytes += size_bytes;
+        self.applied_bytes += size_bytes;
         // A log begins with Raft membership entries that have no append time. Those entries must not count toward
         // the time span after which a segment is closed.
         if appended_at_ms > 0 {

@@ -393,3 +393,23 @@ fn a_forgotten_producer_goes_on_where_it_was() {
     let later = NOW + std::time::Duration::from_secs(120);
     waiting(sequencer.append(new_batch(1, Some(70)), &none, later));
 }
+
+#[test]
+fn batches_beyond_the_allowance_stay_queued_until_the_excess_is_paid_off() {
+    let (mut sequencer, none) = (Sequencer::default(), Producers::default());
+    sequencer.enter(EPOCH, NOW).unwrap();
+    let third = i32::try_from(GATHERED_BYTES_MIN / 3).unwrap();
+    sequencer.allow(Some(third));
+    let _first = waiting(sequencer.append(large_batch(0), &none, NOW));
+    assert!(sequencer.next_entry().is_some());
+    let _second = waiting(sequencer.append(large_batch(1), &none, NOW));
+    for _ in 0..3 {
+        assert!(sequencer.next_entry().is_none());
+        sequencer.allow(Some(third));
+    }
+    assert!(sequencer.next_entry().is_some());
+    let _third = waiting(sequencer.append(large_batch(2), &none, NOW));
+    assert!(sequencer.next_entry().is_none());
+    sequencer.allow(None);
+    assert!(sequencer.next_entry().is_some());
+}

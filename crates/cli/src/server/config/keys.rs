@@ -171,7 +171,7 @@ keys! {
          segments and synced.";
     DISK_RESERVE = "storage.disk_reserve", Kind::Bytes(0, TIB), "256 MiB",
         "Produce requests are refused while the disk has less free space than this.";
-    COMPACTION_RATE = "storage.compaction_rate", Kind::Bytes(MIB, TIB), "50 MiB",
+    COMPACTION_RATE = "storage.compaction_rate", Kind::Bytes(MIB, TIB), "16 MiB",
         "The bytes per second that log compaction may write. Bytes that it reads count a quarter. \
          Compaction exceeds the limit if producers would otherwise outrun it.";
     TAIL_MEMORY = "limits.tail_memory", Kind::Bytes(MIB, TIB), "256 MiB",

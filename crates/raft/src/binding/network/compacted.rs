@@ -12,7 +12,7 @@ use openraft::anyerror::AnyError;
 use super::appends::RECHECK_THROTTLE;
 use super::{CHUNK_BYTES, CHUNK_TIMEOUT, ReplicaClient, RpcResult, failed, unreachable};
 use crate::liveness::Need;
-use crate::recovery::CommitStall;
+use crate::recovery::{CommitStall, LogGrowth};
 
 impl ReplicaClient {
     /// Makes sure that the replica has the records below `log_start`, if they are in compacted segments.
@@ -40,8 +40,11 @@ impl ReplicaClient {
         let (group, to, count) = (self.route.group, self.location.node_id, wanted.len());
         tracing::info!(%group, %to, count, "sending compacted segments to a replica");
         segments.select(wanted);
-        let mut stall = CommitStall::default();
-        while let Some(chunk) = self.next_chunk(&mut segments, &mut stall).await? {
+        let (mut stall, mut growth) = (CommitStall::default(), LogGrowth::default());
+        while let Some(chunk) = self
+            .next_chunk(&mut segments, &mut stall, &mut growth)
+            .await?
+        {
             self.call(link, transfer_id, chunk).await?;
         }
         self.call(link, transfer_id, CompactedStep::Commit)
@@ -49,18 +52,26 @@ impl ReplicaClient {
             .map(drop)
     }
 
-    /// Reads the next chunk, and returns it once the recovery throttle lets it pass.
+    /// Reads the next chunk, and returns it once the recovery throttle lets it pass. Chunks that only make up for
+    /// the growth of the log are not throttled. Otherwise, fast producers would make the leader purge the entries
+    /// after the snapshot before the transfer ends, and the replica would need one snapshot after another.
     async fn next_chunk(
         &self,
         segments: &mut OutgoingSegments,
         stall: &mut CommitStall,
+        growth: &mut LogGrowth,
     ) -> RpcResult<Option<CompactedStep>> {
         let chunk = segments.next_chunk(CHUNK_BYTES).await;
         let Some(chunk) = chunk.map_err(|error| unreachable(&error))? else {
             return Ok(None);
         };
-        let mut admitted = std::pin::pin!(self.recovery.admit(chunk.data.len() as u64));
+        let size_bytes = chunk.data.len() as u64;
+        let mut admitted = std::pin::pin!(self.recovery.admit(size_bytes));
         while self.is_throttled(stall) {
+            if growth.covers_chunk(self.store.log().applied_bytes()) {
+                growth.spend(size_bytes);
+                break;
+            }
             if tokio::time::timeout(RECHECK_THROTTLE, &mut admitted)
                 .await
                 .is_ok()
