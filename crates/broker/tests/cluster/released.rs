@@ -6,9 +6,9 @@ use std::time::Duration;
 use floe_access::Secret;
 use floe_broker::NodeConfig;
 use floe_model::{GroupName, Level, Offset};
-use floe_rpc::{FetchOffsets, PartitionKey};
+use floe_rpc::{FetchOffsets, KeySelection, Latest, PartitionKey, UpgradeCluster};
 
-use crate::harness::{Cluster, PATIENCE, read_all, topic_name};
+use crate::harness::{Cluster, PATIENCE, eventually, read_all, topic_name};
 
 /// Three nodes of commit 0ba6233 that were stopped: three topics, and a group of each kind.
 const FORMAT_1: &[u8] = include_bytes!("format-1.tar.zst");
@@ -18,6 +18,10 @@ const FORMAT_3: &[u8] = include_bytes!("format-3.tar.zst");
 const FORMAT_4: &[u8] = include_bytes!("format-4.tar.zst");
 /// Three stopped nodes of commit f178436: a topic, ACLs for one address, and a user who changed their own password.
 const FORMAT_5: &[u8] = include_bytes!("format-5.tar.zst");
+/// Three stopped nodes of format 6: ACLs for an address range, and a topic with the `compact` policy.
+const FORMAT_6: &[u8] = include_bytes!("format-6.tar.zst");
+/// Three stopped nodes of format 7: a compacted topic with a tombstone and key files, whose Raft logs were purged.
+const FORMAT_7: &[u8] = include_bytes!("format-7.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -89,6 +93,80 @@ async fn committed(cluster: &Cluster, group: &str) -> Vec<Offset> {
     };
     let committed = tokio::time::timeout(PATIENCE, answered).await.unwrap();
     committed.iter().map(|one| one.offset).collect()
+}
+
+fn table_key(cluster: &Cluster) -> PartitionKey {
+    let state = cluster.broker(1).metadata_state();
+    let topic = state.topic_named(&topic_name("table")).unwrap();
+    PartitionKey {
+        topic_id: topic.topic_id,
+        partition: topic.partitions[0].index,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_7_open_whole() {
+    let dirs = unpacked(FORMAT_7);
+    for id in 1..=3 {
+        let files = |dir: &str| std::fs::read_dir(dirs.path().join(format!("{id}/{dir}"))).unwrap();
+        let index = files("keys").next().unwrap().unwrap().path();
+        assert!(std::fs::read_dir(index).unwrap().count() > 0, "key files");
+    }
+    let cluster = Cluster::start_on(dirs, 3, with_small_journal).await;
+    let key = table_key(&cluster);
+    let state = cluster.broker(1).metadata_state();
+    assert_eq!(state.level(), Level::TABLES);
+    assert!(state.compacts(state.topic(&key.topic_id).unwrap()));
+    // The record at offset 3 is the tombstone of `b`. Offset 44 is not compacted yet.
+    let expected = [(2, "a2"), (3, ""), (43, "c1"), (44, "d1")];
+    let expected = expected.map(|(offset, value)| (Offset(offset), value.to_owned()));
+    assert_eq!(read_all(&cluster, key).await, expected);
+    for broker in cluster.brokers() {
+        let group = broker.status().partitions[0].raft_group;
+        let replica = broker.replicas().into_iter().find(|one| one.id() == group);
+        let status = replica.unwrap().log().compaction_status();
+        assert_eq!(
+            (status.end, status.first_tombstone),
+            (Offset(44), Some(Offset(3)))
+        );
+    }
+    let everything = Latest::new(key, KeySelection::Prefix(Vec::new().into()));
+    eventually("the key index to list the live keys", || async {
+        let page = cluster.leader(key).await.1.latest(everything.clone()).await;
+        page.is_ok_and(|page| {
+            let values = page.records.iter().filter_map(|one| one.value.as_deref());
+            values.eq([b"a2", b"c1", b"d1"].map(|value| &value[..]))
+        })
+    })
+    .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_6_open_whole_and_need_the_opt_in_after_an_upgrade() {
+    let cluster = Cluster::start_on(unpacked(FORMAT_6), 3, with_small_journal).await;
+    let broker = cluster.broker(1);
+    let level = broker.metadata_state().level();
+    assert_eq!(level, Level::SIXTH, "nodes can still go back");
+    let access = broker.access();
+    let hosts: Vec<_> = access.acls().map(|acl| acl.host.to_string()).collect();
+    assert_eq!(hosts, ["10.0.0.0/8"; 3]);
+    let upgrade = UpgradeCluster {
+        without: Vec::new(),
+        is_question: false,
+    };
+    eventually("the upgrade", || async {
+        broker.upgrade_cluster(upgrade.clone()).await.is_ok()
+    })
+    .await;
+    let (state, key) = (broker.metadata_state(), table_key(&cluster));
+    assert!(!state.compacts(state.topic(&key.topic_id).unwrap()));
+    let values = read_all(&cluster, key)
+        .await
+        .into_iter()
+        .map(|(_, value)| value);
+    assert_eq!(values.collect::<Vec<_>>(), ["a1", "b1", "a2", ""]);
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
