@@ -13,6 +13,7 @@ use floe_rpc::{AlterTopic, PartitionKey, Severity, UpgradeCluster};
 use crate::findings::{finding, found};
 use crate::harness::{Cluster, batch, end_of, eventually, fetch, key_of, topic_name};
 use crate::retention::{create, lead, now_ms, often};
+use crate::survival::{back_up, recover, restore, start};
 
 /// Compacts every record within a moment, and removes its tombstones a moment later.
 const EAGER: [(&str, &str); 3] = [
@@ -344,5 +345,81 @@ async fn a_topic_from_before_level_7_is_compacted_only_after_an_opt_in() {
     })
     .await;
     assert_eq!(finding(&broker, "not_compacted"), None);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disaster_recovery_keeps_compacted_segments_even_beyond_the_end_of_the_log() {
+    let (mut cluster, node) = (Cluster::start_with(1, often).await, NodeId(1));
+    let key = key_of(&create(&cluster.broker(1), "table", &EAGER).await, 0);
+    put(
+        &cluster,
+        key,
+        &[("a", Some("0")), ("a", Some("1")), ("b", Some("1"))],
+    )
+    .await;
+    all_purged(&cluster, Offset(3)).await;
+    let backup = back_up(&mut cluster).await;
+    put(
+        &cluster,
+        key,
+        &[("a", Some("2")), ("c", Some("1")), ("b", None)],
+    )
+    .await;
+    let mut expected = vec![row(3, "a", Some("2")), row(4, "c", Some("1"))];
+    all_hold(&cluster, &expected).await;
+
+    // The backup becomes a replica that has received the leader's compacted segments, and nothing else.
+    let group = cluster.broker(1).status().partitions[0].raft_group;
+    let dir = format!("p/{:016x}", group.0);
+    cluster.stop_node(node).await;
+    for file in std::fs::read_dir(cluster.data_dir(node).join(&dir)).unwrap() {
+        let name = file.as_ref().unwrap().file_name().into_string().unwrap();
+        if name == "manifest" || name.ends_with(".compacted") {
+            std::fs::copy(file.unwrap().path(), backup.path().join(&dir).join(name)).unwrap();
+        }
+    }
+    start(&mut cluster).await;
+    restore(&mut cluster, backup.path()).await;
+
+    // In the second recovery, the log reaches beyond the compacted segments.
+    for (end, name) in [(6, "d"), (7, "e")] {
+        assert_eq!(recover(&cluster, false).await.kept[0].end, Offset(end));
+        start(&mut cluster).await;
+        all_hold(&cluster, &expected).await;
+        assert_eq!(put(&cluster, key, &[(name, Some("1"))]).await, Offset(end));
+        expected.push(row(end, name, Some("1")));
+        all_purged(&cluster, Offset(end + 1)).await;
+        all_hold(&cluster, &expected).await;
+        cluster.stop_node(node).await;
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_disk_on_one_replica_overrides_the_dirty_ratio() {
+    let cluster = Cluster::start_with(3, small_segments).await;
+    let settings = [EAGER[0], ("min.cleanable.dirty.ratio", "1")];
+    let key = key_of(&create(&cluster.broker(1), "table", &settings).await, 0);
+    let large = "x".repeat(100 << 10);
+    put(&cluster, key, &[("a", Some(&large)), ("a", Some("1"))]).await;
+    let (leader, broker) = cluster.leader(key).await;
+    eventually("a closed segment", || async {
+        log_of(&broker)
+            .is_some_and(|log| log.dirty_ranges(Offset(0)).iter().any(|one| one.is_closed))
+    })
+    .await;
+    assert_eq!(rows(&broker).await.unwrap().len(), 2);
+
+    cluster.fill_disk(cluster.ids().into_iter().find(|id| *id != leader).unwrap());
+    eventually("the leader to compact", || async {
+        // A node checks its free space only while it writes.
+        put(&cluster, key, &[("b", Some("1"))]).await;
+        let rows = rows(&broker).await;
+        rows.is_some_and(|rows| rows[0] == row(1, "a", Some("1")))
+    })
+    .await;
+    cluster.heal();
+    drop(broker);
     cluster.stop().await;
 }

@@ -14,7 +14,7 @@ use crate::members::{claim, commit, commit_to, join, joined, stored, synced};
 
 const NODE: NodeId = NodeId(1);
 
-fn copy_dir(from: &Path, to: &Path) {
+pub(crate) fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
@@ -26,13 +26,13 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-async fn start(cluster: &mut Cluster) {
+pub(crate) async fn start(cluster: &mut Cluster) {
     cluster.start_node(NODE).await;
     cluster.ready().await;
 }
 
 /// Copies the node's disk and starts the node again.
-async fn back_up(cluster: &mut Cluster) -> tempfile::TempDir {
+pub(crate) async fn back_up(cluster: &mut Cluster) -> tempfile::TempDir {
     let backup = tempfile::tempdir().unwrap();
     cluster.stop_node(NODE).await;
     copy_dir(&cluster.data_dir(NODE), backup.path());
@@ -41,13 +41,13 @@ async fn back_up(cluster: &mut Cluster) -> tempfile::TempDir {
 }
 
 /// Stops the node and loses everything that it did after the backup.
-async fn restore(cluster: &mut Cluster, backup: &Path) {
+pub(crate) async fn restore(cluster: &mut Cluster, backup: &Path) {
     cluster.stop_node(NODE).await;
     cluster.wipe(NODE);
     copy_dir(backup, &cluster.data_dir(NODE));
 }
 
-async fn recover(cluster: &Cluster, is_question: bool) -> Survival {
+pub(crate) async fn recover(cluster: &Cluster, is_question: bool) -> Survival {
     let (dir, env) = (cluster.data_dir(NODE), Env::real().unwrap());
     survive(&dir, &env, is_question).await.unwrap()
 }

@@ -2,6 +2,7 @@
 //! returns.
 
 mod history;
+mod special_batches;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -36,22 +36,30 @@ pub(super) async fn fill(log: &RaftGroupLog, count: u64) -> Option<()> {
     log.last_log_id().inspect(|last| applied(log, last.index.0));
     for index in first..count {
         let compression = Compression::ALL[index as usize % Compression::ALL.len()];
-        let entry = Entry {
-            term: Term(1),
-            index: LogIndex(index),
-            base_offset: Offset(-1),
-            appended_at_ms: 1000 + index.cast_signed(),
-            body: EntryBody::Data(vec![floe_testkit::batch_of(
-                compression,
-                &records_of(index),
-            )]),
-        };
-        let (done, answer) = tokio::sync::oneshot::channel();
-        log.append(vec![entry], Box::new(move |result| drop(done.send(result))))
-            .ok()?;
-        answer.await.ok()?.ok()?;
-        applied(log, index);
+        append(
+            log,
+            index,
+            floe_testkit::batch_of(compression, &records_of(index)),
+        )
+        .await?;
     }
+    Some(())
+}
+
+/// Appends and applies one batch as the entry at `index`. Returns `None` if the store fails.
+pub(super) async fn append(log: &RaftGroupLog, index: u64, batch: StampedBatch) -> Option<()> {
+    let entry = Entry {
+        term: Term(1),
+        index: LogIndex(index),
+        base_offset: Offset(-1),
+        appended_at_ms: 1000 + index.cast_signed(),
+        body: EntryBody::Data(vec![batch]),
+    };
+    let (done, answer) = tokio::sync::oneshot::channel();
+    log.append(vec![entry], Box::new(move |result| drop(done.send(result))))
+        .ok()?;
+    answer.await.ok()?.ok()?;
+    applied(log, index);
     Some(())
 }
 
@@ -75,6 +83,7 @@ pub(super) async fn clean(
     let mut passes = 0;
     while log.needs_cleaning(&request) {
         let mut pass = log.clean(request);
+        pass.set_hurried(passes % 2 == 1);
         while pass.step(5000).await?.is_some() {}
         passes += 1;
         assert!(passes < 500, "the passes make no progress");
