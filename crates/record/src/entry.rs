@@ -32,9 +32,11 @@ use floe_model::{LeaderEpoch, LogId, LogIndex, Offset, Term, limits};
 use crate::{BATCH_PREFIX_BYTES, BatchError, EntryError, StampedBatch};
 
 mod layout;
+mod outline;
 
 use layout::EntryHeader;
 pub use layout::{ENTRY_HEADER_BYTES, ENTRY_VERSION};
+pub use outline::EntryOutline;
 
 /// What an entry is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

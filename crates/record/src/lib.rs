@@ -19,15 +19,17 @@ mod error;
 mod filter;
 mod header;
 mod record;
+mod select;
 mod validate;
 mod varint;
 
 pub use batch::{BATCH_PREFIX_BYTES, StampedBatch};
 pub use builder::BatchBuilder;
 pub use compression::{Compression, UnknownCompression};
-pub use entry::{ENTRY_HEADER_BYTES, ENTRY_VERSION, Entry, EntryBody, EntryKind};
+pub use entry::{ENTRY_HEADER_BYTES, ENTRY_VERSION, Entry, EntryBody, EntryKind, EntryOutline};
 pub use error::{BatchError, EntryError, RecordFault};
 pub use filter::{RecordKey, emptied, retain_records, visit_keys};
 pub use header::{BATCH_HEADER_BYTES, BatchHeader, TimestampType};
 pub use record::{Header, Record};
+pub use select::select_records;
 pub use validate::{Limits, records, validate};

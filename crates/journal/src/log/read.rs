@@ -9,6 +9,8 @@
 //! - A cold read is planned under the group's lock and never goes beyond the bytes that were
 //!   written at that time.
 
+mod point;
+
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;

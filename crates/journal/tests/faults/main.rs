@@ -10,6 +10,7 @@ mod direct_writes;
 mod emptied;
 mod lagging_consumer;
 mod lost_journal;
+mod point_reads;
 mod pressure;
 mod refusals;
 mod refusing_disk;
