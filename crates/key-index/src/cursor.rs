@@ -2,6 +2,7 @@
 //!
 //! Invariant: if several files contain a key, the merged sequence has only the entry of the newest file.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use floe_env::{Vfs, VfsFile};
@@ -64,6 +65,8 @@ impl FileCursor {
 pub(crate) struct MergedCursor {
     newest_first: Vec<FileCursor>,
     key: Vec<u8>,
+    /// The cursors that had `key`. The field only saves an allocation per entry.
+    at_key: Vec<usize>,
 }
 
 impl MergedCursor {
@@ -78,20 +81,33 @@ impl MergedCursor {
         Ok(Self {
             newest_first: cursors.collect::<Result<_, _>>()?,
             key: Vec::new(),
+            at_key: Vec::new(),
         })
     }
 
     pub(crate) fn next_entry(&mut self) -> Result<Option<(&[u8], Position)>, IndexError> {
-        let entries = self.newest_first.iter().filter_map(FileCursor::entry);
-        // Of equal keys, `min_by_key` returns the first, which is that of the newest file.
-        let Some((key, position)) = entries.min_by_key(|(key, _)| *key) else {
+        let mut lowest: Option<(&[u8], Position)> = None;
+        self.at_key.clear();
+        for (number, cursor) in self.newest_first.iter().enumerate() {
+            let Some((key, position)) = cursor.entry() else {
+                continue;
+            };
+            match lowest.map_or(Ordering::Less, |(lowest, _)| key.cmp(lowest)) {
+                Ordering::Less => {
+                    lowest = Some((key, position));
+                    self.at_key.clear();
+                    self.at_key.push(number);
+                }
+                Ordering::Equal => self.at_key.push(number),
+                Ordering::Greater => {}
+            }
+        }
+        let Some((key, position)) = lowest else {
             return Ok(None);
         };
         key.clone_into(&mut self.key);
-        for cursor in &mut self.newest_first {
-            if cursor.entry().is_some_and(|(key, _)| key == self.key) {
-                cursor.advance()?;
-            }
+        for number in &self.at_key {
+            self.newest_first[*number].advance()?;
         }
         Ok(Some((&self.key, position)))
     }

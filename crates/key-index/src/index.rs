@@ -16,11 +16,14 @@ use parking_lot::Mutex;
 
 use crate::directory::Directory;
 use crate::file::KeyFile;
+use crate::map_key::MapKey;
 use crate::writer::FileWriter;
 use crate::{IndexError, Position};
 
 /// The approximate memory of an entry in the key map, in addition to the bytes of its key.
 const MAP_ENTRY_BYTES: usize = 64;
+/// An append releases the lock after this many records, because queries wait for it on the async threads.
+const APPEND_STEP_RECORDS: usize = 256;
 
 /// The key index of one partition replica.
 pub struct KeyIndex {
@@ -32,7 +35,7 @@ pub(crate) struct State {
     /// Oldest first.
     pub(crate) files: Vec<Arc<KeyFile>>,
     /// Shared only during a flush.
-    pub(crate) map: Arc<BTreeMap<Box<[u8]>, Position>>,
+    pub(crate) map: Arc<BTreeMap<MapKey, Position>>,
     /// The offsets that the map covers.
     pub(crate) mapped: Range<Offset>,
     map_bytes: usize,
@@ -40,7 +43,7 @@ pub(crate) struct State {
 
 impl State {
     /// Starts an empty map at `offset`. Returns the previous map, so that it can be freed outside the lock.
-    fn restart_map(&mut self, offset: Offset) -> Arc<BTreeMap<Box<[u8]>, Position>> {
+    fn restart_map(&mut self, offset: Offset) -> Arc<BTreeMap<MapKey, Position>> {
         self.mapped = offset..offset;
         self.map_bytes = 0;
         std::mem::take(&mut self.map)
@@ -105,14 +108,21 @@ impl KeyIndex {
 
     /// Adds the records between the current end and `end`, which must be in offset order. Offsets may have gaps.
     pub fn append<'a>(&self, records: impl IntoIterator<Item = (&'a [u8], Position)>, end: Offset) {
-        let state = &mut *self.state.lock();
-        let map = Arc::make_mut(&mut state.map);
-        for (key, position) in records {
-            if map.insert(key.into(), position).is_none() {
-                state.map_bytes += key.len() + MAP_ENTRY_BYTES;
+        let mut records = records.into_iter().peekable();
+        loop {
+            let state = &mut *self.state.lock();
+            let map = Arc::make_mut(&mut state.map);
+            for (key, position) in records.by_ref().take(APPEND_STEP_RECORDS) {
+                if map.insert(key.into(), position).is_none() {
+                    state.map_bytes += key.len() + MAP_ENTRY_BYTES;
+                }
+            }
+            let next = records.peek().map(|(_, position)| position.offset);
+            state.mapped.end = next.unwrap_or(end);
+            if next.is_none() {
+                return;
             }
         }
-        state.mapped.end = end;
     }
 
     /// Writes the key map to a new key file and empties it. Blocks on file I/O.

@@ -17,6 +17,7 @@ mod directory;
 mod file;
 mod filter;
 mod index;
+mod map_key;
 mod merge;
 mod query;
 mod summary;

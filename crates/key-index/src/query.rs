@@ -20,6 +20,8 @@ use crate::{IndexError, KeyIndex, Position};
 const EXAMINED_MAX: usize = 32 << 10;
 /// A page of a scan ends when the keys from the map or from the files reach this size.
 const KEY_BYTES_MAX: usize = 1 << 20;
+/// A query that does no I/O consults at most this many Bloom filters, or examines this many keys of a prefix.
+const QUICK_STEPS_MAX: usize = 256;
 
 /// A lookup that has consulted the key map, and may still have to read files.
 pub struct Lookup<K> {
@@ -53,6 +55,18 @@ impl<K: AsRef<[u8]>> Lookup<K> {
         found.retain(|(_, position)| position.offset >= from);
         found.sort_by(|(one, _), (other, _)| one.as_ref().cmp(other.as_ref()));
         Ok(found)
+    }
+
+    /// Drops the keys that no file can contain, unless that takes long. Most absent keys then need no I/O.
+    fn apply_filters(&mut self) {
+        let files = &self.files;
+        if self.unresolved.len() * files.len() <= QUICK_STEPS_MAX {
+            self.unresolved.retain(|key| {
+                let (key, hash) = (key.as_ref(), KeyHash::of(key.as_ref()));
+                let mut files = files.iter().rev();
+                files.any(|file| file.candidate_block(key, hash).is_some())
+            });
+        }
     }
 
     fn find_in_files(&self, key: &[u8]) -> Result<Option<Position>, IndexError> {
@@ -150,7 +164,28 @@ impl KeyIndex {
                 None => lookup.unresolved.push(key.clone()),
             }
         }
+        drop(state);
+        lookup.apply_filters();
         lookup
+    }
+
+    /// Returns all keys with `prefix` whose newest record is at or after `from`, including deleted ones. Does no I/O,
+    /// and returns `None` unless the key map alone has the answer and has few keys with that prefix.
+    #[must_use]
+    pub fn scan_map(&self, prefix: &[u8], from: Offset) -> Option<ScanPage> {
+        let state = self.state.lock();
+        let bounds = (Bound::Included(prefix), Bound::Unbounded);
+        let following = state.map.range::<[u8], _>(bounds);
+        let prefixed = following.take_while(|(key, _)| key.starts_with(prefix));
+        if from < state.mapped.start || prefixed.clone().nth(QUICK_STEPS_MAX).is_some() {
+            return None;
+        }
+        let changed = prefixed.filter(|(_, position)| position.offset >= from);
+        Some(ScanPage {
+            entries: changed.map(|(key, at)| (key.to_vec(), *at)).collect(),
+            resume_after: None,
+            end: state.mapped.end,
+        })
     }
 
     /// Returns one page of a scan. Blocks on file I/O.

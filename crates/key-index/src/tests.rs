@@ -117,6 +117,16 @@ impl Model {
 
     fn check(&self, scan: Scan<'_>) {
         assert_eq!(self.scanned(scan).unwrap(), self.expected(scan), "{scan:?}");
+        if let Some(page) = self
+            .index
+            .scan_map(scan.prefix, scan.from.max(self.log_start))
+        {
+            let changes = Scan {
+                includes_tombstones: true,
+                ..scan
+            };
+            assert_eq!(page.entries, self.expected(changes), "{scan:?}");
+        }
         let mut keys: Vec<_> = self.log.iter().map(|(key, _)| key.clone()).collect();
         keys.push(b"never written".to_vec());
         keys.sort();
@@ -345,4 +355,29 @@ fn files_beyond_the_end_of_the_log_are_not_used() {
     model.end = Offset(5);
     model.reopen();
     assert_eq!((model.index.end(), model.files().len()), (Offset(4), 2));
+}
+
+#[test]
+fn absent_keys_and_recent_changes_of_a_narrow_prefix_need_no_file() {
+    let mut model = Model::new(1);
+    let key = |number: i64| format!("k{number:04}").into_bytes();
+    let position = |offset| Position {
+        offset: Offset(offset),
+        is_tombstone: false,
+    };
+    model.write(b"old", false);
+    model.index.flush().unwrap();
+    model
+        .log
+        .extend((1..=1000).map(|at| (key(at), position(at))));
+    model.end = Offset(1001);
+    model.catch_up();
+    model.check(ALL);
+    let needs_files = |key: &[u8]| model.index.lookup(&[key], Offset(0)).needs_files();
+    assert!(needs_files(b"old") && !needs_files(b"absent"));
+    let page = model.index.scan_map(b"k001", Offset(19)).unwrap();
+    assert_eq!(page.entries, [(key(19), position(19))]);
+    assert_eq!(page.end, Offset(1001));
+    assert_eq!(model.index.scan_map(b"k001", Offset(0)), None);
+    assert_eq!(model.index.scan_map(b"k", Offset(19)), None);
 }
