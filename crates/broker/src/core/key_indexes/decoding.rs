@@ -1,14 +1,15 @@
 //! Decodes stored batches into the records that a key index covers.
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use floe_model::{LeaderEpoch, Offset, limits};
-use floe_record::{BatchError, Limits, Record, StampedBatch, records};
+use floe_model::{LeaderEpoch, Offset};
+use floe_record::{BatchError, Compression, Record, StampedBatch, select_records};
 use floe_rpc::{LatestRecord, Payload};
 
-use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
-
-/// Batches up to this size are decoded in the async task. Larger ones would delay other tasks.
-const INLINE_BYTES_MAX: usize = 32 << 10;
+/// The limits of decompression in an async task, in bytes and as a multiple of the batch's size.
+pub(crate) const INLINE_DECOMPRESSED_BYTES_MAX: usize = 128 << 10;
+const INLINE_RATIO_MAX: usize = 16;
 
 /// A record that has a key. Its fields share the memory of the whole batch.
 pub(crate) struct KeyedRecord {
@@ -39,21 +40,25 @@ impl KeyedRecord {
     }
 }
 
-/// Whether these batches should be decoded on the blocking pool.
-pub(crate) fn is_slow_to_decode(batches: &[StampedBatch]) -> bool {
-    batches.iter().map(StampedBatch::size_bytes).sum::<usize>() > INLINE_BYTES_MAX
+/// The size up to which a batch's payload is decompressed in an async task. A batch that exceeds it is decoded again
+/// on the blocking pool.
+pub(crate) fn inline_limit_bytes(batch: &StampedBatch) -> usize {
+    match batch.header().compression() {
+        Ok(Compression::None) => batch.size_bytes(),
+        _ => INLINE_DECOMPRESSED_BYTES_MAX.min(batch.size_bytes() * INLINE_RATIO_MAX),
+    }
 }
 
-/// The records of a batch that have a key, in offset order.
-pub(crate) fn keyed_records(batch: &StampedBatch) -> Result<Vec<KeyedRecord>, BatchError> {
+/// The records in `offsets` that have a key and that `is_wanted` accepts, in offset order.
+pub(crate) fn keyed_records(
+    batch: &StampedBatch,
+    offsets: &Range<Offset>,
+    decompressed_bytes_max: usize,
+    is_wanted: impl Fn(Offset, &[u8]) -> bool,
+) -> Result<Vec<KeyedRecord>, BatchError> {
     if batch.header().is_control() {
         return Ok(Vec::new());
     }
-    // The topic's current limits do not apply, because they may have been higher when the batch was produced.
-    let limits = Limits {
-        batch_bytes_max: limits::ENTRY_BYTES_MAX,
-        decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
-    };
     let keyed = |(offset, mut rest): (Offset, Record)| {
         Some(KeyedRecord {
             key: rest.key.take()?,
@@ -62,8 +67,30 @@ pub(crate) fn keyed_records(batch: &StampedBatch) -> Result<Vec<KeyedRecord>, Ba
             rest,
         })
     };
-    Ok(records(batch, &limits)?
-        .into_iter()
-        .filter_map(keyed)
-        .collect())
+    let selected = select_records(batch, offsets, decompressed_bytes_max, is_wanted)?;
+    Ok(selected.into_iter().filter_map(keyed).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_record::BatchBuilder;
+
+    use super::*;
+
+    #[test]
+    fn a_small_batch_that_expands_greatly_is_not_decoded_in_an_async_task() {
+        for (value_bytes, is_inline) in [(200, true), (1 << 20, false)] {
+            let mut builder = BatchBuilder::new(Compression::Zstd);
+            builder.push(&Record {
+                key: Some(Bytes::new()),
+                value: Some(vec![0; value_bytes].into()),
+                ..Record::default()
+            });
+            let batch = StampedBatch::split(builder.build()).unwrap();
+            assert!(batch.size_bytes() < 1 << 10);
+            let (offsets, limit_bytes) = (Offset(0)..Offset(1), inline_limit_bytes(&batch));
+            let decoded = keyed_records(&batch, &offsets, limit_bytes, |_, _| true);
+            assert_eq!(decoded.is_ok(), is_inline);
+        }
+    }
 }

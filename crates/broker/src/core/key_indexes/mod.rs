@@ -35,6 +35,8 @@ pub(crate) struct KeyIndexes {
     pub(crate) merging: Semaphore,
     /// Limits how many indexes read old parts of their logs at once, and thereby the memory of those reads.
     pub(crate) rebuilding: Semaphore,
+    /// Further permits of that kind, for the indexes that a request waits for.
+    pub(crate) rebuilding_awaited: Semaphore,
     /// How often a damaged key file was discarded.
     pub(crate) rebuilds: Counter,
 }
@@ -47,6 +49,7 @@ impl Default for KeyIndexes {
             waiting: Semaphore::new(WAITING_MAX),
             merging: Semaphore::new(1),
             rebuilding: Semaphore::new(2),
+            rebuilding_awaited: Semaphore::new(2),
             rebuilds: Counter::default(),
         }
     }
@@ -79,8 +82,10 @@ impl KeyIndexes {
 pub(crate) struct IndexedReplica {
     pub(crate) partition: Arc<Partition>,
     pub(crate) index: KeyIndex,
-    /// Only the replica's indexer changes it.
+    /// Only the replica's indexer changes it. Its receivers are the requests that wait for the index to catch up.
     pub(crate) progress: watch::Sender<Progress>,
+    /// Wakes the indexer when `progress` gets a receiver.
+    pub(crate) awaited: Notify,
     pub(crate) waiters: Waiters,
     pub(crate) read_index: SharedReadIndex,
     /// Wakes the indexer after a read has found a damaged key file.
@@ -120,6 +125,7 @@ impl IndexedReplica {
             partition,
             index,
             progress: watch::Sender::new(progress),
+            awaited: Notify::new(),
             waiters: Waiters::default(),
             read_index: SharedReadIndex::default(),
             damaged: Notify::new(),

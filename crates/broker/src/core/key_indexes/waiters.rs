@@ -18,7 +18,9 @@ use tokio::sync::Notify;
 
 use super::decoding::KeyedRecord;
 
-const CACHE_BYTES_MAX: usize = 512 << 10;
+/// The size of the cache. It grows with the number of requests, because one batch can wake all of them.
+const CACHE_BASE_BYTES: usize = 256 << 10;
+const CACHE_BYTES_PER_REQUEST: usize = 1 << 10;
 
 /// The requests for each key or prefix, by registration number.
 type Table = BTreeMap<Bytes, BTreeMap<u64, Arc<Notify>>>;
@@ -31,6 +33,8 @@ pub(crate) struct Waiters {
 #[derive(Default)]
 struct State {
     registrations: u64,
+    /// The registrations that have not been dropped yet, whether they were woken or not.
+    requests: usize,
     by_key: Table,
     by_prefix: Table,
     /// How many registered prefixes have each length.
@@ -51,6 +55,7 @@ impl Waiters {
     pub(crate) fn register<'a>(&'a self, selection: &'a KeySelection) -> Registration<'a> {
         let mut state = self.state.lock();
         state.registrations += 1;
+        state.requests += 1;
         let (number, changed) = (state.registrations, Arc::new(Notify::new()));
         if let KeySelection::Prefix(prefix) = selection {
             *state.prefix_lengths.entry(prefix.len()).or_default() += 1;
@@ -76,13 +81,12 @@ impl Waiters {
             if state.by_key.is_empty() && state.by_prefix.is_empty() {
                 return;
             }
-            let lengths = state.prefix_lengths.range(..=record.key.len());
-            for (length, _) in lengths {
-                wake_all(state.by_prefix.remove(&record.key[..*length]));
+            let mut has_woken = wake_all(state.by_key.remove(&record.key));
+            for (length, _) in state.prefix_lengths.range(..=record.key.len()) {
+                has_woken |= wake_all(state.by_prefix.remove(&record.key[..*length]));
             }
-            if let Some(requests) = state.by_key.remove(&record.key) {
+            if has_woken {
                 state.cache(record.copy());
-                wake_all(Some(requests));
             }
         }
     }
@@ -99,9 +103,15 @@ impl Waiters {
     }
 }
 
-fn wake_all(requests: Option<BTreeMap<u64, Arc<Notify>>>) {
-    let requests = requests.into_iter().flat_map(BTreeMap::into_values);
-    requests.for_each(|changed| changed.notify_one());
+/// Returns whether there were any requests.
+fn wake_all(requests: Option<BTreeMap<u64, Arc<Notify>>>) -> bool {
+    let Some(requests) = requests else {
+        return false;
+    };
+    for changed in requests.into_values() {
+        changed.notify_one();
+    }
+    true
 }
 
 impl State {
@@ -118,7 +128,7 @@ impl State {
         if let Some(replaced) = self.cache.insert(record.offset, record) {
             self.cache_bytes -= memory_of(&replaced);
         }
-        while self.cache_bytes > CACHE_BYTES_MAX
+        while self.cache_bytes > CACHE_BASE_BYTES + self.requests * CACHE_BYTES_PER_REQUEST
             && let Some((_, oldest)) = self.cache.pop_first()
         {
             self.cache_bytes -= memory_of(&oldest);
@@ -136,6 +146,7 @@ impl Registration<'_> {
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
         let mut state = self.waiters.state.lock();
+        state.requests -= 1;
         let (table, names) = state.table_of(self.selection);
         for name in names {
             if let Some(requests) = table.get_mut(&name.0) {
@@ -170,7 +181,9 @@ mod tests {
                 ..Record::default()
             });
         }
-        keyed_records(&StampedBatch::split(builder.build()).unwrap()).unwrap()
+        let batch = StampedBatch::split(builder.build()).unwrap();
+        let offsets = Offset::ZERO..batch.next_offset();
+        keyed_records(&batch, &offsets, batch.size_bytes(), |_, _| true).unwrap()
     }
 
     #[test]
@@ -198,6 +211,6 @@ mod tests {
         drop(registered);
         let state = waiters.state.lock();
         assert!(state.by_key.is_empty() && state.by_prefix.is_empty());
-        assert!(state.prefix_lengths.is_empty());
+        assert!(state.prefix_lengths.is_empty() && state.requests == 0);
     }
 }

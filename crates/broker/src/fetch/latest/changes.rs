@@ -1,16 +1,17 @@
 //! Finds the keys of one page, with the offsets of their newest records.
 //!
-//! Named keys are looked up in the index. A prefix is scanned in the index, unless the client is only a little
-//! behind. Reading the end of the log is then cheaper, and gives the same result.
+//! Named keys are looked up in the index, and a prefix is scanned in the index. If the client is only a little behind
+//! and the prefix has many keys, reading the end of the log is cheaper, and gives the same result.
 //!
 //! Invariant: a result reflects the log at one offset, which is not below the high watermark at the call.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_key_index::{IndexError, Scan};
+use floe_key_index::{IndexError, Scan, ScanPage};
 use floe_model::Offset;
 use floe_rpc::{KeySelection, Latest, LatestRecord, Payload};
 
@@ -39,6 +40,18 @@ pub(super) struct Found {
     pub(super) end: Offset,
 }
 
+impl From<ScanPage> for Found {
+    fn from(page: ScanPage) -> Self {
+        let keys = page.entries.into_iter();
+        Self {
+            keys: keys.map(|(key, at)| (key.into(), at.offset)).collect(),
+            records: BTreeMap::new(),
+            resume_after: page.resume_after.map(Bytes::from),
+            end: page.end,
+        }
+    }
+}
+
 /// Whether one of the selected keys may have a record at or after `from`. Does no I/O.
 pub(super) fn may_have_changed(
     replica: &IndexedReplica,
@@ -50,7 +63,11 @@ pub(super) fn may_have_changed(
             let lookup = replica.index.lookup(&bytes_of(keys), from);
             lookup.needs_files() || !lookup.finish().is_ok_and(|found| found.is_empty())
         }
-        KeySelection::Prefix(_) => replica.index.end() > from,
+        KeySelection::Prefix(prefix) => {
+            let is_changed = |page: ScanPage| !page.entries.is_empty();
+            replica.index.end() > from
+                && replica.index.scan_map(prefix, from).is_none_or(is_changed)
+        }
     }
 }
 
@@ -63,16 +80,26 @@ pub(super) async fn find(
     replica: &Arc<IndexedReplica>,
     request: &Latest,
 ) -> Result<Found, Error> {
-    if let (KeySelection::Prefix(prefix), Some(from)) = (&request.selection, request.from)
-        && let Some(found) = in_recent_log(core, replica, prefix, request, from).await?
-    {
-        return Ok(found);
+    // The index moves back when it discards a damaged file.
+    let is_complete =
+        |end: Offset, needed: Offset| end >= needed.max(replica.progress.borrow().complete_at);
+    if let (KeySelection::Prefix(prefix), Some(from)) = (&request.selection, request.from) {
+        let end = catch_up(replica).await?;
+        if let Some(mut page) = replica.index.scan_map(prefix, from)
+            && is_complete(page.end, end)
+        {
+            let after = request.after.as_deref();
+            page.entries.retain(|(key, _)| Some(&key[..]) > after);
+            return Ok(page.into());
+        }
+        if let Some(found) = in_recent_log(core, replica, prefix, request, from..end).await? {
+            return Ok(found);
+        }
     }
     for _ in 0..ATTEMPTS {
         let complete_end = catch_up(replica).await?;
         match in_index(core, replica, request).await? {
-            // The index moves back when it discards a damaged file.
-            Ok(found) if found.end < complete_end.max(replica.progress.borrow().complete_at) => {}
+            Ok(found) if !is_complete(found.end, complete_end) => {}
             Ok(found) => return Ok(found),
             Err(error) => {
                 tracing::debug!(%error, "could not read the key index");
@@ -131,13 +158,7 @@ fn scan(
         includes_tombstones: request.from.is_some(),
         entries_max: request.records_max as usize,
     })?;
-    let keys = page.entries.into_iter();
-    Ok(Found {
-        keys: keys.map(|(key, at)| (key.into(), at.offset)).collect(),
-        records: BTreeMap::new(),
-        resume_after: page.resume_after.map(Bytes::from),
-        end: page.end,
-    })
+    Ok(page.into())
 }
 
 /// Finds the changes of a prefix in the log. Returns `None` if there is too much to read, or if compaction has
@@ -145,11 +166,11 @@ fn scan(
 async fn in_recent_log(
     core: &Core,
     replica: &IndexedReplica,
-    prefix: &[u8],
+    prefix: &Payload,
     request: &Latest,
-    from: Offset,
+    offsets: Range<Offset>,
 ) -> Result<Option<Found>, Error> {
-    let end = catch_up(replica).await?;
+    let (from, end) = (offsets.start, offsets.end);
     if end - from > RECENT_OFFSETS_MAX {
         return Ok(None);
     }
@@ -170,13 +191,13 @@ async fn in_recent_log(
                 return Ok(None);
             }
             next = batch.next_offset();
-            for record in records::decode(core, batch).await? {
-                let is_on_page = Some(&record.key[..]) > request.after.as_deref();
-                if record.offset >= from && record.key.starts_with(prefix) && is_on_page {
-                    let record = record.copy();
-                    copied_bytes += record.size_bytes();
-                    newest.insert(record.key.0.clone(), record);
-                }
+            let (prefix, after) = (prefix.clone(), request.after.clone());
+            let is_on_page =
+                move |_, key: &[u8]| key.starts_with(&prefix) && Some(key) > after.as_deref();
+            for record in records::decode(core, batch, from..end, is_on_page).await? {
+                let record = record.copy();
+                copied_bytes += record.size_bytes();
+                newest.insert(record.key.0.clone(), record);
             }
         }
     }

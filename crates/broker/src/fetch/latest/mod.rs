@@ -183,6 +183,7 @@ async fn catch_up(replica: &IndexedReplica) -> Result<Offset, Error> {
     let high_watermark = replica.partition.log().high_watermark();
     let mut progress = replica.progress.subscribe();
     let covered = progress.wait_for(|progress| progress.covers(high_watermark));
+    replica.awaited.notify_one();
     match tokio::time::timeout(CATCH_UP_LIMIT, covered).await {
         Ok(Ok(progress)) => Ok(progress.end),
         Ok(Err(_)) | Err(_) => Err(behind(replica)),

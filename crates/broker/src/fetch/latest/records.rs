@@ -4,29 +4,48 @@
 //! proves that a record exists, because compaction and retention remove records without updating the index.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_journal::ReadError;
 use floe_model::Offset;
-use floe_record::StampedBatch;
+use floe_record::{Compression, StampedBatch};
 use floe_rpc::{KeySelection, Latest, LatestRecord};
 
 use super::changes::{self, Found};
 use crate::core::Core;
 use crate::core::key_indexes::IndexedReplica;
-use crate::core::key_indexes::decoding::{KeyedRecord, is_slow_to_decode, keyed_records};
+use crate::core::key_indexes::decoding::{
+    INLINE_DECOMPRESSED_BYTES_MAX, KeyedRecord, inline_limit_bytes, keyed_records,
+};
 use crate::error::Error;
 use crate::fetch::read_failure;
+use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 
 /// The size limit of the records that are kept for later keys of the page, because they were in the same batch.
 const READ_AHEAD_BYTES_MAX: usize = Latest::BYTES_MAX;
+/// A batch with more records is searched on the blocking pool.
+const INLINE_RECORDS_MAX: i32 = 8192;
 
-pub(super) async fn decode(core: &Core, batch: StampedBatch) -> Result<Vec<KeyedRecord>, Error> {
-    let decoded = match is_slow_to_decode(std::slice::from_ref(&batch)) {
-        true => core.env.spawn.blocking(move || keyed_records(&batch)).await,
-        false => Ok(keyed_records(&batch)),
-    };
+/// Decodes the records in `offsets` that `is_wanted` accepts, on the blocking pool if that may take long.
+pub(super) async fn decode(
+    core: &Core,
+    batch: StampedBatch,
+    offsets: Range<Offset>,
+    is_wanted: impl Fn(Offset, &[u8]) -> bool + Send + 'static,
+) -> Result<Vec<KeyedRecord>, Error> {
+    let header = batch.header();
+    let may_be_quick = header.record_count <= INLINE_RECORDS_MAX
+        && (matches!(header.compression(), Ok(Compression::None))
+            || batch.size_bytes() <= INLINE_DECOMPRESSED_BYTES_MAX / 4);
+    if may_be_quick
+        && let Ok(records) = keyed_records(&batch, &offsets, inline_limit_bytes(&batch), &is_wanted)
+    {
+        return Ok(records);
+    }
+    let decoding = move || keyed_records(&batch, &offsets, DECOMPRESSED_BYTES_MAX, is_wanted);
+    let decoded = core.env.spawn.blocking(decoding).await;
     decoded.map_err(|_| Error::ShuttingDown)?.map_err(|error| {
         tracing::error!(%error, "a stored batch cannot be decoded");
         Error::Internal
@@ -92,16 +111,19 @@ impl<'a> RecordReader<'a> {
             return Ok(Some(record));
         }
         let partition = &self.replica.partition;
-        let log = partition.log();
-        // A size limit of one byte returns exactly one batch.
-        let batch = match log.fetch(offset, 1, log.high_watermark()).await {
-            Ok(batches) => batches.into_iter().next(),
+        let batch = match Box::pin(partition.log().batch_at(offset)).await {
+            Ok(batch) => batch,
             Err(ReadError::OffsetOutOfRange { first, .. }) if offset < first => return Ok(None),
             Err(error) => return Err(read_failure(partition, &error)),
         };
         let batch = batch.ok_or(Error::OffsetNotAvailable)?;
+        let others = self.wanted.range(batch.base_offset()..batch.next_offset());
+        let selected: BTreeSet<_> = others.copied().chain([offset]).collect();
+        let last = selected.last().copied().unwrap_or(offset);
+        let offsets = batch.base_offset()..last + 1;
+        let is_selected = move |offset, _: &[u8]| selected.contains(&offset);
         let mut found = None;
-        for record in decode(self.core, batch).await? {
+        for record in decode(self.core, batch, offsets, is_selected).await? {
             if record.offset == offset {
                 found = Some(record.copy());
             } else if self.read_ahead_bytes < READ_AHEAD_BYTES_MAX

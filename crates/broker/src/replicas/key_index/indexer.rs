@@ -17,19 +17,22 @@ use floe_journal::ReadError;
 use floe_key_index::{IndexError, KeyIndex, Position};
 use floe_model::Offset;
 use floe_record::{BatchError, StampedBatch};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
 use super::merger;
 use crate::core::Core;
 use crate::core::key_indexes::IndexedReplica;
-use crate::core::key_indexes::decoding::{KeyedRecord, is_slow_to_decode, keyed_records};
+use crate::core::key_indexes::decoding::{KeyedRecord, inline_limit_bytes, keyed_records};
 use crate::fetch::read_failure;
 use crate::partition::Partition;
+use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 
 const READ_BYTES: usize = 1 << 20;
+/// A read up to this size is indexed in the async task. A larger one would delay other tasks.
+const INLINE_BYTES_MAX: usize = 32 << 10;
 /// An index that lags by more records than this shares a limited number of reads with the other lagging indexes.
-const REBUILDING_RECORDS: i64 = 100_000;
+const REBUILDING_RECORDS: i64 = 10_000;
 /// The key map is flushed at this size, or at the index's share of the node's limit.
 const MAP_BYTES_MAX: usize = 8 << 20;
 /// The key map is flushed after this much of the log, or after the index's share of [`NODE_LOG_BYTES_MAX`]. The two
@@ -85,6 +88,7 @@ pub(super) async fn run(
         replica: &replica,
         flushed: &flushed,
         unflushed_log_bytes: 0,
+        has_read: false,
     };
     let following = async {
         while !stop.is_cancelled() {
@@ -142,6 +146,8 @@ struct Indexer<'a> {
     /// Wakes the merger.
     flushed: &'a Notify,
     unflushed_log_bytes: usize,
+    /// The first read after a restart can be slow, because it may have to scan the active segment.
+    has_read: bool,
 }
 
 impl Indexer<'_> {
@@ -232,9 +238,13 @@ impl Indexer<'_> {
             return Ok(());
         }
         let upto = log.high_watermark();
+        let (core, is_slow) = (
+            self.core,
+            upto - from > REBUILDING_RECORDS || !self.has_read,
+        );
         let reading = async {
-            let turn = match upto - from > REBUILDING_RECORDS {
-                true => self.core.key_indexes.rebuilding.acquire().await.ok(),
+            let turn = match is_slow {
+                true => rebuilding_turn(core, replica).await,
                 false => None,
             };
             (turn, log.fetch(from, READ_BYTES, upto).await)
@@ -253,28 +263,59 @@ impl Indexer<'_> {
         if !self.core.config.indexing_delay.is_zero() {
             tokio::time::sleep(self.core.config.indexing_delay).await;
         }
-        self.unflushed_log_bytes += batches.iter().map(StampedBatch::size_bytes).sum::<usize>();
-        if is_slow_to_decode(&batches) {
+        let size_bytes: usize = batches.iter().map(StampedBatch::size_bytes).sum();
+        self.unflushed_log_bytes += size_bytes;
+        self.has_read = true;
+        let is_small = size_bytes <= INLINE_BYTES_MAX;
+        if is_small && index_within(replica, &batches, inline_limit_bytes).is_ok() {
+            floe_env::yield_to_ready_tasks().await;
+        } else {
             self.blocking(move |replica| index_batches(replica, &batches))
                 .await??;
-        } else {
-            index_batches(replica, &batches)?;
-            floe_env::yield_to_ready_tasks().await;
         }
         Ok(())
     }
 }
 
-/// Adds batches to the index, one at a time, because a decompressed batch can be large.
+/// Waits for a permit to read old records. An index that a request waits for overtakes the others.
+async fn rebuilding_turn<'a>(
+    core: &'a Core,
+    replica: &IndexedReplica,
+) -> Option<SemaphorePermit<'a>> {
+    let awaited = async {
+        while replica.progress.receiver_count() == 0 {
+            replica.awaited.notified().await;
+        }
+        core.key_indexes.rebuilding_awaited.acquire().await
+    };
+    tokio::select! {
+        biased;
+        turn = core.key_indexes.rebuilding.acquire() => turn.ok(),
+        turn = awaited => turn.ok(),
+    }
+}
+
+/// Adds batches of any size to the index. The topic's limits may have been higher when they were produced.
 fn index_batches(replica: &IndexedReplica, batches: &[StampedBatch]) -> Result<(), BatchError> {
+    index_within(replica, batches, |_| DECOMPRESSED_BYTES_MAX)
+}
+
+/// Adds the batches that are not indexed yet, one at a time. Stops at one whose payload exceeds its limit.
+fn index_within(
+    replica: &IndexedReplica,
+    batches: &[StampedBatch],
+    limit_bytes: fn(&StampedBatch) -> usize,
+) -> Result<(), BatchError> {
     for batch in batches {
-        let from = replica.index.end();
-        if batch.next_offset() - from != i64::from(batch.header().record_count) {
+        let offsets = replica.index.end()..batch.next_offset();
+        if offsets.is_empty() {
+            continue;
+        }
+        if offsets.end - offsets.start != i64::from(batch.header().record_count) {
             note_gap(replica);
         }
-        let mut records = keyed_records(batch)?;
-        records.retain(|record| record.offset >= from);
-        advance(replica, &records, batch.next_offset());
+        let records = keyed_records(batch, &offsets, limit_bytes(batch), |_, _| true)?;
+        advance(replica, &records, offsets.end);
     }
     Ok(())
 }
