@@ -23,7 +23,6 @@ mod report;
 mod snapshot;
 mod story;
 mod strip;
-mod topic;
 
 pub use city::{City, Corner, DamagedExtract, Point, Restaurant};
 pub use courier::Courier;

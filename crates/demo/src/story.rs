@@ -76,7 +76,14 @@ pub async fn run(
     let url = map::url_of(&*listener);
     let mut nodes = Nodes::start(program, env)?;
     let client = connect(env, &mut nodes).await?;
-    crate::topic::create(env, &client, START_TIMEOUT).await?;
+    client
+        .admin()
+        .timeout(START_TIMEOUT)
+        .create_topic(TOPIC)
+        .partitions(PARTITIONS)
+        .config("key.index.enable", "true")
+        .send()
+        .await?;
     let strip = watch::Sender::new(LatencyChart::default());
     let shown = strip.subscribe();
     let (map, orders) = Map::start(env, listener, options, client.clone(), shown);

@@ -21,7 +21,18 @@ pub(super) struct AutoUpgrade {
 }
 
 impl AutoUpgrade {
+    /// Raises the level by one if it is time. A new cluster goes on to the newest level, because clients may be waiting.
     pub(super) async fn step(&mut self, core: &Core, state: &State) {
+        let mut level = state.level();
+        self.raise_by_one(core, state).await;
+        while core.has_just_founded() && core.metadata.state().level() > level {
+            let state = core.metadata.state();
+            level = state.level();
+            self.raise_by_one(core, &state).await;
+        }
+    }
+
+    async fn raise_by_one(&mut self, core: &Core, state: &State) {
         let next = Level(state.level().0 + 1);
         if next > core.config.level_newest || !is_time(core, state) {
             return;

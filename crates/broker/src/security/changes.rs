@@ -22,7 +22,7 @@ use crate::{AuditedChange, Broker, SESSION_ENDED};
 /// A cluster younger than this may still be raising its initial feature level.
 const NEW_CLUSTER_MS: i64 = 60_000;
 /// How long a change waits for a new cluster to raise its feature level.
-const FIRST_LEVEL_LIMIT: Duration = Duration::from_secs(3);
+const FIRST_LEVEL_LIMIT: Duration = Duration::from_secs(5);
 
 impl Broker {
     /// Changes users, ACLs and quotas atomically, together with any changes that the edits imply.
@@ -163,7 +163,7 @@ impl Broker {
 
     /// Waits briefly for a feature level if the cluster is new, because a new cluster raises its level within
     /// moments.
-    async fn await_level(&self, level: Level) {
+    pub(crate) async fn await_level(&self, level: Level) {
         let core = &self.core;
         let state = core.metadata.state();
         let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);

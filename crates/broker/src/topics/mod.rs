@@ -7,7 +7,9 @@ pub(crate) mod reserved_names;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_metadata::{Command, MetadataEffect, NewTopic, State, Topic, place_on_live_nodes};
+use floe_metadata::{
+    Command, MetadataEffect, NewTopic, State, Topic, place_on_live_nodes, setting,
+};
 use floe_model::{Level, NodeId, RaftGroupId, RequestId, TopicId, TopicName};
 use floe_rpc::{
     AlterTopic, ClusterReply, ClusterRequest, CreateTopic, ElectLeaders, PartitionInfo, TopicInfo,
@@ -83,6 +85,7 @@ impl Broker {
         let chosen = request.topic_id;
         let topic_id = chosen.unwrap_or_else(|| TopicId(self.core.env.rng.bytes16()));
         let name = request.name.clone();
+        self.await_level_of(&request.configs).await;
         let command = self.topic_creation(NewTopic {
             topic_id,
             name: request.name,
@@ -105,6 +108,16 @@ impl Broker {
             }
         };
         self.when_led(topic_id).await
+    }
+
+    /// Lets a new cluster reach the feature level that these topic settings need, so that they are not refused.
+    async fn await_level_of<V: Sync>(&self, settings: &BTreeMap<String, V>) {
+        let config = &self.core.config;
+        let known = settings.keys().filter_map(|key| setting(key));
+        let needed = known.map(|row| row.since).max().unwrap_or(Level::FIRST);
+        if needed <= config.level_newest && !config.is_upgrade_manual {
+            self.await_level(needed).await;
+        }
     }
 
     /// The metadata command that creates a topic.
@@ -169,6 +182,7 @@ impl Broker {
     /// The topic does not exist, the change is invalid, or the request timed out.
     pub async fn alter_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
         self.check_serving_metadata()?;
+        self.await_level_of(&request.configs).await;
         let topic_id = self.current_topic(&request.name).await?;
         let command = self.topic_alteration(topic_id, request.configs, request.partitions);
         let controller = &self.core.controller;

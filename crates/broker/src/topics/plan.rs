@@ -105,6 +105,7 @@ impl Broker {
     pub async fn make_topic(&self, plan: TopicPlan, intent: Intent) -> Result<PlannedTopic, Error> {
         self.check_serving_metadata()?;
         refuse_reserved(&plan.name)?;
+        self.await_level_of(&plan.configs).await;
         let ours = TopicId(self.core.env.rng.bytes16());
         let command = self.creation(ours, plan);
         let state = self.carry_out(&command, intent).await?;
@@ -168,6 +169,7 @@ impl Broker {
         intent: Intent,
     ) -> Result<(), Error> {
         self.check_serving_metadata()?;
+        self.await_level_of(&edits).await;
         let topic_id = self.current_topic(name).await?;
         let command = Command::EditTopicConfig {
             topic_id,

@@ -7,27 +7,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_broker::api::{AlterTopic, Error, Trim};
 use floe_broker::{Broker, NodeConfig};
-use floe_model::{ErrorCode, Level, NodeId, Offset, RequestId};
+use floe_model::{ErrorCode, NodeId, Offset, RequestId};
 use floe_record::{BatchBuilder, Compression, Record};
-use floe_rpc::{KeySelection, Latest, LatestPage, PartitionKey, Payload, TopicInfo};
+use floe_rpc::{KeySelection, Latest, LatestPage, PartitionKey, Payload};
 
 use crate::harness::{Cluster, PATIENCE, code, eventually, key_of, produce, topic_name};
-use crate::retention::often;
+use crate::retention::{create, often};
 
 const INDEXED: (&str, &str) = ("key.index.enable", "true");
 
 /// Makes every batch of a few keys a key file.
 fn tiny_maps(config: &mut NodeConfig) {
     config.key_map_bytes_max = 256;
-}
-
-/// Creates a topic once the new cluster has raised its feature level.
-async fn create(broker: &Broker, name: &str, settings: &[(&str, &str)]) -> TopicInfo {
-    eventually("the feature level", || async {
-        broker.metadata_state().level() >= Level::TABLES
-    })
-    .await;
-    crate::retention::create(broker, name, settings).await
 }
 
 /// A batch of `KEY=VALUE` records. A key without a value is a tombstone.
@@ -346,5 +337,44 @@ async fn a_key_stays_deleted_although_the_index_never_saw_its_tombstone() {
             .is_ok()
     })
     .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_file_that_is_truncated_or_removed_is_rebuilt_with_or_without_a_restart() {
+    let mut cluster = Cluster::start_with(1, tiny_maps).await;
+    let key = key_of(&create(&cluster.broker(1), "table", &[INDEXED]).await, 0);
+    let records = ["a=1", "b=1", "c=1", "d=1", "e=1"];
+    cluster.produce(key, &batch(records)).await;
+    let rebuilt = async |cluster: &Cluster| {
+        assert_eq!(texts(&ask(cluster, &get(key, &["c"])).await), ["c=1"]);
+        // A flush writes the whole file at once.
+        let is_complete = |path: &PathBuf| path.metadata().is_ok_and(|file| file.len() > 8);
+        eventually("a key file", || async {
+            key_files(cluster, 1).iter().any(is_complete)
+        })
+        .await;
+        key_files(cluster, 1).remove(0)
+    };
+    let mut path = rebuilt(&cluster).await;
+    let intact = std::fs::read(&path).unwrap();
+    for (restarts, is_removed) in [(true, false), (true, true), (false, false), (false, true)] {
+        if restarts {
+            cluster.kill_node(NodeId(1)).await;
+        }
+        match is_removed {
+            true => std::fs::remove_file(&path).unwrap(),
+            false => std::fs::write(&path, &intact[..8]).unwrap(),
+        }
+        if restarts {
+            cluster.start_node(NodeId(1)).await;
+        }
+        eventually("the same key file", || async {
+            assert_eq!(all_pages(&cluster, list(key, "")).await, records);
+            std::fs::read(&path).is_ok_and(|bytes| bytes == intact)
+        })
+        .await;
+        path = rebuilt(&cluster).await;
+    }
     cluster.stop().await;
 }

@@ -48,8 +48,10 @@ async fn send_positions(client: &Client, follower: &Follower) -> Result<(), Erro
     let key = Position::key_of(follower.courier);
     let mut changes = couriers.watch().keys([key]).start();
     while let Some(change) = changes.next().await {
-        let Change::Record(message) = change? else {
-            continue;
+        let message = match change {
+            Ok(Change::Record(message)) => message,
+            Err(error) if !error.is_retriable() => return Err(error),
+            Ok(_) | Err(_) => continue,
         };
         let data = json!({
             "position": Position::from_json(&message.value.unwrap_or_default()).ok(),
