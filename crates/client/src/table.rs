@@ -77,7 +77,8 @@ impl Table {
     }
 
     /// Looks for a key only in the partition that [`partition_for_key`] selects, as this client's producer and
-    /// Kafka's Java client do. By default, a key that is not there is looked for in all other partitions.
+    /// Kafka's Java client do. By default, a key that is not there is looked for in all other partitions. So is the
+    /// empty key in any case, because librdkafka spreads its records over all partitions.
     #[must_use]
     pub fn assume_default_partitioner(mut self) -> Self {
         self.has_default_partitioner = true;
@@ -125,7 +126,9 @@ impl Table {
     }
 
     async fn get_keys(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Message>>, Error> {
-        check_key_count(keys.len())?;
+        if !keys.is_empty() {
+            check_key_count(keys.len())?;
+        }
         let mut by_partition: BTreeMap<u32, Vec<Payload>> = BTreeMap::new();
         for key in &keys {
             let partition = partition_for_key(key, self.partition_count);
@@ -136,7 +139,9 @@ impl Table {
         }
         let mut newest = BTreeMap::new();
         self.look_up(by_partition.into_iter(), &mut newest).await?;
-        let missing = keys.iter().filter(|key| !newest.contains_key(*key));
+        let missing = keys
+            .iter()
+            .filter(|key| is_scattered(key) || !newest.contains_key(*key));
         let missing: Vec<_> = missing.map(|key| Payload(key.clone())).collect();
         if !missing.is_empty() && !self.has_default_partitioner {
             let count = self.partition_count;
@@ -220,6 +225,12 @@ impl Table {
             headers: record.headers.into_iter().map(header).collect(),
         }
     }
+}
+
+/// Whether a single partitioner can write this key to several partitions. Librdkafka's default partitioner treats an
+/// empty key like a missing one. The record with the latest timestamp then counts as the newest.
+fn is_scattered(key: &[u8]) -> bool {
+    key.is_empty()
 }
 
 fn copied<K: AsRef<[u8]>>(keys: impl IntoIterator<Item = K>) -> Vec<Bytes> {

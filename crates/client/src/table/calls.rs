@@ -62,7 +62,12 @@ impl Table {
         let mut retry = RetryState::new(client, self.timeout + wait);
         loop {
             let timeout = retry.left().min(wait + ATTEMPT_TIMEOUT);
-            let error = match self.attempt(request, timeout).await {
+            let leader = client.core.layouts.leader(request.key);
+            let attempted = match &leader {
+                Some((_, _, addr)) => self.attempt(addr, request, timeout).await,
+                None => Err(Cause::NoLeader.into()),
+            };
+            let error = match attempted {
                 // Whether the topic is gone is decided below, from the cluster's metadata.
                 Err(error) if !is_final(&error) || error.code() == Some(gone) => error,
                 outcome => return outcome,
@@ -74,6 +79,11 @@ impl Table {
                 continue;
             }
             retry.pause(error).await?;
+            // Thousands of watches can lose their leader at once. The first one to learn the new leader serves all.
+            let known = client.core.layouts.leader(request.key);
+            if known.is_some() && known != leader {
+                continue;
+            }
             match client
                 .fresh_layout_of(&self.topic, false, retry.left())
                 .await
@@ -87,22 +97,26 @@ impl Table {
         }
     }
 
-    async fn attempt(&self, request: &Latest, timeout: Duration) -> Result<LatestPage, Error> {
+    async fn attempt(
+        &self,
+        addr: &str,
+        request: &Latest,
+        timeout: Duration,
+    ) -> Result<LatestPage, Error> {
         let core = &self.client.core;
-        let (_, _, addr) = core.layouts.leader(request.key).ok_or(Cause::NoLeader)?;
         let ask = |call: Call| {
             let request = request.clone();
             async move { call.api.latest(call.context, request).await }
         };
         let connections = core.tables.lease(&core.dialler);
         let is_supported = &core.tables.is_supported;
-        match connections.ask(&addr, timeout, false, ask).await {
+        match connections.ask(addr, timeout, false, ask).await {
             // A node of an older release closes the connection when it receives this request.
             Err(error)
                 if matches!(error.cause(), Cause::ConnectionLost { .. })
                     && !is_supported.load(Ordering::Relaxed) =>
             {
-                Box::pin(self.client.ask_newer(&addr, "latest", timeout, ask)).await
+                Box::pin(self.client.ask_newer(addr, "latest", timeout, ask)).await
             }
             outcome => outcome.inspect(|_| is_supported.store(true, Ordering::Relaxed)),
         }

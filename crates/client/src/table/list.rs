@@ -8,7 +8,7 @@ use floe_model::PartitionIndex;
 use floe_rpc::{KeySelection, Latest, Payload};
 use futures::stream::{self, BoxStream, Stream, StreamExt as _, TryStreamExt as _};
 
-use super::Table;
+use super::{Table, is_scattered};
 use crate::{Error, Message};
 
 /// Selects what a [`Listing`] returns. Returned by [`Table::list`].
@@ -71,7 +71,17 @@ impl ListBuilder {
         };
         let page = table.ask(&request).await?;
         let live = page.records.into_iter().filter(|one| one.value.is_some());
-        let messages: Vec<_> = live.map(|one| table.message(partition, one)).collect();
+        let mut messages: Vec<_> = live.map(|one| table.message(partition, one)).collect();
+        // The empty key sorts first. List it only in the partition that has its newest record.
+        if let Some(first) = messages.first()
+            && let Some(key) = first.key.as_ref().filter(|key| is_scattered(key))
+            && !table.has_default_partitioner
+        {
+            let newest = table.get(key).await?;
+            if newest.is_none_or(|newest| newest.partition != first.partition) {
+                messages.remove(0);
+            }
+        }
         self.remaining = self.remaining.saturating_sub(messages.len());
         self.after = page.resume_after;
         self.partition += u32::from(self.after.is_none());

@@ -7,6 +7,8 @@
 //! - A partition's position advances only after all changes of the pass have been queued.
 //! - No deletion is lost. If a node no longer knows the changes since the position, a watch of named keys compares
 //!   the current state with what it has reported, and a watch of a prefix starts again.
+//! - If several partitions have records of a named key or of the empty key, the last one reported is the one that a
+//!   get returns.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,6 +16,7 @@ use bytes::Bytes;
 use floe_model::Offset;
 use floe_rpc::{KeySelection, LatestPage, LatestRecord, Payload};
 
+use super::is_scattered;
 use crate::partition_for_key;
 
 /// The maximum number of keys per partition for which a repeated delivery is suppressed.
@@ -56,14 +59,30 @@ struct PartitionState {
 
 struct NamedKey {
     default_partition: u32,
-    /// The partition in which the key was last seen.
+    /// The partition and the timestamp of the key's newest known record.
     partition: Option<u32>,
+    timestamp_ms: i64,
     is_live: bool,
+}
+
+impl NamedKey {
+    /// Whether a new record of `partition` replaces the newest known one.
+    fn yields_to(&self, partition: u32, record: &LatestRecord) -> bool {
+        let rank = |partition, timestamp_ms| {
+            let is_default = partition == self.default_partition && !is_scattered(&record.key);
+            (is_default, timestamp_ms, partition)
+        };
+        self.partition.is_none_or(|known| {
+            known == partition
+                || rank(known, self.timestamp_ms) < rank(partition, record.timestamp_ms)
+        })
+    }
 }
 
 pub(super) struct Tracker {
     /// `None` if named keys are watched.
     prefix: Option<Payload>,
+    /// The named keys. A watch of all keys has the empty key here, because it can be in several partitions.
     keys: BTreeMap<Bytes, NamedKey>,
     has_default_partitioner: bool,
     partitions: Vec<PartitionState>,
@@ -75,6 +94,9 @@ pub(super) struct Tracker {
 impl Tracker {
     pub(super) fn new(selection: KeySelection, count: u32, has_default_partitioner: bool) -> Self {
         let (prefix, keys) = match selection {
+            KeySelection::Prefix(prefix) if is_scattered(&prefix) && !has_default_partitioner => {
+                (Some(prefix.clone()), vec![prefix])
+            }
             KeySelection::Prefix(prefix) => (Some(prefix), Vec::new()),
             KeySelection::Keys(keys) => (None, keys),
         };
@@ -82,6 +104,7 @@ impl Tracker {
             let state = NamedKey {
                 default_partition: partition_for_key(&key, count),
                 partition: None,
+                timestamp_ms: 0,
                 is_live: false,
             };
             (key.0, state)
@@ -116,14 +139,19 @@ impl Tracker {
     /// The next request to a partition, or `None` if none of the keys can be there.
     pub(super) fn question(&self, partition: u32) -> Option<Question> {
         let state = &self.partitions[partition as usize];
-        let may_be_here = |key: &NamedKey| {
-            let is_unplaced = key.partition.is_none() && !self.has_default_partitioner;
-            is_unplaced || key.partition == Some(partition) || key.default_partition == partition
+        let may_be_here = |key: &[u8], named: &NamedKey| {
+            let is_unplaced = named.partition.is_none() || is_scattered(key);
+            (is_unplaced && !self.has_default_partitioner)
+                || named.partition == Some(partition)
+                || named.default_partition == partition
         };
         let selection = match &self.prefix {
             Some(prefix) => KeySelection::Prefix(prefix.clone()),
             None => {
-                let keys = self.keys.iter().filter(|(_, key)| may_be_here(key));
+                let keys = self
+                    .keys
+                    .iter()
+                    .filter(|(key, named)| may_be_here(key, named));
                 let keys: Vec<_> = keys.map(|(key, _)| Payload(key.clone())).collect();
                 if keys.is_empty() && !self.unread.contains(&partition) {
                     return None;
@@ -144,6 +172,9 @@ impl Tracker {
         let state = &mut self.partitions[partition as usize];
         if page.is_expired && self.prefix.is_some() {
             self.partitions.fill_with(PartitionState::default);
+            for named in self.keys.values_mut() {
+                (named.partition, named.is_live) = (None, false);
+            }
             self.steps.push_back(Step::Restart);
             return true;
         }
@@ -182,10 +213,19 @@ impl Tracker {
             let key = Bytes::copy_from_slice(key);
             state.delivered.insert(key, record.offset);
         }
+        let mut reported_before = state.from.or(state.reported_before);
         if let Some(named) = self.keys.get_mut(key) {
+            if !named.yields_to(partition, &record) {
+                return;
+            }
+            if named.is_live && named.partition != Some(partition) {
+                // The record of another partition may have been reported, so this one must correct it.
+                reported_before = Some(Offset::ZERO);
+            }
             (named.partition, named.is_live) = (Some(partition), is_live);
+            named.timestamp_ms = record.timestamp_ms;
         }
-        match state.from.or(state.reported_before) {
+        match reported_before {
             Some(known) if record.offset < known => {}
             _ if is_live => self.steps.push_back(Step::Record(partition, record)),
             Some(_) => self.steps.push_back(Step::Deleted(record.key.0)),
