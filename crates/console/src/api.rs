@@ -8,6 +8,7 @@ mod topics;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_access::Principal;
 use floe_broker::Broker;
 use floe_client::{Admin, ClientBuilder, NodeId, NodeInfo, PieceReader};
 use floe_env::Env;
@@ -118,6 +119,7 @@ impl Api {
     /// Handles a request. `path` is the part after `/api/v1`.
     pub(crate) async fn answer(
         &self,
+        principal: &Principal,
         request: &Request,
         path: &[&str],
     ) -> Result<Answer, ApiError> {
@@ -141,7 +143,7 @@ impl Api {
         }
         if let ["topics", topic, "latest"] = path {
             self.check_records()?;
-            return Box::pin(self.latest(request, topic)).await;
+            return Box::pin(self.latest(principal, request, topic)).await;
         }
         let document = match path {
             [] | [""] => Document::json(StatusCode::OK, &json!({ "paths": PATHS })),

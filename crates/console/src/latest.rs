@@ -6,6 +6,7 @@ mod stream;
 use std::time::Duration;
 
 use bytes::Bytes;
+use floe_access::Principal;
 use floe_client::{Error, PartitionIndex, Table};
 use floe_web::{Answer, Document, Request, StatusCode};
 use serde_json::json;
@@ -63,9 +64,14 @@ async fn open(poller: &Poller, topic: &str) -> Result<Table, Error> {
 
 impl Api {
     /// Handles `GET topics/T/latest`.
-    pub(crate) async fn latest(&self, request: &Request, topic: &str) -> Result<Answer, ApiError> {
+    pub(crate) async fn latest(
+        &self,
+        principal: &Principal,
+        request: &Request,
+        topic: &str,
+    ) -> Result<Answer, ApiError> {
         if request.wants_events() {
-            return Ok(self.watch(request, topic));
+            return Ok(self.watch(principal, request, topic));
         }
         let selection = Selection::of(request)?;
         let table = open(&self.poller, topic).await?;

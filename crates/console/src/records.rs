@@ -54,6 +54,17 @@ struct ShownRecord<'a> {
 
 /// Converts a record to its truncated JSON form.
 pub(crate) fn shown(message: &Message) -> serde_json::Value {
+    with_shown(message, |shown| {
+        serde_json::to_value(shown).unwrap_or_default()
+    })
+}
+
+/// The `record` event with a record's truncated JSON form.
+pub(crate) fn record_event(message: &Message) -> floe_web::Event {
+    with_shown(message, |shown| floe_web::Event::json("record", shown))
+}
+
+fn with_shown<T>(message: &Message, encode: impl FnOnce(&ShownRecord<'_>) -> T) -> T {
     let mut cut = message.clone();
     let key_bytes = shorten(&mut cut.key);
     let value_bytes = shorten(&mut cut.value);
@@ -71,7 +82,7 @@ pub(crate) fn shown(message: &Message) -> serde_json::Value {
         value_bytes,
         headers_total,
     };
-    serde_json::to_value(&shown).unwrap_or_default()
+    encode(&shown)
 }
 
 /// Truncates long data, at a character boundary if it is UTF-8. Returns the original length if it was

@@ -134,7 +134,7 @@ impl Pages {
             ["api", "v1", path @ ..] => {
                 let (principal, api) = self.viewers.api(request).await?;
                 let change = audit::begin(&principal, request, path);
-                let answer = Box::pin(api.answer(request, path)).await;
+                let answer = Box::pin(api.answer(&principal, request, path)).await;
                 audit::finish(&self.broker, &principal, request, change, &answer);
                 Ok(answer.unwrap_or_else(Answer::from))
             }

@@ -102,7 +102,7 @@ struct LatestPoll {
 /// Polls the cluster while the console is in use.
 pub(crate) struct Poller {
     pub(crate) env: Env,
-    broker: Broker,
+    pub(crate) broker: Broker,
     client_addr: String,
     /// Has the viewer's credentials, if any.
     builder: ClientBuilder,

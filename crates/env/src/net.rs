@@ -81,6 +81,10 @@ pub trait Listener: Send {
 
     /// The bound address.
     fn local_addr(&self) -> SocketAddr;
+
+    /// Asks the operating system to block writes to the connections accepted from now on while they have this many
+    /// unsent bytes. By default, it buffers megabytes for a client that has stopped reading.
+    fn limit_unsent(&mut self, _bytes_max: u32) {}
 }
 
 /// TCP of the operating system.
@@ -194,6 +198,11 @@ impl Listener for RealListener {
     fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
+
+    fn limit_unsent(&mut self, bytes_max: u32) {
+        // Accepted sockets inherit the option. A kernel that lacks it only buffers more.
+        drop(SockRef::from(&self.listener).set_tcp_notsent_lowat(bytes_max));
+    }
 }
 
 /// Estimates how many more file descriptors the process can open. The kernel assigns the lowest
@@ -216,6 +225,15 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn accepted_connections_inherit_the_limit_of_unsent_bytes() {
+        let mut listener = listen("127.0.0.1:0", 0).await.unwrap();
+        listener.limit_unsent(4096);
+        let _client = TcpStream::connect(listener.local_addr).await.unwrap();
+        let (stream, _) = listener.listener.accept().await.unwrap();
+        assert_eq!(SockRef::from(&stream).tcp_notsent_lowat().unwrap(), 4096);
+    }
 
     #[tokio::test]
     async fn a_reserved_port_refuses_until_somebody_listens_there_and_after() {

@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::Event;
+use crate::{Event, EventStream};
 
 const JSON_TYPE: &str = "application/json";
 /// The content security policy: pages run only their own scripts, cannot inject HTML, and cannot be framed.
@@ -39,7 +39,7 @@ pub enum Answer {
     Events(mpsc::Receiver<Event>),
     /// Like `Events`, for cheap streams of which there may be thousands. They have their own connection limit, so
     /// that they cannot keep other requests out. Above that limit, the client receives only an `end` event.
-    Watch(mpsc::Receiver<Event>),
+    Watch(EventStream),
 }
 
 impl From<Document> for Answer {

@@ -20,7 +20,7 @@ mod timed_writes;
 
 pub use answer::{Answer, Document};
 pub use assets::Assets;
-pub use events::Event;
+pub use events::{Event, EventStream};
 pub use guards::Guards;
 pub use hyper::header;
 pub use hyper::{Method, StatusCode};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_env::{
     AcceptedConnection, Connection, Env, Listener, Net, Port, SecuredStream, Stream, TlsError,
-    UnauthenticatedConnections, UnauthenticatedSlot, Vfs,
+    UnauthenticatedConnections, UnauthenticatedSlot, Vfs, open_files_limit,
 };
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -19,19 +19,22 @@ use hyper::service::service_fn;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::answer::{Body, protect};
 use crate::events;
 use crate::timed_writes::TimedWrites;
-use crate::{Answer, Assets, Document, Event, Guards, Peer, Request};
+use crate::{Answer, Assets, Document, Event, EventStream, Guards, Peer, Request};
 
 /// The maximum number of connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 512;
 /// The maximum number of connections with an [`Answer::Watch`]. They do not count toward [`CONNECTIONS_MAX`].
-const WATCHES_MAX: usize = 10_000;
+/// They may use at most half of the process's file descriptors, because storage and peers need some too.
+const WATCHES_MAX: u64 = 10_000;
+/// The unsent bytes at which a connection stops taking data, so that few old events wait for a stalled browser.
+const UNSENT_BYTES_MAX: u32 = 4 << 10;
 /// The maximum number of open connections on which the handler has not yet accepted an `/api` request. When this
 /// limit is exceeded, the oldest such connection is closed.
 const UNADMITTED_MAX: usize = 256;
@@ -80,20 +83,22 @@ impl Server {
     /// Serves on a bound listener.
     #[must_use]
     pub fn start<H: Handler>(
-        listener: Box<dyn Listener>,
+        mut listener: Box<dyn Listener>,
         handler: H,
         assets: Assets,
         guards: Guards,
         env: &Env,
     ) -> Self {
         let local_addr = listener.local_addr();
+        listener.limit_unsent(UNSENT_BYTES_MAX);
+        let watches_max = WATCHES_MAX.min(open_files_limit() / 2) as usize;
         let stop = CancellationToken::new();
         let site = Arc::new(Site {
             handler,
             assets,
             guards,
             api_requests: Semaphore::new(API_REQUESTS_MAX),
-            watches: Arc::new(Semaphore::new(WATCHES_MAX)),
+            watches: Arc::new(Semaphore::new(watches_max)),
             net: Arc::clone(&env.net),
             vfs: Arc::clone(&env.vfs),
         });
@@ -273,7 +278,7 @@ impl<H: Handler> Site<H> {
             }
             Ok(Some(Answer::Document(document))) => document.into_response(),
             Ok(Some(Answer::Asset(name))) => self.assets.page(name, takes_gzip, &*self.vfs),
-            Ok(Some(Answer::Events(events))) => event_stream(events),
+            Ok(Some(Answer::Events(events))) => event_stream(events.into()),
             Ok(Some(Answer::Watch(events))) => self.watch(events, place),
         };
         protect(&mut response);
@@ -281,20 +286,16 @@ impl<H: Handler> Site<H> {
     }
 
     /// Moves a connection from the limit of ordinary connections to the limit of watches.
-    fn watch(&self, mut events: mpsc::Receiver<Event>, place: &ConnectionSlots) -> Response<Body> {
+    fn watch(&self, mut events: EventStream, place: &ConnectionSlots) -> Response<Body> {
         match (
             Arc::clone(&self.watches).try_acquire_owned(),
             place.permit.lock(),
         ) {
             (Ok(watch), Ok(mut permit)) => *permit = Some(watch),
             _ => {
-                let reason =
-                    format!("the server already has {WATCHES_MAX} watches; try again later");
+                let reason = "the server has reached its limit of watches; try again later";
                 let end = serde_json::json!({ "code": "busy", "reason": reason });
-                let (sender, refusal) = mpsc::channel(1);
-                // The channel is empty, so this send cannot fail.
-                drop(sender.try_send(Event::json("end", &end)));
-                events = refusal;
+                events = EventStream::new(futures::stream::iter([Event::json("end", &end)]));
             }
         }
         let mut response = event_stream(events);
@@ -340,7 +341,7 @@ impl<H: Handler> Site<H> {
     }
 }
 
-fn event_stream(events: mpsc::Receiver<Event>) -> Response<Body> {
+fn event_stream(events: EventStream) -> Response<Body> {
     let mut response = Response::new(events::body(events));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use floe_client::{Change, Error, Table, Watch, WatchCursor};
@@ -20,15 +21,17 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use super::stream::{INTERVAL, describe, end, open_patiently};
+use super::stream::{INTERVAL, ended, event_of, open_patiently};
 use crate::snapshot::Poller;
 
 /// The maximum number of distinct keys that the streams of one user watch.
 const KEYS_MAX: usize = 100_000;
+/// A request costs time for each of its keys, so a large group waits this long per key between two requests.
+const INTERVAL_PER_KEY: Duration = Duration::from_micros(250);
 /// Keys without a stream are looked for at every n-th tick.
 const PRUNE_TICKS: u64 = 10;
 
-/// What is known about a key.
+/// What is known about a key, and thereby what its streams send next.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum KeyState {
     Unknown,
@@ -85,7 +88,7 @@ impl SharedWatches {
         let Err(error) = self.follow(poller, topic).await else {
             return;
         };
-        let ended = KeyState::Ended(end(&error.into()));
+        let ended = ended(&error.into());
         let cells = self.topics.lock().remove(topic).unwrap_or_default();
         for cell in cells.by_key.values() {
             cell.send_replace(ended.clone());
@@ -129,8 +132,7 @@ impl SharedWatches {
             Change::Deleted(key) => key,
             _ => return,
         };
-        let (name, data) = describe(change);
-        let known = KeyState::Known(Event::json(name, &data));
+        let known = KeyState::Known(event_of(change));
         let topics = self.topics.lock();
         if let Some(cell) = topics.get(topic).and_then(|cells| cells.by_key.get(key)) {
             // A new group reports the records again that the cell already has.
@@ -162,9 +164,10 @@ impl SharedWatches {
         for keys in keys.chunks(Table::KEYS_MAX) {
             // Resuming from no position also reports the keys that are absent.
             let builder = table.watch().keys(keys).resume(WatchCursor::default());
+            let interval = INTERVAL.max(INTERVAL_PER_KEY * keys.len() as u32);
             groups.push(Group {
                 keys: keys.to_vec(),
-                watch: builder.interval(INTERVAL).start(),
+                watch: builder.interval(interval).start(),
             });
         }
         true

@@ -2,24 +2,30 @@
 //!
 //! Invariants:
 //! - The next event is chosen only when the connection can take it, so nothing queues up for a slow browser.
+//! - The cluster checks the user's ACLs, but it cannot see the browser's address. A denial by address is therefore
+//!   checked here, before each event.
 //! - The stream stays open through failovers. It ends, with an `end` event, only if retrying cannot help.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_broker::SESSION_ENDED;
-use floe_client::{Change, Error, Table, WatchCursor};
-use floe_web::{Answer, Event, Request, StatusCode};
-use futures::stream::{self, StreamExt as _};
-use serde_json::{Value, json};
-use tokio::sync::{Semaphore, mpsc, watch};
+use floe_access::Principal;
+use floe_broker::{Broker, SESSION_ENDED};
+use floe_client::{Change, Error, Table, Watch, WatchCursor};
+use floe_web::{Answer, Event, EventStream, Request, StatusCode};
+use futures::stream::{self, BoxStream, Stream, StreamExt as _};
+use serde_json::json;
+use tokio::sync::{Semaphore, watch};
+use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::shared::{KeyState, SharedWatches};
 use super::{Selection, open};
 use crate::api::Api;
 use crate::error::ApiError;
-use crate::records::shown;
+use crate::records::record_event;
 use crate::snapshot::Poller;
 
 /// The shortest time between two events of one key.
@@ -35,66 +41,115 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(500);
 /// The watches of one user.
 pub(crate) struct Watches {
     pub(super) shared: SharedWatches,
-    prefix_streams: Semaphore,
+    prefix_streams: Arc<Semaphore>,
 }
 
 impl Default for Watches {
     fn default() -> Self {
         Self {
             shared: SharedWatches::default(),
-            prefix_streams: Semaphore::new(PREFIX_STREAMS_MAX),
+            prefix_streams: Arc::new(Semaphore::new(PREFIX_STREAMS_MAX)),
         }
     }
 }
 
-/// What a stream sends.
-enum Source {
-    Keys(Vec<watch::Receiver<KeyState>>),
-    Prefix(String, WatchCursor),
+type States = BoxStream<'static, KeyState>;
+
+/// The events of one browser. Its connection polls them, so a stream needs no task of its own.
+struct BrowserEvents {
+    states: States,
+    broker: Broker,
+    principal: Principal,
+    session_ended: Pin<Box<WaitForCancellationFutureOwned>>,
+    stopped: Pin<Box<WaitForCancellationFutureOwned>>,
+    is_ended: bool,
+}
+
+impl BrowserEvents {
+    fn poll_state(&mut self, context: &mut Context<'_>) -> Poll<Option<KeyState>> {
+        let denied = |reason: &str| ended(&ApiError::new(StatusCode::FORBIDDEN, "denied", reason));
+        if self.session_ended.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Some(denied(SESSION_ENDED)));
+        }
+        if self.stopped.as_mut().poll(context).is_ready() {
+            return Poll::Ready(None);
+        }
+        let state = ready!(self.states.poll_next_unpin(context));
+        let (broker, principal) = (&self.broker, &self.principal);
+        if broker.seems_closed() && broker.access().denies_by_address(principal) {
+            let reason = format!(
+                "an ACL denies {principal} access from {}",
+                principal.address
+            );
+            return Poll::Ready(Some(denied(&reason)));
+        }
+        Poll::Ready(state)
+    }
+}
+
+impl Stream for BrowserEvents {
+    type Item = Event;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Event>> {
+        while !self.is_ended {
+            match ready!(self.poll_state(context)) {
+                Some(KeyState::Unknown) => {}
+                Some(KeyState::Known(event)) => return Poll::Ready(Some(event)),
+                Some(KeyState::Ended(event)) => {
+                    self.is_ended = true;
+                    return Poll::Ready(Some(event));
+                }
+                None => self.is_ended = true,
+            }
+        }
+        Poll::Ready(None)
+    }
 }
 
 impl Api {
     /// Starts an event stream. It never waits, so that thousands of browsers can connect at once.
-    pub(super) fn watch(&self, request: &Request, topic: &str) -> Answer {
-        let source = Selection::of(request).and_then(|selection| match selection {
-            Selection::Keys(keys) => self.subscribe(topic, keys).map(Source::Keys),
+    pub(super) fn watch(&self, principal: &Principal, request: &Request, topic: &str) -> Answer {
+        let states = Selection::of(request).and_then(|selection| match selection {
+            Selection::Keys(keys) => self.subscribe(topic, keys).map(states_of_keys),
             Selection::Prefix(prefix) => {
-                let cursor = request
-                    .header("last-event-id")
-                    .and_then(|id| id.parse().ok());
-                Ok(Source::Prefix(prefix, cursor.unwrap_or_default()))
+                let id = request.header("last-event-id");
+                let cursor = id.and_then(|id| id.parse().ok());
+                self.states_of_prefix(topic, prefix, cursor.unwrap_or_default())
             }
         });
-        let (events, answer) = mpsc::channel(1);
-        let (poller, watches) = (Arc::clone(&self.poller), Arc::clone(&self.watches));
-        let (topic, session_ended) = (topic.to_owned(), self.session_ended.clone());
-        self.spawn(async move {
-            let sending = async {
-                match source {
-                    Ok(Source::Keys(keys)) => send_keys(keys, &events).await,
-                    Ok(Source::Prefix(prefix, cursor)) => {
-                        let Ok(_permit) = watches.prefix_streams.try_acquire() else {
-                            return Some(end(&busy("too many prefixes are being watched")));
-                        };
-                        Box::pin(send_prefix(&poller, &topic, &prefix, cursor, &events)).await
-                    }
-                    Err(error) => Some(end(&error)),
-                }
+        Answer::Watch(EventStream::new(BrowserEvents {
+            states: states.unwrap_or_else(|error| stream::iter([ended(&error)]).boxed()),
+            broker: self.poller.broker.clone(),
+            principal: principal.clone(),
+            session_ended: Box::pin(self.session_ended.clone().cancelled_owned()),
+            stopped: Box::pin(self.stop.clone().cancelled_owned()),
+            is_ended: false,
+        }))
+    }
+
+    fn states_of_prefix(
+        &self,
+        topic: &str,
+        prefix: String,
+        cursor: WatchCursor,
+    ) -> Result<States, ApiError> {
+        let permit = Arc::clone(&self.watches.prefix_streams).try_acquire_owned();
+        let permit = permit.map_err(|_| busy("too many prefixes are being watched"))?;
+        let (poller, topic) = (Arc::clone(&self.poller), topic.to_owned());
+        let opening = Box::pin(async move {
+            let table = match open_patiently(&poller, &topic).await {
+                Ok(table) => table,
+                Err(error) => return stream::iter([ended(&error.into())]).boxed(),
             };
-            let last = tokio::select! {
-                biased;
-                () = session_ended.cancelled() => {
-                    Some(end(&ApiError::new(StatusCode::FORBIDDEN, "denied", SESSION_ENDED)))
-                }
-                () = events.closed() => None,
-                last = sending => last,
-            };
-            if let Some(last) = last {
-                // The server closes a connection that stops reading, so this wait ends.
-                drop(events.send(last).await);
-            }
+            let builder = table.watch().prefix(prefix).interval(INTERVAL);
+            let start = (builder.resume(cursor.clone()).start(), cursor, permit);
+            let states = stream::unfold(start, |(mut watch, mut cursor, permit)| async move {
+                let state = next_of_prefix(&mut watch, &mut cursor).await?;
+                Some((state, (watch, cursor, permit)))
+            });
+            states.boxed()
         });
-        Answer::Watch(answer)
+        Ok(stream::once(opening).flatten().boxed())
     }
 
     fn subscribe(
@@ -126,25 +181,23 @@ fn busy(reason: &str) -> ApiError {
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "busy", reason)
 }
 
-pub(super) fn end(error: &ApiError) -> Event {
-    Event::json(
-        "end",
-        &json!({ "code": error.code(), "reason": error.to_string() }),
-    )
+/// The state of a stream that has failed.
+pub(super) fn ended(error: &ApiError) -> KeyState {
+    let data = json!({ "code": error.code(), "reason": error.to_string() });
+    KeyState::Ended(Event::json("end", &data))
 }
 
-/// The name and the data of the event for a change.
-pub(super) fn describe(change: &Change) -> (&'static str, Value) {
+pub(super) fn event_of(change: &Change) -> Event {
     match change {
-        Change::Record(message) => ("record", shown(message)),
-        Change::Deleted(key) => match std::str::from_utf8(key) {
-            Ok(key) => ("deleted", json!({ "key": key })),
-            Err(_) => (
-                "deleted",
-                json!({ "key": null, "key_hex": floe_model::to_hex(key) }),
-            ),
-        },
-        _ => ("restart", json!({})),
+        Change::Record(message) => record_event(message),
+        Change::Deleted(key) => {
+            let data = match std::str::from_utf8(key) {
+                Ok(key) => json!({ "key": key }),
+                Err(_) => json!({ "key": null, "key_hex": floe_model::to_hex(key) }),
+            };
+            Event::json("deleted", &data)
+        }
+        _ => Event::json("restart", &json!({})),
     }
 }
 
@@ -158,11 +211,8 @@ pub(super) async fn open_patiently(poller: &Poller, topic: &str) -> Result<Table
     }
 }
 
-/// Sends the state of each key whenever it has changed. Returns the last event, unless the browser has gone.
-async fn send_keys(
-    keys: Vec<watch::Receiver<KeyState>>,
-    events: &mpsc::Sender<Event>,
-) -> Option<Event> {
+/// The state of each key, at first and whenever it has changed.
+fn states_of_keys(keys: Vec<watch::Receiver<KeyState>>) -> States {
     let states_of = |mut key: watch::Receiver<KeyState>| {
         key.mark_changed();
         let states = stream::unfold(key, |mut key| async move {
@@ -172,48 +222,24 @@ async fn send_keys(
         });
         states.boxed()
     };
-    let mut states = stream::select_all(keys.into_iter().map(states_of));
-    loop {
-        let slot = events.reserve().await.ok()?;
-        match states.next().await? {
-            KeyState::Unknown => {}
-            KeyState::Known(event) => slot.send(event),
-            KeyState::Ended(event) => return Some(event),
-        }
+    // Most streams have one key, and `select_all` allocates for each item.
+    match <[_; 1]>::try_from(keys) {
+        Ok([key]) => states_of(key),
+        Err(keys) => stream::select_all(keys.into_iter().map(states_of)).boxed(),
     }
 }
 
-/// Sends the changes of a prefix. Returns the last event, unless the browser has gone.
-async fn send_prefix(
-    poller: &Poller,
-    topic: &str,
-    prefix: &str,
-    mut sent_cursor: WatchCursor,
-    events: &mpsc::Sender<Event>,
-) -> Option<Event> {
-    let table = match open_patiently(poller, topic).await {
-        Ok(table) => table,
-        Err(error) => return Some(end(&error.into())),
+/// The next event of a prefix. It has an id if the watch's cursor has moved beyond `sent_cursor`.
+async fn next_of_prefix(watch: &mut Watch, sent_cursor: &mut WatchCursor) -> Option<KeyState> {
+    let event = match watch.next().await? {
+        Ok(change) => event_of(&change),
+        Err(error) if error.is_retriable() => return Some(KeyState::Unknown),
+        Err(error) => return Some(ended(&error.into())),
     };
-    let builder = table.watch().prefix(prefix).interval(INTERVAL);
-    let mut watch = builder.resume(sent_cursor.clone()).start();
-    loop {
-        let slot = events.reserve().await.ok()?;
-        let (name, data) = match watch.next().await? {
-            Ok(change) => describe(&change),
-            Err(error) if error.is_retriable() => continue,
-            Err(error) => return Some(end(&error.into())),
-        };
-        if *watch.cursor() == sent_cursor {
-            slot.send(Event::json(name, &data));
-            continue;
-        }
-        sent_cursor = watch.cursor().clone();
-        let id = Some(sent_cursor.to_string()).filter(|id| id.len() <= ID_BYTES_MAX);
-        slot.send(Event::with_id(
-            name,
-            &id.unwrap_or_default(),
-            &data.to_string(),
-        ));
+    if watch.cursor() == sent_cursor {
+        return Some(KeyState::Known(event));
     }
+    sent_cursor.clone_from(watch.cursor());
+    let id = Some(sent_cursor.to_string()).filter(|id| id.len() <= ID_BYTES_MAX);
+    Some(KeyState::Known(event.identified(&id.unwrap_or_default())))
 }

@@ -17,7 +17,7 @@ use floe_tls::{
 use super::*;
 
 /// The machine of a node with a certificate, and that of a browser which trusts it.
-fn machines(dir: &Path) -> (Env, Env) {
+pub(super) fn machines(dir: &Path) -> (Env, Env) {
     let env = Env::real().unwrap();
     let validity = Validity {
         now_s: env.clock.wall_ms() / 1000,

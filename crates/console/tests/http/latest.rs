@@ -3,18 +3,17 @@
 use super::records::hear;
 use super::*;
 
-const PATH: &str = "/api/v1/topics/couriers/latest";
+pub(super) const PATH: &str = "/api/v1/topics/couriers/latest";
 
-/// Serves a topic with three partitions and these keys, each with the value `first`.
 async fn serve_table(keys: &[&str]) -> (TestServer, floe_client::Producer) {
     let served = serve().await;
+    let producer = create_table(&served, keys).await;
+    (served, producer)
+}
+
+/// Creates a topic with three partitions and these keys, each with the value `first`.
+pub(super) async fn create_table(served: &TestServer, keys: &[&str]) -> floe_client::Producer {
     served.become_ready().await;
-    let upgraded = async {
-        while served.node.broker().metadata_state().level() < floe_client::Level::TABLES {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(LIMIT, upgraded).await.unwrap();
     let client = served.client().await;
     let topic = client.admin().create_topic("couriers").partitions(3);
     topic
@@ -27,7 +26,7 @@ async fn serve_table(keys: &[&str]) -> (TestServer, floe_client::Producer) {
         let record = Record::new("first").key(key.to_string());
         producer.send(record).await.unwrap();
     }
-    (served, producer)
+    producer
 }
 
 async fn listen(served: &TestServer, query: &str, headers: &str) -> Stream {
@@ -168,10 +167,42 @@ async fn a_client_finds_a_key_in_any_partition_while_hundreds_of_watches_wait() 
     }
     let strict = table.clone().assume_default_partitioner();
     assert_eq!(strict.get("a").await.unwrap(), None);
+    assert!(table.get_many([""; 0]).await.unwrap().is_empty());
     let refusal = table.get_many(["a"; 1001]).await.unwrap_err();
     assert_eq!(
         refusal.to_string(),
         "the number of keys must be between 1 and 1000"
     );
+    served.stop().await;
+}
+
+/// Librdkafka's default partitioner sends each record with an empty key to a random partition.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_empty_key_has_its_latest_record_wherever_that_was_written() {
+    let (served, producer) = serve_table(&[]).await;
+    let table = served.client().await.table("couriers").await.unwrap();
+    let mut stream = listen(&served, "key=", "").await;
+    for round in 0..6_u32 {
+        let value = format!("round-{round}");
+        let record = Record::new(value.clone()).key("").partition(round % 3);
+        let record = record.timestamp_ms(1_000 + i64::from(round));
+        producer.send(record).await.unwrap();
+        let newest = table.get("").await.unwrap().unwrap();
+        assert_eq!(newest.value.as_deref(), Some(value.as_bytes()));
+        let mut listing = table.list().start();
+        assert_eq!(listing.next().await.unwrap().unwrap(), newest);
+        assert!(listing.next().await.is_none());
+        hear(&mut stream, &value).await;
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_of_too_many_keys_ends_with_the_limit() {
+    let (served, _) = serve_table(&[]).await;
+    let keys: Vec<_> = (0..1001).map(|number| format!("key={number}")).collect();
+    let mut stream = listen(&served, &keys.join("&"), "").await;
+    let heard = hear(&mut stream, "at most 1000 keys").await;
+    assert!(heard.contains("event: end"), "{heard}");
     served.stop().await;
 }

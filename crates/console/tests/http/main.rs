@@ -6,6 +6,7 @@ mod changes;
 mod closed;
 mod guards;
 mod latest;
+mod latest_access;
 mod records;
 
 use std::collections::BTreeSet;
