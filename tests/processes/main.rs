@@ -38,6 +38,7 @@ mod nodes;
 mod process;
 mod signal;
 mod slow_readers;
+mod tables;
 mod tls;
 mod upgrade;
 mod zombies;

@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::cluster::{Cluster, binary};
 use crate::groups::{self, fill, until_assigned};
 use crate::ledger::{Workload, connect};
+use crate::process::{floe, refused, stdout};
 
 const TOPIC: &str = "ledger";
 
@@ -54,12 +55,31 @@ async fn nodes_are_updated_and_taken_back_one_by_one_until_the_level_rises() {
     // The released build would skip what may be written now: it leaves the directory alone.
     cluster.stop(3);
     cluster.start_builds_from(&released());
-    let refused = cluster.try_script(&["start", "3"]);
-    assert!(!refused.status.success());
+    let started = cluster.try_script(&["start", "3"]);
+    assert!(!started.status.success());
     cluster.start_builds_from(&binary());
     cluster.start(3);
     workload.progress(500).await;
     workload.verify().await;
+}
+
+#[test]
+fn a_key_index_needs_the_upgrade_and_then_covers_the_records_of_the_release() {
+    let mut cluster = Cluster::up_of(&released(), 1);
+    refused(&cluster.floe(&["topic", "create", "t"]), 0, &[]);
+    let produce = ["produce", "t", "--key", "a"];
+    refused(&floe(&cluster.servers(), &produce, b"old\nnew\n"), 0, &[]);
+    for command in ["get", "watch"] {
+        refused(&cluster.floe(&[command, "t", "a"]), 1, &["older build"]);
+    }
+    cluster.stop(1);
+    cluster.start_builds_from(&binary());
+    cluster.start(1);
+    let enable = ["topic", "alter", "t", "--set", "key.index.enable=true"];
+    refused(&cluster.floe(&enable), 2, &["floe cluster upgrade"]);
+    refused(&cluster.floe(&["cluster", "upgrade"]), 0, &[]);
+    refused(&cluster.floe(&enable), 0, &[]);
+    assert_eq!(stdout(&cluster.floe(&["get", "t", "a"])), "new\n");
 }
 
 /// Reads until all of these numbers have arrived at one of two members.
