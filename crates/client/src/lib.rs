@@ -106,5 +106,5 @@ struct Guide;
 
 /// Compiles the example of tables.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/latest-values.md")]
+#[doc = include_str!("../../../docs/tables.md")]
 struct TableGuide;
