@@ -146,6 +146,22 @@ class Driver:
             await consumer.stop()
 
     @run
+    async def consume_to_end(self, topic: str, partition: int, timeout_ms: int) -> dict[str, object]:
+        consumer = self._consumer()
+        await consumer.start()
+        try:
+            place = TopicPartition(topic, partition)
+            consumer.assign([place])
+            end = (await consumer.end_offsets([place]))[place]
+            rows, deadline = [], time.monotonic() + timeout_ms / 1000
+            while (position := await consumer.position(place)) < end and time.monotonic() < deadline:
+                for batch in (await consumer.getmany(timeout_ms=100)).values():
+                    rows += [row(m.offset, m.timestamp, m.key, m.value, m.headers) for m in batch]
+            return {"records": rows, "position": position}
+        finally:
+            await consumer.stop()
+
+    @run
     async def group(self, group, topic, session_ms, values=False):
         consumer = self._consumer(group=group, session_timeout_ms=session_ms, heartbeat_interval_ms=session_ms // 6)
         consumer.subscribe([topic], listener=Assignments())

@@ -4,7 +4,7 @@ import sys
 import time
 
 import confluent_kafka
-from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import (
     AdminClient,
     AlterConfigOpType,
@@ -112,6 +112,23 @@ class Driver:
             rows.append(row(message.offset(), message.timestamp()[1], message.key(), message.value(), message.headers() or []))
         consumer.close()
         return {"records": rows}
+
+    def consume_to_end(self, topic: str, partition: int, timeout_ms: int) -> dict[str, object]:
+        consumer = self._consumer("unused", **{"enable.partition.eof": True})
+        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING)])
+        rows, position, deadline = [], None, time.monotonic() + timeout_ms / 1000
+        while position is None and time.monotonic() < deadline:
+            message = consumer.poll(0.1)
+            if message is None:
+                continue
+            if not message.error():
+                rows.append(row(message.offset(), message.timestamp()[1], message.key(), message.value(), message.headers() or []))
+            elif message.error().code() == KafkaError._PARTITION_EOF:
+                position = message.offset()
+            else:
+                raise refused(message.error())
+        consumer.close()
+        return {"records": rows, "position": position}
 
     @staticmethod
     def _spoken(protocol):

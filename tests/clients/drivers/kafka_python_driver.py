@@ -121,6 +121,18 @@ class Driver:
         consumer.close()
         return {"records": rows}
 
+    def consume_to_end(self, topic: str, partition: int, timeout_ms: int) -> dict[str, object]:
+        consumer = self._consumer()
+        place = TopicPartition(topic, partition)
+        consumer.assign([place])
+        end = consumer.end_offsets([place])[place]
+        rows, deadline = [], time.monotonic() + timeout_ms / 1000
+        while (position := consumer.position(place)) < end and time.monotonic() < deadline:
+            for batch in consumer.poll(100).values():
+                rows += [row(m.offset, m.timestamp, m.key, m.value, m.headers) for m in batch]
+        consumer.close()
+        return {"records": rows, "position": position}
+
     def group(self, group, topic, session_ms, values=False):
         consumer = self._consumer(group, session_timeout_ms=session_ms, heartbeat_interval_ms=session_ms // 6)
         consumer.subscribe([topic], listener=Assignments())

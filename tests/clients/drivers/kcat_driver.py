@@ -18,6 +18,9 @@ from protocol import CA, PASSWORD, USER, Lacks, Record, Refused, event, row, ser
 CODES = {"Message size too large": 10, "Unknown topic or partition": 3}
 # What no record of the tests contains, printed around the fields of each.
 FIELD, END = b"\x1e\x1eF", b"\x1e\x1eE"
+# Lengths, because a record may hold any byte; -1 is null.
+FORMAT = "%o %T %K %S " + "\x1e\x1eF%k\x1e\x1eF%s\x1e\x1eF%h\x1e\x1eE"
+REACHED_END = re.compile(rb"Reached end of topic .* at offset (\d+)")
 ACKED = re.compile(rb"offset (\d+)")
 
 
@@ -124,15 +127,18 @@ class Driver:
         elif start["at"] == "timestamp":
             place = f"s@{start['timestamp']}"
         more = ["-X", f"fetch.message.max.bytes={max_bytes}"] if max_bytes else []
-        # Lengths, because a record may hold any byte; -1 is null.
-        form = "%o %T %K %S " + "\x1e\x1eF%k\x1e\x1eF%s\x1e\x1eF%h\x1e\x1eE"
-        arguments = ["-C", "-q", "-t", topic, "-p", partition, "-o", place, "-c", count, "-f", form, *more]
+        arguments = ["-C", "-q", "-t", topic, "-p", partition, "-o", place, "-c", count, "-f", FORMAT, *more]
         try:
             done = self._run(*arguments, limit_s=timeout_ms / 1000)
             output = done.stdout
         except subprocess.TimeoutExpired as partial:
             output = partial.stdout or b""
         return {"records": [self._row(text) for text in output.split(END)[:-1]]}
+
+    def consume_to_end(self, topic: str, partition: int, timeout_ms: int) -> dict[str, object]:
+        done = self._run("-C", "-t", topic, "-p", partition, "-o", "beginning", "-e", "-f", FORMAT, limit_s=timeout_ms / 1000)
+        reached = REACHED_END.search(done.stderr)
+        return {"records": [self._row(text) for text in done.stdout.split(END)[:-1]], "position": reached and int(reached[1])}
 
     @staticmethod
     def _row(text):

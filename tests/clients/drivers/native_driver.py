@@ -18,7 +18,7 @@ def die_with_parent():
     ctypes.CDLL(None).prctl(1, 9)
 
 
-def input_line(record: Record, partition: int) -> dict[str, object]:
+def input_line(record: Record, partition: int | None) -> dict[str, object]:
     """The record in the format of `floe produce --input json`."""
 
     def field(name: str, data: bytes | None) -> dict[str, str | None]:

@@ -84,8 +84,10 @@ var codecs = map[string]kgo.CompressionCodec{
 
 func (d *driver) produce(r *request) (fields, error) {
 	options := []kgo.Opt{
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(codecs[orNone(r.Compression)]),
-		kgo.DisableIdempotentWrite(),
+		kgo.ProducerBatchCompression(codecs[orNone(r.Compression)]), kgo.DisableIdempotentWrite(),
+	}
+	if r.Partition >= 0 {
+		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
 	if r.MaxBytes > 0 {
 		options = append(options, kgo.ProducerBatchMaxBytes(r.MaxBytes))

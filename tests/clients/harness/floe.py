@@ -56,8 +56,14 @@ class FloeCluster:
         self._cluster("start", node)
 
     def create_topic(self, _wire, topic, partitions, configs):
+        self._topic(configs, "create", topic, "--partitions", str(partitions))
+
+    def alter_topic(self, topic: str, configs: dict[str, str]) -> None:
+        self._topic(configs, "alter", topic)
+
+    def _topic(self, configs: dict[str, str], *arguments: str) -> None:
         settings = [word for name, value in configs.items() for word in ("--set", f"{name}={value}")]
-        command = [self.binary, "topic", "create", topic, "--partitions", str(partitions), "--server", self.native, *settings]
+        command = [self.binary, "topic", *arguments, "--server", self.native, *settings]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60)
         if done.returncode != 0:
             raise RuntimeError(f"{' '.join(command)}: {done.stderr.strip()}")

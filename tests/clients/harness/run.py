@@ -11,7 +11,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from . import access, delivery, failover, install, matrix, older, pairwise, snippets
+from . import access, delivery, failover, install, matrix, older, pairwise, snippets, tables
 from .clients import Layout, all_clients
 from .driver import Driver, Failed, Lacks, Silent
 from .floe import FloeCluster
@@ -188,6 +188,7 @@ def one_pass(options, layout, binary, clients, native, results):
             if wanted(options.only, "snippets"):
                 snippets.run(run)
             delivery.run(run, lambda cell: wanted(options.only, cell))
+            tables.run(run, lambda cell: wanted(options.only, cell))
             if wanted(options.only, "leader kill"):
                 failover.run(run)
         finally:

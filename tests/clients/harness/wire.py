@@ -15,6 +15,8 @@ import time
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, CREATE_TOPICS = (0, 3), (1, 4), (2, 1), (3, 4), (19, 4)
 SASL_HANDSHAKE, SASL_AUTHENTICATE = (17, 1), (36, 0)
+# The oldest version that allows every codec. Its request is that of PRODUCE, and its response only adds fields.
+PRODUCE_ANY_CODEC = (0, 7)
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 RETRIABLE = {3, 5, 6, 7, 14, 15, 16, 19, 20, 72, 78}
 
@@ -44,7 +46,7 @@ def crc32c(data):
     return crc ^ 0xFFFFFFFF
 
 
-def _varint(number):
+def varint(number: int) -> bytes:
     number = (number << 1) ^ (number >> 63)
     out = bytearray()
     while number > 127:
@@ -91,8 +93,8 @@ def _batch(values):
     now = int(time.time() * 1000)
     records = b""
     for delta, value in enumerate(values):
-        body = b"\0" + _varint(0) + _varint(delta) + _varint(-1) + _varint(len(value)) + value + _varint(0)
-        records += _varint(len(body)) + body
+        body = b"\0" + varint(0) + varint(delta) + varint(-1) + varint(len(value)) + value + varint(0)
+        records += varint(len(body)) + body
     tail = struct.pack(">hiqqqhii", 0, len(values) - 1, now, now, -1, -1, -1, len(values)) + records
     return struct.pack(">qiibI", 0, len(tail) + 9, -1, 2, crc32c(tail)) + tail
 
@@ -284,7 +286,10 @@ class Wire:
 
     def produce(self, topic, partition, values):
         """Writes a batch and gives the offset of its first record."""
-        data = _batch(values)
+        return self.produce_batch(topic, partition, _batch(values), PRODUCE)
+
+    def produce_batch(self, topic: str, partition: int, data: bytes, api: tuple[int, int] = PRODUCE_ANY_CODEC) -> int:
+        """Writes an encoded batch and returns the offset of its first record."""
         body = struct.pack(">hhi", -1, -1, 10_000) + struct.pack(">i", 1) + _string(topic)
         body += struct.pack(">iii", 1, partition, len(data)) + data
 
@@ -292,7 +297,7 @@ class Wire:
             answer.take("i"), answer.string(), answer.take("ii")
             return answer.take("h")
 
-        return self._at_leader(topic, partition, PRODUCE, body, code).take("q")
+        return self._at_leader(topic, partition, api, body, code).take("q")
 
     def start_offset(self, topic, partition):
         return self._offset_at(topic, partition, -2)
@@ -312,7 +317,10 @@ class Wire:
     def read(self, topic, partition, start=0):
         """All batches from `start` to the end that the partition has now."""
         end, found = self.end_offset(topic, partition), []
+        deadline = time.monotonic() + self.patience_s
         while start < end:
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"fetches of {topic} have not advanced beyond offset {start} of {end}")
             body = struct.pack(">iiiibi", -1, 500, 1, 8 << 20, 0, 1) + _string(topic)
             body += struct.pack(">iiqi", 1, partition, start, 8 << 20)
 
@@ -327,6 +335,7 @@ class Wire:
             for batch in batches(answer.bytes(answer.take("i"))):
                 found.append(batch)
                 start = batch.base_offset + batch.last_delta + 1
+                deadline = time.monotonic() + self.patience_s
         return found
 
     def values(self, topic, partition):

@@ -43,6 +43,7 @@ public final class Driver {
       case "produce": return produce(fields);
       case "stream": return stream(fields);
       case "consume": return consume(fields);
+      case "consume_to_end": return consumeToEnd(fields);
       case "group": return group(fields);
       case "group_read": return groupRead(fields);
       default: return administer(operation, fields);
@@ -88,9 +89,10 @@ public final class Driver {
       List<Future<RecordMetadata>> sent = new ArrayList<>();
       for (JsonNode one : fields.get("records")) {
         Long timestamp = one.has("timestamp") ? one.get("timestamp").asLong() : null;
+        Integer partition = fields.get("partition").isNull() ? null : fields.get("partition").asInt();
         ProducerRecord<byte[], byte[]> record =
             new ProducerRecord<>(
-                fields.get("topic").asText(), fields.get("partition").asInt(), timestamp,
+                fields.get("topic").asText(), partition, timestamp,
                 Protocol.decode(one.get("key")), Protocol.decode(one.get("value")));
         for (JsonNode header : one.get("headers")) {
           record.headers().add(header.get(0).asText(), Protocol.decode(header.get(1)));
@@ -168,6 +170,20 @@ public final class Driver {
       }
     }
     return Map.of("records", rows);
+  }
+
+  private Map<String, Object> consumeToEnd(JsonNode fields) {
+    List<Object> rows = new ArrayList<>();
+    try (KafkaConsumer<byte[], byte[]> consumer = consumer(Map.of())) {
+      TopicPartition place = new TopicPartition(fields.get("topic").asText(), fields.get("partition").asInt());
+      consumer.assign(List.of(place));
+      long end = consumer.endOffsets(List.of(place)).get(place);
+      long deadline = System.currentTimeMillis() + fields.get("timeout_ms").asLong();
+      while (consumer.position(place) < end && System.currentTimeMillis() < deadline) {
+        consumer.poll(Duration.ofMillis(100)).forEach(record -> rows.add(row(record)));
+      }
+      return Map.of("records", rows, "position", consumer.position(place));
+    }
   }
 
   private static Map<String, Object> row(ConsumerRecord<byte[], byte[]> record) {

@@ -73,6 +73,13 @@ final class Protocol {
     return text == null || text.isNull() ? null : Base64.getDecoder().decode(text.asText());
   }
 
+  /** A JSON object whose values are strings. */
+  static Map<String, String> texts(JsonNode object) {
+    Map<String, String> texts = new LinkedHashMap<>();
+    object.fieldNames().forEachRemaining(name -> texts.put(name, object.get(name).asText()));
+    return texts;
+  }
+
   static Integer code(Throwable error) {
     for (Throwable one = error; one != null; one = one.getCause()) {
       if (one instanceof ApiException) {
