@@ -94,6 +94,22 @@ class ConsoleTest(unittest.TestCase):
                 visitor.page.get_by_role("heading", name=name).wait_for()
             self.assertEqual(visitor.complaints, [])
 
+    def test_a_refresh_keeps_what_was_typed(self) -> None:
+        with chromium() as browser:
+            page = Visitor(browser).page
+            forms = [("/topics/orders", "key"), ("/topics/orders?tab=latest", "prefix"), ("/topics", "partitions")]
+            for path, name in forms:
+                with self.subTest(path=path):
+                    page.goto(self.dev.url + path)
+                    if path == "/topics":
+                        page.get_by_role("button", name="New topic").click()
+                    field = page.locator(f"input[name={name}]")
+                    field.fill("12")
+                    # The page is redrawn between two refreshes.
+                    for _ in range(2):
+                        page.wait_for_event("response", lambda response: response.url.endswith("/api/v1/cluster"))
+                    self.assertEqual(field.input_value(), "12")
+
     def test_every_page_fits_every_screen_and_needs_no_mouse(self) -> None:
         screens: list[tuple[int, Scheme]] = [(360, "light"), (1280, "dark")]
         with chromium() as browser:

@@ -36,7 +36,7 @@ const DIALOGS = {
     button: "Create",
     view: () => html`
       <label>Name <input name="name" required pattern="[a-zA-Z0-9._\\-]+" title="letters, digits, '.', '_' and '-'" autocomplete="off" /></label>
-      <label>Partitions <input name="partitions" type="number" min="1" value="3" required /></label>
+      <label>Partitions <input name="partitions" type="number" min="1" defaultValue="3" required /></label>
       <label>Replication factor <input name="replication" type="number" min="1" placeholder="default: 3, or fewer in a smaller cluster" /></label>`,
     async send(fields) {
       const body = { name: fields.name, partitions: numberOf(fields.partitions), replication: numberOf(fields.replication) };
@@ -49,7 +49,7 @@ const DIALOGS = {
     button: "Add",
     view: ({ topic }) => html`
       <p>After this change, new records may go to a different partition than older records with the same key. The number of partitions cannot be reduced later.</p>
-      <label>Total number of partitions <input name="partitions" type="number" min=${topic.partitions.length + 1} value=${topic.partitions.length + 1} required /></label>`,
+      <label>Total number of partitions <input name="partitions" type="number" min=${topic.partitions.length + 1} defaultValue=${topic.partitions.length + 1} required /></label>`,
     send: (fields, { topic }) => ask(topicPath(topic.name), { method: "PATCH", body: { partitions: numberOf(fields.partitions) } }),
   },
   settings: {
@@ -129,7 +129,7 @@ const DIALOGS = {
     view: ({ group }) => {
       const topics = [...new Set(group.partitions.map((row) => row.topic))];
       return html`
-        <label>Topic <input name="topic" required list="topics-read" value=${topics[0] ?? ""} autocomplete="off" /></label>
+        <label>Topic <input name="topic" required list="topics-read" defaultValue=${topics[0] ?? ""} autocomplete="off" /></label>
         <datalist id="topics-read">${topics.map((topic) => html`<option value=${topic} />`)}</datalist>
         <${Place} />`;
     },

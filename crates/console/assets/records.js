@@ -154,10 +154,10 @@ function Form({ topic }) {
   const mine = state.own.records;
   return html`
     <form class="filters card" onSubmit=${submit} key=${mine.chosen}>
-      <label>Key <input name="key" value=${query.get("key") ?? ""} placeholder="exact key" autocomplete="off" /></label>
-      <label>Text <input name="text" value=${query.get("contains") ?? ""} placeholder="in key, value or headers" autocomplete="off" /></label>
-      <label>From time <input name="time" type="datetime-local" step="1" value=${localTime(from)} /></label>
-      <label class="short">or offset <input name="offset" inputmode="numeric" pattern="[0-9]*" value=${/^\d+$/.test(from) ? from : ""} /></label>
+      <label>Key <input name="key" defaultValue=${query.get("key") ?? ""} placeholder="exact key" autocomplete="off" /></label>
+      <label>Text <input name="text" defaultValue=${query.get("contains") ?? ""} placeholder="in key, value or headers" autocomplete="off" /></label>
+      <label>From time <input name="time" type="datetime-local" step="1" defaultValue=${localTime(from)} /></label>
+      <label class="short">or offset <input name="offset" inputmode="numeric" pattern="[0-9]*" defaultValue=${/^\d+$/.test(from) ? from : ""} /></label>
       ${topic.partitions.length > 1 && html`
         <label class="short">Partition
           <select name="partition">
