@@ -5,7 +5,7 @@
 import os
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Literal
 
@@ -54,8 +54,12 @@ class Visitor:
 
     def wait_for(self, condition: str) -> None:
         """Until an expression of JavaScript is true. Asked from outside: the page's policy forbids `eval`."""
+        self.wait_until(lambda: self.page.evaluate(condition), condition)
+
+    def wait_until(self, holds: Callable[[], object], condition: str) -> None:
+        """Until `holds` returns a true value. `condition` describes it for the failure message."""
         deadline = time.monotonic() + LIMIT_MS / 1000
-        while not self.page.evaluate(condition):
+        while not holds():
             if time.monotonic() > deadline:
                 raise AssertionError(f"never true: {condition}\nThe page says:\n{self.text('body')}")
             self.page.wait_for_timeout(100)

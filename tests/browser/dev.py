@@ -7,6 +7,7 @@ import socket
 import subprocess
 import time
 import urllib.request
+from collections.abc import Iterable, Mapping
 from types import TracebackType
 from typing import IO, Any
 from urllib.parse import quote
@@ -55,6 +56,15 @@ class Dev:
         self.ask("POST", "topics/orders/records", {"key": HOSTILE, "value": HOSTILE, "headers": [header]})
         for group in ("analytics", HOSTILE, "..", "a/b"):
             self.ask("POST", "group/seek", {"group": group, "topic": "orders", "to": "start"})
+
+    def command(self, *command: str, stdin: str = "") -> None:
+        """Runs a command of `floe` to its end."""
+        arguments = [self.binary, *command, "--server", self.server]
+        done = subprocess.run(arguments, input=stdin, capture_output=True, text=True, timeout=LIMIT_S)
+        assert done.returncode == 0, done.stderr
+
+    def produce(self, topic: str, records: Iterable[Mapping[str, str | None]]) -> None:
+        self.command("produce", topic, "--input", "json", stdin="".join(json.dumps(record) + "\n" for record in records))
 
     def run(self, *command: str, stdin: IO[bytes] | None = None) -> None:
         """Another command of `floe`, until this one ends."""

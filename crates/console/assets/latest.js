@@ -1,4 +1,4 @@
-// The newest record of each key of a topic. The listed keys are watched, so their values stay current.
+// The newest record of one key of a topic, or of the keys with a prefix. The listed keys are watched, so their values stay current.
 
 import { ask, html } from "./ui.js";
 import { go, redraw, state } from "./state.js";
@@ -17,12 +17,16 @@ const hexOf = (row) => row.key_hex ?? [...new TextEncoder().encode(row.key)].map
 
 /** Called whenever the page or its parameters change. */
 export function openLatest() {
-  const isShown = state.query.get("tab") === "latest";
-  const chosen = state.query.toString();
-  if (isShown && state.own.latest?.chosen === chosen) return;
   closeLatest();
-  state.own.latest = isShown ? { chosen, rows: new Map(), next: null, isBusy: true, error: null, stream: null } : null;
-  if (isShown) load(state.own.latest);
+  state.own.latest = null;
+  if (state.query.get("tab") !== "latest") return;
+  // `rows` maps each key to its record, or to null if it has no value.
+  const mine = { key: state.query.get("key"), rows: new Map(), next: null, isBusy: true, error: null, stream: null };
+  state.own.latest = mine;
+  if (!mine.key) return load(mine);
+  // A stream starts with the current record, and also reports a key that is written later.
+  mine.rows.set(hexOf({ key: mine.key }), null);
+  showLatest(!document.hidden);
 }
 
 export function closeLatest() {
@@ -60,13 +64,18 @@ function listen(mine) {
   let query = "";
   for (const hex of mine.rows.keys()) {
     if (hex.length <= KEY_HEX_MAX && query.length + hex.length < QUERY_LENGTH_MAX) query += `key_hex=${hex}&`;
+    else mine.hasUnwatchedKeys = true;
   }
-  if (!query) return;
+  if (!query) {
+    if (mine.key) mine.error = new Error(`A key of more than ${KEY_HEX_MAX / 2} bytes cannot be watched. Search for it as a prefix.`);
+    return;
+  }
   const stream = new EventSource(address(query));
   mine.stream = stream;
   let isDrawing = false;
   const on = (name, take) => stream.addEventListener(name, (event) => {
     take(JSON.parse(event.data));
+    mine.isBusy = false;
     if (isDrawing) return;
     isDrawing = true;
     requestAnimationFrame(() => {
@@ -80,6 +89,12 @@ function listen(mine) {
     stream.close();
     mine.error = new Error(reason);
   });
+  stream.onerror = () => {
+    // The browser reconnects after a network error, but not after an error status.
+    if (stream.readyState !== EventSource.CLOSED) return;
+    mine.error = new Error("Live updates have stopped, because the node refused the stream. Select Find to try again.");
+    redraw();
+  };
 }
 
 function pageAt(changes) {
@@ -94,18 +109,24 @@ export function Latest({ allows }) {
   const prefix = state.query.get("prefix") ?? "";
   const submit = (event) => {
     event.preventDefault();
-    go(pageAt({ prefix: new FormData(event.target).get("prefix") }), true);
+    const fields = Object.fromEntries(new FormData(event.target));
+    // If both fields are filled in, the one that was just changed counts.
+    const isKey = fields.key && (fields.key !== mine.key || !fields.prefix);
+    go(pageAt(isKey ? { key: fields.key } : { prefix: fields.prefix }), true);
   };
   const rows = [...mine.rows].filter(([, row]) => row);
+  const none = mine.key ? "This key has no value." : "No matching key has a value.";
+  const live = mine.key ? "updated live" : `${mine.hasUnwatchedKeys ? "some" : "the"} listed keys are updated live`;
   return html`
-    <form class="filters card" onSubmit=${submit} key=${mine.chosen}>
+    <form class="filters card" onSubmit=${submit} key=${state.query.toString()}>
+      <label>Key <input name="key" defaultValue=${mine.key ?? ""} placeholder="exact key" autocomplete="off" /></label>
       <label>Key prefix <input name="prefix" defaultValue=${prefix} placeholder="all keys" autocomplete="off" /></label>
       <span class="buttons"><button>Find</button></span>
     </form>
-    <div class="title"><h2>Newest record of each key <small class="quiet">updated live</small></h2></div>
+    <div class="title"><h2>Newest record of ${mine.key ? "the" : "each"} key <small class="quiet">${!mine.error && live}</small></h2></div>
     ${mine.error && html`<${Refusal} error=${mine.error} />`}
     ${rows.length > 0
       ? html`<ul class="records card">${rows.map(([hex, row]) => html`<${Record} key=${hex} row=${row} allows=${allows} />`)}</ul>`
-      : !mine.error && html`<p class="quiet empty">${mine.isBusy ? "Reading …" : "No matching key has a value."}</p>`}
+      : !mine.error && html`<p class="quiet empty">${mine.isBusy ? "Reading …" : none}</p>`}
     ${mine.next && html`<p class="more"><a href=${pageAt({ prefix, after: mine.next })}>Next keys</a></p>`}`;
 }
