@@ -1,5 +1,6 @@
 """The demo's live map, as somebody sees and uses it."""
 
+import math
 import os
 import unittest
 
@@ -9,6 +10,26 @@ from browser.demo import Demo
 FLOE = os.environ["FLOE_BIN"]
 ALL_HEARD = "document.querySelector('#heard')?.innerText.includes('500 of 500 couriers')"
 SECOND = 'node="2"'
+
+FAILOVER = "The watch has continued after a leader change."
+# The center of the ring around the followed courier, which is the only arc of that width, or null.
+RING = """() => new Promise((resolve) => {
+    const context = document.querySelector('#couriers').getContext('2d');
+    let center = null;
+    context.arc = function (x, y, ...rest) {
+        if (this.lineWidth === 2.5) center = [x, y];
+        CanvasRenderingContext2D.prototype.arc.call(this, x, y, ...rest);
+    };
+    requestAnimationFrame(() => requestAnimationFrame(() => { delete context.arc; resolve(center); }));
+})"""
+
+
+def await_next_position(visitor: Visitor) -> None:
+    def offset() -> int:
+        return int(visitor.text("#follow .offset").replace(",", ""))
+
+    before = offset()
+    visitor.wait_until(lambda: offset() > before, f"a position after offset {before} arrives")
 
 
 def state_of(card: str) -> str:
@@ -43,6 +64,51 @@ class MapTest(unittest.TestCase):
             self.assertEqual((report["verdict"], report["lost"], report["kills"]), ("pass", 0, 1), report)
             self.assertEqual(visitor.complaints, [])
 
+    def test_a_clicked_courier_is_followed_while_its_leader_is_killed(self) -> None:
+        with Demo(FLOE) as demo, chromium() as browser:
+            visitor = Visitor(browser)
+            page = visitor.page
+            streams: list[str] = []
+            page.on("request", lambda request: streams.append(request.url) if "/api/couriers/" in request.url else None)
+            page.goto(demo.url)
+            visitor.wait_for(ALL_HEARD)
+            size = page.locator("#couriers").bounding_box()
+            self.assertIsNone(page.evaluate(RING))
+            page.locator("#couriers").click(position={"x": 200, "y": 300})
+            self.assertLess(math.dist(page.evaluate(RING), (200, 300)), 60, "the ring is around a courier near the click")
+            await_next_position(visitor)
+            courier = visitor.text("#follow code")
+            self.assertEqual(streams, [f"{demo.url.rstrip('/')}/api/couriers/{courier.removeprefix('courier-')}"])
+
+            self.kill_nodes_until_the_leader_changes(visitor)
+            await_next_position(visitor)
+            self.assertEqual(visitor.text("#follow code"), courier)
+            self.assertEqual(len(streams), 1, "the stream stayed open")
+            self.assertEqual(page.locator("#couriers").bounding_box(), size, "the text below the map does not resize it")
+
+            page.get_by_role("button", name="Stop following").click()
+            self.assertIsNone(page.evaluate(RING))
+            page.get_by_role("button", name="Follow one").press("Enter")
+            await_next_position(visitor)
+            demo.interrupt()
+            visitor.wait_for("document.body.innerText.includes('Nothing was lost.')")
+            page.locator("#couriers").click()
+            self.assertEqual((visitor.text("#follow"), len(streams)), ("", 2), "nobody can be followed after the end")
+            self.assertEqual(visitor.complaints, [])
+
+    def kill_nodes_until_the_leader_changes(self, visitor: Visitor) -> None:
+        for node in (1, 2, 3):
+            # The button is disabled until the previous node is running again.
+            visitor.page.get_by_role("button", name=f"Kill node {node}").click()
+            state = state_of(f'node="{node}"')
+            visitor.wait_for(f"{state}.includes('killed')")
+            # The first of these positions may have been written before the kill.
+            await_next_position(visitor)
+            await_next_position(visitor)
+            if FAILOVER in visitor.text("#follow"):
+                return
+        self.fail("every node was killed, but the page reports no leader change")
+
     def test_it_fits_every_screen_and_needs_no_mouse(self) -> None:
         with Demo(FLOE, "--couriers", "500") as demo, chromium() as browser:
             screens: list[tuple[int, Scheme]] = [(360, "light"), (360, "dark"), (800, "light"), (1440, "dark")]
@@ -53,7 +119,7 @@ class MapTest(unittest.TestCase):
                     visitor.wait_for(ALL_HEARD)
                     self.assertLessEqual(visitor.overflow(), 0, "no sideways scrolling")
                     stops = visitor.tab_stops()
-                    for button in ["Pause Analytics", "Kill node 1", "Kill node 3"]:
+                    for button in ["Follow one", "Pause Analytics", "Kill node 1", "Kill node 3"]:
                         self.assertIn(button, stops)
                     self.assertEqual(visitor.complaints, [])
                     visitor.page.close()

@@ -46,7 +46,7 @@ function listen() {
   });
   on("report", (report) => {
     page.report = report;
-    follow.stop();
+    follow.end();
     close();
     show();
   });
