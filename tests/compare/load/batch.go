@@ -55,13 +55,7 @@ func newBatch(count, size int) batch {
 		record.Length = int32(len(record.AppendTo(nil)) - 1)
 		body = record.AppendTo(body)
 	}
-	timestamp := time.Now().UnixMilli()
-	header := kmsg.RecordBatch{
-		Length: int32(headerBytes - lengthEnd + len(body)), PartitionLeaderEpoch: -1, Magic: 2,
-		LastOffsetDelta: int32(count - 1), FirstTimestamp: timestamp, MaxTimestamp: timestamp,
-		ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1, NumRecords: int32(count),
-	}
-	b := batch{header: [headerBytes]byte(header.AppendTo(nil)), records: body, crcFlips: new([32]uint32)}
+	b := batch{header: newHeader(count, len(body)), records: body, crcFlips: new([32]uint32)}
 	crc := b.seal()
 	for bit := range b.crcFlips {
 		flipped := b
@@ -69,6 +63,17 @@ func newBatch(count, size int) batch {
 		b.crcFlips[bit] = crc ^ flipped.seal()
 	}
 	return b
+}
+
+// newHeader encodes a header without a CRC.
+func newHeader(count, recordsBytes int) [headerBytes]byte {
+	timestamp := time.Now().UnixMilli()
+	header := kmsg.RecordBatch{
+		Length: int32(headerBytes - lengthEnd + recordsBytes), PartitionLeaderEpoch: -1, Magic: 2,
+		LastOffsetDelta: int32(count - 1), FirstTimestamp: timestamp, MaxTimestamp: timestamp,
+		ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1, NumRecords: int32(count),
+	}
+	return [headerBytes]byte(header.AppendTo(nil))
 }
 
 // seal computes the CRC over the whole batch.

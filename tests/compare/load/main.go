@@ -6,6 +6,8 @@
 //	-rate 0   flood: each connection keeps -window requests in flight
 //	-rate R   paced: the connections share R requests a second, and latency counts from when a request was due
 //
+// With -keys, it instead writes, verifies or watches records with keys, for the drills (see keyed.go).
+//
 // Exit codes: 0 the run was measured, even if requests failed; 1 the run could not be measured; 2 invalid usage.
 package main
 
@@ -70,6 +72,10 @@ func connectAll(to target) []producer {
 
 func main() {
 	parseOptions()
+	if *keys > 0 {
+		runKeyed()
+		return
+	}
 	var out result
 	var to target
 	var kafka *kafkaTopic

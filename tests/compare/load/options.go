@@ -40,6 +40,14 @@ var (
 	warm       = flag.Float64("warm", 3, "seconds of load before the measurement")
 	seconds    = flag.Float64("seconds", 10, "seconds of measurement; the time limit with -fill or -catch-up")
 	pids       = flag.String("pids", "", "comma-separated ids of the processes whose CPU time and memory are reported")
+
+	keys     = flag.Int("keys", 0, "use this many distinct keys in an existing topic, with one connection per partition")
+	writes   = flag.Int("writes", 0, "with -keys: end before the write with this number")
+	from     = flag.Int("from", 0, "with -keys: begin at the write with this number")
+	random   = flag.Bool("random", false, "with -keys: overwrite the keys in a random order, and not in turn")
+	verify   = flag.Bool("verify", false, "with -keys: check that every key has its last value after -writes writes")
+	watchers = flag.Int("watchers", 0, "with -keys: watch the keys over this many connections to the HTTP address -boot")
+	stalled  = flag.Bool("stalled", false, "with -watchers: stop reading after the first event")
 )
 
 func parseOptions() {
@@ -70,6 +78,16 @@ func invalidOption() string {
 		return "-readers and -catch-up need a Kafka broker"
 	case *catchUp && *fill > 0:
 		return "-catch-up excludes -fill"
+	case min(*keys, *writes, *from, *watchers) < 0:
+		return "-keys, -writes, -from and -watchers must not be negative"
+	case *keys == 0 && (*writes > 0 || *from > 0 || *random || *verify || *watchers > 0):
+		return "-writes, -from, -random, -verify and -watchers need -keys"
+	case *stalled && *watchers == 0:
+		return "-stalled needs -watchers"
+	case *keys > 0 && (*isNats || *isFloor || *idempotent || *synced || *catchUp || *readers > 0 || *fill > 0):
+		return "-keys excludes -nats, -floor, -idempotent, -synced, -catch-up, -readers and -fill"
+	case *keys > 0 && (*size < numberBytes || *rate > 0 && *partitions > 1):
+		return "-keys needs a -size of at least 16, and with -rate it needs -partitions 1"
 	}
 	return ""
 }
