@@ -48,21 +48,28 @@ class Cluster:
     def address(self, node: int, listener: str = "client") -> str:
         return f"127.0.0.1:{self.base_port + 10 * node + LISTENERS.index(listener)}"
 
+    def data_directory(self, node: int) -> Path:
+        return self.directory / str(node) / "data"
+
     def start(self, *nodes: int, seeds: Sequence[int] = (1, 2, 3), binary: str | None = None) -> None:
+        self.launch(*nodes, seeds=seeds, binary=binary)
+        until(lambda: all(map(self.is_ready, nodes)), f"nodes {nodes} are ready")
+
+    def launch(self, *nodes: int, seeds: Sequence[int] = (1, 2, 3), binary: str | None = None) -> None:
+        """Starts the nodes without waiting until they are ready."""
         for node in nodes:
             settings = [
                 f"node.id={node}",
                 "cluster.seeds=" + ",".join(f"{seed}@{self.address(seed, 'peer')}" for seed in seeds),
-                f"storage.data_dir={self.directory}/{node}/data",
+                f"storage.data_dir={self.data_directory(node)}",
                 *(f"listeners.{listener}={self.address(node, listener)}" for listener in LISTENERS),
                 *self.settings,
             ]
             command = [binary or self.binary, "serve", *(f"--set={setting}" for setting in settings)]
             with open(self.directory / f"{node}.log", "ab") as log:
                 self.nodes[node] = subprocess.Popen(command, stdout=log, stderr=log)
-        until(lambda: all(map(self._is_ready, nodes)), f"nodes {nodes} are ready")
 
-    def _is_ready(self, node: int) -> bool:
+    def is_ready(self, node: int) -> bool:
         check(self.nodes[node].poll() is None, f"node {node} has exited")
         try:
             self.http(node, "readyz")
@@ -107,6 +114,11 @@ class Cluster:
         request = urllib.request.Request(url, data, {"Content-Type": "application/json"})
         with urllib.request.urlopen(request, timeout=60) as answer:
             return bytes(answer.read())
+
+    def metrics(self, node: int) -> dict[str, float]:
+        """Returns the node's metrics that have no labels."""
+        samples = (line.split() for line in self.http(node, "metrics").decode().splitlines() if "{" not in line)
+        return {fields[0]: float(fields[1]) for fields in samples if fields[0] != "#"}
 
     def layout(self, node: int) -> bytes:
         """Returns the node's Kafka Metadata v1 response: its local view of nodes, topics, replicas and leaders."""

@@ -5,10 +5,12 @@ import os
 import signal
 import sys
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
-from . import console, encryption, operations, scale
+from . import compaction, console, encryption, key_index, operations, scale, watchers
 from .cluster import Cluster, DrillFailure
+from .keyed import Options, add_options, read_options
 
 DRILLS = {
     "upgrade": operations.upgrade,
@@ -26,30 +28,42 @@ DRILLS = {
     "scale-users": scale.users,
     "scale-acls": scale.acls,
 }
+TABLE_DRILLS: dict[str, Callable[[Cluster, Options], None]] = {
+    "compaction-disk": compaction.disk,
+    "compaction-latency": compaction.latency,
+    "keys": key_index.keys,
+    "watchers": watchers.cost,
+    "stalled-watchers": watchers.stalled,
+}
+SUMMARIES = {name: drill.__doc__ for name, drill in [*DRILLS.items(), *TABLE_DRILLS.items()]}
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(
         prog="scripts/drills",
         formatter_class=argparse.RawDescriptionHelpFormatter,
-        epilog="\n".join(f"{name:14}{drill.__doc__}" for name, drill in DRILLS.items()),
+        epilog="\n".join(f"{name:20}{summary}" for name, summary in SUMMARIES.items()),
     )
     parser.add_argument("drills", nargs="*", metavar="DRILL", help="default: all")
     parser.add_argument("--base-port", type=int, default=26000, metavar="P", help="first of 200 ports (default: 26000)")
+    add_options(parser)
     options = parser.parse_args()
-    if unknown := set(options.drills) - set(DRILLS):
-        parser.error(f"unknown drill {' '.join(unknown)}; the drills are: {' '.join(DRILLS)}")
+    if unknown := set(options.drills) - set(SUMMARIES):
+        parser.error(f"unknown drill {' '.join(unknown)}; the drills are: {' '.join(SUMMARIES)}")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     # Avoid /tmp, which may be a tmpfs.
     target = Path(__file__).parents[2] / "target" / "drills"
     target.mkdir(parents=True, exist_ok=True)
     outcome = 0
-    for name in options.drills or DRILLS:
-        print(f"== {name}: {DRILLS[name].__doc__}", flush=True)
+    for name in options.drills or SUMMARIES:
+        print(f"== {name}: {SUMMARIES[name]}", flush=True)
         with tempfile.TemporaryDirectory(dir=target) as directory:
             cluster = Cluster(os.path.abspath(os.environ["FLOE_BIN"]), Path(directory), options.base_port)
             try:
-                DRILLS[name](cluster)
+                if name in TABLE_DRILLS:
+                    TABLE_DRILLS[name](cluster, read_options(options))
+                else:
+                    DRILLS[name](cluster)
             except DrillFailure as failure:
                 print(f"scripts/drills: {name}: {failure}; the logs are in {target}", file=sys.stderr)
                 outcome = 1

@@ -5,8 +5,8 @@ import subprocess
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
+from . import figures
 from .cluster import Cluster, check, until
 from .kafka_wire import Connection
 
@@ -53,8 +53,7 @@ def any_node(client: Client, number: int) -> Connection:
 
 def cpu_s(cluster: Cluster) -> float:
     """The CPU time that all nodes have used."""
-    stats = (Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split() for node in cluster.nodes.values())
-    return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+    return sum(figures.cpu_s(node.pid) for node in cluster.nodes.values())
 
 
 def is_idle(cluster: Cluster) -> bool:
