@@ -5,8 +5,8 @@ import itertools
 import os
 import time
 from collections import Counter
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, field
+from statistics import fmean
 
 from . import keyed
 from .cluster import Cluster, check, until
@@ -17,6 +17,8 @@ from .scale import is_idle
 KEYS, VALUE_BYTES, SEGMENT_BYTES, BATCH_KIB = 100_000, 1024, 32 << 20, 512
 RECORDS_PER_S, SLOWDOWN_MAX = 1000, 2
 ROUNDS = 4
+# The first records of a period wait for the connection.
+WARM_UP_RECORDS = 100
 # With a short maximum lag, one pass follows another, and each rewrites all live records.
 CLEANER_ON, CLEANER_OFF = "max.compaction.lag.ms=500", f"max.compaction.lag.ms={2**63 - 1}"
 
@@ -81,12 +83,41 @@ def disk(cluster: Cluster, options: Options) -> None:
     goals.check()
 
 
-@dataclass(frozen=True)
-class Sample:
-    at_unix_s: float
-    is_enabled: bool
-    # The bytes that each node's cleaner has read and written.
-    work: list[tuple[float, float]]
+@dataclass
+class Tally:
+    """The latencies in one state of the cleaners, and the bytes that the average cleaner read and wrote meanwhile."""
+
+    state: str
+    latencies_ms: list[float] = field(default_factory=list)
+    read_bytes: float = 0
+    written_bytes: float = 0
+
+    def add_period(self, topic: KeyedTopic, seconds: int, must_run: bool) -> None:
+        """Produces for one period, and keeps the parts of it in which the metrics confirm the state."""
+
+        def sample() -> tuple[float, list[tuple[float, float]]]:
+            return time.time(), [cleaner_bytes(topic.cluster, node) for node in topic.cluster.nodes]
+
+        with sampling(sample, 0.25) as samples, topic.paced(seconds, RECORDS_PER_S) as result:
+            pass
+        check(result["retries"] == 0, "a produce request failed")
+        kept_ms: list[float] = []
+        for (first_s, before), (last_s, after) in itertools.pairwise(samples):
+            start, end = (int((at_s - result["started_at_unix_s"]) * RECORDS_PER_S) for at_s in (first_s, last_s))
+            if start < WARM_UP_RECORDS or (before != after) != must_run:
+                continue
+            kept_ms += result["latencies_ms"][start:end]
+            self.read_bytes += fmean(new[0] - old[0] for old, new in zip(before, after, strict=True))
+            self.written_bytes += fmean(new[1] - old[1] for old, new in zip(before, after, strict=True))
+        check(bool(kept_ms), f"the cleaner was never {self.state} in a period; increase --seconds")
+        say(f"  {self.state} for {len(kept_ms) / RECORDS_PER_S:.1f} s: p99 {percentile(kept_ms, 99):.2f} ms")
+        self.latencies_ms += kept_ms
+
+    def __str__(self) -> str:
+        seconds = len(self.latencies_ms) / RECORDS_PER_S
+        spread = ", ".join(f"p{rank} {percentile(self.latencies_ms, rank):.2f} ms" for rank in (50, 90, 99, 99.9))
+        work = f"read {self.read_bytes / MB / seconds:.0f} MB/s and wrote {self.written_bytes / MB / seconds:.0f} MB/s"
+        return f"cleaner {self.state} for {seconds:.1f} s: {spread}; each cleaner {work}"
 
 
 def latency(cluster: Cluster, options: Options) -> None:
@@ -98,46 +129,18 @@ def latency(cluster: Cluster, options: Options) -> None:
     topic.create(*settings, CLEANER_ON, *options.topic_set)
     topic.write(topic.keys, options.batch_kib or BATCH_KIB)
     until(lambda: all(cleaner_bytes(cluster, node)[1] for node in cluster.nodes), "the first pass has begun")
-    cluster.run("topic", "alter", topic.name, "--set", CLEANER_OFF)
-    await_idle_cleaners(cluster)
-    is_enabled, period_s, steal = False, options.seconds / 2, Steal()
-
-    def sample() -> Sample:
-        return Sample(time.time(), is_enabled, [cleaner_bytes(cluster, node) for node in cluster.nodes])
-
-    with sampling(sample, 0.25) as samples, topic.paced(ROUNDS * options.seconds, RECORDS_PER_S) as result:
-        begun = time.monotonic()
-        for period in range(1, 2 * ROUNDS):
-            time.sleep(max(begun + period * period_s - time.monotonic(), 0))
-            is_enabled = not is_enabled
-            cluster.run("topic", "alter", topic.name, "--set", CLEANER_ON if is_enabled else CLEANER_OFF)
-    say(f"{ROUNDS} rounds of {period_s:g} s without and with the cleaner, {result['retries']} retries, {steal}")
-    # A pass that outlasts its period counts as running, and the pauses between two passes count as neither.
-    intervals = list(itertools.pairwise(samples))
-    idle = [(first, last) for first, last in intervals if first.work == last.work]
-    idle = [(first, last) for first, last in idle if not first.is_enabled and not last.is_enabled]
-    idle_ms = p99_ms("idle", idle, result)
-    running_ms = p99_ms("running", [(first, last) for first, last in intervals if first.work != last.work], result)
+    idle, running, goals = Tally("idle"), Tally("running"), Goals()
+    period_s = max(options.seconds // 2, 2)
+    for number in range(1, ROUNDS + 1):
+        cluster.run("topic", "alter", topic.name, "--set", CLEANER_OFF)
+        await_idle_cleaners(cluster)
+        steal = Steal()
+        idle.add_period(topic, period_s, must_run=False)
+        cluster.run("topic", "alter", topic.name, "--set", CLEANER_ON)
+        running.add_period(topic, period_s, must_run=True)
+        say(f"round {number} of {ROUNDS} had {steal}")
+    say(f"{idle}\n{running}")
     say(f"every key has its last value, among {topic.verify():,} records")
-    goals = Goals()
-    goals.at_most("p99 with the cleaner running, relative to idle", running_ms / idle_ms, SLOWDOWN_MAX, "times")
+    slowdown = percentile(running.latencies_ms, 99) / percentile(idle.latencies_ms, 99)
+    goals.at_most("p99 with the cleaner running, relative to idle", slowdown, SLOWDOWN_MAX, "times")
     goals.check()
-
-
-def p99_ms(state: str, intervals: list[tuple[Sample, Sample]], result: dict[str, Any]) -> float:
-    """Prints the latency of the requests that were due in the intervals, and the work of the cleaners in them."""
-    latencies: list[float] = []
-    read = written = 0.0
-    for first, last in intervals:
-        elapsed_s = (max(one.at_unix_s - result["started_at_unix_s"], 0) for one in (first, last))
-        start, end = (int(seconds * RECORDS_PER_S) for seconds in elapsed_s)
-        latencies += result["latencies_ms"][start:end]
-        for before, after in zip(first.work, last.work, strict=True):
-            read += (after[0] - before[0]) / len(first.work)
-            written += (after[1] - before[1]) / len(first.work)
-    seconds = len(latencies) / RECORDS_PER_S
-    check(seconds >= 1, f"the cleaner was {state} for less than a second; increase --seconds")
-    spread = ", ".join(f"p{percent} {percentile(latencies, percent):.2f} ms" for percent in (50, 90, 99, 99.9))
-    work = f"each cleaner read {read / MB / seconds:.0f} MB/s and wrote {written / MB / seconds:.0f} MB/s"
-    say(f"cleaner {state} for {seconds:.1f} s: {spread}; {work}")
-    return percentile(latencies, 99)

@@ -51,7 +51,7 @@ def keys(cluster: Cluster, options: Options) -> None:
     goals.at_most("first get after killing idle nodes", restart(topic, 0), RESTART_S, "s")
     # The nodes must now replay their journals, and index the newest records again.
     topic.write(max(topic.keys // 10, 1), options.batch_kib or BATCH_KIB)
-    goals.at_most("first get after killing nodes under load", restart(topic, topic.written - 1), RESTART_S, "s")
+    goals.at_most("first get after killing nodes right after writes", restart(topic, topic.written - 1), RESTART_S, "s")
     goals.check()
 
 
