@@ -57,7 +57,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "retention-greedy" "truncation-lost" "direct-append-unsynced"
         "direct-append-unreported"
         "newest-cleaned" "tombstone-early" "compacted-not-sent" "rewrite-unsynced" "gap-ends-fetch"
-        "purged-uncompacted"
+        "purged-uncompacted" "stale-segments-kept"
         "ack-before-quorum" "uncommitted-read" "watermark-regresses" "applied-twice"
         "suffix-cut-at-open" "epoch-not-bumped" "fence-ignored" "acked-in-transfer"
         "backoff-unbounded" "accept-loop-ends" "calls-never-time-out" "commit-withheld"

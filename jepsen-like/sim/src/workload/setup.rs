@@ -3,13 +3,14 @@
 use floe_client::{Client, ErrorKind};
 use floe_env::Env;
 
-use super::{BACKLOG_TOPIC, RETRY, TOPIC, Workload, connect};
+use super::{BACKLOG_TOPIC, RETRY, TOPIC, Workload, connect, table};
 
 /// Creates the topics, however long it takes, and signals that they are ready.
 pub async fn make_topics(workload: &Workload, env: &Env, replication: u32) {
     let client = connect(&workload.seeds, env).await;
     create(&client, TOPIC, workload.topic.partitions, replication).await;
     create(&client, BACKLOG_TOPIC, 1, replication).await;
+    table::create(&client, replication, &env.rng).await;
     workload.signals.topic_is_ready();
 }
 

@@ -1,9 +1,12 @@
 //! Writes and deletes the keys of a topic with a key index, and reads them with get, list and watch.
 //!
-//! In most seeds the topic is compacted, and its tombstones expire within seconds. Like the trimmed log, it is not
-//! part of the history, because the checker expects to read every record. The rules are in [`model`].
+//! The topic's cleanup policy changes during the run, and its tombstones expire within seconds. Like the trimmed log,
+//! it is not part of the history, because the checker expects to read every record. The rules are in [`model`].
+//!
+//! Invariant: a run is valid only if the table was written to, read to the end and compacted.
 
 mod model;
+mod policy;
 mod watchers;
 
 use std::cell::{Cell, RefCell};
@@ -17,7 +20,7 @@ use futures::stream::FuturesUnordered;
 
 use self::model::{Model, Seen, Violation};
 use super::contents::stated_value;
-use super::{RETRY, Workload};
+use super::{RETRY, Workload, connect};
 use crate::signals::{Phase, Progress};
 
 /// The topic of the table.
@@ -74,12 +77,12 @@ fn any_key(rng: &Rng, count: u32) -> u32 {
 pub async fn use_table(workload: &Workload, env: &Env) {
     workload.signals.until(Phase::Faults).await;
     // The readers have their own client, so that the writer's requests do not tell them of a new leader.
-    let (Some(writer), Some(reader)) = (workload.connect(env).await, workload.connect(env).await)
-    else {
-        return;
-    };
-    let Some(table) = create(workload, &reader, env.rng.chance(0.75)).await else {
-        return;
+    let (writer, reader) = (
+        connect(&workload.seeds, env).await,
+        connect(&workload.seeds, env).await,
+    );
+    let Some(table) = open(workload, &reader).await else {
+        return workload.book.trouble("the table could not be opened");
     };
     let run = TableRun {
         workload,
@@ -87,13 +90,19 @@ pub async fn use_table(workload: &Workload, env: &Env) {
         last_written: Cell::new(0),
         is_writing: Cell::new(true),
     };
-    let [writing, reading, of_keys, of_prefix] = [(); 4].map(|()| env.rng.fork());
+    let [writing, reading, of_keys, of_prefix, altering] = [(); 5].map(|()| env.rng.fork());
     tokio::join!(
         run.write(&writer, &table, &writing),
         run.read(&table, &reading),
         watchers::watch(&run, &table, watchers::Kind::Keys, &of_keys),
         watchers::watch(&run, &table, watchers::Kind::Prefix, &of_prefix),
+        policy::change(workload, &reader, &altering),
     );
+    if run.floors().iter().all(Option::is_none) {
+        workload
+            .book
+            .trouble("no write to the table was acknowledged");
+    }
     for _ in 0..FINAL_TRIES {
         if run.list(&table).await.is_ok() && run.get_all(&table).await.is_ok() {
             return;
@@ -104,21 +113,34 @@ pub async fn use_table(workload: &Workload, env: &Env) {
     workload.book.trouble(what.to_owned());
 }
 
-async fn create(workload: &Workload, client: &Client, is_compacted: bool) -> Option<Table> {
-    while !workload.is_over() {
+/// Creates the table, however long it takes. The cluster refuses it until it has reached feature level 7.
+pub(super) async fn create(client: &Client, replication: u32, rng: &Rng) {
+    let policy = policy::any(rng);
+    loop {
         let request = client.admin().create_topic(TOPIC).partitions(PARTITIONS);
         let request = request
             .config("key.index.enable", "true")
-            .config(
-                "cleanup.policy",
-                if is_compacted { "compact" } else { "delete" },
-            )
+            .config("cleanup.policy", policy)
+            .config("retention.ms", "-1")
             .config("segment.ms", "1000")
             .config("min.cleanable.dirty.ratio", "0.1")
             .config("delete.retention.ms", "1500");
-        if request.replication(3).if_not_exists().send().await.is_ok()
-            && let Ok(table) = client.table(TOPIC).await
+        match request
+            .replication(replication)
+            .if_not_exists()
+            .send()
+            .await
         {
+            Ok(_) => return,
+            Err(error) => tracing::debug!(%error, "table not created"),
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+async fn open(workload: &Workload, client: &Client) -> Option<Table> {
+    while !workload.is_over() {
+        if let Ok(table) = client.table(TOPIC).await {
             return Some(table.timeout(TIMEOUT));
         }
         tokio::time::sleep(RETRY).await;

@@ -1,19 +1,23 @@
-//! Checks that the replicas of a compacted partition agree on the newest record of every key.
+//! Checks that the table was compacted, and that its replicas agree on the newest record of every key.
 //!
 //! Their compacted segments may differ in their boundaries, and in the superseded records and tombstones they hold.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use floe_broker::Broker;
 use floe_model::{Offset, RaftGroupId, limits};
 use floe_raft::RaftGroupLog;
 use floe_record::{Limits, Record, records};
 
-use crate::book::Book;
+use super::{RETRY, TABLE_TOPIC};
+use crate::book::{Book, now};
 use crate::cluster::Server;
 
 /// Bytes of one read.
 const READ_BYTES: usize = 1 << 20;
+/// How long the cleaners may take once everything is healed.
+const COMPACTION_LIMIT: Duration = Duration::from_secs(20);
 const LIMITS: Limits = Limits {
     batch_bytes_max: limits::BATCH_BYTES_MAX,
     decompressed_bytes_max: 64 << 20,
@@ -24,11 +28,12 @@ type Table = BTreeMap<Vec<u8>, (Offset, Record)>;
 
 /// Compares the replicas that have the same log start offset and high watermark.
 pub async fn compare_tables(book: &Book, servers: &[Server]) {
+    require_compaction(book, servers).await;
     let mut first: BTreeMap<(RaftGroupId, Offset, Offset), (Table, String)> = BTreeMap::new();
     for server in servers {
         for (log, start) in server
             .broker()
-            .map(|broker| compacted(&broker))
+            .map(|broker| table_logs(&broker))
             .unwrap_or_default()
         {
             let (group, end, node) = (log.id(), log.high_watermark(), server.name());
@@ -53,15 +58,34 @@ pub async fn compare_tables(book: &Book, servers: &[Server]) {
     }
 }
 
-/// The logs of a node's replicas of compacted topics, each with its log start offset.
-fn compacted(broker: &Broker) -> Vec<(RaftGroupLog, Offset)> {
-    let (state, replicas) = (broker.metadata_state(), broker.replicas());
+/// Waits until every readable replica that has records also has compacted segments.
+async fn require_compaction(book: &Book, servers: &[Server]) {
+    let deadline = now() + COMPACTION_LIMIT;
+    loop {
+        let brokers = servers.iter().filter_map(Server::broker);
+        let logs = brokers
+            .flat_map(|broker| table_logs(&broker))
+            .map(|(log, _)| log);
+        let written =
+            logs.filter(|log| log.high_watermark() > Offset::ZERO && log.is_damaged().is_none());
+        let ends: Vec<_> = written.map(|log| log.compacted_end()).collect();
+        if !ends.is_empty() && ends.iter().all(Option::is_some) {
+            return;
+        }
+        if now() >= deadline {
+            return book.trouble(format!(
+                "not all replicas of the table were compacted: {ends:?}"
+            ));
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// The logs of a node's replicas of the table, each with its log start offset.
+fn table_logs(broker: &Broker) -> Vec<(RaftGroupLog, Offset)> {
+    let replicas = broker.replicas();
     let partitions = broker.status().partitions.into_iter();
-    let of_tables = partitions.filter(|one| {
-        state
-            .topic_named(&one.topic)
-            .is_some_and(|topic| state.compacts(topic))
-    });
+    let of_tables = partitions.filter(|one| one.topic.as_str() == TABLE_TOPIC);
     of_tables
         .filter_map(|one| {
             let replica = replicas
