@@ -94,6 +94,11 @@ fn replace(resource_type: i8, name: &str, configs: &[(&str, Option<&str>)]) -> A
 #[tokio::test]
 async fn a_setting_is_reported_with_value_source_synonyms_type_and_meaning() {
     let cluster = Cluster::start(1).await;
+    // The number of settings grows with the feature level.
+    eventually("the newest feature level", async || {
+        cluster.broker(1).metadata_state().level() == Level::NEWEST
+    })
+    .await;
     cluster.make("topic", 1).await;
     let mut client = cluster.connect(1).await;
     let plain = one(&mut client, "retention.ms").await;
