@@ -83,6 +83,7 @@ class Connect:
         self.expect(f"/{name}/status", lambda status: [one["state"] for one in (status["connector"], *status["tasks"])], [state] * 2)
 
     def configure(self, name: str, batch_size: int) -> None:
+        """The batch size must exceed the lines of one append, or the connector holds the rest back until the next."""
         file = self.home / name
         file.touch()
         connector = "org.apache.kafka.connect.file.FileStreamSourceConnector"
@@ -120,7 +121,7 @@ def _fill(connect: Connect) -> None:
         for name in ("lines", "paused", "deleted"):
             connect.configure(name, batch_size=100)
         connect.copy_more_lines()
-        connect.configure("lines", batch_size=7)
+        connect.configure("lines", batch_size=77)
         connect.ask("PUT", "/paused/pause")
         connect.await_state("paused", "PAUSED")
         connect.ask("DELETE", "/deleted")
@@ -135,7 +136,7 @@ def _recover(connect: Connect) -> None:
         driver.await_events(lambda events: {"starting": True} in events, LIMIT_S, "the worker starts")
         with leader_killed(run, connect.topics["config"]):
             connect.expect("", sorted, ["lines", "paused"])
-            connect.expect("/lines/config", lambda config: config["batch.size"], "7")
+            connect.expect("/lines/config", lambda config: config["batch.size"], "77")
             connect.await_state("lines", "RUNNING")
             connect.await_state("paused", "PAUSED")
             connect.await_offset()
