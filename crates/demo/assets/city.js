@@ -102,6 +102,7 @@ export class City {
     this.drawStreets(this.ground.getContext("2d"));
     this.sprites = PHASES.map((phase, index) => this.sprite(index, color(phase.color)));
     this.colors = PHASES.map((phase) => color(phase.color));
+    this.ink = color("--ink");
   }
 
   point(x, y) {
@@ -228,8 +229,9 @@ export class City {
     });
     const followed = this.couriers.get(this.followed);
     if (followed) {
-      const [x, y, phase] = this.placeAt(followed, now);
-      context.strokeStyle = this.colors[phase];
+      const [x, y] = this.placeAt(followed, now);
+      // Not the color of a phase, so that the ring differs from that of a delivery.
+      context.strokeStyle = this.ink;
       context.lineWidth = 2.5;
       context.beginPath();
       context.arc(x, y, this.radius() + 8, 0, 2 * Math.PI);

@@ -59,7 +59,7 @@ export class Follow {
     if (this.isOver) return null;
     const isFollowing = this.city.followed !== undefined;
     const toggle = () => this.start(isFollowing ? undefined : this.city.couriers.keys().next().value);
-    return html`${this.description()}<button onClick=${toggle}>${isFollowing ? "Stop following" : "Follow one"}</button>`;
+    return html`${this.description()}<button onClick=${toggle}>${isFollowing ? html`Stop<span class="hidden"> following</span>` : "Follow one"}</button>`;
   }
 
   description() {
