@@ -16,7 +16,8 @@ from .scale import is_idle
 WATCHERS, VALUE_BYTES, CORES_MAX = 10_000, 150, 1 / 3
 # The updates of different keys are spread over the second in batches of this size.
 BATCH_RECORDS = 100
-BASELINE_S = 3
+# A disturbed baseline would make the watchers look cheaper, so the lowest of several counts.
+BASELINES, BASELINE_S = 3, 3
 # Stalled watchers get large updates at the highest rate of an event stream, so that a backlog would show quickly.
 STALLED_WATCHERS, STALLED_VALUE_BYTES, STALLED_UPDATES_PER_S = 1000, 2048, 10
 # A bounded buffer fits into this much memory per watcher, but the updates of four seconds do not.
@@ -55,7 +56,7 @@ def watch(topic: KeyedTopic, watchers: int, seconds: int) -> float:
     """Returns the cores that the node uses in addition to those for the writes."""
     node = topic.leaders()[0]
     pid = topic.cluster.nodes[node].pid
-    baseline = update(topic, pid, min(seconds, BASELINE_S))
+    baseline = min(update(topic, pid, min(seconds, BASELINE_S)) for _ in range(BASELINES))
     begun, resident = time.monotonic(), resident_bytes(pid)
     with topic.watched(node, watchers) as streams:
         say(f"{topic.name}: {watchers:,} watchers had their first event after {time.monotonic() - begun:.1f} s")
