@@ -409,6 +409,12 @@ async fn a_full_disk_on_one_replica_overrides_the_dirty_ratio() {
             .is_some_and(|log| log.dirty_ranges(Offset(0)).iter().any(|one| one.is_closed))
     })
     .await;
+    // A full disk would keep the new cluster from reaching the feature level of compaction.
+    eventually("the topic to be subject to compaction", || async {
+        let state = broker.metadata_state();
+        state.compacts(state.topic(&key.topic_id).unwrap())
+    })
+    .await;
     assert_eq!(rows(&broker).await.unwrap().len(), 2);
 
     cluster.fill_disk(cluster.ids().into_iter().find(|id| *id != leader).unwrap());
