@@ -35,8 +35,9 @@ const LINGER: Duration = Duration::from_secs(5);
 const SPACE_RETRY: Duration = Duration::from_millis(500);
 /// Pause between checkpoints while the journal is more than a quarter full.
 const PRESSED_PAUSE: Duration = Duration::from_millis(100);
-/// The interval between free space checks while there is data to write.
-const SPACE_CHECK: Duration = Duration::from_secs(1);
+/// The interval between free space checks while there is data to write. What producers add in this time must be much less
+/// than the disk reserve.
+const SPACE_CHECK: Duration = Duration::from_millis(10);
 /// How long the disk counts as full after a write fails for lack of space. This exceeds the retry
 /// interval, so that the status does not flap between retries.
 const SPACE_HOLD: Duration = Duration::from_secs(2);
@@ -91,8 +92,8 @@ impl BackgroundWorker {
         }
     }
 
-    /// Polls the free disk space, more often while the disk is full. Polling is rate-limited so
-    /// that the status does not flap when free space is close to the reserve.
+    /// Polls the free disk space. A full disk is polled less often, so that the status does not flap when free space is
+    /// close to the reserve.
     fn check_space(&mut self, now: Duration) {
         let pause = match self.node.health.is_disk_full() {
             true => SPACE_RETRY,
@@ -109,6 +110,8 @@ impl BackgroundWorker {
         }
         let is_held = self.refused_at.is_some_and(|at| now < at + SPACE_HOLD);
         if let Ok(free) = self.node.vfs.available_bytes(&config.dir) {
+            // Accepted entries that are still in memory will take their space whatever happens.
+            let free = free.saturating_sub(self.node.budget.unwritten_bytes());
             health.set_disk_full(is_held || free < config.disk_reserve_bytes);
         }
     }

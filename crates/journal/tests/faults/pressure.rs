@@ -289,6 +289,37 @@ fn a_full_disk_without_a_reserve_is_looked_at_again_only_now_and_then() {
 }
 
 #[test]
+fn a_fast_producer_leaves_most_of_the_disk_reserve_free() {
+    const RESERVE_BYTES: u64 = 8 << 20;
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let config = JournalConfig {
+            disk_reserve_bytes: RESERVE_BYTES,
+            ..crate::config_for_large_entries()
+        };
+        let journal = Journal::open(config, NodeId(1), env).await.unwrap();
+        let log = create(&journal, GROUP).await;
+        let status = journal.status();
+        let is_full = || matches!(*status.borrow(), StoreStatus::Full { disk: true, .. });
+        let mut index = 0;
+        while !is_full() {
+            if log.admit(100_000).is_ok() {
+                append(&log, index, 100_000).await.unwrap();
+                applied(&log, index);
+                index += 1;
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let free_bytes = env
+            .vfs
+            .available_bytes(std::path::Path::new("/data"))
+            .unwrap();
+        assert!(free_bytes > RESERVE_BYTES / 2, "{free_bytes}");
+    });
+}
+
+#[test]
 fn a_disk_on_which_no_node_could_begin_is_refused_with_the_sizes() {
     let vfs = disk();
     vfs.set_capacity(90 << 10);
