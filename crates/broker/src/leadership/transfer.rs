@@ -123,8 +123,24 @@ fn target_leader(
     let set = state.replica_set(group)?;
     match fitness {
         Fitness::Fit => first_before_this(core, set, &raft),
-        Fitness::Leaving | Fitness::DiskFull | Fitness::Unfit => first_fit(core, set, &raft),
+        Fitness::Leaving | Fitness::Unfit => first_fit(core, set, &raft),
+        Fitness::DiskFull => {
+            first_fit(core, set, &raft).or_else(|| first_with_space(core, set, &raft))
+        }
     }
+}
+
+/// While this node's disk is full, the first node that avoids leading but can accept records.
+fn first_with_space(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
+    if !core.has_full_disk(core.config.node_id) {
+        return None;
+    }
+    let mut nodes = set.replicas.iter().map(|one| one.node_id);
+    nodes.find(|&node| {
+        let known = core.cluster.peer_facts.get(node);
+        let is_working = known.is_some_and(|known| known.facts.is_fallback_controller);
+        is_working && !core.has_full_disk(node) && core.is_alive(node) && has_caught_up(raft, node)
+    })
 }
 
 /// The first other node in the replica list that can lead the group.

@@ -6,7 +6,8 @@ use floe_broker::NodeConfig;
 use floe_model::NodeId;
 use floe_rpc::{ElectLeaders, TopicInfo};
 
-use crate::harness::{Cluster, batch, create_topic, eventually, key_of};
+use crate::findings::finding;
+use crate::harness::{Cluster, batch, create_topic, eventually, key_of, produce};
 
 fn soon(config: &mut NodeConfig) {
     config.controller.leaders_return_after = Duration::from_millis(500);
@@ -60,6 +61,36 @@ async fn leaders_leave_a_full_disk_and_producers_go_on() {
             .produce(key_of(&topic, partition), &batch(&["x"], None))
             .await;
     }
+    cluster.heal();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_leader_is_replaced_by_a_node_that_was_full_earlier() {
+    let cluster = Cluster::start(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let leader = cluster.leader(key).await.0;
+    for follower in cluster.ids().into_iter().filter(|id| *id != leader) {
+        cluster.fill_disk(follower);
+        let (broker, full) = (
+            cluster.broker(follower.0),
+            format!("node {follower}'s disk is full"),
+        );
+        eventually("a follower's disk to be full", || async {
+            // A node checks its free space only while it writes.
+            cluster.produce(key, &batch(&["x"], None)).await;
+            finding(&broker, "disk_full").is_some_and(|one| one.what == full)
+        })
+        .await;
+        cluster.heal();
+    }
+    cluster.fill_disk(leader);
+    eventually("another leader", || async {
+        let broker = cluster.broker(leader.0);
+        drop(produce(&broker, key, batch(&["y"], None)).await);
+        cluster.leader(key).await.0 != leader
+    })
+    .await;
     cluster.heal();
     cluster.stop().await;
 }
