@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use floe_client::{AccessFault, Error, ErrorKind};
+use floe_client::{AccessFault, Error, ErrorCode, ErrorKind};
 use floe_web::{Answer, Document, StatusCode};
 use serde_json::json;
 
@@ -70,6 +70,9 @@ impl From<Error> for ApiError {
         let (status, code) = match error.kind() {
             _ if error.access() == Some(AccessFault::Denied) => (StatusCode::FORBIDDEN, "denied"),
             _ if error.access().is_some() => (StatusCode::UNAUTHORIZED, "login_required"),
+            _ if error.code() == Some(ErrorCode::InvalidRecord) => {
+                (StatusCode::BAD_REQUEST, "invalid")
+            }
             ErrorKind::NotFound => (StatusCode::NOT_FOUND, "not_found"),
             ErrorKind::InvalidInput => (StatusCode::BAD_REQUEST, "invalid"),
             ErrorKind::OutOfRange => (StatusCode::BAD_REQUEST, "out_of_range"),
@@ -77,12 +80,14 @@ impl From<Error> for ApiError {
             ErrorKind::GroupNotEmpty => (StatusCode::CONFLICT, "group_not_empty"),
             ErrorKind::Fenced => (StatusCode::CONFLICT, "fenced"),
             ErrorKind::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
-            ErrorKind::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+            // A node of an older build is replaced during a rolling upgrade.
+            ErrorKind::Unavailable | ErrorKind::Incompatible => {
+                (StatusCode::SERVICE_UNAVAILABLE, "unavailable")
+            }
             ErrorKind::TimedOut => (StatusCode::GATEWAY_TIMEOUT, "timed_out"),
-            ErrorKind::Corrupt
-            | ErrorKind::Closed
-            | ErrorKind::Incompatible
-            | ErrorKind::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
+            ErrorKind::Corrupt | ErrorKind::Closed | ErrorKind::Internal => {
+                (StatusCode::INTERNAL_SERVER_ERROR, "internal")
+            }
         };
         let refusal = Self::new(status, code, &error);
         match error.kind() {

@@ -33,11 +33,17 @@ enum Selection {
 
 impl Selection {
     fn of(request: &Request) -> Result<Self, ApiError> {
-        let mut keys: Vec<_> = request
-            .parameters("key")
-            .into_iter()
-            .map(Bytes::from)
-            .collect();
+        let texts = request.parameters("key");
+        // Percent-decoding replaces invalid UTF-8, which would silently select another key.
+        if texts
+            .iter()
+            .any(|key| key.contains(char::REPLACEMENT_CHARACTER))
+        {
+            return Err(ApiError::invalid(
+                "key must be UTF-8 text; use key_hex for this key",
+            ));
+        }
+        let mut keys: Vec<_> = texts.into_iter().map(Bytes::from).collect();
         for hex in request.parameters("key_hex") {
             let invalid = || ApiError::invalid("key_hex must be hexadecimal");
             keys.push(from_hex(&hex).ok_or_else(invalid)?);

@@ -7,9 +7,11 @@
 //! Invariants:
 //! - A key belongs to one group at a time, and a new group starts with a linearizable read. A cell therefore never
 //!   goes back to an older record.
+//! - A new stream starts only after a group that was formed later has reported its key. The cell's previous event may
+//!   be outdated, because a watch reports neither retention nor, at once, a revoked permission.
 //! - A topic is in the map exactly as long as its task runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -48,14 +50,48 @@ pub(super) struct SharedWatches {
 
 #[derive(Default)]
 struct Cells {
-    by_key: BTreeMap<Bytes, watch::Sender<KeyState>>,
-    /// The keys that belong to no group yet.
-    ungrouped: Vec<Bytes>,
+    by_key: BTreeMap<Bytes, Cell>,
+    /// The keys that wait for a new group.
+    ungrouped: BTreeSet<Bytes>,
+    /// The number of the newest group. Numbers start at 1.
+    newest_group: u64,
+}
+
+struct Cell {
+    state: watch::Sender<KeyState>,
+    /// The number of the group that the key belongs to. An older group that still watches the key is ignored.
+    group: u64,
+    /// The number of the last group that has reported the key.
+    reported_by: watch::Sender<u64>,
 }
 
 struct Group {
+    number: u64,
     keys: Vec<Bytes>,
     watch: Watch,
+}
+
+/// One stream's access to one key.
+pub(super) struct Subscription {
+    state: watch::Receiver<KeyState>,
+    reported_by: watch::Receiver<u64>,
+    /// The newest group at the time of the subscription.
+    older_group: u64,
+}
+
+impl Subscription {
+    /// Waits until the key has been read anew, or its watch has ended.
+    pub(super) async fn start(mut self) -> watch::Receiver<KeyState> {
+        let older_group = self.older_group;
+        // The cell is dropped only after it has received the `end` event.
+        drop(
+            self.reported_by
+                .wait_for(|group| *group > older_group)
+                .await,
+        );
+        self.state.mark_changed();
+        self.state
+    }
 }
 
 impl SharedWatches {
@@ -65,20 +101,26 @@ impl SharedWatches {
         &self,
         topic: &str,
         keys: Vec<Bytes>,
-    ) -> Option<(Vec<watch::Receiver<KeyState>>, bool)> {
+    ) -> Option<(Vec<Subscription>, bool)> {
         let mut topics = self.topics.lock();
         let watched: usize = topics.values().map(|cells| cells.by_key.len()).sum();
         if watched + keys.len() > KEYS_MAX {
             return None;
         }
         let is_first = !topics.contains_key(topic);
-        let Cells { by_key, ungrouped } = topics.entry(topic.to_owned()).or_default();
+        let cells = topics.entry(topic.to_owned()).or_default();
         let subscribe = |key: Bytes| {
-            let cell = by_key.entry(key).or_insert_with_key(|key| {
-                ungrouped.push(key.clone());
-                watch::Sender::new(KeyState::Unknown)
+            cells.ungrouped.insert(key.clone());
+            let cell = cells.by_key.entry(key).or_insert_with(|| Cell {
+                state: watch::Sender::new(KeyState::Unknown),
+                group: 0,
+                reported_by: watch::Sender::new(0),
             });
-            cell.subscribe()
+            Subscription {
+                state: cell.state.subscribe(),
+                reported_by: cell.reported_by.subscribe(),
+                older_group: cells.newest_group,
+            }
         };
         Some((keys.into_iter().map(subscribe).collect(), is_first))
     }
@@ -91,7 +133,7 @@ impl SharedWatches {
         let ended = ended(&error.into());
         let cells = self.topics.lock().remove(topic).unwrap_or_default();
         for cell in cells.by_key.values() {
-            cell.send_replace(ended.clone());
+            cell.state.send_replace(ended.clone());
         }
     }
 
@@ -108,9 +150,9 @@ impl SharedWatches {
                 change = next => Some(change),
             };
             match change {
-                Some(Ok(change)) => self.publish(topic, &change),
-                Some(Err(error)) if error.is_retriable() => {}
-                Some(Err(error)) => return Err(error),
+                Some((group, Ok(change))) => self.publish(topic, group, &change),
+                Some((_, Err(error))) if error.is_retriable() => {}
+                Some((_, Err(error))) => return Err(error),
                 None => {
                     ticks += 1;
                     if !self.regroup(
@@ -126,7 +168,7 @@ impl SharedWatches {
         }
     }
 
-    fn publish(&self, topic: &str, change: &Change) {
+    fn publish(&self, topic: &str, group: u64, change: &Change) {
         let key = match change {
             Change::Record(message) => message.key.as_deref().unwrap_or_default(),
             Change::Deleted(key) => key,
@@ -134,9 +176,13 @@ impl SharedWatches {
         };
         let known = KeyState::Known(event_of(change));
         let topics = self.topics.lock();
-        if let Some(cell) = topics.get(topic).and_then(|cells| cells.by_key.get(key)) {
+        let cell = topics.get(topic).and_then(|cells| cells.by_key.get(key));
+        if let Some(cell) = cell.filter(|cell| cell.group == group) {
             // A new group reports the records again that the cell already has.
-            cell.send_if_modified(|state| std::mem::replace(state, known.clone()) != known);
+            cell.state
+                .send_if_modified(|state| std::mem::replace(state, known.clone()) != known);
+            cell.reported_by
+                .send_if_modified(|last| std::mem::replace(last, group) != group);
         }
     }
 
@@ -147,25 +193,26 @@ impl SharedWatches {
             return false;
         };
         if prunes {
-            groups.retain(|group| !cells.dissolve_if_mostly_unread(&group.keys));
+            groups.retain(|group| !cells.dissolve_if_mostly_unread(group));
         }
-        let mut keys = std::mem::take(&mut cells.ungrouped);
         if cells.by_key.is_empty() {
             topics.remove(topic);
             return false;
         }
-        drop(topics);
+        let mut keys = cells.take_ungrouped();
         while let Some(similar) = groups.iter().position(|group| {
             let (size, new) = (group.keys.len(), keys.len());
-            size <= 2 * new && size + new <= Table::KEYS_MAX
+            size <= 2 * new && size + new <= Table::KEYS_MAX && cells.has_reported(group)
         }) {
-            keys.append(&mut groups.swap_remove(similar).keys);
+            let similar = groups.swap_remove(similar);
+            keys.extend(cells.members(&similar).map(|(key, _)| key.clone()));
         }
-        for keys in keys.chunks(Table::KEYS_MAX) {
+        for keys in Vec::from_iter(keys).chunks(Table::KEYS_MAX) {
             // Resuming from no position also reports the keys that are absent.
             let builder = table.watch().keys(keys).resume(WatchCursor::default());
             let interval = INTERVAL.max(INTERVAL_PER_KEY * keys.len() as u32);
             groups.push(Group {
+                number: cells.assign_to_new_group(keys),
                 keys: keys.to_vec(),
                 watch: builder.interval(interval).start(),
             });
@@ -174,31 +221,83 @@ impl SharedWatches {
     }
 }
 
+impl Cell {
+    /// Whether the key's group has reported it. Until then the key stays in that group, because a steady arrival of
+    /// new streams could otherwise abandon every read before it ends.
+    fn is_reported(&self) -> bool {
+        *self.reported_by.borrow() == self.group
+    }
+}
+
 impl Cells {
-    /// If at least half of a group's keys have no stream, drops their cells, ungroups the others and returns true.
-    fn dissolve_if_mostly_unread(&mut self, keys: &[Bytes]) -> bool {
-        let is_read = |key: &&Bytes| {
-            self.by_key
-                .get(*key)
-                .is_some_and(|cell| cell.receiver_count() > 0)
-        };
-        let (read, unread): (Vec<&Bytes>, Vec<&Bytes>) = keys.iter().partition(is_read);
-        if read.len() > unread.len() {
+    /// The keys that still belong to `group`, with their cells.
+    fn members<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = (&'a Bytes, &'a Cell)> {
+        let cells = group
+            .keys
+            .iter()
+            .filter_map(|key| self.by_key.get_key_value(key));
+        cells.filter(|(_, cell)| cell.group == group.number)
+    }
+
+    fn has_reported(&self, group: &Group) -> bool {
+        self.members(group).all(|(_, cell)| cell.is_reported())
+    }
+
+    /// Removes and returns the keys that wait for a new group and may move now.
+    fn take_ungrouped(&mut self) -> BTreeSet<Bytes> {
+        let waiting = std::mem::take(&mut self.ungrouped).into_iter();
+        let known = waiting.filter(|key| self.by_key.contains_key(key));
+        let (ready, later) =
+            known.partition(|key| self.by_key.get(key).is_some_and(Cell::is_reported));
+        self.ungrouped = later;
+        ready
+    }
+
+    /// Returns the number of the new group.
+    fn assign_to_new_group(&mut self, keys: &[Bytes]) -> u64 {
+        self.newest_group += 1;
+        for key in keys {
+            if let Some(cell) = self.by_key.get_mut(key) {
+                cell.group = self.newest_group;
+            }
+        }
+        self.newest_group
+    }
+
+    /// If at least half of a group's keys have left it or have no stream, drops the cells without a stream, ungroups the
+    /// others and returns true.
+    fn dissolve_if_mostly_unread(&mut self, group: &Group) -> bool {
+        let is_read = |cell: &Cell| cell.state.receiver_count() > 0;
+        if 2 * self
+            .members(group)
+            .filter(|(_, cell)| is_read(cell))
+            .count()
+            > group.keys.len()
+        {
             return false;
         }
-        self.ungrouped.extend(read.into_iter().cloned());
-        for key in unread {
-            self.by_key.remove(key);
+        let members: Vec<Bytes> = self.members(group).map(|(key, _)| key.clone()).collect();
+        for key in members {
+            match self.by_key.get_mut(&key).filter(|cell| is_read(cell)) {
+                Some(cell) => {
+                    cell.group = *cell.reported_by.borrow();
+                    self.ungrouped.insert(key);
+                }
+                None => drop(self.by_key.remove(&key)),
+            }
         }
         true
     }
 }
 
 /// Polls all groups. A group has a bounded number of changes per interval, so none can starve the others.
-fn poll_groups(groups: &mut [Group], context: &mut Context<'_>) -> Poll<Result<Change, Error>> {
+fn poll_groups(
+    groups: &mut [Group],
+    context: &mut Context<'_>,
+) -> Poll<(u64, Result<Change, Error>)> {
     for group in groups {
         if let Poll::Ready(Some(change)) = group.watch.poll_next_unpin(context) {
-            return Poll::Ready(change);
+            return Poll::Ready((group.number, change));
         }
     }
     Poll::Pending

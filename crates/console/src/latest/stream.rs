@@ -18,10 +18,10 @@ use floe_client::{Change, Error, Table, Watch, WatchCursor};
 use floe_web::{Answer, Event, EventStream, Request, StatusCode};
 use futures::stream::{self, BoxStream, Stream, StreamExt as _};
 use serde_json::json;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use super::shared::{KeyState, SharedWatches};
+use super::shared::{KeyState, SharedWatches, Subscription};
 use super::{Selection, open};
 use crate::api::Api;
 use crate::error::ApiError;
@@ -152,11 +152,7 @@ impl Api {
         Ok(stream::once(opening).flatten().boxed())
     }
 
-    fn subscribe(
-        &self,
-        topic: &str,
-        mut keys: Vec<Bytes>,
-    ) -> Result<Vec<watch::Receiver<KeyState>>, ApiError> {
+    fn subscribe(&self, topic: &str, mut keys: Vec<Bytes>) -> Result<Vec<Subscription>, ApiError> {
         keys.sort();
         keys.dedup();
         if keys.len() > Table::KEYS_MAX || keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
@@ -212,13 +208,14 @@ pub(super) async fn open_patiently(poller: &Poller, topic: &str) -> Result<Table
 }
 
 /// The state of each key, at first and whenever it has changed.
-fn states_of_keys(keys: Vec<watch::Receiver<KeyState>>) -> States {
-    let states_of = |mut key: watch::Receiver<KeyState>| {
-        key.mark_changed();
-        let states = stream::unfold(key, |mut key| async move {
-            key.changed().await.ok()?;
-            let state = key.borrow_and_update().clone();
-            Some((state, key))
+fn states_of_keys(keys: Vec<Subscription>) -> States {
+    let states_of = |key: Subscription| {
+        let states = stream::once(key.start()).flat_map(|key| {
+            stream::unfold(key, |mut key| async move {
+                key.changed().await.ok()?;
+                let state = key.borrow_and_update().clone();
+                Some((state, key))
+            })
         });
         states.boxed()
     };

@@ -88,8 +88,12 @@ async fn streams_of_keys_exceed_the_connection_limit_and_end_with_their_topic() 
     let mut streams = Vec::new();
     for _ in 0..520 {
         let mut stream = listen(&served, "key=a", "").await;
-        hear(&mut stream, r#""value":"first""#).await;
+        // The record may arrive in the same read, so only the stream's first byte is awaited.
+        stream.read_u8().await.unwrap();
         streams.push(stream);
+    }
+    for stream in &mut streams {
+        hear(stream, r#""value":"first""#).await;
     }
     assert!(served.request("GET", "/livez").await.0.contains("200"));
     let mut late = listen(&served, "key=a&key=b", "").await;
@@ -104,6 +108,25 @@ async fn streams_of_keys_exceed_the_connection_limit_and_end_with_their_topic() 
     let admin = served.client().await.admin();
     admin.delete_topic("couriers").await.unwrap();
     hear(&mut late, r#""code":"not_found""#).await;
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_stream_does_not_start_with_a_record_that_retention_has_removed() {
+    let (served, _producer) = serve_table(&["a"]).await;
+    let mut older = listen(&served, "key=a", "").await;
+    hear(&mut older, r#""value":"first""#).await;
+    let client = served.client().await;
+    let table = client.table("couriers").await.unwrap();
+    let record = table.get("a").await.unwrap().unwrap();
+    let admin = client.admin();
+    admin
+        .trim("couriers", record.partition, record.offset + 1)
+        .await
+        .unwrap();
+    let mut newer = listen(&served, "key=a", "").await;
+    let heard = hear(&mut newer, "event: deleted").await;
+    assert!(!heard.contains("first"), "{heard}");
     served.stop().await;
 }
 
