@@ -71,7 +71,9 @@ pub(crate) enum Command {
     /// Print the newest record of keys, and then their changes
     ///
     /// The topic needs key.index.enable=true. A deletion is printed as a record with a null value. If a key
-    /// changes faster than the output is read, only its newest record is printed.
+    /// changes faster than the output is read, only its newest record is printed. If a watch of a prefix falls
+    /// so far behind that it may have missed a deletion, it prints all records again. It announces that on standard
+    /// error, or with -o json in a line that has "restart": true.
     Watch(latest::WatchArgs),
     /// List, describe and delete consumer groups, and reset their offsets
     #[command(subcommand)]

@@ -16,6 +16,7 @@ mod cleaner;
 mod plan;
 mod purge;
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,9 +36,8 @@ const CHECK_PAUSE: Duration = Duration::from_millis(50);
 const DISK_POLL: Duration = Duration::from_millis(250);
 /// The longest delay before work that has failed or was held back is tried again.
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// The size limit of a compacted segment, whatever `segment.bytes` is. A pass needs free space for one segment, which
-/// must fit into the disk reserve.
-const COMPACTED_SEGMENT_BYTES_MAX: u64 = 64 << 20;
+/// The bounds of the size limit of a compacted segment.
+const COMPACTED_SEGMENT_BYTES: RangeInclusive<u64> = 1 << 20..=64 << 20;
 
 /// Runs until the future is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -47,7 +47,20 @@ pub(crate) async fn run(core: Arc<Core>) {
         schedule(&core, &queue),
         cleaner::run(&core, &queue, begin),
         back_pressure::run(&core, begun),
+        check_all_when_full(&core),
     );
+}
+
+/// Checks every compacted partition when this node's disk becomes full, because no produce request will trigger that.
+async fn check_all_when_full(core: &Core) {
+    let mut status = core.journal.status();
+    while status.changed().await.is_ok() {
+        if core.has_full_disk(core.config.node_id) {
+            for group in core.due.compacted_groups() {
+                core.due.watch_compaction(group);
+            }
+        }
+    }
 }
 
 async fn schedule(core: &Core, queue: &CleanerQueue) {
@@ -100,7 +113,7 @@ async fn check(
             .tombstones_before
             .min(backlog.expired_before(&rules, moment)),
         log_start_offset: partition.log_start_offset(),
-        segment_bytes: segment_bytes(core, topic).min(COMPACTED_SEGMENT_BYTES_MAX),
+        segment_bytes: segment_bytes(core, topic).min(compacted_segment_bytes_max(core)),
         merge_span_ms: topic
             .config
             .retention_ms()
@@ -119,7 +132,7 @@ async fn check(
         match backlog.plan(&rules, moment) {
             Plan::WaitUntil(at_ms) => {
                 next_ms = next_ms.min(at_ms);
-                // No event reports that a disk has become full.
+                // No event reports that the disk of another node has become full.
                 if backlog.has_closed_segments() {
                     recheck_after(core.config.retention_check);
                 }
@@ -176,6 +189,8 @@ fn rules_of(core: &Core, topic: &Topic, partition: &Partition) -> Rules {
         lag_max_ms: settings.lag_max_ms,
         tombstone_ms: settings.delete_retention_ms,
         segment_ms: segment_ms(core, topic).min(settings.lag_max_ms),
+        // With a full disk, the leader accepts no records, so the active segment is closed only once.
+        closes_segment: core.has_full_disk(core.config.node_id),
         created_at_ms: topic.created_at_ms,
     }
 }
@@ -185,6 +200,12 @@ fn segment_bytes(core: &Core, topic: &Topic) -> u64 {
         .config
         .segment_bytes()
         .unwrap_or(core.config.journal.partition_segment_bytes)
+}
+
+/// A pass needs free space for one compacted segment, which must fit into the disk reserve whatever `segment.bytes` is.
+fn compacted_segment_bytes_max(core: &Core) -> u64 {
+    let (least, most) = COMPACTED_SEGMENT_BYTES.into_inner();
+    (core.config.journal.disk_reserve_bytes / 4).clamp(least, most)
 }
 
 fn segment_ms(core: &Core, topic: &Topic) -> i64 {

@@ -24,6 +24,8 @@ pub(super) struct Rules {
     pub(super) tombstone_ms: i64,
     /// The age from which the active segment may be closed for compaction.
     pub(super) segment_ms: i64,
+    /// Whether the active segment may be closed at any age.
+    pub(super) closes_segment: bool,
     /// When the topic was created. No record is older.
     pub(super) created_at_ms: i64,
 }
@@ -90,7 +92,7 @@ impl Backlog {
                 0 => i64::MIN,
                 lag_ms => moment.expiry_ms(range.last_appended_at_ms, lag_ms),
             };
-            match range.is_closed {
+            match range.is_closed || rules.closes_segment {
                 true => old_enough_ms,
                 false => old_enough_ms.max(moment.expiry_ms(first_ms(range), rules.segment_ms)),
             }
@@ -149,6 +151,7 @@ mod tests {
         lag_max_ms: i64::MAX,
         tombstone_ms: 500,
         segment_ms: 100_000,
+        closes_segment: false,
         created_at_ms: 0,
     };
 
@@ -184,6 +187,20 @@ mod tests {
         assert_eq!(backlog(0, 0).plan(&RULES, now), Plan::WaitUntil(100_000));
         assert_eq!(backlog(200, 2).plan(&RULES, now), Plan::WaitUntil(102_000));
         assert_eq!(backlog(199, 2).plan(&RULES, now), propose(20, 0));
+    }
+
+    #[test]
+    fn a_full_disk_includes_the_active_segment_but_respects_the_minimum_lag() {
+        let mut rules = Rules {
+            closes_segment: true,
+            ..RULES
+        };
+        assert_eq!(backlog(0, 0).plan(&rules, Moment::at(1000)), propose(10, 0));
+        rules.lag_min_ms = 3000;
+        assert_eq!(
+            backlog(0, 0).plan(&rules, Moment::at(1000)),
+            Plan::WaitUntil(3999)
+        );
     }
 
     #[test]

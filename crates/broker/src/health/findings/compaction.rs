@@ -5,6 +5,9 @@ use floe_model::Level;
 
 use super::finding::{Finding, Names};
 
+/// The operator decides topic by topic, and no other command lists them.
+const TOPICS_SHOWN: usize = 100;
+
 /// Reports nothing below feature level 7, where the opt-in does not exist yet.
 pub(super) fn check(state: &State) -> Option<Finding> {
     if state.level() < Level::TABLES {
@@ -13,7 +16,7 @@ pub(super) fn check(state: &State) -> Option<Finding> {
     let mut names = Names::default();
     for topic in state.topics_by_name() {
         if topic.config.requires_keys() && !state.compacts(topic) {
-            names.add(|| topic.name.to_string());
+            names.add_up_to(TOPICS_SHOWN, || topic.name.to_string());
         }
     }
     (!names.is_empty()).then_some(Finding::NotCompacted(names))

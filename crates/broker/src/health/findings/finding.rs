@@ -351,7 +351,12 @@ pub(crate) struct Names {
 
 impl Names {
     pub(crate) fn add(&mut self, name: impl FnOnce() -> String) {
-        if self.first.len() < NAMES_MAX {
+        self.add_up_to(NAMES_MAX, name);
+    }
+
+    /// Like [`add`](Self::add), for a list that shows up to `shown` names.
+    pub(super) fn add_up_to(&mut self, shown: usize, name: impl FnOnce() -> String) {
+        if self.first.len() < shown {
             self.first.push(name());
         }
         self.count += 1;

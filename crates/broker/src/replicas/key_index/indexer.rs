@@ -162,13 +162,19 @@ impl Indexer<'_> {
         } else if index.has_expired(log_start) {
             self.blocking(move |replica| replica.index.drop_expired(log_start))
                 .await
-        } else if self.is_map_full() {
+        } else if self.is_map_full() && !self.must_put_off_flush() {
             self.flush().await
         } else if index.end() < partition.log().high_watermark() {
             self.read_log().await
         } else {
             self.wait().await
         }
+    }
+
+    /// Whether the key map keeps growing instead of being flushed. Reads then work although the disk is full.
+    fn must_put_off_flush(&self) -> bool {
+        self.core.has_full_disk(self.core.config.node_id)
+            && self.replica.index.usage().map_bytes < 2 * self.map_bytes_max()
     }
 
     async fn blocking<T: Send + 'static>(
@@ -190,17 +196,21 @@ impl Indexer<'_> {
             _ = high_watermark.wait_for(|offset| *offset > end) => false,
             () = tokio::time::sleep(IDLE_AFTER) => true,
         };
-        if is_idle && self.unflushed_log_bytes > 0 {
+        if is_idle && self.unflushed_log_bytes > 0 && !self.must_put_off_flush() {
             replica.waiters.clear_cache();
             self.flush().await?;
         }
         Ok(())
     }
 
+    fn map_bytes_max(&self) -> usize {
+        let indexes = self.core.key_indexes.count().max(1);
+        MAP_BYTES_MAX.min(self.core.config.key_map_bytes_max / indexes)
+    }
+
     fn is_map_full(&self) -> bool {
         let indexes = self.core.key_indexes.count().max(1);
-        let map_bytes_max = MAP_BYTES_MAX.min(self.core.config.key_map_bytes_max / indexes);
-        self.replica.index.usage().map_bytes > map_bytes_max
+        self.replica.index.usage().map_bytes > self.map_bytes_max()
             || self.unflushed_log_bytes > LOG_BYTES_MAX.min(NODE_LOG_BYTES_MAX / indexes)
     }
 
