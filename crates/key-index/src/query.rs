@@ -14,6 +14,7 @@ use floe_model::Offset;
 use crate::cursor::{FileCursor, MergedCursor};
 use crate::file::KeyFile;
 use crate::filter::KeyHash;
+use crate::map_key::MapKey;
 use crate::{IndexError, KeyIndex, Position};
 
 /// A page of a scan ends after it has examined this many entries of the map or of the files.
@@ -157,7 +158,8 @@ impl KeyIndex {
             return lookup;
         }
         for key in keys {
-            match state.map.get(key.as_ref()) {
+            // Short keys compare faster as map keys than as bytes.
+            match state.map.get(&MapKey::from(key.as_ref())) {
                 Some(position) if position.offset < from => {}
                 Some(position) => lookup.found.push((key.clone(), *position)),
                 None if lookup.files.is_empty() => {}
