@@ -50,10 +50,19 @@ impl RaftGroupFacts {
     pub(crate) fn is_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         !self.configs.is_empty()
             && self.configs.iter().all(|config| {
-                let nodes = config.iter().filter_map(|replica| self.location(*replica));
+                let existing = config.iter().filter(|replica| !self.is_replaced(**replica));
+                let nodes = existing.filter_map(|replica| self.location(*replica));
                 let votes = nodes.filter(|(node, _)| counts(*node)).count();
                 votes > config.len() / 2
             })
+    }
+
+    /// Whether a newer voter is on the same node as `replica`. A node has only one replica of a group, so the older one
+    /// cannot vote, although it is still in the old configuration during joint consensus.
+    fn is_replaced(&self, replica: ReplicaId) -> bool {
+        let node_of = |replica| self.location(replica).map(|(node, _)| node);
+        let mut voters = self.configs.iter().flatten();
+        voters.any(|&other| other > replica && node_of(other) == node_of(replica))
     }
 
     /// Whether the group is new, that is, no election has been started yet.

@@ -388,6 +388,22 @@ fn new_group(founders: [NodeId; 3]) -> RaftGroupFacts {
 }
 
 #[test]
+fn a_node_does_not_vote_for_the_replica_that_it_has_replaced() {
+    let mut joint = facts(None, 1);
+    let successor = Voter {
+        replica_id: ReplicaId(u64::MAX),
+        ..voter(ME)
+    };
+    joint.members.push(successor);
+    let new_voters = [successor, voter(OTHER), voter(THIRD)];
+    joint
+        .configs
+        .push(new_voters.map(|one| one.replica_id).into());
+    assert!(!joint.is_majority(|node| node != THIRD));
+    assert!(joint.is_majority(|node| node != ME));
+}
+
+#[test]
 fn a_new_group_is_first_stood_for_by_its_preferred_leader() {
     // Use several groups, because after the first election each group has its own order of voters.
     for group in (1000..1010).map(RaftGroupId) {
