@@ -67,7 +67,8 @@ async fn leaders_leave_a_full_disk_and_producers_go_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_leader_is_replaced_by_a_node_that_was_full_earlier() {
-    let cluster = Cluster::start(3).await;
+    // Without a preallocated journal, the full leader could not write at all and would lose an ordinary election.
+    let cluster = Cluster::start_with(3, |config| config.journal.prewrite = true).await;
     let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
     let leader = cluster.leader(key).await.0;
     for follower in cluster.ids().into_iter().filter(|id| *id != leader) {
