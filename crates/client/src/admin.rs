@@ -10,10 +10,12 @@ mod findings;
 mod groups;
 mod nodes;
 mod positions;
+mod topic_details;
 mod topics;
 mod transactions;
 
 pub use groups::GroupList;
+pub use topic_details::TopicSizes;
 pub use topics::{AlterTopicRequest, CreateTopicRequest};
 pub use transactions::TransactionList;
 

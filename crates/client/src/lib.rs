@@ -60,7 +60,9 @@ mod seeds;
 mod table;
 mod transaction;
 
-pub use admin::{Admin, AlterTopicRequest, CreateTopicRequest, GroupList, TransactionList};
+pub use admin::{
+    Admin, AlterTopicRequest, CreateTopicRequest, GroupList, TopicSizes, TransactionList,
+};
 pub use builder::ClientBuilder;
 pub use client::{Client, ClientStats};
 pub use consumer::{
@@ -94,8 +96,8 @@ pub use floe_rpc::{
     GroupDescription, GroupListing, GroupMember, GroupPhase, GroupPositions, LetThroughInfo,
     MoveOrder, MovePlan, NodeFindings, NodeInfo, NodeLevel, NodeOrder, NodeState, NodeStats,
     OpenTransaction, PROTOCOL_VERSION, PartitionInfo, PartitionKey, PlannedMove, PositionsPage,
-    PositionsRequest, QuotaInfo, Severity, StoreHealth, StuckCopy, TopicInfo, TransactionInfo,
-    TransactionPhase, UpgradeCluster, UserInfo,
+    PositionsRequest, QuotaInfo, Severity, StoreHealth, StuckCopy, TopicInfo, TopicSetting,
+    TransactionInfo, TransactionPhase, UpgradeCluster, UserInfo,
 };
 
 /// The partition that a replica belongs to. Another name for [`CopyOf`].

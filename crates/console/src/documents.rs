@@ -4,6 +4,7 @@
 //! - Fields are only added. No field is removed or changes its meaning.
 //! - An unknown value is `null`, never 0.
 
+mod access;
 mod cluster;
 mod diagnosis;
 mod group;
@@ -12,6 +13,7 @@ mod summary;
 mod topic;
 mod transaction;
 
+pub use access::{AclRow, QuotaRow, UserRow};
 pub use cluster::{NodeRow, StatusDocument, access_word};
 pub use diagnosis::{Diagnosis, FindingRow, Reason, UncheckedNode};
 pub use group::{
@@ -19,5 +21,5 @@ pub use group::{
 };
 pub use record::{HeaderRow, RecordRow};
 pub use summary::{Summary, SummaryState, stopped_without};
-pub use topic::{Offsets, PartitionRow, TopicDocument, TopicRow};
+pub use topic::{Offsets, PartitionRow, SettingRow, TopicDocument, TopicRow};
 pub use transaction::{TransactionPartition, TransactionRow, TransactionRows};

@@ -16,6 +16,7 @@ mod latest;
 mod nodes;
 mod positions;
 mod records;
+mod topic_details;
 mod transaction;
 mod upgrade;
 
@@ -45,6 +46,7 @@ pub use records::{
     Ownership, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt, Trim,
     WireBatch,
 };
+pub use topic_details::{ReplicaSize, TopicSetting, TopicSettingsRequest};
 pub use transaction::{
     AbortInPartition, EndTransaction, InitTransactions, ListTransactions, OpenTransaction,
     StageOffsets, TransactionInfo, TransactionPhase, TransactionalProduce, TransactionsPage,
@@ -245,4 +247,10 @@ pub trait ClientApi {
     async fn open_transactions() -> Result<Vec<OpenTransaction>, Failure>;
     /// Aborts a transaction in one partition, without its coordinator. Returns whether the transaction was open there.
     async fn abort_in_partition(request: AbortInPartition) -> Result<bool, Failure>;
+    /// The sizes of this node's replicas of one topic, or of all topics that the client may describe.
+    async fn replica_sizes(topic: Option<TopicId>) -> Result<Vec<ReplicaSize>, Failure>;
+    /// The effective settings of a topic, or `None` if the client may not describe its settings.
+    async fn topic_settings(
+        request: TopicSettingsRequest,
+    ) -> Result<Option<Vec<TopicSetting>>, Failure>;
 }

@@ -266,6 +266,15 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 first_offset: Offset(17),
             },
         },
+        R::ReplicaSizes {
+            topic: Some(key().topic_id),
+        },
+        R::TopicSettings {
+            request: TopicSettingsRequest {
+                topic: TopicName::new("orders").unwrap(),
+                metadata_version: 9,
+            },
+        },
     ]
 }
 

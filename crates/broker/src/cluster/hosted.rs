@@ -1,7 +1,7 @@
-//! Describes the partition replicas on this node, for DescribeLogDirs and DescribeProducers.
+//! Describes the partition replicas on this node, for DescribeLogDirs, DescribeProducers and topic sizes.
 
-use floe_model::{PartitionIndex, TopicName};
-use floe_rpc::PartitionKey;
+use floe_model::{PartitionIndex, TopicId, TopicName};
+use floe_rpc::{PartitionKey, ReplicaSize};
 
 use crate::Broker;
 use crate::error::Error;
@@ -33,6 +33,22 @@ impl Broker {
             .collect();
         replicas.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         replicas
+    }
+
+    /// The sizes of this node's replicas of the topics that `is_wanted` selects.
+    pub(crate) fn replica_sizes(
+        &self,
+        mut is_wanted: impl FnMut(TopicId, &TopicName) -> bool,
+    ) -> Vec<ReplicaSize> {
+        let partitions = self.core.partitions.all();
+        partitions
+            .iter()
+            .filter(|partition| is_wanted(partition.key.topic_id, &partition.topic))
+            .map(|partition| ReplicaSize {
+                key: partition.key,
+                size_bytes: partition.log().size_bytes(),
+            })
+            .collect()
     }
 
     /// The idempotent producers of a partition, according to the replica on this node.

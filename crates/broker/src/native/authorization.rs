@@ -392,7 +392,7 @@ impl ClientService {
         .into()
     }
 
-    fn sees(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    pub(crate) fn sees(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.is_free() || self.broker.sees(&self.principal, operation, resource)
     }
 

@@ -184,6 +184,8 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::DescribeTransaction(answer) => answer.as_ref().err(),
         R::AbortTransaction(answer) | R::AbortInPartition(answer) => answer.as_ref().err(),
         R::OpenTransactions(answer) => answer.as_ref().err(),
+        R::ReplicaSizes(answer) => answer.as_ref().err(),
+        R::TopicSettings(answer) => answer.as_ref().err(),
         R::Trim(answer)
         | R::StageOffsets(answer)
         | R::AlterAcls(answer)

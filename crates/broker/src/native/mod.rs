@@ -8,4 +8,5 @@ mod produce;
 mod requests;
 pub(crate) mod service;
 pub(crate) mod throttle;
+mod topics;
 mod transactions;

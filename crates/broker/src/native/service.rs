@@ -15,8 +15,9 @@ use floe_rpc::{
     JoinGroup, JoinGroupReply, Latest, LatestPage, LeaveGroup, ListOffsets, ListTransactions,
     ListedOffset, MoveOrder, MovePlan, NodeFindings, NodeOrder, NodeState, NodeStats,
     OpenTransaction, OrderMoves, PositionsPage, PositionsRequest, Produce, ProducePartReply,
-    ProducerIdentity, RecordTime, RecordTimes, SetReplication, StageOffsets, TopicInfo, Topics,
-    TopicsRequest, TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UpgradeCluster,
+    ProducerIdentity, RecordTime, RecordTimes, ReplicaSize, SetReplication, StageOffsets,
+    TopicInfo, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest, TransactionInfo,
+    TransactionalProduce, TransactionsPage, Trim, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -61,24 +62,7 @@ impl ClientApi for ClientService {
     }
 
     async fn alter_topic(self, _: Context, request: AlterTopic) -> Result<TopicInfo, Failure> {
-        let topic = Resource::Topic(request.name.as_str());
-        let configs = RequiredPermission::On(Operation::AlterConfigs, topic);
-        let partitions = RequiredPermission::On(Operation::Alter, topic);
-        let needs: &[_] = match (&request.configs.is_empty(), request.partitions) {
-            (false, Some(_)) => &[configs, partitions],
-            (false, None) => &[configs],
-            (true, _) => &[partitions],
-        };
-        let broker = self.with_all(needs).await?;
-        let settings = request.configs.iter();
-        let settings =
-            settings.map(|(name, value)| (name, value.as_deref().unwrap_or("(default)")));
-        let change = self
-            .audit("alter_topic", topic)
-            .with_some("partitions", request.partitions)
-            .with_settings(settings);
-        let altered = change.record(broker.alter_topic(request.clone()).await)?;
-        Ok(self.shown(altered))
+        Ok(self.change_topic(request).await?)
     }
 
     async fn current_topic(self, _: Context, name: TopicName) -> Result<TopicId, Failure> {
@@ -173,19 +157,7 @@ impl ClientApi for ClientService {
     }
 
     async fn trim(self, _: Context, request: Trim) -> Result<(), Failure> {
-        let topics = request.parts.iter().map(|(key, _)| key.topic_id);
-        let broker = self.with_topics(Operation::Delete, topics).await?;
-        let changes = request.parts.iter().map(|(key, offset)| {
-            self.audit("delete_records", self.topic_resource(key.topic_id))
-                .with("partition", key.partition.0)
-                .with("before_offset", offset.0)
-        });
-        let changes: Vec<_> = changes.collect();
-        let result = broker.trim(request).await;
-        for change in changes {
-            change.record_ref(&result);
-        }
-        Ok(result?)
+        Ok(self.delete_records(request).await?)
     }
 
     async fn find_coordinator(self, _: Context, group: GroupName) -> Result<NodeAddress, Failure> {
@@ -492,5 +464,21 @@ impl ClientApi for ClientService {
         request: AbortInPartition,
     ) -> Result<bool, Failure> {
         Ok(Box::pin(self.abort_without_coordinator(request)).await?)
+    }
+
+    async fn replica_sizes(
+        self,
+        _: Context,
+        topic: Option<TopicId>,
+    ) -> Result<Vec<ReplicaSize>, Failure> {
+        Ok(self.visible_sizes(topic))
+    }
+
+    async fn topic_settings(
+        self,
+        _: Context,
+        request: TopicSettingsRequest,
+    ) -> Result<Option<Vec<TopicSetting>>, Failure> {
+        Ok(Box::pin(self.visible_settings(request)).await?)
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod plan;
 pub(crate) mod replication_factor;
 pub(crate) mod reserved_names;
+mod settings;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

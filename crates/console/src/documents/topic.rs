@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use floe_client::{NodeId, Offset, PartitionIndex, PartitionInfo, TopicInfo};
+use floe_client::{
+    NodeId, Offset, PartitionIndex, PartitionInfo, PartitionKey, TopicInfo, TopicSetting,
+    TopicSizes,
+};
 use serde::Serialize;
 
 /// What [`floe_client::Admin::offsets`] answers.
@@ -21,6 +24,10 @@ pub struct TopicRow {
     pub replication: usize,
     /// Partitions that cannot be written now.
     pub without_leader: usize,
+    /// The size of the topic without replication, if known.
+    pub size_bytes: Option<u64>,
+    /// The disk space of all its replicas, if known.
+    pub disk_bytes: Option<u64>,
 }
 
 impl TopicRow {
@@ -34,6 +41,18 @@ impl TopicRow {
             partitions: info.partitions.len(),
             replication: replication_of(info),
             without_leader: leaderless.count(),
+            size_bytes: None,
+            disk_bytes: None,
+        }
+    }
+
+    /// Adds the sizes of the topic that `info` describes.
+    #[must_use]
+    pub fn with_sizes(self, info: &TopicInfo, sizes: &TopicSizes) -> Self {
+        Self {
+            size_bytes: sizes.topic_bytes(info),
+            disk_bytes: sizes.disk_bytes(info),
+            ..self
         }
     }
 }
@@ -73,6 +92,9 @@ pub struct PartitionRow {
     pub log_start_offset: Option<i64>,
     /// First uncommitted offset, where known.
     pub high_watermark: Option<i64>,
+    /// The size of the largest replica, if it was asked for and is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<u64>,
 }
 
 impl PartitionRow {
@@ -88,6 +110,7 @@ impl PartitionRow {
             alive_replicas: info.alive_replicas.iter().map(|node| node.0).collect(),
             log_start_offset: info.log_start_offset.map(|offset| offset.0),
             high_watermark: info.high_watermark.map(|offset| offset.0),
+            size_bytes: None,
         }
     }
 
@@ -108,6 +131,36 @@ impl PartitionRow {
     }
 }
 
+/// A setting of a topic, with the value that applies.
+#[derive(Clone, Debug, Serialize)]
+pub struct SettingRow {
+    /// The Kafka name of the setting.
+    pub name: String,
+    /// The value that applies.
+    pub value: String,
+    /// The value that applies if the topic does not set one.
+    pub default: String,
+    /// Whether the topic does not set a value of its own.
+    pub is_default: bool,
+    /// Whether Floe acts on the setting, or only accepts it for compatibility.
+    pub has_effect: bool,
+    /// What the setting does.
+    pub description: String,
+}
+
+impl SettingRow {
+    fn new(setting: &TopicSetting) -> Self {
+        Self {
+            name: setting.name.clone(),
+            value: setting.value.clone(),
+            default: setting.default.clone(),
+            is_default: setting.is_default,
+            has_effect: setting.has_effect,
+            description: setting.description.clone(),
+        }
+    }
+}
+
 /// A topic in full.
 #[derive(Clone, Debug, Serialize)]
 pub struct TopicDocument {
@@ -119,6 +172,13 @@ pub struct TopicDocument {
     pub replication: usize,
     /// Settings that differ from the defaults, by Kafka's names.
     pub configs: BTreeMap<String, String>,
+    /// All settings, sorted by name. They are unknown if the user may not describe them, or if the node is too old to
+    /// report them.
+    pub settings: Option<Vec<SettingRow>>,
+    /// The size of the topic without replication, if known.
+    pub size_bytes: Option<u64>,
+    /// The disk space of all its replicas, if known.
+    pub disk_bytes: Option<u64>,
     /// Its partitions, ascending.
     pub partitions: Vec<PartitionRow>,
 }
@@ -132,6 +192,9 @@ impl TopicDocument {
             topic_id: info.topic_id.to_string(),
             replication: replication_of(info),
             configs: info.configs.clone(),
+            settings: None,
+            size_bytes: None,
+            disk_bytes: None,
             partitions: info
                 .partitions
                 .iter()
@@ -139,6 +202,27 @@ impl TopicDocument {
                 .collect(),
             name,
         }
+    }
+
+    /// Adds the sizes of the topic that `info` describes, and those of its partitions.
+    #[must_use]
+    pub fn with_sizes(mut self, info: &TopicInfo, sizes: &TopicSizes) -> Self {
+        self.size_bytes = sizes.topic_bytes(info);
+        self.disk_bytes = sizes.disk_bytes(info);
+        for row in &mut self.partitions {
+            row.size_bytes = sizes.partition_bytes(PartitionKey {
+                topic_id: info.topic_id,
+                partition: PartitionIndex(row.partition),
+            });
+        }
+        self
+    }
+
+    /// Adds the result of [`floe_client::Admin::topic_settings`].
+    #[must_use]
+    pub fn with_settings(mut self, settings: Option<&[TopicSetting]>) -> Self {
+        self.settings = settings.map(|all| all.iter().map(SettingRow::new).collect());
+        self
     }
 }
 

@@ -42,6 +42,7 @@ fn expected(request: &Request) -> Answer {
         Request::ListGroups { .. }
         | Request::GroupPositions { .. }
         | Request::ListTransactions { .. }
+        | Request::ReplicaSizes { .. }
         | Request::OpenTransactions { .. } => Answer::Nothing,
         Request::Topics { request } if request.names.is_none() => Answer::Nothing,
         Request::Topics { .. }
@@ -84,6 +85,7 @@ fn expected(request: &Request) -> Answer {
         | Request::DescribeTransaction { .. }
         | Request::AbortTransaction { .. }
         | Request::AbortInPartition { .. }
+        | Request::TopicSettings { .. }
         | Request::AlterAcls { .. }
         | Request::AlterAccess { .. } => Answer::Refusal,
     }
@@ -274,6 +276,13 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         },
         Request::ListAcls {},
         Request::ReplicationThrottle {},
+        Request::ReplicaSizes { topic: None },
+        Request::TopicSettings {
+            request: floe_rpc::TopicSettingsRequest {
+                topic: topic.clone(),
+                metadata_version: 0,
+            },
+        },
         Request::Latest {
             request: floe_rpc::Latest::new(key, floe_rpc::KeySelection::Prefix(Vec::new().into())),
         },
@@ -328,6 +337,8 @@ fn answer_of(response: &Response) -> Answer {
             return Answer::Nothing;
         }
         Response::OpenTransactions(Ok(open)) if open.is_empty() => return Answer::Nothing,
+        Response::ReplicaSizes(Ok(sizes)) if sizes.is_empty() => return Answer::Nothing,
+        Response::TopicSettings(Ok(None)) => return Answer::Nothing,
         _ => None,
     };
     failure.map_or(Answer::Anything, judge)
@@ -442,9 +453,14 @@ async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
                 | Request::Fetch { .. }
                 | Request::ListOffsets { .. }
                 | Request::RecordTimes { .. }
+                | Request::ReplicaSizes { .. }
                 | Request::CurrentTopic { .. }
         )
     };
+    // Read implies Describe, but not DescribeConfigs.
+    let is_settings = |request: &Request| matches!(request, Request::TopicSettings { .. });
+    let settings = requests().into_iter().find(is_settings).unwrap();
+    assert_eq!(answer_of(&ask(&alice, settings).await), Answer::Nothing);
     for request in requests().into_iter().filter(is_allowed) {
         let shown = format!("{request:?}");
         assert_eq!(

@@ -237,6 +237,7 @@ mod tests {
             alive_replicas: vec![3],
             log_start_offset: None,
             high_watermark: None,
+            size_bytes: None,
         };
         let rows = [row("t", 0, None), row("t", 1, Some(3)), row("u", 0, None)];
         let said = |line: &[&str]| {

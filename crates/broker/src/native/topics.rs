@@ -1,0 +1,75 @@
+//! Authorizes and audits the native requests that alter a topic, delete its records, or describe its details.
+
+use std::collections::BTreeMap;
+
+use floe_access::{Operation, RequiredPermission, Resource};
+use floe_model::TopicId;
+use floe_rpc::{AlterTopic, ReplicaSize, TopicInfo, TopicSetting, TopicSettingsRequest, Trim};
+
+use crate::error::Error;
+use crate::native::authorization::ClientService;
+
+impl ClientService {
+    pub(super) async fn change_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
+        let topic = Resource::Topic(request.name.as_str());
+        let configs = RequiredPermission::On(Operation::AlterConfigs, topic);
+        let partitions = RequiredPermission::On(Operation::Alter, topic);
+        let needs: &[_] = match (&request.configs.is_empty(), request.partitions) {
+            (false, Some(_)) => &[configs, partitions],
+            (false, None) => &[configs],
+            (true, _) => &[partitions],
+        };
+        let broker = self.with_all(needs).await?;
+        let settings = request.configs.iter();
+        let settings =
+            settings.map(|(name, value)| (name, value.as_deref().unwrap_or("(default)")));
+        let change = self
+            .audit("alter_topic", topic)
+            .with_some("partitions", request.partitions)
+            .with_settings(settings);
+        let altered = change.record(broker.alter_topic(request.clone()).await)?;
+        Ok(self.shown(altered))
+    }
+
+    pub(super) async fn delete_records(&self, request: Trim) -> Result<(), Error> {
+        let topics = request.parts.iter().map(|(key, _)| key.topic_id);
+        let broker = self.with_topics(Operation::Delete, topics).await?;
+        let changes = request.parts.iter().map(|(key, offset)| {
+            self.audit("delete_records", self.topic_resource(key.topic_id))
+                .with("partition", key.partition.0)
+                .with("before_offset", offset.0)
+        });
+        let changes: Vec<_> = changes.collect();
+        let result = broker.trim(request).await;
+        for change in changes {
+            change.record_ref(&result);
+        }
+        result
+    }
+
+    /// The sizes of this node's replicas of one topic or of all topics. Topics that the client may not describe are
+    /// left out.
+    pub(super) fn visible_sizes(&self, topic: Option<TopicId>) -> Vec<ReplicaSize> {
+        let mut is_visible = BTreeMap::new();
+        self.for_all().replica_sizes(|id, name| {
+            topic.is_none_or(|wanted| wanted == id)
+                && *is_visible
+                    .entry(id)
+                    .or_insert_with(|| self.sees_topic(name))
+        })
+    }
+
+    /// The effective settings of a topic, or `None` if the client may describe the topic but not its settings. That
+    /// case is not a denial, because clients ask for the settings whenever they show a topic.
+    pub(super) async fn visible_settings(
+        &self,
+        request: TopicSettingsRequest,
+    ) -> Result<Option<Vec<TopicSetting>>, Error> {
+        let topic = Resource::Topic(request.topic.as_str());
+        let broker = self.with(Operation::Describe, topic).await?;
+        let settings = broker.effective_settings(&request).await?;
+        Ok(self
+            .sees(Operation::DescribeConfigs, topic)
+            .then_some(settings))
+    }
+}
