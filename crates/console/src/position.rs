@@ -1,8 +1,12 @@
-//! Parses log positions as users write them: `start`, `end`, `1234`, `@2026-11-24T05:00:00Z`,
-//! `@1764000000000` or `@-10m`.
+//! Parses log positions as users write them: `start` or `earliest`, `end` or `latest`, `1234`,
+//! `@2026-11-24T05:00:00Z`, `@2026-11-24`, `@1764000000000` or `@-10m`.
+//!
+//! Invariant: a date or time without a zone is in UTC, so that it means the same on every machine.
 
 use std::str::FromStr;
 
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 
 /// A position in a log, which applies to every selected partition.
@@ -36,8 +40,8 @@ impl FromStr for LogPosition {
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
-            "start" => return Ok(Self::Start),
-            "end" => return Ok(Self::End),
+            "start" | "earliest" | "beginning" => return Ok(Self::Start),
+            "end" | "latest" => return Ok(Self::End),
             _ => {}
         }
         if let Some(time) = text.strip_prefix('@') {
@@ -46,7 +50,9 @@ impl FromStr for LogPosition {
         match text.parse() {
             Ok(offset) if offset >= 0 => Ok(Self::Offset(offset)),
             _ if parse_time(text).is_ok() => Err(format!("did you mean the time '@{text}'?")),
-            _ => Err("expected start, end, an offset, or @ and a time".to_owned()),
+            _ => Err(
+                "expected start (earliest), end (latest), an offset, or @ and a time".to_owned(),
+            ),
         }
     }
 }
@@ -65,10 +71,16 @@ fn parse_time(text: &str) -> Result<LogPosition, String> {
     if let Ok(epoch_ms) = text.parse() {
         return Ok(LogPosition::Time(epoch_ms));
     }
-    let time: Timestamp = text.parse().map_err(|_| {
-        "expected a time: epoch milliseconds, RFC 3339 such as 2026-11-24T05:00:00Z, or -10m"
-            .to_owned()
-    })?;
+    // A zone name in brackets would be ignored by the parser of civil times.
+    let civil = text
+        .parse::<DateTime>()
+        .ok()
+        .filter(|_| !text.contains('['));
+    let in_utc = civil.and_then(|civil| Offset::UTC.to_timestamp(civil).ok());
+    let time = text.parse::<Timestamp>().ok().or(in_utc).ok_or(
+        "expected a time: epoch milliseconds, a date such as 2026-11-24, RFC 3339 such as \
+         2026-11-24T05:00:00Z, or -10m",
+    )?;
     Ok(LogPosition::Time(time.as_millisecond()))
 }
 
@@ -103,6 +115,19 @@ mod tests {
             assert!(place(time).unwrap_err().contains(&format!("'@{time}'")));
         }
         for bad in ["", "-1", "begin", "@", "@yesterday", "@-10", "1.5"] {
+            assert!(place(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn kafkas_names_and_times_without_a_zone_are_accepted() {
+        let place = |text: &str| text.parse::<LogPosition>();
+        assert_eq!(place("earliest"), Ok(LogPosition::Start));
+        assert_eq!(place("latest"), Ok(LogPosition::End));
+        assert_eq!(place("@1970-01-02"), Ok(LogPosition::Time(86_400_000)));
+        assert_eq!(place("@1970-01-01T00:01"), Ok(LogPosition::Time(60_000)));
+        assert!(place("1970-01-02").unwrap_err().contains("'@1970-01-02'"));
+        for bad in ["@1970-02-30", "@1970-01-01T02:00[Europe/Berlin]"] {
             assert!(place(bad).is_err(), "{bad}");
         }
     }

@@ -17,6 +17,7 @@ mod member;
 mod name;
 mod offset;
 mod transaction;
+pub mod units;
 pub mod versioned;
 
 pub use cluster::{Acks, MembershipKind, NodeAddress, TopicIdPartition, TopicPartition};

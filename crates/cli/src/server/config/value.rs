@@ -1,7 +1,8 @@
 //! Parses and validates configuration values, including sizes and durations with units.
 
 use std::net::Ipv6Addr;
-use std::time::Duration;
+
+pub(crate) use floe_model::units::{parse_bytes, parse_duration, show_bytes, show_ms};
 
 /// The type of a key's value, with its valid range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -208,110 +209,9 @@ fn parse_seeds(text: &str) -> Result<Vec<(u32, String)>, String> {
         .collect()
 }
 
-const BYTE_UNITS: [(&str, u64); 10] = [
-    ("", 1),
-    ("B", 1),
-    ("KiB", 1 << 10),
-    ("MiB", 1 << 20),
-    ("GiB", 1 << 30),
-    ("TiB", 1 << 40),
-    ("kB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    ("TB", 1_000_000_000_000),
-];
-
-/// Reads `512 MiB`, `64KiB`, `1 GB` or a plain number of bytes.
-pub(crate) fn parse_bytes(text: &str) -> Result<u64, String> {
-    let (number, unit) = split_unit(text);
-    let unit = BYTE_UNITS
-        .iter()
-        .find(|(name, _)| name.eq_ignore_ascii_case(unit));
-    let (Ok(number), Some(&(_, factor))) = (number.parse::<u64>(), unit) else {
-        return Err("expected a size such as 512 MiB or 64 KiB".to_owned());
-    };
-    number
-        .checked_mul(factor)
-        .ok_or_else(|| "the size is too large".to_owned())
-}
-
-const TIME_UNITS: [(&str, u64); 5] = [
-    ("ms", 1),
-    ("s", 1_000),
-    ("m", 60_000),
-    ("h", 3_600_000),
-    ("d", 86_400_000),
-];
-
-/// Reads `250ms`, `30s`, `10m`, `1h` or `7d`. A number without a unit is refused.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = split_unit(text);
-    let unit = TIME_UNITS.iter().find(|(name, _)| *name == unit);
-    let (Ok(number), Some(&(_, factor))) = (number.parse::<u64>(), unit) else {
-        return Err("expected a time such as 250ms, 30s, 10m, 1h or 7d".to_owned());
-    };
-    number
-        .checked_mul(factor)
-        .map(Duration::from_millis)
-        .ok_or_else(|| "the time is too long".to_owned())
-}
-
-fn split_unit(text: &str) -> (&str, &str) {
-    let text = text.trim();
-    let end = text
-        .find(|c: char| !c.is_ascii_digit())
-        .unwrap_or(text.len());
-    (&text[..end], text[end..].trim())
-}
-
-/// Formats a size with the largest unit that divides it evenly.
-pub(crate) fn show_bytes(bytes: u64) -> String {
-    let binary = BYTE_UNITS[2..6].iter().rev();
-    let unit = binary
-        .filter(|(_, factor)| bytes > 0 && bytes.is_multiple_of(*factor))
-        .max_by_key(|u| u.1);
-    match unit {
-        Some((name, factor)) => format!("{} {name}", bytes / factor),
-        None => format!("{bytes} B"),
-    }
-}
-
-/// Formats a duration with the largest unit that divides it evenly.
-pub(crate) fn show_ms(ms: u64) -> String {
-    let units = TIME_UNITS.iter().rev();
-    let mut fitting = units.filter(|(_, factor)| ms > 0 && ms.is_multiple_of(*factor));
-    match fitting.next() {
-        Some((name, factor)) => format!("{}{name}", ms / factor),
-        None => format!("{ms}ms"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sizes_and_times_need_units_and_round_trip() {
-        assert_eq!(parse_bytes("512 MiB"), Ok(512 << 20));
-        assert_eq!(parse_bytes("64kib"), Ok(64 << 10));
-        assert_eq!(parse_bytes("7"), Ok(7));
-        assert_eq!(parse_bytes("2 GB"), Ok(2_000_000_000));
-        for bad in ["", "MiB", "1.5 MiB", "-1", "12 parsecs", "99999999999 TiB"] {
-            assert!(parse_bytes(bad).is_err(), "{bad}");
-        }
-        assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
-        assert_eq!(parse_duration("7 d"), Ok(Duration::from_secs(7 * 86_400)));
-        for bad in ["", "10", "ms", "1.5s", "10 minutes"] {
-            assert!(parse_duration(bad).is_err(), "{bad}");
-        }
-        for bytes in [0, 1, 1000, 1024, 512 << 20, 3 << 40] {
-            assert_eq!(parse_bytes(&show_bytes(bytes)), Ok(bytes));
-        }
-        for ms in [0, 1, 1500, 30_000, 86_400_000] {
-            let shown = parse_duration(&show_ms(ms)).map(|time| time.as_millis());
-            assert_eq!(shown, Ok(u128::from(ms)));
-        }
-    }
 
     #[test]
     fn a_host_must_be_a_name_or_an_ip_address() {
