@@ -6,4 +6,6 @@ pub(crate) mod nearest;
 pub(crate) mod output;
 pub(crate) mod program;
 pub(crate) mod progress;
+pub(crate) mod record_format;
+pub(crate) mod record_renderer;
 pub(crate) mod stderr;

@@ -2,7 +2,6 @@
 
 mod filter;
 mod finish;
-pub(super) mod format;
 mod last;
 mod printer;
 mod source;
@@ -21,6 +20,7 @@ use crate::connect::connection::{Connection, status_of, topic_name};
 use crate::process::{Signals, real_env};
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::reader_gone;
+use crate::ui::record_format::Format;
 
 use filter::Filter;
 use finish::Finish;
@@ -88,7 +88,7 @@ pub(crate) struct ConsumeArgs {
     /// Record format: %t topic, %p partition, %o offset, %T timestamp (ms), %k key, %v value, %h headers, %%
     /// a percent sign. The escapes \n, \t and \xNN are supported
     #[arg(long, default_value = "%v\\n", value_name = "FORMAT")]
-    format: format::Format,
+    format: Format,
     /// Text to print for a null key or value
     #[arg(long, default_value = "", value_name = "TEXT")]
     null: String,

@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_client::{Change, Error, Message, Table};
-use floe_console::documents::RecordRow;
 use futures::FutureExt as _;
 use serde_json::json;
 
-use super::consume::format::{Format, View};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::{Connection, topic_name};
@@ -16,6 +14,8 @@ use crate::process::Signals;
 use crate::ui::escape::unescape;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::{Stdout, reader_gone};
+use crate::ui::record_format::{Format, View};
+use crate::ui::record_renderer::RecordRenderer;
 use crate::ui::stderr::say;
 
 /// How long a request to one partition is retried, unless `--timeout` is given.
@@ -71,7 +71,7 @@ struct Session<'a> {
     table: Table,
     keys: Vec<Vec<u8>>,
     prefix: Option<Vec<u8>>,
-    format: Format,
+    renderer: RecordRenderer,
     out: Stdout,
 }
 
@@ -120,6 +120,7 @@ impl<'a> Session<'a> {
             (None, 1) => "%v\\n".parse(),
             (None, _) => "%k\\t%v\\n".parse(),
         };
+        let format = format.map_err(CommandError::usage)?;
         let connection = Connection::open(&args.connect).await?;
         let connection = connection.needing(NeededAcls::to_consume(&args.topic, None));
         let table = match connection.client.table(args.topic.as_str()).await {
@@ -132,7 +133,7 @@ impl<'a> Session<'a> {
             table,
             keys,
             prefix,
-            format: format.map_err(CommandError::usage)?,
+            renderer: RecordRenderer::new(args.output.output, format, &args.null),
             out: Stdout::new(),
         })
     }
@@ -197,22 +198,7 @@ impl<'a> Session<'a> {
     }
 
     fn print(&mut self, message: &Message) -> Result<(), CommandError> {
-        if self.args.output.output == OutputForm::Json {
-            return self.out.json(&RecordRow::new(message));
-        }
-        let headers = message.headers.iter();
-        let headers: Vec<_> = headers
-            .map(|one| (&one.key[..], one.value.as_deref()))
-            .collect();
-        self.print_text(View {
-            topic: message.topic.as_str(),
-            partition: message.partition.0,
-            offset: message.offset.0,
-            timestamp_ms: message.timestamp_ms,
-            key: message.key.as_deref(),
-            value: message.value.as_deref(),
-            headers: &headers,
-        })
+        self.out.bytes(self.renderer.render(message))
     }
 
     fn print_change(&mut self, change: &Change) -> Result<(), CommandError> {
@@ -249,9 +235,6 @@ impl<'a> Session<'a> {
     }
 
     fn print_text(&mut self, view: View<'_>) -> Result<(), CommandError> {
-        let mut line = Vec::new();
-        self.format
-            .write(view, self.args.null.as_bytes(), &mut line);
-        self.out.bytes(&line)
+        self.out.bytes(self.renderer.render_text(view))
     }
 }

@@ -1,21 +1,16 @@
-//! Prints records to stdout, with `--format` or as JSON lines.
+//! Prints the records of `floe consume` to stdout, or holds them back for `--last`.
 
 use floe_client::Message;
-use floe_console::documents::RecordRow;
 
 use super::ConsumeArgs;
-use super::format::{Format, View};
 use super::last::LastRecords;
-use crate::arguments::OutputForm;
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
+use crate::ui::record_renderer::RecordRenderer;
 
 /// Prints records.
 pub(super) struct Printer {
-    form: OutputForm,
-    format: Format,
-    null: Vec<u8>,
-    line: Vec<u8>,
+    renderer: RecordRenderer,
     /// With `--last`, holds the output back until the topic has been read.
     last: Option<LastRecords>,
     out: Stdout,
@@ -24,10 +19,7 @@ pub(super) struct Printer {
 impl Printer {
     pub(super) fn new(args: &ConsumeArgs) -> Self {
         Self {
-            form: args.output.output,
-            format: args.format.clone(),
-            null: args.null.as_bytes().to_vec(),
-            line: Vec::new(),
+            renderer: RecordRenderer::new(args.output.output, args.format.clone(), &args.null),
             last: args.last.map(|count| LastRecords::new(count as usize)),
             out: Stdout::stream(),
         }
@@ -35,34 +27,10 @@ impl Printer {
 
     /// Prints one record. The output may stay buffered until [`Printer::flush`].
     pub(super) fn print(&mut self, message: &Message) -> Result<(), CommandError> {
-        self.line.clear();
-        match self.form {
-            OutputForm::Json => {
-                serde_json::to_writer(&mut self.line, &RecordRow::new(message))
-                    .expect("rows are written to memory and have string keys");
-                self.line.push(b'\n');
-            }
-            OutputForm::Table => {
-                let headers: Vec<_> = message
-                    .headers
-                    .iter()
-                    .map(|h| (&h.key[..], h.value.as_deref()))
-                    .collect();
-                let view = View {
-                    topic: message.topic.as_str(),
-                    partition: message.partition.0,
-                    offset: message.offset.0,
-                    timestamp_ms: message.timestamp_ms,
-                    key: message.key.as_deref(),
-                    value: message.value.as_deref(),
-                    headers: &headers,
-                };
-                self.format.write(view, &self.null, &mut self.line);
-            }
-        }
+        let line = self.renderer.render(message);
         match &mut self.last {
-            Some(last) => last.push(message, std::mem::take(&mut self.line)),
-            None => self.out.bytes(&self.line)?,
+            Some(last) => last.push(message, line.to_vec()),
+            None => self.out.bytes(line)?,
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The `--format` of `floe consume`.
+//! The `--format` of `floe consume`, `floe get` and `floe watch`.
 
 use std::str::FromStr;
 
