@@ -6,7 +6,7 @@ use floe_env::Env;
 use tokio_util::sync::CancellationToken;
 
 use super::produce::{as_usize, fill};
-use super::report::{Report, all_done, costs, read_counters};
+use super::report::{Measurement, all_done};
 use super::tally::Tally;
 use super::topic::BenchTopic;
 use super::{ConsumeArgs, connect};
@@ -21,11 +21,10 @@ pub(super) async fn run(args: ConsumeArgs, stop: &CancellationToken) -> Result<(
     let env = real_env()?;
     let connection = connect(&args.connect, stop).await?;
     let topic = BenchTopic::to_read(&connection, &args.topic, &env).await?;
-    let (report, tally) = topic
+    let measured = topic
         .during(&connection, stop, measure(&env, &connection, &topic, &args))
         .await?;
-    report.print(args.output.output)?;
-    all_done(&tally, &connection)
+    measured.finish(args.output.output, &connection)
 }
 
 async fn measure(
@@ -33,7 +32,7 @@ async fn measure(
     connection: &Connection,
     topic: &BenchTopic,
     args: &ConsumeArgs,
-) -> Result<(Report, Tally), CommandError> {
+) -> Result<Measurement, CommandError> {
     if topic.is_own {
         let bar = progress::bar("writing", Some(args.records));
         let producer = connection
@@ -47,13 +46,11 @@ async fn measure(
         bar.finish_and_clear();
         all_done(&written, connection)?;
     }
-    let before = read_counters(connection).await;
-    let began = env.clock.now();
-    let read = read_all(connection, topic, &*env.clock).await;
-    let took = env.clock.now().saturating_sub(began);
-    let after = read_counters(connection).await;
-    let tally = read.map_err(|error| connection.explain(&error))?;
-    Ok((Report::new(&tally, took, costs(&before, &after)), tally))
+    let reading = Box::pin(async {
+        let read = read_all(connection, topic, &*env.clock).await;
+        read.map_err(|error| connection.explain(&error))
+    });
+    Measurement::of(env, connection, reading).await
 }
 
 /// Reads the whole topic. A record's latency is the time that the consumer waited for it.

@@ -10,7 +10,7 @@ use floe_env::Env;
 use tokio_util::sync::CancellationToken;
 
 use super::produce::as_usize;
-use super::report::{Report, all_done, costs, read_counters};
+use super::report::Measurement;
 use super::tally::Tally;
 use super::topic::{BenchTopic, Values};
 use super::{TopicArgs, connect};
@@ -69,21 +69,10 @@ pub(super) async fn run(args: GetArgs, stop: &CancellationToken) -> Result<(), C
     let measuring = async {
         let table = Box::pin(prepare(&connection, &topic.name, &args, &env)).await;
         let table = table.map_err(|error| connection.explain(&error))?;
-        let before = read_counters(&connection).await;
-        let began = env.clock.now();
-        let readers =
-            (0..args.readers).map(|_| read(&env, &table, args.keys, began + args.duration));
-        let mut tally = Tally::new();
-        for other in futures::future::try_join_all(readers).await? {
-            tally.merge(other);
-        }
-        let took = env.clock.now().saturating_sub(began);
-        let after = read_counters(&connection).await;
-        Ok((Report::new(&tally, took, costs(&before, &after)), tally))
+        Measurement::of(&env, &connection, read_all(&env, &table, &args)).await
     };
-    let (report, tally) = topic.during(&connection, stop, measuring).await?;
-    report.print(args.output.output)?;
-    all_done(&tally, &connection)
+    let measured = topic.during(&connection, stop, measuring).await?;
+    measured.finish(args.output.output, &connection)
 }
 
 /// Writes the keys, and returns the table once the indexes of all partitions have caught up.
@@ -119,6 +108,17 @@ async fn prepare(
     } else {
         table
     })
+}
+
+/// Runs all readers for the duration of the benchmark.
+async fn read_all(env: &Env, table: &Table, args: &GetArgs) -> Result<Tally, CommandError> {
+    let until = env.clock.now() + args.duration;
+    let readers = (0..args.readers).map(|_| read(env, table, args.keys, until));
+    let mut tally = Tally::new();
+    for other in futures::future::try_join_all(readers).await? {
+        tally.merge(other);
+    }
+    Ok(tally)
 }
 
 async fn read(env: &Env, table: &Table, keys: u64, until: Duration) -> Result<Tally, CommandError> {

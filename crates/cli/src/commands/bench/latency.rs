@@ -15,7 +15,7 @@ use futures::stream::FuturesUnordered;
 use tokio_util::sync::CancellationToken;
 
 use super::produce::as_usize;
-use super::report::{Report, all_done, costs, read_counters};
+use super::report::Measurement;
 use super::tally::Tally;
 use super::topic::{BenchTopic, Values};
 use super::{LatencyArgs, connect, shell};
@@ -42,16 +42,11 @@ pub(super) async fn run(args: LatencyArgs, stop: &CancellationToken) -> Result<(
             .build()
             .await;
         let producer = built.map_err(|error| connection.explain(&error))?;
-        let before = read_counters(&connection).await;
-        let began = env.clock.now();
-        let tally = send_paced(&env, &producer, &topic, &args).await?;
-        let took = env.clock.now().saturating_sub(began);
-        let after = read_counters(&connection).await;
-        Ok((Report::new(&tally, took, costs(&before, &after)), tally))
+        let sending = Box::pin(send_paced(&env, &producer, &topic, &args));
+        Measurement::of(&env, &connection, sending).await
     };
-    let (report, tally) = topic.during(&connection, stop, measuring).await?;
-    report.print(args.output.output)?;
-    all_done(&tally, &connection)
+    let measured = topic.during(&connection, stop, measuring).await?;
+    measured.finish(args.output.output, &connection)
 }
 
 async fn send_paced(

@@ -12,7 +12,7 @@ use indicatif::ProgressBar;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::report::{Report, all_done, costs, read_counters};
+use super::report::Measurement;
 use super::tally::Tally;
 use super::topic::{BenchTopic, Values};
 use super::{ProduceArgs, connect};
@@ -26,11 +26,10 @@ pub(super) async fn run(args: ProduceArgs, stop: &CancellationToken) -> Result<(
     let env = real_env()?;
     let connection = connect(&args.connect, stop).await?;
     let topic = BenchTopic::prepare(&connection, &args.topic, &env).await?;
-    let (report, tally) = topic
+    let measured = topic
         .during(&connection, stop, measure(&env, &connection, &topic, &args))
         .await?;
-    report.print(args.output.output)?;
-    all_done(&tally, &connection)
+    measured.finish(args.output.output, &connection)
 }
 
 async fn measure(
@@ -38,7 +37,7 @@ async fn measure(
     connection: &Connection,
     topic: &BenchTopic,
     args: &ProduceArgs,
-) -> Result<(Report, Tally), CommandError> {
+) -> Result<Measurement, CommandError> {
     let mut producers = Vec::new();
     for _ in 0..args.producers.max(1) {
         let builder = connection
@@ -52,16 +51,14 @@ async fn measure(
         let built = builder.build().await;
         producers.push(built.map_err(|error| connection.explain(&error))?);
     }
-    let before = read_counters(connection).await;
-    let began = env.clock.now();
-    let bar = progress::bar("acknowledged", Some(args.records));
-    let size_bytes = as_usize(args.record_size);
-    let outcome = fill(env, producers, topic, args.records, size_bytes, &bar).await;
-    let took = env.clock.now().saturating_sub(began);
-    bar.finish_and_clear();
-    let after = read_counters(connection).await;
-    let tally = outcome?;
-    Ok((Report::new(&tally, took, costs(&before, &after)), tally))
+    let writing = Box::pin(async {
+        let bar = progress::bar("acknowledged", Some(args.records));
+        let size_bytes = as_usize(args.record_size);
+        let outcome = fill(env, producers, topic, args.records, size_bytes, &bar).await;
+        bar.finish_and_clear();
+        outcome
+    });
+    Measurement::of(env, connection, writing).await
 }
 
 /// A size that fits memory.

@@ -1,9 +1,10 @@
-//! The result format that the cluster benchmarks share, including the resource usage of the nodes.
+//! How the cluster benchmarks measure a run and report its result, including the resource usage of the nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_client::{ErrorKind, NodeStats};
+use floe_env::Env;
 use serde::Serialize;
 
 use super::tally::Tally;
@@ -15,9 +16,42 @@ use crate::ui::output::Stdout;
 /// The timeout for reading one node's counters. The node may have failed during the benchmark.
 const STATS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A finished run of a benchmark.
+pub(super) struct Measurement {
+    report: Report,
+    tally: Tally,
+}
+
+impl Measurement {
+    /// Runs `work`, and measures its duration and the resources that the nodes use meanwhile.
+    pub(super) async fn of(
+        env: &Env,
+        connection: &Connection,
+        work: impl Future<Output = Result<Tally, CommandError>>,
+    ) -> Result<Self, CommandError> {
+        let before = read_counters(connection).await;
+        let began = env.clock.now();
+        let tally = work.await?;
+        let took = env.clock.now().saturating_sub(began);
+        let after = read_counters(connection).await;
+        let report = Report::new(&tally, took, costs(&before, &after));
+        Ok(Self { report, tally })
+    }
+
+    /// Ends the benchmark: prints the report, and then fails if any record failed.
+    pub(super) fn finish(
+        &self,
+        form: OutputForm,
+        connection: &Connection,
+    ) -> Result<(), CommandError> {
+        Stdout::new().document(form, &self.report, Report::lines)?;
+        all_done(&self.tally, connection)
+    }
+}
+
 /// What was measured.
 #[derive(Serialize)]
-pub(super) struct Report {
+struct Report {
     records: u64,
     bytes: u64,
     seconds: f64,
@@ -32,7 +66,7 @@ pub(super) struct Report {
 
 /// The resources that one node used during the benchmark.
 #[derive(Debug, PartialEq, Serialize)]
-pub(super) struct NodeCost {
+struct NodeCost {
     id: u32,
     cpu_s: f64,
     rss_bytes: u64,
@@ -41,10 +75,10 @@ pub(super) struct NodeCost {
 }
 
 /// Counters of every node that answers.
-pub(super) type Counters = BTreeMap<u32, NodeStats>;
+type Counters = BTreeMap<u32, NodeStats>;
 
 /// Asks every node.
-pub(super) async fn read_counters(connection: &Connection) -> Counters {
+async fn read_counters(connection: &Connection) -> Counters {
     let admin = connection.client.admin().timeout(STATS_TIMEOUT);
     let nodes = admin
         .cluster()
@@ -63,7 +97,7 @@ pub(super) async fn read_counters(connection: &Connection) -> Counters {
 }
 
 /// The increase of each node's counters. A node that restarted during the benchmark counts from zero.
-pub(super) fn costs(before: &Counters, after: &Counters) -> Vec<NodeCost> {
+fn costs(before: &Counters, after: &Counters) -> Vec<NodeCost> {
     let cost = |(&id, now): (&u32, &NodeStats)| {
         let then = before.get(&id).cloned().unwrap_or_default();
         let restarted = now.cpu_us < then.cpu_us;
@@ -84,7 +118,7 @@ pub(super) fn costs(before: &Counters, after: &Counters) -> Vec<NodeCost> {
 }
 
 impl Report {
-    pub(super) fn new(tally: &Tally, took: Duration, nodes: Vec<NodeCost>) -> Self {
+    fn new(tally: &Tally, took: Duration, nodes: Vec<NodeCost>) -> Self {
         let seconds = took.as_secs_f64().max(1e-6);
         Self {
             records: tally.records,
@@ -98,10 +132,6 @@ impl Report {
             errors: tally.errors,
             nodes,
         }
-    }
-
-    pub(super) fn print(&self, form: OutputForm) -> Result<(), CommandError> {
-        Stdout::new().document(form, self, Self::lines)
     }
 
     fn lines(&self) -> Vec<(&'static str, String)> {
