@@ -3,7 +3,9 @@
 mod filter;
 mod finish;
 mod last;
+mod plan;
 mod printer;
+mod range;
 mod source;
 
 use std::time::Duration;
@@ -21,10 +23,12 @@ use crate::process::{Signals, real_env};
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::reader_gone;
 use crate::ui::record_format::Format;
+use crate::ui::stderr::say;
 
 use filter::Filter;
 use finish::Finish;
 use printer::Printer;
+use range::ReadRange;
 use source::Source;
 
 /// How often an idle consumer checks whether it has finished.
@@ -35,7 +39,7 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(5);
 /// How long fetches may fail continuously before the command gives up.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often a group member without partitions checks that its topic still exists.
+/// How often an idle group member checks that its topics still exist.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The largest N that `--last N` accepts. The N records are held in memory until the topic has been read.
 const LAST_MAX: i64 = 100_000;
@@ -45,19 +49,24 @@ const QUIET_LIMIT: Duration = Duration::from_secs(2);
 /// Arguments of `floe consume`.
 #[derive(Args, Debug)]
 pub(crate) struct ConsumeArgs {
-    /// Name of the topic
-    topic: String,
-    /// Where to start in each partition: start, end, an offset, or @TIME (epoch ms, RFC 3339, or a relative
-    /// time such as -10m). With --group, this applies only to partitions without a committed offset
+    /// Names of the topics, separated by spaces or commas. Add %t to --format to tell their records apart
+    #[arg(required = true, value_name = "TOPIC", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// Where to start in each partition: start (or earliest), end (or latest), an offset, or @TIME (a date, RFC
+    /// 3339, epoch ms, or a relative time such as -10m; UTC unless it has a zone). START:END also sets --until.
+    /// With --group, the start applies only to partitions without a committed offset
     #[arg(
         long,
         default_value = "start",
         value_name = "POSITION",
         allow_hyphen_values = true
     )]
-    offset: LogPosition,
+    offset: ReadRange,
+    /// The same as --offset start, which is the default
+    #[arg(long, conflicts_with = "offset")]
+    from_beginning: bool,
     /// Consume as a member of this consumer group, and commit the offsets of printed and filtered-out records
-    #[arg(long)]
+    #[arg(short = 'g', long)]
     group: Option<String>,
     /// Stop after this many records. If a signal interrupts the command earlier, the exit code is 5, as with
     /// --until-end
@@ -66,13 +75,23 @@ pub(crate) struct ConsumeArgs {
     /// Stop at the end offsets that the partitions had when the command started
     #[arg(long)]
     until_end: bool,
+    /// Stop before this offset, or before the first record at or after this @TIME, in each partition. Like
+    /// --until-end, this does not wait for new records
+    #[arg(
+        long,
+        value_name = "POSITION",
+        allow_hyphen_values = true,
+        conflicts_with = "until_end"
+    )]
+    until: Option<LogPosition>,
     /// Print the newest N records, oldest first, and stop. With --key or --grep, print the newest N matching
     /// records
     #[arg(long, value_name = "N", conflicts_with_all = ["group", "number"],
         value_parser = clap::value_parser!(u32).range(1..=LAST_MAX))]
     last: Option<u32>,
-    /// Read only these partitions
+    /// Read only these partitions of each topic
     #[arg(
+        short = 'p',
         long,
         value_name = "N,...",
         value_delimiter = ',',
@@ -99,8 +118,31 @@ pub(crate) struct ConsumeArgs {
 }
 
 impl ConsumeArgs {
-    fn ends_by_itself(&self) -> bool {
-        self.until_end || self.last.is_some()
+    /// Where reading stops, or `None` if the command waits for new records.
+    fn end(&self) -> Option<LogPosition> {
+        let log_end = (self.until_end || self.last.is_some()).then_some(LogPosition::End);
+        self.until.or(self.offset.until).or(log_end)
+    }
+
+    /// The range to read, with absolute times.
+    fn range(&self, now_ms: i64) -> Result<ReadRange, CommandError> {
+        if self.until.is_some() && self.offset.until.is_some() {
+            let what = "--until cannot be used with --offset START:END";
+            return Err(CommandError::usage(what).next("pass the end only once"));
+        }
+        let start = match self.from_beginning {
+            true => LogPosition::Start,
+            false => self.offset.start,
+        };
+        let until = self.end();
+        let range = ReadRange { start, until }.at(now_ms);
+        if range.is_reversed() {
+            return Err(
+                CommandError::usage("the end position is before the start position")
+                    .next("for example:  --offset @-1h --until @-10m"),
+            );
+        }
+        Ok(range)
     }
 
     fn filter(&self) -> Filter {
@@ -112,23 +154,30 @@ impl ConsumeArgs {
 }
 
 /// Runs `floe consume`.
-pub(crate) async fn run(args: ConsumeArgs) -> Result<(), CommandError> {
-    topic_name(&args.topic, &args.connect.server)?;
+pub(crate) async fn run(mut args: ConsumeArgs) -> Result<(), CommandError> {
+    args.topics.sort();
+    args.topics.dedup();
+    for topic in &args.topics {
+        topic_name(topic, &args.connect.server)?;
+    }
     let env = real_env()?;
+    let now_ms = env.clock.wall_ms();
+    let range = args.range(now_ms)?;
+    if matches!(range.until, Some(LogPosition::Time(until_ms)) if until_ms > now_ms) {
+        say(
+            "warning: the end time is in the future; records that are written from now on are not read",
+        );
+    }
     let mut signals = Signals::install()?;
-    let needed_acls = NeededAcls::to_consume(&args.topic, args.group.as_deref());
+    let needed_acls = NeededAcls::to_consume(&args.topics, args.group.as_deref());
     let connection = Connection::open(&args.connect).await?;
     let connection = connection.needing(needed_acls.clone());
-    let place = args.offset.at(env.clock.wall_ms());
-    connection
-        .check_partitions(&args.topic, &args.partition)
-        .await?;
-    let opened = Source::open(&connection, &args, place);
+    let opened = Source::open(&connection, &args, range);
     let source = tokio::select! {
         opened = opened => opened?,
         () = signals.next() => return interrupted(&args),
     };
-    let finish = Finish::new(&source, args.number, args.ends_by_itself());
+    let finish = Finish::new(&source.plan, args.number, range.until.is_some());
     let printer = Printer::new(&args);
     let mut reading = ConsumeRun {
         source,
@@ -143,7 +192,7 @@ pub(crate) async fn run(args: ConsumeArgs) -> Result<(), CommandError> {
         needed_acls,
     };
     let outcome = tokio::select! {
-        outcome = reading.run(&args.topic) => outcome,
+        outcome = reading.run() => outcome,
         () = signals.next() => interrupted(&args),
         // Notice that the reader of stdout has exited, even if no record arrives to be printed.
         gone = reader_gone() => Err(CommandError::unwritten(&gone)),
@@ -154,7 +203,7 @@ pub(crate) async fn run(args: ConsumeArgs) -> Result<(), CommandError> {
 /// The command's result after a signal interrupted it: success if the command was to read forever, and a partial
 /// result if it was to stop by itself.
 fn interrupted(args: &ConsumeArgs) -> Result<(), CommandError> {
-    let wanted = match (args.number, args.ends_by_itself()) {
+    let wanted = match (args.number, args.end().is_some()) {
         (None, false) => return Ok(()),
         (Some(number), _) => format!("{number} records were read"),
         (None, true) => "the end was reached".to_owned(),
@@ -182,14 +231,14 @@ struct ConsumeRun {
 impl ConsumeRun {
     /// Reads and prints records until the command's stop condition is met. The future can be cancelled safely between
     /// two records.
-    async fn run(&mut self, topic: &str) -> Result<(), CommandError> {
+    async fn run(&mut self) -> Result<(), CommandError> {
         let mut waiting_since = Some(self.clock.now());
         while !self.finish.is_done(&self.source).await {
             let next = match self.source.consumer.next().now_or_never() {
                 Some(next) => Some(next),
                 None => {
                     self.printer.flush()?;
-                    self.tend(topic).await?;
+                    self.tend().await?;
                     tokio::time::timeout(TICK, self.source.consumer.next())
                         .await
                         .ok()
@@ -200,16 +249,16 @@ impl ConsumeRun {
                     waiting_since = None;
                     self.failing_since = None;
                     self.take(&message)?;
-                    self.tend(topic).await?;
+                    self.tend().await?;
                 }
                 Some(Some(Err(error))) => self.bear(&error)?,
                 Some(None) => return Ok(()),
                 None => {
-                    self.check_topic(topic).await?;
+                    self.check_topics().await?;
                     let quiet = waiting_since.map(|since| self.clock.now().saturating_sub(since));
                     if quiet.is_some_and(|quiet| quiet >= QUIET_LIMIT) {
                         waiting_since = None;
-                        self.source.say_what_is_awaited(topic);
+                        self.source.say_what_is_awaited();
                     }
                 }
             }
@@ -218,11 +267,12 @@ impl ConsumeRun {
     }
 
     fn take(&mut self, message: &Message) -> Result<(), CommandError> {
-        if self.source.skips(message) {
+        let place = message.topic_partition();
+        if self.source.skips(&place, message.offset) {
             return Ok(());
         }
-        if !self.finish.wants(message) {
-            self.source.leave(message);
+        if !self.finish.wants(&place, message.offset) {
+            self.source.leave(place, message.offset);
             return Ok(());
         }
         if self.filter.matches(message) {
@@ -234,7 +284,7 @@ impl ConsumeRun {
 
     /// Does the periodic work: a group member commits, and a consumer without a group picks up new
     /// partitions.
-    async fn tend(&mut self, topic: &str) -> Result<(), CommandError> {
+    async fn tend(&mut self) -> Result<(), CommandError> {
         let interval = match self.source.is_member {
             true => COMMIT_INTERVAL,
             false => FOLLOW_INTERVAL,
@@ -247,7 +297,7 @@ impl ConsumeRun {
         if self.source.is_member {
             self.commit().await?;
         } else if self.finish.wants_new_partitions() && self.source.is_whole {
-            self.source.follow(topic, CHECK_INTERVAL).await;
+            self.source.follow(CHECK_INTERVAL).await;
         }
         Ok(())
     }
@@ -294,18 +344,17 @@ impl ConsumeRun {
         Err(shown.next(format!("{next}{}", self.here)))
     }
 
-    /// Checks that the topic still exists while this consumer has no partitions. When a topic is deleted, the
-    /// consumer group revokes the topic's partitions without reporting an error.
-    async fn check_topic(&mut self, topic: &str) -> Result<(), CommandError> {
+    /// Checks that the topics of a group member still exist. When a topic is deleted, the consumer group revokes the
+    /// topic's partitions without reporting an error.
+    async fn check_topics(&mut self) -> Result<(), CommandError> {
         let now = self.clock.now();
-        if !self.source.is_untouched() || now.saturating_sub(self.last_check) < CHECK_INTERVAL {
+        if now.saturating_sub(self.last_check) < CHECK_INTERVAL {
             return Ok(());
         }
         self.last_check = now;
-        match self.source.find_topic(topic, CHECK_INTERVAL).await {
-            Err(error) if error.kind() == ErrorKind::NotFound => self.bear(&error),
-            // Ignore errors other than `NotFound`, because the topic is checked again after `CHECK_INTERVAL`.
-            Ok(()) | Err(_) => Ok(()),
+        match self.source.missing_topic(CHECK_INTERVAL).await {
+            Some(error) => self.bear(&error),
+            None => Ok(()),
         }
     }
 

@@ -122,7 +122,7 @@ impl<'a> Session<'a> {
         };
         let format = format.map_err(CommandError::usage)?;
         let connection = Connection::open(&args.connect).await?;
-        let connection = connection.needing(NeededAcls::to_consume(&args.topic, None));
+        let connection = connection.needing(NeededAcls::to_consume(&[&args.topic], None));
         let table = match connection.client.table(args.topic.as_str()).await {
             Ok(table) => table.timeout(args.connect.timeout.unwrap_or(TIMEOUT_DEFAULT)),
             Err(error) => return Err(connection.explain_existing_topic(&error, &args.topic).await),

@@ -17,13 +17,14 @@ impl NeededAcls {
         Self(format!("--producer --topic {}", quoted(topic)))
     }
 
-    /// The ACLs for consuming from `topic`, as a member of `group` if one is given.
-    pub(crate) fn to_consume(topic: &str, group: Option<&str>) -> Self {
-        let topic = quoted(topic);
+    /// The ACLs for consuming from `topics`, as a member of `group` if one is given.
+    pub(crate) fn to_consume(topics: &[impl AsRef<str>], group: Option<&str>) -> Self {
+        let topics = topics.iter().map(|topic| quoted(topic.as_ref()));
+        let topics = topics.collect::<Vec<_>>().join(" --topic ");
         Self(match group {
-            Some(group) => format!("--consumer --topic {topic} --group {}", quoted(group)),
+            Some(group) => format!("--consumer --topic {topics} --group {}", quoted(group)),
             // `--consumer` requires a group, and Read implies Describe.
-            None => format!("--operation Read --topic {topic}"),
+            None => format!("--operation Read --topic {topics}"),
         })
     }
 
@@ -80,11 +81,11 @@ mod tests {
             (NeededAcls::to_abort(None), "--operation Alter --cluster"),
             (NeededAcls::to_produce("u"), "--producer --topic u"),
             (
-                NeededAcls::to_consume("u", None),
-                "--operation Read --topic u",
+                NeededAcls::to_consume(&["u", "v"], None),
+                "--operation Read --topic u --topic v",
             ),
             (
-                NeededAcls::to_consume("u", Some("g")),
+                NeededAcls::to_consume(&["u"], Some("g")),
                 "--consumer --topic u --group g",
             ),
         ];

@@ -1,9 +1,8 @@
-//! Decides when `floe consume` stops: after N records, or at the end offsets that it saw at its start.
+//! Decides when `floe consume` stops: after N records, or at the offsets that it looked up at its start.
 
-use std::collections::BTreeMap;
+use floe_client::{Offset, TopicPartition};
 
-use floe_client::{Message, Offset, PartitionIndex};
-
+use super::plan::{Offsets, Plan};
 use super::source::Source;
 
 /// Counts down.
@@ -14,13 +13,13 @@ pub(super) struct Finish {
 
 /// The partitions that still have records to read, each with the end offset at which reading stops.
 struct Ends {
-    left: BTreeMap<PartitionIndex, Offset>,
+    left: Offsets,
 }
 
 impl Finish {
-    /// Stops after `number` records. With `until_end`, also stops at the end offsets recorded in `source`.
-    pub(super) fn new(source: &Source, number: Option<u64>, until_end: bool) -> Self {
-        let ends = until_end.then(|| Ends::new(&source.ends, &source.begins));
+    /// Stops after `number` records. With `has_end`, also stops at the stop offsets of `plan`.
+    pub(super) fn new(plan: &Plan, number: Option<u64>, has_end: bool) -> Self {
+        let ends = has_end.then(|| Ends::new(&plan.stops, &plan.begins));
         Self {
             records_left: number,
             ends,
@@ -28,10 +27,10 @@ impl Finish {
     }
 
     /// Advances the read position past this record, and returns whether the record is before the end offset.
-    pub(super) fn wants(&mut self, message: &Message) -> bool {
+    pub(super) fn wants(&mut self, place: &TopicPartition, offset: Offset) -> bool {
         self.ends
             .as_mut()
-            .is_none_or(|ends| ends.reach(message.partition, message.offset))
+            .is_none_or(|ends| ends.reach(place, offset))
     }
 
     /// Whether partitions that are added to the topic later should be read too.
@@ -55,25 +54,20 @@ impl Finish {
             return false;
         };
         // A position can advance without a record, because retention may have deleted the records.
-        for partition in source.consumer.assignment() {
-            if let Some(position) = source.consumer.position(&partition) {
-                ends.advance(partition.partition, position);
+        let assigned = source.consumer.assignment();
+        for place in &assigned {
+            if let Some(position) = source.consumer.position(place) {
+                ends.advance(place, position);
             }
         }
         if ends.left.is_empty() {
             return true;
         }
-        let others_only = source.is_member
-            && !ends.left.keys().any(|index| {
-                source
-                    .consumer
-                    .assignment()
-                    .iter()
-                    .any(|owned| owned.partition == *index)
-            });
+        let others_only =
+            source.is_member && !assigned.iter().any(|place| ends.left.contains_key(place));
         if others_only && let Some(committed) = source.committed().await {
-            for (index, offset) in committed {
-                ends.advance(index, offset);
+            for (place, offset) in committed {
+                ends.advance(&place, offset);
             }
         }
         ends.left.is_empty()
@@ -81,64 +75,74 @@ impl Finish {
 }
 
 impl Ends {
-    fn new(
-        ends: &BTreeMap<PartitionIndex, Offset>,
-        begins: &BTreeMap<PartitionIndex, Offset>,
-    ) -> Self {
-        let left = ends.iter().filter(|(index, end)| {
-            let begin = begins.get(index).copied().unwrap_or(Offset::ZERO);
-            begin < **end
-        });
-        Self {
-            left: left.map(|(&index, &end)| (index, end)).collect(),
-        }
+    fn new(ends: &Offsets, begins: &Offsets) -> Self {
+        let mut left = ends.clone();
+        left.retain(|place, end| begins.get(place).copied().unwrap_or(Offset::ZERO) < *end);
+        Self { left }
     }
 
     /// Notes that all records before `position` are read.
-    fn advance(&mut self, index: PartitionIndex, position: Offset) {
-        if self.left.get(&index).is_some_and(|end| position >= *end) {
-            self.left.remove(&index);
+    fn advance(&mut self, place: &TopicPartition, position: Offset) {
+        if self.left.get(place).is_some_and(|end| position >= *end) {
+            self.left.remove(place);
         }
     }
 
     /// Marks the record at `offset` as read, and returns whether that record is before the partition's end offset.
-    fn reach(&mut self, index: PartitionIndex, offset: Offset) -> bool {
-        let Some(&end) = self.left.get(&index) else {
+    fn reach(&mut self, place: &TopicPartition, offset: Offset) -> bool {
+        let Some(&end) = self.left.get(place) else {
             return false;
         };
-        self.advance(index, offset + 1);
+        self.advance(place, offset + 1);
         offset < end
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use floe_client::{PartitionIndex, TopicName};
+
     use super::*;
 
-    fn offsets(of: &[(u32, i64)]) -> BTreeMap<PartitionIndex, Offset> {
+    /// Partition 0 of a topic.
+    fn place(topic: &str) -> TopicPartition {
+        TopicPartition {
+            topic: TopicName::new(topic).unwrap(),
+            partition: PartitionIndex(0),
+        }
+    }
+
+    fn offsets(of: &[(&str, i64)]) -> Offsets {
         of.iter()
-            .map(|&(index, offset)| (PartitionIndex(index), Offset(offset)))
+            .map(|&(topic, offset)| (place(topic), Offset(offset)))
             .collect()
     }
 
     #[test]
     fn a_partition_is_read_up_to_the_end_it_had_at_the_start() {
         let mut ends = Ends::new(
-            &offsets(&[(0, 2), (1, 0), (2, 5)]),
-            &offsets(&[(0, 0), (2, 5)]),
+            &offsets(&[("a", 2), ("b", 0), ("c", 5)]),
+            &offsets(&[("a", 0), ("c", 5)]),
         );
-        assert!(ends.reach(PartitionIndex(0), Offset(0)));
+        assert!(ends.reach(&place("a"), Offset(0)));
         assert!(!ends.left.is_empty());
-        assert!(ends.reach(PartitionIndex(0), Offset(1)));
+        assert!(ends.reach(&place("a"), Offset(1)));
         assert!(ends.left.is_empty());
-        assert!(!ends.reach(PartitionIndex(0), Offset(2)));
-        assert!(!ends.reach(PartitionIndex(1), Offset(0)));
+        assert!(!ends.reach(&place("a"), Offset(2)));
+        assert!(!ends.reach(&place("b"), Offset(0)));
+    }
+
+    #[test]
+    fn partitions_with_the_same_index_in_two_topics_end_separately() {
+        let mut ends = Ends::new(&offsets(&[("a", 1), ("b", 1)]), &offsets(&[]));
+        assert!(ends.reach(&place("a"), Offset(0)));
+        assert_eq!(ends.left, offsets(&[("b", 1)]));
     }
 
     #[test]
     fn records_that_retention_removed_are_not_waited_for() {
-        let mut ends = Ends::new(&offsets(&[(0, 10)]), &offsets(&[]));
-        assert!(!ends.reach(PartitionIndex(0), Offset(12)));
+        let mut ends = Ends::new(&offsets(&[("a", 10)]), &offsets(&[]));
+        assert!(!ends.reach(&place("a"), Offset(12)));
         assert!(ends.left.is_empty());
     }
 }

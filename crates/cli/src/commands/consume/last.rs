@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use floe_client::{Error, ErrorKind, Message, Offset, PartitionIndex, PieceReader, TopicPartition};
+use floe_client::{Error, ErrorKind, Message, Offset, PieceReader, TopicPartition};
 
 /// The size and the timeout of one read that counts records.
 const READ_BYTES: usize = 1 << 20;
@@ -45,9 +45,9 @@ pub(super) async fn start_of_last(
 /// timestamps decrease.
 pub(super) struct LastRecords {
     count: usize,
-    lines: BTreeMap<(i64, PartitionIndex, Offset), Vec<u8>>,
+    lines: BTreeMap<(i64, TopicPartition, Offset), Vec<u8>>,
     /// The highest record timestamp seen so far in each partition.
-    latest_ms: BTreeMap<PartitionIndex, i64>,
+    latest_ms: BTreeMap<TopicPartition, i64>,
 }
 
 impl LastRecords {
@@ -61,9 +61,10 @@ impl LastRecords {
 
     /// Adds a record, and drops the oldest one if the limit is exceeded.
     pub(super) fn push(&mut self, message: &Message, line: Vec<u8>) {
-        let latest_ms = self.latest_ms.entry(message.partition).or_insert(i64::MIN);
+        let partition = message.topic_partition();
+        let latest_ms = self.latest_ms.entry(partition.clone()).or_insert(i64::MIN);
         *latest_ms = message.timestamp_ms.max(*latest_ms);
-        let place = (*latest_ms, message.partition, message.offset);
+        let place = (*latest_ms, partition, message.offset);
         self.lines.insert(place, line);
         if self.lines.len() > self.count {
             self.lines.pop_first();

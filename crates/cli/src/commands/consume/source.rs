@@ -1,182 +1,131 @@
 //! The consumer behind `floe consume`, which is either standalone or a member of a group.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
-use floe_client::{Consumer, ErrorKind, Message, Offset, PartitionIndex, Start, TopicPartition};
+use floe_client::{Admin, Consumer, Error, ErrorKind, Offset, Start, TopicName, TopicPartition};
 use floe_console::LogPosition;
 
 use super::ConsumeArgs;
-use super::last::start_of_last;
-use crate::commands::group::find_offsets;
+use super::plan::{Offsets, Plan};
+use super::range::ReadRange;
 use crate::connect::connection::Connection;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
-/// An open consumer, and the topic's offsets at the time it was opened.
+/// An open consumer, and the offsets of its topics at the time it was opened.
 pub(super) struct Source {
     pub(super) consumer: Consumer,
     pub(super) is_member: bool,
     /// Whether all partitions are read, including any that are added later.
     pub(super) is_whole: bool,
-    /// The end offset of each partition when the command started.
-    pub(super) ends: BTreeMap<PartitionIndex, Offset>,
-    /// The start offsets of a standalone consumer. Empty for a group member, which starts at the committed
-    /// offsets.
-    pub(super) begins: BTreeMap<PartitionIndex, Offset>,
+    pub(super) plan: Plan,
     /// The offset given with `--offset`. If a partition's log ends below this offset, the partition is read from its
     /// log end, and new records are skipped until they reach this offset.
     first_wanted: Offset,
     /// The partitions in which records below `first_wanted` (the value of `--offset`) are skipped. A group member
     /// resumes all other partitions at their committed offsets.
-    short: BTreeSet<PartitionIndex>,
+    short: BTreeSet<TopicPartition>,
     /// Partitions that gave a record.
-    read: BTreeSet<PartitionIndex>,
-    admin: floe_client::Admin,
-    topic_id: floe_client::TopicId,
+    read: BTreeSet<TopicPartition>,
+    admin: Admin,
     /// Of a member.
     group: Option<String>,
 }
 
 impl Source {
-    /// Finds the ends, then starts reading.
+    /// Finds the offsets in all topics, then starts reading. The times in `range` must be absolute.
     pub(super) async fn open(
         connection: &Connection,
         args: &ConsumeArgs,
-        place: LogPosition,
+        range: ReadRange,
     ) -> Result<Self, CommandError> {
-        match Self::try_open(connection, args, place).await {
-            Ok(source) => Ok(source),
-            Err(error) => {
-                let shown = connection.explain_topic(&error, &args.topic).await;
-                Err(match error.kind() {
-                    ErrorKind::InvalidInput => {
-                        shown.or_next("see the options:  floe consume --help")
-                    }
-                    _ => shown,
-                })
+        let mut plan = Plan::default();
+        for topic in &args.topics {
+            connection.check_partitions(topic, &args.partition).await?;
+            if let Err(error) = Box::pin(plan.add(connection, args, topic, range)).await {
+                return Err(explain(connection, &error, Some(topic.as_str())).await);
             }
         }
-    }
-
-    async fn try_open(
-        connection: &Connection,
-        args: &ConsumeArgs,
-        place: LogPosition,
-    ) -> Result<Self, floe_client::Error> {
-        let topic = args.topic.as_str();
-        let is_whole = args.partition.is_empty();
-        let mut ends = find_offsets(connection, topic, LogPosition::End).await?;
-        ends.retain(|index, _| is_whole || args.partition.contains(&index.0));
-        let first_wanted = match place {
-            LogPosition::Offset(offset) => Offset(offset),
-            _ => Offset::ZERO,
+        let client = &connection.client;
+        let built = match args.group.as_deref() {
+            Some(group) => {
+                let builder = client.consumer(group).topics(&args.topics).manual_commit();
+                builder.start(start_of(range.start)).build().await
+            }
+            None => {
+                let mut builder = client.reader();
+                for (place, &begin) in &plan.begins {
+                    let (topic, partition) = (place.topic.as_str(), place.partition.0);
+                    builder = builder.assign(topic, partition, Start::Offset(begin));
+                }
+                builder.build().await
+            }
         };
-        let admin = connection.admin();
-        let info = admin.describe_topic(topic).await?;
-        let topic_id = info.topic_id;
-        if let Some(group) = args.group.as_deref() {
-            let builder = connection
-                .client
-                .consumer(group)
-                .topics([topic])
-                .manual_commit();
-            return Ok(Self {
-                consumer: builder.start(start_of(place)).build().await?,
-                is_member: true,
-                is_whole,
-                ends,
-                begins: BTreeMap::new(),
-                first_wanted,
-                short: BTreeSet::new(),
-                read: BTreeSet::new(),
-                admin,
-                topic_id,
-                group: Some(group.to_owned()),
-            });
-        }
-        let mut starts = find_offsets(connection, topic, LogPosition::Start).await?;
-        let mut begins = find_offsets(connection, topic, place).await?;
-        starts.retain(|index, _| ends.contains_key(index));
-        begins.retain(|index, _| ends.contains_key(index));
-        // Unless compaction leaves gaps, it is enough to read a little more than the last N offsets of each partition.
-        let policy = info.configs.get("cleanup.policy");
-        let has_gaps = policy.is_some_and(|policy| policy.contains("compact"));
-        let enough = args.last.filter(|_| !has_gaps && !args.filter().is_set());
-        let enough = enough.map(i64::from);
-        let (mut builder, pieces) = (connection.client.reader(), connection.client.pieces());
-        for (index, begin) in &mut begins {
-            let start = starts.get(index).copied().unwrap_or(Offset::ZERO);
-            let end = ends.get(index).copied().unwrap_or(*begin).max(start);
-            *begin = (*begin).clamp(start, end);
-            if let Some(enough) = enough {
-                let (topic, partition) = (info.name.clone(), *index);
-                let target = TopicPartition { topic, partition };
-                *begin = Box::pin(start_of_last(&pieces, &target, *begin..end, enough)).await?;
+        let consumer = match built {
+            Ok(consumer) => consumer,
+            Err(error) => {
+                let topic = error.topic().map(TopicName::as_str);
+                return Err(explain(connection, &error, topic).await);
             }
-            builder = builder.assign(topic, index.0, Start::Offset(*begin));
-        }
+        };
         Ok(Self {
-            consumer: builder.build().await?,
-            is_member: false,
-            is_whole,
-            ends,
-            begins,
-            first_wanted,
-            short: starts.into_keys().collect(),
+            consumer,
+            is_member: args.group.is_some(),
+            is_whole: args.partition.is_empty(),
+            first_wanted: match range.start {
+                LogPosition::Offset(offset) => Offset(offset),
+                _ => Offset::ZERO,
+            },
+            short: plan.begins.keys().cloned().collect(),
+            plan,
             read: BTreeSet::new(),
-            admin,
-            topic_id,
-            group: None,
+            admin: connection.admin(),
+            group: args.group.clone(),
         })
     }
 
-    /// Assigns newly added partitions of the topic to a standalone consumer.
-    pub(super) async fn follow(&mut self, topic: &str, timeout: Duration) {
-        // Ignore a failure to describe the topic, because this method is called periodically and tries again.
-        let Ok(info) = self
-            .admin
-            .clone()
-            .timeout(timeout)
-            .describe_topic(topic)
-            .await
-        else {
-            return;
-        };
-        if info.topic_id != self.topic_id {
-            return;
-        }
-        for index in info.partitions.iter().map(|one| one.partition) {
-            if !self.ends.contains_key(&index)
-                && self
-                    .consumer
-                    .assign(topic, index.0, Start::Start)
-                    .await
-                    .is_ok()
-            {
-                self.ends.insert(index, Offset::ZERO);
-                self.short.insert(index);
+    /// Assigns newly added partitions of the topics to a standalone consumer.
+    pub(super) async fn follow(&mut self, timeout: Duration) {
+        let names: Vec<_> = self.plan.topics.keys().cloned().collect();
+        let admin = self.admin.clone().timeout(timeout);
+        // Ignore a failure to describe the topics, because this method is called periodically and tries again.
+        for info in admin.describe_topics(&names).await.unwrap_or_default() {
+            if self.plan.topics.get(&info.name) != Some(&info.topic_id) {
+                continue;
+            }
+            for partition in info.partitions.iter().map(|one| one.partition) {
+                let topic = info.name.clone();
+                let place = TopicPartition { topic, partition };
+                if self.plan.ends.contains_key(&place) {
+                    continue;
+                }
+                let (topic, index) = (info.name.as_str(), partition.0);
+                let assigned = self.consumer.assign(topic, index, Start::Start).await;
+                if assigned.is_ok() {
+                    self.plan.ends.insert(place.clone(), Offset::ZERO);
+                    self.short.insert(place);
+                }
             }
         }
     }
 
     /// Commits the offsets of printed records. Records that were skipped because they are below `--offset`
     /// stay uncommitted, so the group's next consumer receives them.
-    pub(super) async fn commit(&mut self) -> Result<(), floe_client::Error> {
+    pub(super) async fn commit(&mut self) -> Result<(), Error> {
         let (mut offsets, mut is_all_printed) = (Vec::new(), true);
         for partition in self.consumer.assignment() {
             let Some(position) = self.consumer.position(&partition) else {
                 continue;
             };
-            let index = partition.partition;
-            let end = self.ends.get(&index);
+            let end = self.plan.ends.get(&partition);
             // Detect a partition whose position is still the value of `--offset` and lies beyond the log end. Such a
             // position must not be committed.
-            let is_beyond = !self.read.contains(&index)
+            let is_beyond = !self.read.contains(&partition)
                 && position == self.first_wanted
                 && end.is_some_and(|&end| end < position);
-            let passes_over = self.short.contains(&index) && position < self.first_wanted;
+            let passes_over = self.short.contains(&partition) && position < self.first_wanted;
             let began = end.filter(|_| passes_over || is_beyond);
             is_all_printed &= began.is_none();
             offsets.push((partition, began.copied().unwrap_or(position)));
@@ -187,43 +136,38 @@ impl Source {
         }
     }
 
-    /// Marks the record's partition as read, and returns whether the record is below `--offset`.
-    pub(super) fn skips(&mut self, message: &Message) -> bool {
-        self.read.insert(message.partition);
-        message.offset < self.first_wanted && self.short.contains(&message.partition)
+    /// Marks the partition as read, and returns whether its record at `offset` is below `--offset`.
+    pub(super) fn skips(&mut self, place: &TopicPartition, offset: Offset) -> bool {
+        if !self.read.contains(place) {
+            self.read.insert(place.clone());
+        }
+        offset < self.first_wanted && self.short.contains(place)
     }
 
-    /// Rewinds to this record and pauses its partition, so that a commit cannot include records that were not
-    /// printed.
-    pub(super) fn leave(&mut self, message: &Message) {
-        let place = TopicPartition {
-            topic: (*message.topic).clone(),
-            partition: message.partition,
-        };
+    /// Rewinds to the record at `offset` and pauses its partition, so that a commit cannot include records that were
+    /// not printed.
+    pub(super) fn leave(&mut self, place: TopicPartition, offset: Offset) {
         // The seek fails only if the partition was revoked. That is harmless, because this member no longer commits
         // offsets for a revoked partition.
-        drop(self.consumer.seek(&place, message.offset));
+        drop(self.consumer.seek(&place, offset));
         self.consumer.pause(&[place]);
     }
 
     /// Handles the out-of-range error of a group member whose `--offset` is beyond the log end, by seeking to
     /// the log end. Returns `false` for any other error.
-    pub(super) fn goes_on(&mut self, error: &floe_client::Error) -> bool {
+    pub(super) fn goes_on(&mut self, error: &Error) -> bool {
         let begins_there = self.is_member && error.offset() == Some(self.first_wanted);
-        let (Some(topic), Some(partition)) = (error.topic(), error.partition()) else {
+        let (Some(topic), Some(partition)) = (error.topic().cloned(), error.partition()) else {
             return false;
         };
-        let end = self.ends.get(&partition).copied();
+        let place = TopicPartition { topic, partition };
+        let end = self.plan.ends.get(&place).copied();
         let Some(end) = end.filter(|&end| begins_there && end < self.first_wanted) else {
             return false;
         };
-        let place = TopicPartition {
-            topic: topic.clone(),
-            partition,
-        };
-        self.short.insert(partition);
         // The seek fails only if the partition was revoked, and then another member reads it.
         drop(self.consumer.seek(&place, end));
+        self.short.insert(place);
         true
     }
 
@@ -232,64 +176,84 @@ impl Source {
         self.consumer.assignment().is_empty()
     }
 
-    /// Checks that a topic with the name `topic` still exists. A topic that was deleted and created again counts as
-    /// existing.
-    pub(super) async fn find_topic(
-        &self,
-        topic: &str,
-        timeout: Duration,
-    ) -> Result<(), floe_client::Error> {
-        match self.is_member {
-            true => {
-                let admin = self.admin.clone().timeout(timeout);
-                admin.describe_topic(topic).await.map(drop)
-            }
-            false => Ok(()),
+    /// Returns the error for a topic of a group member that no longer exists. Only topics of which the member has no
+    /// partition are checked. A topic that was deleted and created again counts as existing.
+    pub(super) async fn missing_topic(&self, timeout: Duration) -> Option<Error> {
+        if !self.is_member {
+            return None;
         }
+        let admin = self.admin.clone().timeout(timeout);
+        let assigned = self.consumer.assignment();
+        for topic in self.plan.topics.keys() {
+            if assigned.iter().any(|place| place.topic == *topic) {
+                continue;
+            }
+            // Ignore errors other than `NotFound`, because the caller checks again.
+            if let Err(error) = admin.describe_topic(topic.as_str()).await
+                && error.kind() == ErrorKind::NotFound
+            {
+                return Some(error);
+            }
+        }
+        None
     }
 
-    /// The group's committed offsets by partition, or `None` if they cannot be fetched now.
-    pub(super) async fn committed(&self) -> Option<BTreeMap<PartitionIndex, Offset>> {
+    /// The group's committed offsets in the topics, or `None` if they cannot be fetched now.
+    pub(super) async fn committed(&self) -> Option<Offsets> {
         let group = self.group.as_deref()?;
         let stored = self.admin.group_offsets(group).await.ok()?;
-        let of_topic = stored
-            .into_iter()
-            .filter(|stored| stored.key.topic_id == self.topic_id);
-        Some(
-            of_topic
-                .map(|stored| (stored.key.partition, stored.offset))
-                .collect(),
-        )
+        let named = stored.into_iter().filter_map(|stored| {
+            let mut topics = self.plan.topics.iter();
+            let (topic, _) = topics.find(|&(_, &id)| id == stored.key.topic_id)?;
+            let (topic, partition) = (topic.clone(), stored.key.partition);
+            Some((TopicPartition { topic, partition }, stored.offset))
+        });
+        Some(named.collect())
     }
 
     /// Tells the user what the command is waiting for.
-    pub(super) fn say_what_is_awaited(&self, topic: &str) {
+    pub(super) fn say_what_is_awaited(&self) {
+        let Plan { topics, ends, .. } = &self.plan;
+        let topics: Vec<_> = topics.keys().map(|topic| format!("'{topic}'")).collect();
+        let topics = topics.join(", ");
         // A group member may have resumed some partitions at their committed offsets.
-        let is_short = self.short.len() == self.ends.len();
-        if let Some(end) = end_before(self.first_wanted, &self.ends).filter(|_| is_short) {
+        let is_short = self.short.len() == ends.len();
+        if let Some(end) = end_before(self.first_wanted, ends).filter(|_| is_short) {
             let wanted = self.first_wanted;
             say(format_args!(
-                "waiting for offset {wanted} of '{topic}': the committed records end at {end}; press Ctrl-C to stop"
+                "waiting for offset {wanted} of {topics}: the committed records end at {end}; press Ctrl-C to stop"
             ));
             return;
         }
         if !io::stderr().is_terminal() {
             return;
         }
-        let partitions = self.ends.len();
-        match self.is_member && self.consumer.assignment().is_empty() {
+        let partitions = ends.len();
+        match self.is_member && self.is_untouched() {
             true => say(
                 "waiting for partitions: all of them are assigned to other members of the group",
             ),
             false => say(format_args!(
-                "waiting for records of '{topic}' ({partitions} partitions); press Ctrl-C to stop"
+                "waiting for records of {topics} ({partitions} partitions); press Ctrl-C to stop"
             )),
         }
     }
 }
 
+/// Explains why reading could not start. `topic` is the topic that the error is about, if any.
+async fn explain(connection: &Connection, error: &Error, topic: Option<&str>) -> CommandError {
+    let shown = match topic {
+        Some(topic) => connection.explain_topic(error, topic).await,
+        None => connection.explain(error),
+    };
+    match error.kind() {
+        ErrorKind::InvalidInput => shown.or_next("see the options:  floe consume --help"),
+        _ => shown,
+    }
+}
+
 /// The highest end offset among all partitions, or `None` if any partition has reached the offset `wanted`.
-fn end_before(wanted: Offset, ends: &BTreeMap<PartitionIndex, Offset>) -> Option<Offset> {
+fn end_before(wanted: Offset, ends: &Offsets) -> Option<Offset> {
     ends.values().max().copied().filter(|&end| end < wanted)
 }
 
@@ -305,13 +269,17 @@ fn start_of(place: LogPosition) -> Start {
 
 #[cfg(test)]
 mod tests {
+    use floe_client::PartitionIndex;
+
     use super::*;
 
     #[test]
     fn an_offset_behind_the_end_of_every_partition_is_noticed() {
-        let ends = [18, 7].map(Offset).into_iter().enumerate();
-        let ends = ends.map(|(index, end)| (PartitionIndex(index as u32), end));
-        let ends = ends.collect();
+        let place = |topic: &str| TopicPartition {
+            topic: TopicName::new(topic).unwrap(),
+            partition: PartitionIndex(0),
+        };
+        let ends = Offsets::from([(place("a"), Offset(18)), (place("b"), Offset(7))]);
         assert_eq!(end_before(Offset(9999), &ends), Some(Offset(18)));
         assert_eq!(end_before(Offset(18), &ends), None, "the next record");
         assert_eq!(end_before(Offset(8), &ends), None);

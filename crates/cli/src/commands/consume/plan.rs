@@ -1,0 +1,92 @@
+//! Resolves the positions on the command line of `floe consume` to offsets in the partitions of its topics.
+
+use std::collections::BTreeMap;
+
+use floe_client::{Error, Offset, TopicId, TopicInfo, TopicName, TopicPartition};
+use floe_console::LogPosition;
+
+use super::ConsumeArgs;
+use super::last::start_of_last;
+use super::range::ReadRange;
+use crate::commands::group::find_offsets;
+use crate::connect::connection::Connection;
+
+/// An offset for each of some partitions.
+pub(super) type Offsets = BTreeMap<TopicPartition, Offset>;
+
+/// The selected partitions, with their offsets at the start of the command.
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) topics: BTreeMap<TopicName, TopicId>,
+    /// The end offset of each partition.
+    pub(super) ends: Offsets,
+    /// Where reading stops if the range has an end. No stop is beyond the end offset.
+    pub(super) stops: Offsets,
+    /// The start offsets of a standalone consumer. Empty for a group member, which starts at the committed
+    /// offsets.
+    pub(super) begins: Offsets,
+}
+
+impl Plan {
+    /// Adds the selected partitions of `topic`. The times in `range` must be absolute.
+    pub(super) async fn add(
+        &mut self,
+        connection: &Connection,
+        args: &ConsumeArgs,
+        topic: &str,
+        range: ReadRange,
+    ) -> Result<(), Error> {
+        let info = connection.admin().describe_topic(topic).await?;
+        let mut ends = offsets_at(connection, &info, LogPosition::End).await?;
+        let is_whole = args.partition.is_empty();
+        ends.retain(|place, _| is_whole || args.partition.contains(&place.partition.0));
+        let limits = match range.until {
+            None | Some(LogPosition::End) => Offsets::new(),
+            Some(until) => offsets_at(connection, &info, until).await?,
+        };
+        for (place, &end) in &ends {
+            let stop = limits.get(place).map_or(end, |&limit| limit.min(end));
+            self.stops.insert(place.clone(), stop);
+        }
+        if args.group.is_none() {
+            let starts = offsets_at(connection, &info, LogPosition::Start).await?;
+            let wanted = offsets_at(connection, &info, range.start).await?;
+            for (place, &end) in &ends {
+                let start = starts.get(place).copied().unwrap_or(Offset::ZERO);
+                let begin = wanted.get(place).copied().unwrap_or(start);
+                let mut begin = begin.clamp(start, end.max(start));
+                if let Some(count) = enough_records(args, &info) {
+                    let stop = self.stops.get(place).copied().unwrap_or(end).max(begin);
+                    let pieces = connection.client.pieces();
+                    begin = Box::pin(start_of_last(&pieces, place, begin..stop, count)).await?;
+                }
+                self.begins.insert(place.clone(), begin);
+            }
+        }
+        self.ends.extend(ends);
+        self.topics.insert(info.name, info.topic_id);
+        Ok(())
+    }
+}
+
+/// How many records of each partition `--last` needs, or `None` if the partitions must be read completely, because of
+/// a filter or the gaps that compaction leaves.
+fn enough_records(args: &ConsumeArgs, topic: &TopicInfo) -> Option<i64> {
+    let policy = topic.configs.get("cleanup.policy");
+    let has_gaps = policy.is_some_and(|policy| policy.contains("compact"));
+    let count = args.last.filter(|_| !has_gaps && !args.filter().is_set());
+    count.map(i64::from)
+}
+
+async fn offsets_at(
+    connection: &Connection,
+    topic: &TopicInfo,
+    position: LogPosition,
+) -> Result<Offsets, Error> {
+    let found = find_offsets(connection, topic.name.as_str(), position).await?;
+    let named = found.into_iter().map(|(partition, offset)| {
+        let topic = topic.name.clone();
+        (TopicPartition { topic, partition }, offset)
+    });
+    Ok(named.collect())
+}
