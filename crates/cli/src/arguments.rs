@@ -17,6 +17,7 @@ pub(crate) struct ConnectArgs {
     /// Bootstrap nodes, as HOST:PORT[,HOST:PORT...]
     #[arg(
         long,
+        visible_alias = "bootstrap-server",
         env = "FLOE_SERVER",
         default_value = DEFAULT_SERVER,
         hide_env_values = true,
@@ -95,7 +96,9 @@ pub(crate) fn typed(flag: &str) -> Option<String> {
 
 fn typed_in(flag: &str, mut words: impl Iterator<Item = String>) -> Option<String> {
     while let Some(word) = words.next() {
-        match word.strip_prefix(flag) {
+        let alias = word.strip_prefix("--bootstrap-server");
+        let alias = alias.filter(|_| flag == "--server");
+        match alias.or(word.strip_prefix(flag)) {
             Some("") => return words.next(),
             Some(rest) if rest.starts_with('=') => return Some(rest[1..].to_owned()),
             Some(_) | None => {}
@@ -134,5 +137,15 @@ mod tests {
         );
         assert_eq!(typed("floe topic list --user=a=b").as_deref(), Some("a=b"));
         assert_eq!(typed("floe topic list --users alice"), None);
+        assert_eq!(typed("floe topic list --bootstrap-server a:1"), None);
+    }
+
+    #[test]
+    fn the_server_is_also_found_under_kafkas_name() {
+        let words = ["floe", "doctor", "--bootstrap-server=a:1"].map(str::to_owned);
+        assert_eq!(
+            typed_in("--server", words.into_iter()).as_deref(),
+            Some("a:1")
+        );
     }
 }

@@ -70,10 +70,15 @@ pub(crate) struct TopicArgs {
     #[arg(long, value_name = "TOPIC")]
     pub(crate) topic: Option<String>,
     /// Number of partitions, if the topic is created
-    #[arg(long, default_value_t = 1, value_name = "N")]
+    #[arg(short = 'p', long, default_value_t = 1, value_name = "N")]
     pub(crate) partitions: u32,
     /// Replication factor, if the topic is created [default: 3, or the number of nodes if that is smaller]
-    #[arg(long, value_name = "N")]
+    #[arg(
+        short = 'r',
+        long,
+        visible_alias = "replication-factor",
+        value_name = "N"
+    )]
     pub(crate) replication: Option<u32>,
     /// Do not delete the topic afterwards
     #[arg(long)]
@@ -108,7 +113,8 @@ pub(crate) struct ProduceArgs {
         value_name = "CODEC")]
     pub(crate) compression: floe_client::Compression,
     /// Acknowledgement level
-    #[arg(long, value_enum, default_value_t = crate::commands::produce::AcksChoice::Quorum)]
+    #[arg(long, value_enum, default_value_t = crate::commands::produce::AcksChoice::Quorum,
+        allow_negative_numbers = true)]
     pub(crate) acks: crate::commands::produce::AcksChoice,
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,

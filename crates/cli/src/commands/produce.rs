@@ -15,9 +15,9 @@ use floe_client::{
     Producer, Record,
 };
 use floe_model::limits::BATCH_BYTES_MAX;
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
+use futures::{FutureExt as _, StreamExt as _};
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
@@ -45,16 +45,22 @@ pub(crate) struct ProduceArgs {
     #[arg(long, value_enum, default_value_t = InputForm::Text, value_name = "FORM")]
     input: InputForm,
     /// Key of every record
-    #[arg(long, value_name = "KEY", conflicts_with = "key_separator")]
+    #[arg(
+        short = 'k',
+        long,
+        value_name = "KEY",
+        conflicts_with = "key_separator"
+    )]
     key: Option<String>,
-    /// Split each line into key and value at the first SEP; the escapes \t, \n and \xNN are supported
+    /// Split each line into key and value at the first SEP, and skip empty lines. The escapes \t, \n and \xNN
+    /// are supported
     #[arg(long, value_parser = Separator::parse, value_name = "SEP")]
     key_separator: Option<Separator>,
     /// Add a header to every record; can be repeated
-    #[arg(long = "header", value_parser = parse_header, value_name = "NAME=VALUE")]
+    #[arg(short = 'H', long = "header", value_parser = parse_header, value_name = "NAME=VALUE")]
     headers: Vec<Header>,
     /// Write all records to this partition [default: partition by key, and spread records without a key]
-    #[arg(long, value_name = "N")]
+    #[arg(short = 'p', long, value_name = "N")]
     partition: Option<u32>,
     /// Write tombstones (records with a null value): one for --key, or otherwise one per line, with the line
     /// as the key
@@ -65,7 +71,7 @@ pub(crate) struct ProduceArgs {
     #[arg(long, value_parser = RecordEnd::parse, value_name = "SEP")]
     separator: Option<RecordEnd>,
     /// Acknowledgement level. Only quorum guarantees that an acknowledged record is never lost
-    #[arg(long, value_enum, default_value_t = AcksChoice::Quorum)]
+    #[arg(long, value_enum, default_value_t = AcksChoice::Quorum, allow_negative_numbers = true)]
     acks: AcksChoice,
     /// Compression codec: none, gzip, snappy, lz4 or zstd
     #[arg(long, default_value = "none", value_parser = parse_compression, value_name = "CODEC")]
@@ -112,12 +118,15 @@ impl ProduceArgs {
 /// Levels of acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AcksChoice {
-    /// Acknowledge when a majority of the replicas has the record on disk
+    /// Acknowledge when a majority of the replicas has the record on disk (also: all, -1)
+    #[value(aliases = ["all", "-1"])]
     Quorum,
     /// Acknowledge when the leader has the record on disk; it is lost if the leader fails before replicating
-    /// it
+    /// it (also: 1)
+    #[value(alias = "1")]
     Leader,
-    /// Do not wait for an acknowledgement
+    /// Do not wait for an acknowledgement (also: 0)
+    #[value(alias = "0")]
     None,
 }
 
@@ -197,8 +206,9 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
         input: args.input,
         producer,
         in_flight: FuturesOrdered::new(),
+        lines_read: 0,
+        last_line_sent: 0,
         sent: 0,
-        settled: 0,
         acked: 0,
         failure: None,
         unwritten: None,
@@ -215,10 +225,11 @@ struct ProduceRun {
     template: Template,
     input: InputForm,
     producer: Producer,
-    in_flight: FuturesOrdered<BoxFuture<'static, Result<Ack, Error>>>,
+    /// The deliveries, each with the number of its input line.
+    in_flight: FuturesOrdered<BoxFuture<'static, (u64, Result<Ack, Error>)>>,
+    lines_read: u64,
+    last_line_sent: u64,
     sent: u64,
-    /// Records that were acknowledged or have failed.
-    settled: u64,
     acked: u64,
     failure: Option<FailedLines>,
     /// Why acknowledgements could not be printed.
@@ -234,7 +245,7 @@ impl ProduceRun {
         loop {
             tokio::select! {
                 biased;
-                Some(outcome) = self.in_flight.next() => self.settle(outcome),
+                Some((line, outcome)) = self.in_flight.next() => self.settle(line, outcome),
                 chunk = lines.recv() => match chunk {
                     None => return Ok(()),
                     Some(chunk) => {
@@ -251,13 +262,21 @@ impl ProduceRun {
     }
 
     async fn send(&mut self, line: Bytes) -> Result<(), CommandError> {
-        let number = self.sent + 1;
+        self.lines_read += 1;
+        let number = self.lines_read;
+        // In these formats, an empty line cannot be a record. Files often end with one.
+        let is_structured = self.input == InputForm::Json || self.template.key_separator.is_some();
+        if is_structured && line.is_empty() {
+            return Ok(());
+        }
         let record = self.record(line, number)?;
         let accepting = self.producer.enqueue(record);
         match accepting.await {
             Ok(delivery) => {
-                self.sent = number;
-                self.in_flight.push_back(Box::pin(delivery));
+                self.sent += 1;
+                self.last_line_sent = number;
+                let numbered = delivery.map(move |outcome| (number, outcome));
+                self.in_flight.push_back(Box::pin(numbered));
                 Ok(())
             }
             Err(error) => {
@@ -284,8 +303,7 @@ impl ProduceRun {
         Ok(record)
     }
 
-    fn settle(&mut self, outcome: Result<Ack, Error>) {
-        self.settled += 1;
+    fn settle(&mut self, line: u64, outcome: Result<Ack, Error>) {
         match outcome {
             Ok(ack) => {
                 self.acked += 1;
@@ -304,8 +322,8 @@ impl ProduceRun {
                 }
             }
             Err(error) => {
-                let line = self.settled;
-                let first = || FailedLines::new(line, error.clone());
+                let acked_before = self.acked;
+                let first = || FailedLines::new(line, acked_before, error.clone());
                 self.failure.get_or_insert_with(first).add(line, &error);
             }
         }
@@ -317,8 +335,8 @@ impl ProduceRun {
         fault: Option<CommandError>,
         connection: &Connection,
     ) -> Result<(), CommandError> {
-        while let Some(outcome) = self.in_flight.next().await {
-            self.settle(outcome);
+        while let Some((line, outcome)) = self.in_flight.next().await {
+            self.settle(line, outcome);
         }
         self.progress.finish_and_clear();
         let unwritten = self.unwritten.take().or(self.out.flush().err());
@@ -342,7 +360,7 @@ impl ProduceRun {
             let shown = shown
                 .replace(status, what)
                 .timeout_set_by(DELIVERY_TIMEOUT)
-                .at(failure.written(self.acked, self.sent));
+                .at(failure.written(self.acked, self.last_line_sent));
             return Err(match is_keyless && self.input == InputForm::Text {
                 true => shown.next(
                     "set one key for all records:  --key KEY,  or read a key from each line:  \

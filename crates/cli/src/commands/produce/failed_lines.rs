@@ -7,6 +7,8 @@ use floe_client::{Error, ErrorKind, FailureDetail};
 pub(super) struct FailedLines {
     /// The first line that was not acknowledged.
     first_line: u64,
+    /// How many records the lines before `first_line` held. Skipped lines hold none.
+    acked_before: u64,
     /// The number of the input line that caused the failure. If the cluster did not identify the invalid record, this
     /// is `first_line`.
     pub(super) refused_line: u64,
@@ -18,9 +20,10 @@ pub(super) struct FailedLines {
 }
 
 impl FailedLines {
-    pub(super) fn new(first_line: u64, error: Error) -> Self {
+    pub(super) fn new(first_line: u64, acked_before: u64, error: Error) -> Self {
         Self {
             first_line,
+            acked_before,
             refused_line: first_line,
             error,
             failed_in_partition: 0,
@@ -43,18 +46,18 @@ impl FailedLines {
         self.failed_in_partition = self.failed_in_partition.saturating_add(1);
     }
 
-    /// Describes which lines were written, given that `acked` of the first `sent` lines were acknowledged.
-    pub(super) fn written(&self, acked: u64, sent: u64) -> String {
+    /// Describes which lines were written, given that `acked` of the records up to `last_line` were acknowledged.
+    pub(super) fn written(&self, acked: u64, last_line: u64) -> String {
         let line = self.first_line;
         let stopped = format!("stopped at line {line}; every earlier line was written");
         let rest = match self.is_outcome_unknown {
             true => "that line and later ones of its partition may or may not have been written",
             false => "its partition received nothing from that line on",
         };
-        match acked - (line - 1) {
+        match acked - self.acked_before {
             0 => format!("{stopped}; {rest}"),
             later => format!(
-                "{stopped}; {rest}; other partitions received {later} of the later lines, up to line {sent}"
+                "{stopped}; {rest}; other partitions received {later} of the later lines, up to line {last_line}"
             ),
         }
     }

@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 
 use crate::ui::escape::unescape;
 use crate::ui::failure::CommandError;
+use crate::ui::stderr::say;
 
 /// The capacity of the queue, in chunks. A chunk holds the lines from one read of stdin.
 const CHUNKS_MAX: usize = 16;
@@ -122,6 +123,12 @@ impl<R: Read> LineReader<R> {
             return Ok(None);
         }
         self.lines_read += 1;
+        if self.ending == RecordEnd::Line && self.lines_read == 1 && has_only_cr_endings(&line) {
+            say(
+                "warning: the input has carriage returns but no line feed, so it is read as one record; to split \
+                 it, pass:  --separator '\\x0d'",
+            );
+        }
         if line.ends_with(ending) {
             line.truncate(line.len() - ending.len());
             if self.ending == RecordEnd::Line && line.last() == Some(&b'\r') {
@@ -177,6 +184,12 @@ impl<R: Read> LineReader<R> {
     }
 }
 
+/// Whether the first line of the input, with its line ending, looks like several lines that end in `\r` alone.
+fn has_only_cr_endings(line: &[u8]) -> bool {
+    line.split_last()
+        .is_some_and(|(&last, before)| last != b'\n' && before.contains(&b'\r'))
+}
+
 /// Removes a UTF-8 byte order mark. UTF-16 input is refused, because splitting it at newline bytes would cut
 /// characters in half.
 fn remove_mark(line: &mut Vec<u8>) -> Result<(), CommandError> {
@@ -229,6 +242,14 @@ mod tests {
         assert_eq!(lines, [&b"a"[..], b"", b"b\rc", b"d\r"]);
         let fault = all_lines(b"\xff\xfea\0\r\0\n\0").unwrap_err();
         assert!(fault.message().unwrap().contains("iconv -f UTF-16"));
+    }
+
+    #[test]
+    fn lines_that_end_in_a_carriage_return_alone_are_noticed() {
+        assert!(has_only_cr_endings(b"a\rb\r") && has_only_cr_endings(b"a\rb"));
+        for ordinary in ["", "a", "a\r", "a\r\n", "a\rb\n"] {
+            assert!(!has_only_cr_endings(ordinary.as_bytes()), "{ordinary:?}");
+        }
     }
 
     #[test]
