@@ -1,19 +1,20 @@
-//! `floe topic`: create, list, describe, alter and delete.
+//! `floe topic`: creates, lists, describes, alters and deletes topics, and deletes their records.
 
+mod delete_records;
 mod row;
+mod settings;
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
-use floe_client::{Error, ErrorKind, Start, TopicInfo};
+use clap::{Args, Subcommand, ValueEnum};
+use floe_client::{Error, ErrorKind, Start, TopicId, TopicInfo, TopicSizes};
 use floe_console::documents::{PartitionRow, TopicDocument, TopicRow};
-use floe_metadata::Effect;
 use futures::StreamExt as _;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, topic_name};
 use crate::ui::failure::CommandError;
-use crate::ui::nearest::nearest;
 use crate::ui::output::Stdout;
 use crate::ui::stderr::say;
 
@@ -21,6 +22,8 @@ pub(crate) use row::{PARTITION_HEADER, partition_cells};
 
 /// The timeout for fetching offsets from the leaders, some of which may be unreachable.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for fetching sizes and settings from one node. A command prints its result without them.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many topics have their offsets fetched concurrently.
 const TOPICS_AT_ONCE: usize = 16;
 
@@ -29,32 +32,54 @@ const TOPICS_AT_ONCE: usize = 16;
 pub(crate) enum TopicCommand {
     /// Create a topic, and wait until all its partitions accept writes
     Create(CreateArgs),
-    /// List topics
+    /// List topics with their sizes
+    ///
+    /// SIZE counts each partition once, and DISK counts all replicas. Both can lag a few seconds behind new
+    /// records. A question mark means that a node did not report a size.
     #[command(visible_alias = "ls")]
     List(ListArgs),
-    /// Show the partitions, leaders, offsets and settings of a topic
+    /// Show the partitions, leaders, offsets, sizes and effective settings of a topic
+    ///
+    /// Settings that have no effect in Floe are listed only if the topic sets them. The JSON output has all
+    /// settings.
     Describe(DescribeArgs),
     /// Change the settings or the replication factor of a topic, or add partitions
     Alter(AlterArgs),
     /// Delete a topic and its records
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
+    /// Delete the oldest records of a topic, up to an offset or a time
+    ///
+    /// The records become unreadable at once, and cannot be restored. Their disk space is freed in whole
+    /// segments. With a time, each partition keeps its first record at or after that time, and all later records.
+    #[command(visible_alias = "trim")]
+    DeleteRecords(delete_records::DeleteRecordsArgs),
 }
 
 /// Arguments of `floe topic create`.
 #[derive(Args, Debug)]
-#[command(after_help = list_settings())]
+#[command(after_help = settings::help())]
 pub(crate) struct CreateArgs {
     /// Name of the topic: letters, digits, '.', '_' and '-'
     topic: String,
     /// Number of partitions
-    #[arg(long, default_value_t = 1, value_name = "N")]
+    #[arg(short = 'p', long, default_value_t = 1, value_name = "N")]
     partitions: u32,
     /// Replication factor [default: 3, or the number of nodes if that is smaller]
-    #[arg(long, visible_alias = "replication-factor", value_name = "N")]
+    #[arg(
+        short = 'r',
+        long,
+        visible_alias = "replication-factor",
+        value_name = "N"
+    )]
     replication: Option<u32>,
-    /// Set a topic setting by its Kafka name, such as retention.ms=3600000; can be repeated
-    #[arg(long = "set", value_name = "KEY=VALUE")]
+    /// Set a topic setting by its Kafka name, such as retention.ms=7d or retention.bytes=10GiB; can be repeated
+    #[arg(
+        short = 'c',
+        long = "set",
+        visible_alias = "config",
+        value_name = "KEY=VALUE"
+    )]
     set: Vec<String>,
     /// Succeed if the topic already exists
     #[arg(long)]
@@ -68,10 +93,20 @@ pub(crate) struct CreateArgs {
 /// Arguments of `floe topic list`.
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
+    /// Order of the topics; by size, the largest comes first
+    #[arg(long, value_enum, default_value_t = TopicOrder::Name, value_name = "ORDER")]
+    sort: TopicOrder,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+}
+
+/// The orders of `floe topic list`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum TopicOrder {
+    Name,
+    Size,
 }
 
 /// Arguments of `floe topic describe`.
@@ -91,16 +126,26 @@ pub(crate) struct AlterArgs {
     /// Name of the topic
     topic: String,
     /// New total number of partitions; it cannot be reduced
-    #[arg(long, value_name = "N")]
+    #[arg(short = 'p', long, value_name = "N")]
     partitions: Option<u32>,
     /// New replication factor
-    #[arg(long, visible_alias = "replication-factor", value_name = "N")]
+    #[arg(
+        short = 'r',
+        long,
+        visible_alias = "replication-factor",
+        value_name = "N"
+    )]
     replication: Option<u32>,
-    /// Set a topic setting by its Kafka name; can be repeated
-    #[arg(long = "set", value_name = "KEY=VALUE")]
+    /// Set a topic setting by its Kafka name, such as retention.ms=7d or retention.bytes=10GiB; can be repeated
+    #[arg(
+        short = 'c',
+        long = "set",
+        visible_alias = "config",
+        value_name = "KEY=VALUE"
+    )]
     set: Vec<String>,
     /// Reset a topic setting to its default; can be repeated
-    #[arg(long = "unset", value_name = "KEY")]
+    #[arg(long = "unset", visible_alias = "delete-config", value_name = "KEY")]
     unset: Vec<String>,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -130,12 +175,13 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), CommandError> {
         TopicCommand::Describe(args) => describe(args).await,
         TopicCommand::Alter(args) => alter(args).await,
         TopicCommand::Delete(args) => delete(args).await,
+        TopicCommand::DeleteRecords(args) => delete_records::run(args).await,
     }
 }
 
 async fn create(args: CreateArgs) -> Result<(), CommandError> {
     topic_name(&args.topic, &args.connect.server)?;
-    let settings = pairs(&args.set)?;
+    let pairs = settings::pairs(&args.set)?;
     let connection = Connection::open(&args.connect).await?;
     let mut request = connection
         .working_admin()
@@ -147,7 +193,7 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
     if args.if_not_exists {
         request = request.if_not_exists();
     }
-    for (key, value) in settings {
+    for (key, value) in pairs {
         request = request.config(key, value);
     }
     let made = request.send().await.map_err(|error| {
@@ -190,7 +236,14 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
     let topics = connection.admin().topics().await;
     let topics = topics.map_err(|error| connection.explain(&error))?;
-    let rows: Vec<_> = topics.iter().map(TopicRow::new).collect();
+    let sizes = sizes(&connection, None).await;
+    let rows = topics.iter();
+    let mut rows: Vec<_> = rows
+        .map(|info| TopicRow::new(info).with_sizes(info, &sizes))
+        .collect();
+    if args.sort == TopicOrder::Size {
+        rows.sort_by_key(|row| Reverse(row.size_bytes));
+    }
     connection.note_hidden_topics(args.output.output);
     if rows.is_empty() && !connection.identity.may_miss_topics(None) {
         say(format_args!(
@@ -218,13 +271,35 @@ async fn show(
     form: OutputForm,
 ) -> Result<(), CommandError> {
     let mut document = TopicDocument::new(info);
-    add_offsets(connection, &mut document.partitions).await;
+    let admin = connection.client.admin().timeout(DETAILS_TIMEOUT);
+    let ((), sizes, effective) = futures::join!(
+        Box::pin(add_offsets(connection, &mut document.partitions)),
+        sizes(connection, Some(info.topic_id)),
+        Box::pin(admin.topic_settings(info)),
+    );
+    match &effective {
+        Ok(Some(_)) => {}
+        Ok(None) => {
+            say("the settings are not shown, because they require the DescribeConfigs permission")
+        }
+        Err(error) => say(format_args!("the default settings are not shown: {error}")),
+    }
+    let effective = effective.ok().flatten();
+    let document = document
+        .with_sizes(info, &sizes)
+        .with_settings(effective.as_deref());
     let mut out = Stdout::new();
     match form {
         OutputForm::Json => out.json(&document)?,
         OutputForm::Table => row::print(&document, &mut out)?,
     }
     out.flush()
+}
+
+/// The sizes of one topic or of all topics. They are unknown if the nodes do not report them in time.
+async fn sizes(connection: &Connection, topic: Option<TopicId>) -> TopicSizes {
+    let admin = connection.client.admin().timeout(DETAILS_TIMEOUT);
+    Box::pin(admin.topic_sizes(topic)).await.unwrap_or_default()
 }
 
 /// Replaces the offsets in `rows` with those that the partition leaders report, because the node that described the
@@ -257,16 +332,16 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
         args.partitions.is_some() || !args.set.is_empty() || !args.unset.is_empty();
     if !changes_settings && args.replication.is_none() {
         return Err(CommandError::usage("nothing to change").next(format!(
-            "floe topic alter {} --set retention.ms=3600000{}",
+            "floe topic alter {} --set retention.ms=7d{}",
             args.topic,
             args.connect.here()
         )));
     }
-    let settings = pairs(&args.set)?;
-    if let Some(key) = args.unset.iter().find(|key| !is_setting(key)) {
-        return Err(unknown_setting(key));
+    let pairs = settings::pairs(&args.set)?;
+    for key in &args.unset {
+        settings::check_key(key)?;
     }
-    if let Some((key, _)) = settings.iter().find(|(key, _)| args.unset.contains(key)) {
+    if let Some((key, _)) = pairs.iter().find(|(key, _)| args.unset.contains(key)) {
         let what = format!("'{key}' is both in --set and in --unset");
         return Err(CommandError::usage(what).next("pass it only once:  floe topic alter --help"));
     }
@@ -283,7 +358,7 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
     if let Some(partitions) = args.partitions {
         request = request.partitions(partitions);
     }
-    for (key, value) in settings {
+    for (key, value) in pairs {
         request = request.config(key, value);
     }
     for key in args.unset {
@@ -377,41 +452,4 @@ async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
         }))?;
     }
     out.flush()
-}
-
-fn is_setting(key: &str) -> bool {
-    floe_metadata::setting(key).is_some()
-}
-
-fn unknown_setting(key: &str) -> CommandError {
-    let keys = floe_metadata::SETTINGS.iter().map(|setting| setting.key);
-    let error = CommandError::usage(format!("unknown topic setting '{key}'"));
-    let error = match nearest(key, keys) {
-        Some(meant) => error.at(format!("did you mean '{meant}'?")),
-        None => error,
-    };
-    error.next("see the settings:  floe topic create --help")
-}
-
-/// Lists the topic settings that have an effect. Kafka's other settings are accepted but ignored.
-fn list_settings() -> String {
-    let mut text = "Settings and their defaults:\n".to_owned();
-    let honoured = floe_metadata::SETTINGS
-        .iter()
-        .filter(|setting| setting.effect == Effect::Honoured);
-    for setting in honoured {
-        text.push_str(&format!("  {}={}\n", setting.key, setting.default));
-    }
-    text + "For their meaning, and the settings that are accepted but ignored, see docs/kafka-compatibility.md"
-}
-
-/// Splits `KEY=VALUE`.
-fn pairs(texts: &[String]) -> Result<Vec<(String, String)>, CommandError> {
-    let split = |text: &String| match text.split_once('=') {
-        Some((key, value)) if is_setting(key) => Ok((key.to_owned(), value.to_owned())),
-        Some((key, _)) if !key.is_empty() => Err(unknown_setting(key)),
-        _ => Err(CommandError::usage(format!("'{text}' is not KEY=VALUE"))
-            .next("for example:  --set retention.ms=3600000")),
-    };
-    texts.iter().map(split).collect()
 }

@@ -1,17 +1,21 @@
 //! Topics and partitions as tables.
 
 use floe_console::documents::{PartitionRow, TopicDocument, TopicRow};
+use indicatif::HumanBytes;
 
+use super::settings;
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 
 /// The column headings of the topic list.
-pub(super) const TOPIC_HEADER: [&str; 5] = [
+pub(super) const TOPIC_HEADER: [&str; 7] = [
     "TOPIC",
     "PARTITIONS",
     "REPLICATION",
     "WITHOUT LEADER",
     "TOPIC ID",
+    "SIZE",
+    "DISK",
 ];
 
 /// In the order of [`TOPIC_HEADER`].
@@ -22,7 +26,17 @@ pub(super) fn topic_cells(row: &TopicRow) -> Vec<String> {
         row.replication.to_string(),
         row.without_leader.to_string(),
         row.topic_id.clone(),
+        size(row.size_bytes),
+        size(row.disk_bytes),
     ]
+}
+
+/// Formats a size as one word, so that tools such as `awk` can split the table.
+fn size(bytes: Option<u64>) -> String {
+    match bytes {
+        Some(bytes) => HumanBytes(bytes).to_string().replace(' ', ""),
+        None => "?".to_owned(),
+    }
 }
 
 /// The column headings of a partition table.
@@ -64,12 +78,30 @@ pub(super) fn print(document: &TopicDocument, out: &mut Stdout) -> Result<(), Co
     out.line(&format!("topic id     {}", document.topic_id))?;
     out.line(&format!("partitions   {partitions}"))?;
     out.line(&format!("replication  {}", document.replication))?;
-    for (key, value) in &document.configs {
-        out.line(&format!("setting      {key}={value}"))?;
+    out.line(&format!("size         {}", size(document.size_bytes)))?;
+    out.line(&format!("disk         {}", size(document.disk_bytes)))?;
+    for setting in setting_lines(document) {
+        out.line(&format!("setting      {setting}"))?;
     }
     out.line("")?;
-    out.table(
-        &PARTITION_HEADER,
-        document.partitions.iter().map(partition_cells),
-    )
+    let header = [&PARTITION_HEADER[..], &["SIZE"][..]].concat();
+    let rows = document.partitions.iter().map(|row| {
+        let mut cells = partition_cells(row);
+        cells.push(size(row.size_bytes));
+        cells
+    });
+    out.table(&header, rows)
+}
+
+/// The settings that the topic sets, followed by the defaults that have an effect if those are known.
+fn setting_lines(document: &TopicDocument) -> Vec<String> {
+    let Some(all) = &document.settings else {
+        let own = document.configs.iter();
+        return own.map(|(key, value)| format!("{key}={value}")).collect();
+    };
+    let own = all.iter().filter(|setting| !setting.is_default);
+    let defaults = all
+        .iter()
+        .filter(|setting| setting.is_default && setting.has_effect);
+    own.chain(defaults).map(settings::line).collect()
 }

@@ -1,0 +1,219 @@
+//! `floe topic delete-records`: deletes the oldest records of a topic by moving its log start offsets forward.
+//!
+//! Invariants:
+//! - All selected partitions are checked before any record is deleted.
+//! - An offset beyond the end of a log is refused instead of rounded, so that a typo cannot empty a partition.
+
+use clap::Args;
+use floe_client::{Error, Offset, PartitionIndex, TopicInfo};
+use floe_console::LogPosition;
+use futures::StreamExt as _;
+use serde::Serialize;
+
+use super::counted;
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::commands::group::find_offsets;
+use crate::connect::connection::{Connection, topic_name};
+use crate::process::real_env;
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// How many partitions are changed concurrently.
+const PARTITIONS_AT_ONCE: usize = 16;
+
+/// Arguments of `floe topic delete-records`.
+#[derive(Args, Debug)]
+pub(crate) struct DeleteRecordsArgs {
+    /// Name of the topic
+    topic: String,
+    /// Delete the records before this position: an offset, end (or latest) for all records, or @TIME (a date,
+    /// RFC 3339, epoch ms, or a relative time such as -7d; UTC unless it has a zone)
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    before: LogPosition,
+    /// Delete records only in these partitions [default: all partitions]
+    #[arg(short = 'p', long, value_name = "N,...", value_delimiter = ',')]
+    partition: Vec<u32>,
+    /// Show the old and new start offsets without deleting anything
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// The change of one partition.
+#[derive(Debug, Serialize)]
+struct StartRow {
+    topic: String,
+    partition: u32,
+    previous_log_start_offset: i64,
+    log_start_offset: i64,
+    high_watermark: i64,
+}
+
+impl StartRow {
+    fn is_change(&self) -> bool {
+        self.log_start_offset > self.previous_log_start_offset
+    }
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.topic.clone(),
+            self.partition.to_string(),
+            self.previous_log_start_offset.to_string(),
+            self.log_start_offset.to_string(),
+            self.high_watermark.to_string(),
+        ]
+    }
+}
+
+/// Runs `floe topic delete-records`.
+pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), CommandError> {
+    let topic = args.topic.as_str();
+    topic_name(topic, &args.connect.server)?;
+    let before = args.before.at(real_env()?.clock.wall_ms());
+    let connection = Connection::open(&args.connect).await?;
+    let info = match connection.admin().describe_topic(topic).await {
+        Ok(info) => info,
+        Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
+    };
+    refuse_compacted(&info, &connection.here())?;
+    connection.check_partitions(topic, &args.partition).await?;
+    let planned = Box::pin(plan(&connection, &args, before)).await;
+    let mut rows = planned.map_err(|error| connection.explain(&error))?;
+    refuse_beyond_end(&rows, &connection.here())?;
+    let failures = match args.dry_run {
+        true => Vec::new(),
+        false => Box::pin(delete(&connection, &rows)).await,
+    };
+    rows.retain(|row| failures.iter().all(|(failed, _)| *failed != row.partition));
+    let changed = rows.iter().filter(|row| row.is_change()).count();
+    let failure = explain(&connection, &failures, changed);
+    if failure.is_none() {
+        let partitions = counted(changed, "partition");
+        say(match (changed, args.dry_run) {
+            (0, _) => format!("topic '{topic}' has no records before that position"),
+            (_, true) => format!("dry run: records would be deleted from {partitions}"),
+            (_, false) => format!("deleted records from {partitions}"),
+        });
+    }
+    if failure.is_none() || changed > 0 {
+        let header = ["TOPIC", "PARTITION", "OLD START", "NEW START", "END"];
+        Stdout::new().rows(args.output.output, &rows, &header, StartRow::cells)?;
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+/// Refuses a topic that is only compacted, as Kafka does. Its oldest records are still the current values of their
+/// keys.
+fn refuse_compacted(info: &TopicInfo, here: &str) -> Result<(), CommandError> {
+    if info.configs.get("cleanup.policy").map(String::as_str) != Some("compact") {
+        return Ok(());
+    }
+    let topic = &info.name;
+    let what =
+        format!("records cannot be deleted from topic '{topic}', which has cleanup.policy=compact");
+    Err(CommandError::failed(what)
+        .at("its oldest records can be the current values of their keys")
+        .next(format!(
+            "delete a key instead:  floe produce {topic} --key KEY --tombstone{here}"
+        )))
+}
+
+/// The new start offset of each selected partition. A start offset never moves backward.
+async fn plan(
+    connection: &Connection,
+    args: &DeleteRecordsArgs,
+    before: LogPosition,
+) -> Result<Vec<StartRow>, Error> {
+    let topic = args.topic.as_str();
+    let mut wanted = find_offsets(connection, topic, before).await?;
+    wanted.retain(|index, _| args.partition.is_empty() || args.partition.contains(&index.0));
+    let starts = find_offsets(connection, topic, LogPosition::Start).await?;
+    // The ends are looked up last, so that no offset that was found above can be beyond them.
+    let ends = find_offsets(connection, topic, LogPosition::End).await?;
+    let rows = wanted.into_iter().map(|(index, wanted)| {
+        let start = starts.get(&index).copied().unwrap_or(Offset::ZERO);
+        let end = ends.get(&index).copied().unwrap_or(start).max(start);
+        StartRow {
+            topic: topic.to_owned(),
+            partition: index.0,
+            previous_log_start_offset: start.0,
+            log_start_offset: wanted.max(start).0,
+            high_watermark: end.0,
+        }
+    });
+    Ok(rows.collect())
+}
+
+fn refuse_beyond_end(rows: &[StartRow], here: &str) -> Result<(), CommandError> {
+    let is_beyond = |row: &&StartRow| row.log_start_offset > row.high_watermark;
+    let Some(row) = rows.iter().find(is_beyond) else {
+        return Ok(());
+    };
+    let what = format!(
+        "offset {} is beyond the end of partition {}, which is {}; nothing was deleted",
+        row.log_start_offset, row.partition, row.high_watermark
+    );
+    Err(CommandError::failed(what)
+        .at("select partitions with --partition, or delete all records with --before end")
+        .next(format!(
+            "see the offsets:  floe topic describe {}{here}",
+            row.topic
+        )))
+}
+
+/// Moves the start offsets, and returns the partitions in which that failed, in ascending order.
+async fn delete(connection: &Connection, rows: &[StartRow]) -> Vec<(u32, Error)> {
+    let admin = &connection.working_admin();
+    let changes = rows.iter().filter(|row| row.is_change());
+    let requests = changes.map(|row| async move {
+        let (partition, before) = (PartitionIndex(row.partition), Offset(row.log_start_offset));
+        let trimmed = admin.trim(row.topic.as_str(), partition, before).await;
+        trimmed.err().map(|error| (row.partition, error))
+    });
+    let outcomes = futures::stream::iter(requests).buffered(PARTITIONS_AT_ONCE);
+    outcomes.filter_map(std::future::ready).collect().await
+}
+
+/// The command's error if some partitions failed, given that records were deleted from `changed` others.
+fn explain(
+    connection: &Connection,
+    failures: &[(u32, Error)],
+    changed: usize,
+) -> Option<CommandError> {
+    let (partition, error) = failures.first()?;
+    let shown = connection.explain(error);
+    let is_unknown = failures.iter().any(|(_, error)| error.is_outcome_unknown());
+    if changed == 0 && !is_unknown {
+        return Some(shown);
+    }
+    let what = format!(
+        "records were deleted from {}, but the request failed for {}; partition {partition}: {error}",
+        counted(changed, "partition"),
+        counted(failures.len(), "partition"),
+    );
+    Some(shown.replace(ExitStatus::Partial, what))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_may_be_the_end_of_a_log_but_not_beyond_it() {
+        let row = |partition, high_watermark| StartRow {
+            topic: "t".to_owned(),
+            partition,
+            previous_log_start_offset: 0,
+            log_start_offset: 5,
+            high_watermark,
+        };
+        assert!(refuse_beyond_end(&[row(0, 9), row(1, 5)], "").is_ok());
+        let refusal = refuse_beyond_end(&[row(0, 9), row(1, 4)], "").unwrap_err();
+        let text = refusal.message().unwrap();
+        assert!(text.contains("partition 1, which is 4"), "{text}");
+    }
+}

@@ -1,0 +1,128 @@
+//! Topic settings on the command line: parses `KEY=VALUE`, and formats effective values for people.
+
+use floe_console::documents::SettingRow;
+use floe_metadata::Effect;
+use floe_model::units::{setting_value, show_bytes, show_ms};
+
+use crate::ui::failure::CommandError;
+use crate::ui::nearest::nearest;
+
+/// Refuses a key that is not a topic setting.
+pub(super) fn check_key(key: &str) -> Result<(), CommandError> {
+    if floe_metadata::setting(key).is_some() {
+        return Ok(());
+    }
+    let keys = floe_metadata::SETTINGS.iter().map(|setting| setting.key);
+    let error = CommandError::usage(format!("unknown topic setting '{key}'"));
+    let error = match nearest(key, keys) {
+        Some(meant) => error.at(format!("did you mean '{meant}'?")),
+        None => error,
+    };
+    Err(error.next("see the settings:  floe topic create --help"))
+}
+
+/// Splits each `KEY=VALUE`, and converts values with a unit to plain numbers.
+pub(super) fn pairs(texts: &[String]) -> Result<Vec<(String, String)>, CommandError> {
+    texts.iter().map(String::as_str).map(pair).collect()
+}
+
+fn pair(text: &str) -> Result<(String, String), CommandError> {
+    let refuse = |what: String| {
+        CommandError::usage(what)
+            .next("for example:  --set retention.ms=7d --set retention.bytes=10GiB")
+    };
+    let split = text.split_once('=').filter(|(key, _)| !key.is_empty());
+    let (key, value) = split.ok_or_else(|| refuse(format!("'{text}' is not KEY=VALUE")))?;
+    check_key(key)?;
+    Ok((key.to_owned(), setting_value(key, value).map_err(refuse)?))
+}
+
+/// Lists the topic settings that have an effect. Kafka's other settings are accepted but ignored.
+pub(super) fn help() -> String {
+    let mut text = "Settings and their defaults:\n".to_owned();
+    let honoured = floe_metadata::SETTINGS
+        .iter()
+        .filter(|setting| setting.effect == Effect::Honoured);
+    for setting in honoured {
+        text.push_str(&format!("  {}={}\n", setting.key, setting.default));
+    }
+    text + "For their meaning, and the settings that are accepted but ignored, see docs/kafka-compatibility.md"
+}
+
+/// Formats a setting as `KEY=VALUE`, followed by what a reader needs to understand the value.
+pub(super) fn line(setting: &SettingRow) -> String {
+    let SettingRow { name, value, .. } = setting;
+    let mut notes: Vec<_> = with_unit(name, value).into_iter().collect();
+    if setting.is_default {
+        notes.push("default".to_owned());
+    }
+    if !setting.has_effect {
+        notes.push("no effect".to_owned());
+    }
+    match notes.is_empty() {
+        true => format!("{name}={value}"),
+        false => format!("{name}={value}  ({})", notes.join(", ")),
+    }
+}
+
+/// A time or a size in a larger unit, if one divides it evenly.
+fn with_unit(name: &str, value: &str) -> Option<String> {
+    let number: i64 = value.parse().ok()?;
+    if number == i64::MAX || (number == -1 && name.starts_with("retention.")) {
+        return Some("unlimited".to_owned());
+    }
+    let number = u64::try_from(number).ok().filter(|&number| number > 0)?;
+    match name.rsplit('.').next()? {
+        "ms" if number.is_multiple_of(1000) => Some(show_ms(number)),
+        "bytes" if number.is_multiple_of(1024) => Some(show_bytes(number)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pair_names_a_setting_and_may_have_a_unit() {
+        let parsed = |text: &str| pair(text).map(|(key, value)| format!("{key}={value}"));
+        assert_eq!(parsed("retention.ms=7d").unwrap(), "retention.ms=604800000");
+        assert_eq!(parsed("cleanup.policy=").unwrap(), "cleanup.policy=");
+        for (bad, words) in [
+            ("=1", "is not KEY=VALUE"),
+            ("retention.ms", "is not KEY=VALUE"),
+            ("retention.mss=7d", "did you mean 'retention.ms'?"),
+            ("retention.ms=1GiB", "expected a time"),
+        ] {
+            let text = parsed(bad).unwrap_err().message().unwrap();
+            assert!(text.contains(words), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_value_is_shown_exactly_and_then_explained() {
+        let shown = |name: &str, value: &str, is_default, has_effect| {
+            line(&SettingRow {
+                name: name.to_owned(),
+                value: value.to_owned(),
+                default: String::new(),
+                is_default,
+                has_effect,
+                description: String::new(),
+            })
+        };
+        assert_eq!(
+            shown("retention.ms", "604800000", true, true),
+            "retention.ms=604800000  (7d, default)"
+        );
+        assert_eq!(
+            shown("retention.bytes", "-1", false, true),
+            "retention.bytes=-1  (unlimited)"
+        );
+        assert_eq!(
+            shown("segment.index.bytes", "2097152", false, false),
+            "segment.index.bytes=2097152  (2 MiB, no effect)"
+        );
+        assert_eq!(shown("segment.ms", "1500", false, true), "segment.ms=1500");
+    }
+}
