@@ -1,17 +1,17 @@
 //! `floe group`: lists, describes and deletes consumer groups, and resets their offsets.
 
 mod lag;
+mod reset;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
-use floe_client::{ErrorKind, GroupList, GroupListing, Offset, PartitionIndex, TopicPartition};
-use floe_console::documents::{GroupRow, SeekRow, phase_name};
-use floe_console::{LogPosition, find_group_offsets};
+use floe_client::{GroupList, GroupListing, Offset, PartitionIndex};
+use floe_console::LogPosition;
+use floe_console::documents::{GroupRow, phase_name};
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
-use crate::connect::connection::{Connection, topic_name};
-use crate::process::real_env;
+use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::stderr::say;
@@ -28,8 +28,8 @@ pub(crate) enum GroupCommand {
     ///
     /// An offset outside a partition's log is replaced by the nearest valid offset, with a warning. If the
     /// group does not exist, it is created, and its first member starts at these offsets.
-    #[command(visible_alias = "reset")]
-    Seek(SeekArgs),
+    #[command(visible_alias = "seek")]
+    Reset(reset::ResetArgs),
     /// Delete a group that has no active members
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
@@ -55,32 +55,12 @@ pub(crate) struct DeleteArgs {
     output: OutputArgs,
 }
 
-/// Arguments of `floe group seek`.
-#[derive(Args, Debug)]
-pub(crate) struct SeekArgs {
-    /// Name of the consumer group
-    group: String,
-    /// Topic whose offsets are reset
-    #[arg(long)]
-    topic: String,
-    /// Reset only this partition [default: all partitions]
-    #[arg(long, value_name = "N")]
-    partition: Option<u32>,
-    /// New position: start, end, an offset, or @TIME (epoch ms, RFC 3339, or a relative time such as -10m)
-    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
-    to: LogPosition,
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    output: OutputArgs,
-}
-
 /// Runs `floe group`.
 pub(crate) async fn run(command: GroupCommand) -> Result<(), CommandError> {
     match command {
         GroupCommand::List(args) => list(args).await,
         GroupCommand::Describe(args) => lag::describe(args).await,
-        GroupCommand::Seek(args) => seek(args).await,
+        GroupCommand::Reset(args) => reset::run(args).await,
         GroupCommand::Delete(args) => delete(args).await,
     }
 }
@@ -135,109 +115,6 @@ fn missing_groups(list: &GroupList) -> Option<CommandError> {
         true => error.at("they currently have no leader"),
         false => error.at(format!("they were last on node {}", nodes.join(", "))),
     })
-}
-
-async fn seek(args: SeekArgs) -> Result<(), CommandError> {
-    let topic = topic_name(&args.topic, &args.connect.server)?;
-    let connection = Connection::open(&args.connect).await?;
-    let offsets = offsets_to_seek(&connection, &args).await?;
-    let group = args.group.as_str();
-    let is_new = match connection.admin().describe_group(group).await {
-        Ok(_) => false,
-        Err(error) if error.kind() == ErrorKind::NotFound => true,
-        Err(error) => return Err(connection.explain_group(&error, group).await),
-    };
-    let to_commit: Vec<_> = offsets
-        .iter()
-        .map(|(&partition, &offset)| {
-            let topic = topic.clone();
-            (TopicPartition { topic, partition }, offset)
-        })
-        .collect();
-    let admin = connection.working_admin();
-    if let Err(error) = admin.seek_group(group, &to_commit).await {
-        let shown = connection.explain_group(&error, group).await;
-        return Err(shown.unknown_if(error.is_outcome_unknown()));
-    }
-    if is_new {
-        match connection.similar_group(group).await {
-            Some(meant) => say(format_args!(
-                "created the new group '{group}'; did you mean '{meant}'?"
-            )),
-            None => say(format_args!("created the new group '{group}'")),
-        }
-    }
-    let rows: Vec<_> = offsets
-        .iter()
-        .map(|(partition, offset)| SeekRow {
-            topic: topic.to_string(),
-            partition: partition.0,
-            offset: offset.0,
-        })
-        .collect();
-    Stdout::new().rows(
-        args.output.output,
-        &rows,
-        &["TOPIC", "PARTITION", "OFFSET"],
-        |row| {
-            vec![
-                row.topic.clone(),
-                row.partition.to_string(),
-                row.offset.to_string(),
-            ]
-        },
-    )
-}
-
-/// The new offset for each selected partition.
-async fn offsets_to_seek(
-    connection: &Connection,
-    args: &SeekArgs,
-) -> Result<BTreeMap<PartitionIndex, Offset>, CommandError> {
-    let topic = args.topic.as_str();
-    let place = args.to.at(real_env()?.clock.wall_ms());
-    let admin = connection.admin();
-    let mut offsets = match find_group_offsets(&admin, topic, place).await {
-        Ok(offsets) => offsets,
-        Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
-    };
-    if let Some(partition) = args.partition {
-        let partition_count = offsets.len();
-        offsets.retain(|index, _| index.0 == partition);
-        if offsets.is_empty() {
-            return Err(connection.no_such_partition(topic, partition_count));
-        }
-    }
-    if let LogPosition::Offset(_) = place {
-        let kept = keep_in_log(connection, topic, &mut offsets).await;
-        kept.map_err(|error| connection.explain(&error))?;
-    }
-    Ok(offsets)
-}
-
-/// Clamps each offset to the range of its partition's log, and warns the user if an offset changes. A consumer would
-/// treat an out-of-range committed offset as if nothing were committed.
-async fn keep_in_log(
-    connection: &Connection,
-    topic: &str,
-    offsets: &mut BTreeMap<PartitionIndex, Offset>,
-) -> Result<(), floe_client::Error> {
-    let starts = find_offsets(connection, topic, LogPosition::Start).await?;
-    let ends = find_group_offsets(&connection.admin(), topic, LogPosition::End).await?;
-    for (index, offset) in offsets {
-        let start = starts.get(index).copied().unwrap_or(Offset::ZERO);
-        let end = ends.get(index).copied().unwrap_or(start).max(start);
-        let nearest = (*offset).clamp(start, end);
-        if nearest != *offset {
-            say(format_args!(
-                "warning: partition {} has offsets {} to {}; the group's offset is set to {} \
-                 instead of {}",
-                index.0, start.0, end.0, nearest.0, offset.0
-            ));
-            *offset = nearest;
-        }
-    }
-    Ok(())
 }
 
 /// Resolves the log position `place` to an offset in every partition. A timestamp after a partition's last record

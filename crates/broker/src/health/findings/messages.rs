@@ -168,7 +168,7 @@ fn offsets_beyond_end(groups: &Names) -> Message {
     );
     Message::new(
         format!("consumer {group} {groups} {has} committed an offset beyond the end of the log and may skip new records"),
-        "stop the consumers and reset the offset with floe group seek; see which partitions are affected",
+        "stop the consumers and reset the offset with floe group reset; see which partitions are affected",
     )
     .command("floe group describe GROUP")
 }

@@ -186,7 +186,7 @@ fn print(document: &GroupDocument, out: &mut Stdout) -> Result<(), CommandError>
         let group = quoted(&document.group);
         out.line(&format!(
             "warning: the committed offset of {topic}-{partition} is beyond the end of the log, so the group may \
-             skip new records; reset it:  floe group seek {group} --topic {topic} --partition {partition} --to end"
+             skip new records; reset it:  floe group reset {group} --topic {topic} --partition {partition} --to end"
         ))?;
     }
     Ok(())

@@ -1,0 +1,198 @@
+//! `floe group reset`: replaces the committed offsets of a consumer group in one topic.
+//!
+//! Invariant: the old offsets are printed next to the new ones, so that a wrong reset can be undone.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use floe_client::{
+    ErrorKind, GroupDescription, GroupPhase, Offset, PartitionIndex, PartitionKey, TopicInfo,
+    TopicPartition,
+};
+use floe_console::documents::SeekRow;
+use floe_console::{LogPosition, find_group_offsets};
+use serde::Serialize;
+
+use super::find_offsets;
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::connect::connection::{Connection, topic_name};
+use crate::process::real_env;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+type Offsets = BTreeMap<PartitionIndex, Offset>;
+
+/// Arguments of `floe group reset`.
+#[derive(Args, Debug)]
+pub(crate) struct ResetArgs {
+    /// Name of the consumer group
+    group: String,
+    /// Topic whose offsets are reset
+    #[arg(long)]
+    topic: String,
+    /// Reset only this partition [default: all partitions]
+    #[arg(short = 'p', long, value_name = "N")]
+    partition: Option<u32>,
+    /// New position: start (or earliest), end (or latest), an offset, or @TIME (a date, RFC 3339, epoch ms, or a
+    /// relative time such as -10m; UTC unless it has a zone)
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    to: LogPosition,
+    /// Show the old and new offsets without changing them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// The change of one partition.
+#[derive(Serialize)]
+struct ResetRow {
+    #[serde(flatten)]
+    new: SeekRow,
+    /// `None` if the group had no committed offset.
+    previous_offset: Option<i64>,
+}
+
+impl ResetRow {
+    fn cells(&self) -> Vec<String> {
+        let previous = self.previous_offset;
+        vec![
+            self.new.topic.clone(),
+            self.new.partition.to_string(),
+            previous.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
+            self.new.offset.to_string(),
+        ]
+    }
+}
+
+/// Runs `floe group reset`.
+pub(super) async fn run(args: ResetArgs) -> Result<(), CommandError> {
+    let (group, topic) = (args.group.as_str(), args.topic.as_str());
+    topic_name(topic, &args.connect.server)?;
+    let connection = Connection::open(&args.connect).await?;
+    let offsets = Box::pin(new_offsets(&connection, &args)).await?;
+    let info = match connection.admin().describe_topic(topic).await {
+        Ok(info) => info,
+        Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
+    };
+    let before = match connection.admin().describe_group(group).await {
+        Ok(description) => Some(description),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Err(error) => return Err(connection.explain_group(&error, group).await),
+    };
+    if !args.dry_run {
+        Box::pin(commit(&connection, group, &info, &offsets)).await?;
+    }
+    match &before {
+        None => {
+            let verb = if args.dry_run {
+                "would create"
+            } else {
+                "created"
+            };
+            let meant = connection.similar_group(group).await;
+            let hint = meant.map(|meant| format!("; did you mean '{meant}'?"));
+            let hint = hint.unwrap_or_default();
+            say(format_args!("{verb} the new group '{group}'{hint}"));
+        }
+        Some(before) if args.dry_run && before.phase != GroupPhase::Empty => say(format_args!(
+            "warning: group '{group}' has active members; the reset fails unless they are stopped first"
+        )),
+        Some(_) => {}
+    }
+    if args.dry_run {
+        say("dry run: no offset was changed");
+    }
+    let rows = rows(&info, &offsets, before.as_ref());
+    let header = ["TOPIC", "PARTITION", "OLD OFFSET", "NEW OFFSET"];
+    Stdout::new().rows(args.output.output, &rows, &header, ResetRow::cells)
+}
+
+async fn commit(
+    connection: &Connection,
+    group: &str,
+    topic: &TopicInfo,
+    offsets: &Offsets,
+) -> Result<(), CommandError> {
+    let named = offsets.iter().map(|(&partition, &offset)| {
+        let topic = topic.name.clone();
+        (TopicPartition { topic, partition }, offset)
+    });
+    let named: Vec<_> = named.collect();
+    if let Err(error) = connection.working_admin().seek_group(group, &named).await {
+        let shown = connection.explain_group(&error, group).await;
+        return Err(shown.unknown_if(error.is_outcome_unknown()));
+    }
+    Ok(())
+}
+
+fn rows(topic: &TopicInfo, offsets: &Offsets, before: Option<&GroupDescription>) -> Vec<ResetRow> {
+    let committed = before.into_iter().flat_map(|group| &group.offsets);
+    let committed: BTreeMap<_, _> = committed.map(|one| (one.key, one.offset.0)).collect();
+    let rows = offsets.iter().map(|(&partition, offset)| {
+        let key = PartitionKey {
+            topic_id: topic.topic_id,
+            partition,
+        };
+        ResetRow {
+            new: SeekRow {
+                topic: topic.name.to_string(),
+                partition: partition.0,
+                offset: offset.0,
+            },
+            previous_offset: committed.get(&key).copied(),
+        }
+    });
+    rows.collect()
+}
+
+/// The new offset for each selected partition.
+async fn new_offsets(connection: &Connection, args: &ResetArgs) -> Result<Offsets, CommandError> {
+    let topic = args.topic.as_str();
+    let place = args.to.at(real_env()?.clock.wall_ms());
+    let admin = connection.admin();
+    let mut offsets = match find_group_offsets(&admin, topic, place).await {
+        Ok(offsets) => offsets,
+        Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
+    };
+    if let Some(partition) = args.partition {
+        let partition_count = offsets.len();
+        offsets.retain(|index, _| index.0 == partition);
+        if offsets.is_empty() {
+            return Err(connection.no_such_partition(topic, partition_count));
+        }
+    }
+    if let LogPosition::Offset(_) = place {
+        let kept = keep_in_log(connection, topic, &mut offsets).await;
+        kept.map_err(|error| connection.explain(&error))?;
+    }
+    Ok(offsets)
+}
+
+/// Clamps each offset to the range of its partition's log, and warns the user if an offset changes. A consumer would
+/// treat an out-of-range committed offset as if nothing were committed.
+async fn keep_in_log(
+    connection: &Connection,
+    topic: &str,
+    offsets: &mut Offsets,
+) -> Result<(), floe_client::Error> {
+    let starts = find_offsets(connection, topic, LogPosition::Start).await?;
+    let ends = find_group_offsets(&connection.admin(), topic, LogPosition::End).await?;
+    for (index, offset) in offsets {
+        let start = starts.get(index).copied().unwrap_or(Offset::ZERO);
+        let end = ends.get(index).copied().unwrap_or(start).max(start);
+        let nearest = (*offset).clamp(start, end);
+        if nearest != *offset {
+            say(format_args!(
+                "warning: partition {} has offsets {} to {}; the group's new offset is {} \
+                 instead of {}",
+                index.0, start.0, end.0, nearest.0, offset.0
+            ));
+            *offset = nearest;
+        }
+    }
+    Ok(())
+}
