@@ -55,7 +55,7 @@ pub(crate) enum Command {
     Dev(dev::DevArgs),
     /// Run the delivery demo, with a live map, on a local cluster
     Demo(demo::DemoArgs),
-    /// Create, list, describe, alter and delete topics
+    /// Create, list, describe, alter and delete topics, and delete old records
     #[command(subcommand)]
     Topic(topic::TopicCommand),
     /// Write records from stdin to a topic, one per line
@@ -63,7 +63,7 @@ pub(crate) enum Command {
     /// Records are retried until --delivery-timeout expires. --timeout applies only to connecting and to
     /// queries.
     Produce(produce::ProduceArgs),
-    /// Read records from a topic
+    /// Read records from one or more topics
     Consume(consume::ConsumeArgs),
     /// Print the newest record of keys, or of all keys with a prefix
     ///

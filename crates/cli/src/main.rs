@@ -9,6 +9,7 @@
 mod arguments;
 mod commands;
 mod connect;
+mod help;
 mod process;
 mod reference;
 mod server;
@@ -17,7 +18,7 @@ mod whole_file;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::{CommandFactory as _, FromArgMatches as _};
 
 use crate::arguments::OutputForm;
 use crate::commands::operations::{cluster, doctor, log, node};
@@ -36,7 +37,8 @@ use crate::ui::stderr::say;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let matches = help::command_tree().get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let outcome = run(cli);
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -60,7 +62,7 @@ fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Completions(args) => return completions::run(&args, Cli::command()),
         Command::Cert(command) => return cert::run(&command),
         Command::Config(command) => return config::run(command),
-        Command::Reference(command) => return reference::run(&command, Cli::command()),
+        Command::Reference(command) => return reference::run(&command, help::command_tree()),
         Command::Version(args) => return version::print(args.output.output),
         _ => {}
     }

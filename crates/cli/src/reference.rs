@@ -39,6 +39,24 @@ with code 0. Any other command continues, and its exit code reports the result. 
 | 3 | not found |
 | 4 | unavailable or timed out |
 | 5 | partial success, or unknown outcome |
+
+If you know Kafka's tools, these are the equivalent commands. `--bootstrap-server` is another name for
+`--server`, and takes a node's client port (9192 by default), not its Kafka port.
+
+| Kafka | Floe |
+|---|---|
+| `kafka-topics.sh --create` | `floe topic create orders -p 6 -r 3 --config retention.ms=7d` |
+| `kafka-topics.sh --describe`, `kafka-configs.sh --describe --all` | `floe topic describe orders` |
+| `kafka-configs.sh --alter` | `floe topic alter orders --config retention.bytes=10GiB` |
+| `kafka-log-dirs.sh` | `floe topic list --sort size` |
+| `kafka-delete-records.sh` | `floe topic delete-records orders --before @-7d` |
+| `kafka-console-producer.sh` | `floe produce orders --acks all` |
+| `kafka-console-consumer.sh` | `floe consume orders payments --from-beginning` |
+| `kafka-consumer-groups.sh --describe` | `floe group describe billing` |
+| `kafka-consumer-groups.sh --reset-offsets` | `floe group reset billing --topic orders --to earliest` |
+
+Two defaults differ from Kafka's. `floe consume` starts at the oldest record unless you pass
+`--offset latest`, and `floe group reset` changes the offsets unless you pass `--dry-run`.
 ";
 
 /// Prints a generated page. `tree` is the program's command tree.
@@ -83,10 +101,8 @@ fn add_command(page: &mut String, command: &mut Command, path: &str) {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
-    use crate::commands::Cli;
+    use crate::help::command_tree;
 
     fn compare(name: &str, page: &str) {
         let path = format!("{}/../../docs/{name}", env!("CARGO_MANIFEST_DIR"));
@@ -100,12 +116,12 @@ mod tests {
 
     #[test]
     fn the_pages_in_docs_are_what_the_code_says() {
-        compare("cli.md", &cli_page(Cli::command()));
+        compare("cli.md", &cli_page(command_tree()));
         compare("configuration.md", &config::page::page());
     }
 
     #[test]
     fn the_command_tree_is_consistent() {
-        Cli::command().debug_assert();
+        command_tree().debug_assert();
     }
 }

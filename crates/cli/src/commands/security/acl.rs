@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args, Subcommand};
 use floe_client::{Acl, AclEdit, AclHost, NamePattern, Operation, Permission, ResourceKind};
-use serde::Serialize;
+use floe_console::documents::AclRow;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::commands::security::user::user_name;
@@ -21,10 +21,6 @@ pub(crate) enum AclCommand {
     ///
     /// An operation is permitted if an ACL allows it and no ACL denies it. Superusers bypass ACLs. ACLs are
     /// enforced only after `floe access close`.
-    #[command(
-        after_help = "Examples:\n  floe acl add --allow billing --producer --topic invoices\n  \
-                            floe acl add --allow reports --consumer --topic-prefix orders. --group reports"
-    )]
     Add(RuleArgs),
     /// Remove ACLs; pass the same options that added them
     #[command(visible_alias = "rm")]
@@ -41,10 +37,10 @@ pub(crate) enum AclCommand {
 #[command(group = ArgGroup::new("resources").required(true).multiple(true)
     .args(["topic", "topic_prefix", "group", "group_prefix", "cluster", "transactional_id", "transactional_id_prefix"]))]
 pub(crate) struct RuleArgs {
-    /// Allow the operations for this user; '*' matches all users; can be repeated
+    /// Allow the operations for this user, or for Group:NAME from a token's groups; '*' matches all users; can be repeated
     #[arg(long, value_name = "USER")]
     allow: Vec<String>,
-    /// Deny the operations to this user, overriding any allow; '*' matches all users; can be repeated
+    /// Deny the operations to this user or Group:NAME, overriding any allow; '*' matches all users; can be repeated
     #[arg(long, value_name = "USER")]
     deny: Vec<String>,
     /// Comma-separated operations: all, read, write, create, delete, alter, describe, cluster-action,
@@ -103,18 +99,6 @@ pub(crate) struct ListArgs {
     output: OutputArgs,
 }
 
-#[derive(Serialize)]
-struct RuleRow {
-    user: String,
-    permission: &'static str,
-    operation: &'static str,
-    resource: &'static str,
-    /// `literal` or `prefixed`, as in Kafka.
-    pattern: &'static str,
-    name: String,
-    from: String,
-}
-
 /// Runs `floe acl`.
 pub(crate) async fn run(command: AclCommand) -> Result<(), CommandError> {
     match command {
@@ -139,14 +123,14 @@ async fn edit(args: RuleArgs, edit: fn(Acl) -> AclEdit) -> Result<(), CommandErr
     if is_removal {
         let known = all_rules(&connection).await?;
         if let Some(unknown) = rules.iter().find(|rule| !known.contains(rule)) {
-            let RuleRow {
+            let AclRow {
                 user,
                 permission,
                 operation,
                 resource,
                 name,
                 ..
-            } = RuleRow::new(unknown);
+            } = AclRow::new(unknown);
             let what = format!(
                 "no such ACL: {permission} {user} {operation} on {resource} {name} from host {}",
                 unknown.host
@@ -370,7 +354,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
                 || args.topic.is_some() && is_about(rule, ResourceKind::Topic, &args.topic)
                 || args.group.is_some() && is_about(rule, ResourceKind::Group, &args.group))
     });
-    let rows: Vec<_> = rules.iter().map(RuleRow::new).collect();
+    let rows: Vec<_> = rules.iter().map(AclRow::new).collect();
     if rows.is_empty() {
         say(format_args!(
             "no ACLs found; to add one:  floe acl add --help"
@@ -398,35 +382,6 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
             row.from.clone(),
         ]
     })
-}
-
-impl RuleRow {
-    fn new(rule: &Acl) -> Self {
-        let (pattern, name) = match &rule.name {
-            NamePattern::Any => ("literal", "*"),
-            NamePattern::Exactly(name) => ("literal", name.as_str()),
-            NamePattern::Prefix(prefix) => ("prefixed", prefix.as_str()),
-        };
-        let user = rule.user.as_ref();
-
-        Self {
-            user: user.map_or_else(|| "*".to_owned(), ToString::to_string),
-            permission: match rule.permission {
-                Permission::Allow => "allow",
-                Permission::Deny => "deny",
-            },
-            operation: rule.operation.map_or("All", Operation::name),
-            resource: match rule.kind {
-                ResourceKind::Topic => "topic",
-                ResourceKind::Group => "group",
-                ResourceKind::Cluster => "cluster",
-                ResourceKind::TransactionalId => "transactional-id",
-            },
-            pattern,
-            name: name.to_owned(),
-            from: rule.host.to_string(),
-        }
-    }
 }
 
 #[cfg(test)]
