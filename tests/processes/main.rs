@@ -28,6 +28,7 @@ mod command_line;
 mod demo;
 mod everyday;
 mod groups;
+mod habits;
 mod ledger;
 mod lost_journal;
 mod minority;
