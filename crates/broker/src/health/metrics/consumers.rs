@@ -1,7 +1,8 @@
-//! Metrics of the consumer groups that this node coordinates: member count and lag.
+//! Metrics of the consumer groups that this node coordinates: member count, committed offsets and lag.
 //!
 //! Lag is the difference between a committed offset and the high watermark of the local replica. A partition
-//! without a replica on the coordinator therefore has no lag series.
+//! without a replica on the coordinator therefore has no lag series, and a monitoring system derives its lag from
+//! the committed offset and the high watermark that another node reports.
 
 use floe_group::offsets::CommittedOffset;
 use floe_metadata::State;
@@ -16,8 +17,8 @@ use crate::core::{Coordinator, Core};
 
 /// The maximum number of consumer groups that get their own metric series.
 const GROUPS_MAX: usize = 2_000;
-/// The maximum number of lag series.
-const LAGS_MAX: usize = 10_000;
+/// The maximum number of committed offsets that get their own metric series.
+const POSITIONS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct GroupLabel {
@@ -31,11 +32,20 @@ struct LagLabels {
     partition: u32,
 }
 
+/// The position of a group in one partition.
+struct Position {
+    labels: LagLabels,
+    committed_offset: i64,
+    /// `None` if this node has no replica of the partition.
+    lag_records: Option<i64>,
+}
+
 /// Returns the number of omitted series.
 pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
     let members = Family::<GroupLabel, Gauge>::default();
     let lag = Family::<LagLabels, Gauge>::default();
-    let (mut groups_left, mut lags_left, mut omitted) = (GROUPS_MAX, LAGS_MAX, 0);
+    let offsets = Family::<LagLabels, Gauge>::default();
+    let (mut groups_left, mut positions_left, mut omitted) = (GROUPS_MAX, POSITIONS_MAX, 0);
     for coordinator in core.coordinators.all() {
         if coordinator.replica.serving_epoch().is_err() {
             continue;
@@ -49,11 +59,15 @@ pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
             };
             let count = state.group(group).map_or(0, |record| record.members.len());
             members.get_or_create(&label).set(value(count));
-            let lags = lags(core, state, &coordinator, group);
-            omitted += lags.len().saturating_sub(lags_left);
-            for (labels, records) in lags.into_iter().take(lags_left) {
-                lags_left -= 1;
-                lag.get_or_create(&labels).set(records);
+            let positions = positions(core, state, &coordinator, group);
+            omitted += positions.len().saturating_sub(positions_left);
+            for position in positions.into_iter().take(positions_left) {
+                positions_left -= 1;
+                let labels = &position.labels;
+                offsets.get_or_create(labels).set(position.committed_offset);
+                if let Some(records) = position.lag_records {
+                    lag.get_or_create(labels).set(records);
+                }
             }
         }
     }
@@ -61,6 +75,11 @@ pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
         "group_members",
         "Members of a consumer group that this node coordinates",
         members,
+    );
+    to.register(
+        "group_committed_offset",
+        "Committed offset of a consumer group that this node coordinates",
+        offsets,
     );
     to.register_with_unit(
         "group_lag",
@@ -71,24 +90,29 @@ pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
     omitted
 }
 
-/// The lag of a group in each partition that has a replica on this node.
-fn lags(
+/// The position of a group in each partition for which it has committed an offset.
+fn positions(
     core: &Core,
     state: &State,
     coordinator: &Coordinator,
     group: &GroupName,
-) -> Vec<(LagLabels, i64)> {
+) -> Vec<Position> {
     let committed = coordinator.state.lock();
-    let lag = |(id, stored): (&TopicIdPartition, &CommittedOffset)| {
-        let (topic, partition) = state.topic(&id.topic_id).zip(core.partitions.get(id))?;
+    let position = |(id, stored): (&TopicIdPartition, &CommittedOffset)| {
         let labels = LagLabels {
             group: group.to_string(),
-            topic: topic.name.to_string(),
+            topic: state.topic(&id.topic_id)?.name.to_string(),
             partition: id.partition.0,
         };
-        let next = stored.offset.max(partition.log_start_offset());
-        let records = partition.log().high_watermark().0 - next.0;
-        Some((labels, records.max(0)))
+        let lag_records = core.partitions.get(id).map(|partition| {
+            let next = stored.offset.max(partition.log_start_offset());
+            (partition.log().high_watermark().0 - next.0).max(0)
+        });
+        Some(Position {
+            labels,
+            committed_offset: stored.offset.0,
+            lag_records,
+        })
     };
-    committed.committed_by(group).filter_map(lag).collect()
+    committed.committed_by(group).filter_map(position).collect()
 }
