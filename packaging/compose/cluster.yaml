@@ -1,0 +1,96 @@
+# Three Floe nodes for development. They accept any client, so their ports are published only on the loopback interface.
+#
+#                     Kafka                 floe command          web console
+# from the host       127.0.0.1:9092-9094   127.0.0.1:9192-9194   http://127.0.0.1:9392
+# from a container    floe-N:9092           floe-N:9192           http://floe-N:9392
+name: floe-cluster
+
+x-node: &node
+  # scripts/package builds the image. It is never pulled, because a registry may have another image of this name.
+  image: ${FLOE_IMAGE:-floe}
+  pull_policy: never
+  command: [serve]
+  read_only: true
+  restart: unless-stopped
+  stop_grace_period: 30s
+  healthcheck:
+    test: [CMD, floe, topic, list, --local, /var/lib/floe, --timeout, 3s]
+    interval: 5s
+    timeout: 5s
+    retries: 3
+    start_period: 2m
+
+x-settings: &settings
+  FLOE_CLUSTER__SEEDS: 1@floe-1:9292,2@floe-2:9292,3@floe-3:9292
+  FLOE_STORAGE__DATA_DIR: /var/lib/floe
+  # A quarter of the default size, because all nodes share one disk.
+  FLOE_STORAGE__JOURNAL_SIZE: 256 MiB
+  FLOE_LISTENERS__KAFKA: 0.0.0.0:9092
+  FLOE_LISTENERS__CLIENT: 0.0.0.0:9192
+  FLOE_LISTENERS__PEER: 0.0.0.0:9292
+  FLOE_LISTENERS__HTTP: 0.0.0.0:9392
+  FLOE_LISTENERS__HOST__KAFKA: 0.0.0.0:19092
+  FLOE_LISTENERS__HOST__CLIENT: 0.0.0.0:19192
+  FLOE_HTTP__HOSTS: floe-1,floe-2,floe-3
+  FLOE_HTTP__RECORDS: "true"
+  FLOE_HTTP__CHANGES: "true"
+
+services:
+  floe-1:
+    <<: *node
+    environment:
+      <<: *settings
+      FLOE_NODE__ID: "1"
+      FLOE_LISTENERS__KAFKA_ADVERTISED: floe-1:9092
+      FLOE_LISTENERS__CLIENT_ADVERTISED: floe-1:9192
+      FLOE_LISTENERS__PEER_ADVERTISED: floe-1:9292
+      FLOE_LISTENERS__HTTP_ADVERTISED: 127.0.0.1:9392
+      FLOE_LISTENERS__HOST__KAFKA_ADVERTISED: 127.0.0.1:9092
+      FLOE_LISTENERS__HOST__CLIENT_ADVERTISED: 127.0.0.1:9192
+    ports:
+      - 127.0.0.1:9092:19092
+      - 127.0.0.1:9192:19192
+      - 127.0.0.1:9392:9392
+    volumes:
+      - data-1:/var/lib/floe
+
+  floe-2:
+    <<: *node
+    environment:
+      <<: *settings
+      FLOE_NODE__ID: "2"
+      FLOE_LISTENERS__KAFKA_ADVERTISED: floe-2:9092
+      FLOE_LISTENERS__CLIENT_ADVERTISED: floe-2:9192
+      FLOE_LISTENERS__PEER_ADVERTISED: floe-2:9292
+      FLOE_LISTENERS__HTTP_ADVERTISED: 127.0.0.1:9393
+      FLOE_LISTENERS__HOST__KAFKA_ADVERTISED: 127.0.0.1:9093
+      FLOE_LISTENERS__HOST__CLIENT_ADVERTISED: 127.0.0.1:9193
+    ports:
+      - 127.0.0.1:9093:19092
+      - 127.0.0.1:9193:19192
+      - 127.0.0.1:9393:9392
+    volumes:
+      - data-2:/var/lib/floe
+
+  floe-3:
+    <<: *node
+    environment:
+      <<: *settings
+      FLOE_NODE__ID: "3"
+      FLOE_LISTENERS__KAFKA_ADVERTISED: floe-3:9092
+      FLOE_LISTENERS__CLIENT_ADVERTISED: floe-3:9192
+      FLOE_LISTENERS__PEER_ADVERTISED: floe-3:9292
+      FLOE_LISTENERS__HTTP_ADVERTISED: 127.0.0.1:9394
+      FLOE_LISTENERS__HOST__KAFKA_ADVERTISED: 127.0.0.1:9094
+      FLOE_LISTENERS__HOST__CLIENT_ADVERTISED: 127.0.0.1:9194
+    ports:
+      - 127.0.0.1:9094:19092
+      - 127.0.0.1:9194:19192
+      - 127.0.0.1:9394:9392
+    volumes:
+      - data-3:/var/lib/floe
+
+volumes:
+  data-1:
+  data-2:
+  data-3:

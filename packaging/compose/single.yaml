@@ -1,0 +1,46 @@
+# One Floe node for development. It accepts any client, so its ports are published only on the loopback interface.
+#
+#                     Kafka            floe command     web console
+# from the host       127.0.0.1:9092   127.0.0.1:9192   http://127.0.0.1:9392
+# from a container    floe:9092        floe:9192        http://floe:9392
+name: floe
+
+services:
+  floe:
+    # scripts/package builds the image. It is never pulled, because a registry may have another image of this name.
+    image: ${FLOE_IMAGE:-floe}
+    pull_policy: never
+    command: [serve]
+    environment:
+      FLOE_STORAGE__DATA_DIR: /var/lib/floe
+      FLOE_LISTENERS__KAFKA: 0.0.0.0:9092
+      FLOE_LISTENERS__KAFKA_ADVERTISED: floe:9092
+      FLOE_LISTENERS__CLIENT: 0.0.0.0:9192
+      FLOE_LISTENERS__CLIENT_ADVERTISED: floe:9192
+      FLOE_LISTENERS__HOST__KAFKA: 0.0.0.0:19092
+      FLOE_LISTENERS__HOST__KAFKA_ADVERTISED: 127.0.0.1:9092
+      FLOE_LISTENERS__HOST__CLIENT: 0.0.0.0:19192
+      FLOE_LISTENERS__HOST__CLIENT_ADVERTISED: 127.0.0.1:9192
+      FLOE_LISTENERS__HTTP: 0.0.0.0:9392
+      FLOE_LISTENERS__HTTP_ADVERTISED: 127.0.0.1:9392
+      FLOE_HTTP__HOSTS: floe
+      FLOE_HTTP__RECORDS: "true"
+      FLOE_HTTP__CHANGES: "true"
+    ports:
+      - 127.0.0.1:9092:19092
+      - 127.0.0.1:9192:19192
+      - 127.0.0.1:9392:9392
+    volumes:
+      - data:/var/lib/floe
+    read_only: true
+    restart: unless-stopped
+    stop_grace_period: 30s
+    healthcheck:
+      test: [CMD, floe, topic, list, --local, /var/lib/floe, --timeout, 3s]
+      interval: 5s
+      timeout: 5s
+      retries: 3
+      start_period: 2m
+
+volumes:
+  data:

@@ -1,0 +1,43 @@
+{{/* Refuses combinations of values that are valid individually but cannot work together. */}}
+
+{{- define "floe.checks" -}}
+{{- $replicas := int .Values.replicas -}}
+{{- if not (and .Values.image.repository .Values.image.tag) -}}
+{{- fail "image.repository and image.tag are required: build the image with scripts/package, and push it to your registry" -}}
+{{- end -}}
+{{- if and (gt $replicas 0) (lt $replicas (int .Values.seedNodes)) -}}
+{{- fail (printf "replicas is %d, but a cluster needs all of its %d seed nodes; for a new single-node cluster, set seedNodes=1" $replicas (int .Values.seedNodes)) -}}
+{{- end -}}
+{{- if and .Values.access.closed (not .Values.tls.secretName) -}}
+{{- fail "access.closed requires tls.secretName, because nodes authenticate each other by certificate" -}}
+{{- end -}}
+{{- if and .Values.podMonitor.enabled .Values.access.closed (not .Values.podMonitor.basicAuthSecretName) -}}
+{{- fail "podMonitor.basicAuthSecretName is required with access.closed, because /metrics then requires authentication" -}}
+{{- end -}}
+{{- if and .Values.podMonitor.basicAuthSecretName (not .Values.tls.secretName) -}}
+{{- fail "podMonitor.basicAuthSecretName requires tls.secretName, because a node accepts passwords only over HTTPS" -}}
+{{- end -}}
+{{- if .Values.external.enabled -}}
+{{- include "floe.externalChecks" . -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "floe.externalChecks" -}}
+{{- $external := .Values.external -}}
+{{- if not (or .Values.access.closed $external.authentication) -}}
+{{- fail "external.enabled would expose a cluster that accepts any client: set access.closed, or list the accepted methods in external.authentication" -}}
+{{- end -}}
+{{- if eq $external.type "LoadBalancer" -}}
+{{- if not (contains "{ordinal}" $external.host) -}}
+{{- fail "external.host must contain {ordinal} with the type LoadBalancer, because each node needs its own address" -}}
+{{- end -}}
+{{- else -}}
+{{- if and .Values.tls.secretName (not $external.host) -}}
+{{- fail "external.host is required with tls.secretName, because the certificate must cover the advertised host" -}}
+{{- end -}}
+{{- $distance := sub (max $external.kafkaNodePort $external.clientNodePort) (min $external.kafkaNodePort $external.clientNodePort) -}}
+{{- if lt $distance (int64 .Values.replicas) -}}
+{{- fail "external.kafkaNodePort and external.clientNodePort must differ by at least the number of replicas, because each pod adds its ordinal" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,91 @@
+{{/*
+The node's settings, as environment variables, which `floe serve`, `floe prestop` and `floe config show` all read.
+
+Invariants:
+- All pods have the same settings. A node expands {host} and {ordinal} from its host name.
+- No setting depends on `replicas`, so scaling restarts no pod.
+*/}}
+
+{{/* The settings that the chart's objects depend on. */}}
+{{- define "floe.managedSettings" -}}
+{{- $name := include "floe.name" . -}}
+{{- $domain := include "floe.domain" . -}}
+{{- $seeds := list -}}
+{{- range $ordinal := until (int .Values.seedNodes) -}}
+{{- $seeds = append $seeds (printf "%d@%s-%d.%s:9292" (add1 $ordinal) $name $ordinal $domain) -}}
+{{- end -}}
+node.from_host_name: true
+cluster.seeds: {{ join "," $seeds | quote }}
+storage.data_dir: /var/lib/floe
+access.closed: {{ .Values.access.closed }}
+{{- range $listener, $port := dict "kafka" 9092 "client" 9192 "peer" 9292 "http" 9392 }}
+listeners.{{ $listener }}: "0.0.0.0:{{ $port }}"
+listeners.{{ $listener }}_advertised: "{host}.{{ $domain }}:{{ $port }}"
+{{- end }}
+{{- if .Values.tls.secretName }}
+tls.cert: /etc/floe/tls/tls.crt
+tls.key: /etc/floe/tls/tls.key
+tls.ca: /etc/floe/tls/ca.crt
+{{- end }}
+{{- if .Values.access.firstUserSecretName }}
+access.first_user_file: /etc/floe/first-user/user
+{{- end }}
+{{- with .Values.external }}
+{{- if .enabled }}
+listeners.external.kafka: "0.0.0.0:9094"
+listeners.external.client: "0.0.0.0:9194"
+listeners.external.authentication: {{ join "," .authentication | default "any" | quote }}
+{{- if eq .type "LoadBalancer" }}
+listeners.external.kafka_advertised: "{{ .host }}:9094"
+listeners.external.client_advertised: "{{ .host }}:9194"
+{{- else }}
+listeners.external.kafka_advertised: {{ printf "%s:{%d+ordinal}" (.host | default "$(HOST_IP)") (int .kafkaNodePort) | quote }}
+listeners.external.client_advertised: {{ printf "%s:{%d+ordinal}" (.host | default "$(HOST_IP)") (int .clientNodePort) | quote }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The settings that `settings` may override. */}}
+{{- define "floe.defaultSettings" -}}
+{{- $name := include "floe.name" . -}}
+cluster.name: {{ $name | quote }}
+node.rack: "$(RACK)"
+http.hosts: "{{ $name }},{{ $name }}.{{ .Release.Namespace }},{{ $name }}.{{ .Release.Namespace }}.svc,{{ include "floe.bootstrapHost" . }}"
+{{- end -}}
+
+{{- define "floe.env" -}}
+{{- $managed := include "floe.managedSettings" . | fromYaml -}}
+{{- $settings := include "floe.defaultSettings" . | fromYaml -}}
+{{- range $key, $value := .Values.settings -}}
+{{- if or (hasKey $managed $key) (has $key (list "node.id" "node.host_name")) -}}
+{{- fail (printf "settings cannot contain %s, because the chart sets it" $key) -}}
+{{- end -}}
+{{- if or (kindIs "map" $value) (not (regexMatch "^[a-z0-9_]+(\\.[a-z0-9_]+)+$" $key)) -}}
+{{- fail (printf "settings.%s is not a whole key: write `topics.auto_create: false` on one line, and escape the dot for --set" $key) -}}
+{{- end -}}
+{{- $_ := set $settings $key $value -}}
+{{- end -}}
+{{- range $key, $value := $managed -}}
+{{- $_ := set $settings $key $value -}}
+{{- end -}}
+- name: HOST_IP
+  valueFrom:
+    fieldRef:
+      fieldPath: status.hostIP
+- name: RACK
+  valueFrom:
+    fieldRef:
+      fieldPath: metadata.labels['{{ .Values.spread.rackLabel }}']
+{{- range $key, $value := $settings }}
+- name: FLOE_{{ $key | replace "." "__" | upper }}
+  {{- if kindIs "slice" $value }}
+  value: {{ join "," $value | quote }}
+  {{- else if kindIs "float64" $value }}
+  {{- /* Helm would print a large number with an exponent. */}}
+  value: {{ toJson $value | quote }}
+  {{- else }}
+  value: {{ toString $value | quote }}
+  {{- end }}
+{{- end }}
+{{- end -}}

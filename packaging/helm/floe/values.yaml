@@ -1,0 +1,95 @@
+# docs/deploy/kubernetes.md explains these values, and values.schema.json checks them.
+
+image:
+  # Required. Build the image with scripts/package, and push it to your registry.
+  repository: ""
+  tag: ""
+  pullPolicy: IfNotPresent
+  # The names of Secrets.
+  pullSecrets: []
+
+# The number of nodes. Remove nodes with `floe node remove` before you lower it.
+replicas: 3
+# The number of nodes that form the new cluster, starting at the first pod. Do not change it after the installation.
+seedNodes: 3
+# The DNS domain of the Kubernetes cluster.
+clusterDomain: cluster.local
+
+# A node derives its memory bound from the memory limit.
+resources:
+  requests:
+    cpu: "1"
+    memory: 2Gi
+  limits:
+    memory: 2Gi
+
+storage:
+  size: 20Gi
+  # Empty selects the default StorageClass.
+  className: ""
+
+tls:
+  # A Secret with the keys tls.crt, tls.key and ca.crt. All nodes share the certificate.
+  secretName: ""
+
+access:
+  # Whether a new cluster requires authentication and enforces ACLs. It requires tls.secretName.
+  closed: false
+  # A Secret whose key `user` contains NAME:PASSWORD of the first superuser.
+  firstUserSecretName: ""
+
+# A listener and a Service per node for clients outside Kubernetes.
+external:
+  enabled: false
+  # NodePort or LoadBalancer.
+  type: NodePort
+  # The advertised host name, in which {ordinal} stands for the pod's ordinal. LoadBalancer requires that placeholder.
+  # If it is empty, NodePort advertises the IPv4 address of the pod's Kubernetes node.
+  host: ""
+  # The node ports of the first pod. Each pod adds its ordinal.
+  kafkaNodePort: 30092
+  clientNodePort: 30192
+  # The accepted methods: anonymous, certificate, scram, plain or oauthbearer. It is required unless access.closed is set.
+  authentication: []
+  # The annotations of each Service, in which {ordinal} stands for the pod's ordinal.
+  annotations: {}
+  loadBalancerSourceRanges: []
+
+spread:
+  # `required` never puts two pods on one Kubernetes node, and `preferred` does so if it has to.
+  hosts: required
+  # `required` leaves a pod pending instead of filling the zones unevenly.
+  zones: preferred
+  # The pod label from which node.rack is set.
+  rackLabel: topology.kubernetes.io/zone
+
+# How long a terminating pod waits for its turn to stop. After that time, it stops anyway.
+stopTimeoutSeconds: 240
+
+# A PodMonitor for the Prometheus Operator.
+podMonitor:
+  enabled: false
+  labels: {}
+  interval: 15s
+  # A Secret with the keys username and password, of a user with the Describe permission on the cluster.
+  basicAuthSecretName: ""
+
+# Further node settings by their keys in docs/configuration.md, such as `topics.auto_create: false`.
+settings: {}
+
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+# Further files for the node, such as a JWKS file or a certificate revocation list.
+extraVolumes: []
+extraVolumeMounts: []
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
