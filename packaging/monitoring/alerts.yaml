@@ -1,0 +1,114 @@
+# Prometheus rules for Floe, which docs/deploy/monitoring.md describes. Each cluster needs its own scrape job, whose name
+# contains "floe".
+groups:
+  - name: floe-health
+    rules:
+      - alert: FloeError
+        expr: max by (job) (floe_finding{severity="error"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Something is unavailable, or data is being lost. Run floe doctor.
+      - alert: FloeWarning
+        expr: max by (job) (floe_finding{severity="warning"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: One more failure could cause an outage. Run floe doctor.
+      - alert: FloeMetricsAbsent
+        # The first part also covers a cluster that has no scrape targets.
+        expr: absent(floe_finding) or max by (job) (up{job=~".*floe.*"}) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus cannot scrape any node, so the other alerts cannot fire.
+      - alert: FloeNodeDown
+        expr: up{job=~".*floe.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus cannot scrape {{ $labels.instance }}.
+
+  - name: floe-replication
+    rules:
+      - alert: FloePartitionsOffline
+        expr: max by (job) (floe_partitions_without_leader) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no leader."
+      - alert: FloeUnderReplicatedPartitions
+        expr: max by (job) (floe_partitions_under_replicated) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions have an unreachable, damaged or lagging replica."
+      - alert: FloeFrequentElections
+        # A restart or a new topic causes one burst of elections, which is too short for this alert.
+        expr: sum by (job) (increase(floe_raft_leader_changes_total[5m])) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Leaders have kept changing for 30 minutes. Check the nodes' network and CPU time.
+
+  - name: floe-clients
+    rules:
+      - alert: FloeCommitLatencyHigh
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(floe_raft_append_duration_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The p99 commit latency of {{ $labels.instance }} is above 500 ms.
+      - alert: FloeProducersThrottled
+        expr: rate(floe_throttled_seconds_total[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Producers send more than {{ $labels.instance }} can write.
+      # A coordinator reports the lag only of partitions that it has a replica of. The second part derives the others.
+      - record: group_topic:floe_group_lag_records:sum
+        expr: |
+          sum by (job, group, topic) (
+            max by (job, group, topic, partition) (floe_group_lag_records)
+            or clamp_min(
+              max by (job, topic, partition) (floe_partition_high_watermark)
+              - on (job, topic, partition) group_right ()
+              max by (job, group, topic, partition) (floe_group_committed_offset),
+              0
+            )
+          )
+      - alert: FloeConsumerLagGrowing
+        expr: |
+          group_topic:floe_group_lag_records:sum > 1000
+          and group_topic:floe_group_lag_records:sum > group_topic:floe_group_lag_records:sum offset 10m
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The lag of group {{ $labels.group }} in topic {{ $labels.topic }} keeps growing.
+
+  - name: floe-disks
+    rules:
+      - alert: FloeStorageUnhealthy
+        expr: floe_storage_healthy == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The storage of {{ $labels.instance }} is full or has failed.
+      - alert: FloeDiskAlmostFull
+        expr: floe_storage_free_bytes / floe_storage_size_bytes < 0.2
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is more than 80% full.
+      - alert: FloeDiskFillingUp
+        expr: predict_linear(floe_storage_free_bytes[1h], 4 * 3600) < 0 and floe_storage_free_bytes / floe_storage_size_bytes < 0.5
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: At the current rate, the disk of {{ $labels.instance }} will be full within four hours.
+      - alert: FloeDiskSlow
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(floe_storage_fsync_duration_seconds_bucket[5m]))) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The p99 sync latency of {{ $labels.instance }} is above 100 ms.
