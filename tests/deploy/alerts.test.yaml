@@ -1,0 +1,121 @@
+# Unit tests for `promtool test rules`. Every alert fires for the faulty cluster or node, and not for the healthy one beside it.
+rule_files: [../../packaging/monitoring/alerts.yaml]
+evaluation_interval: 1m
+
+tests:
+  - name: findings and partitions
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 1x70}
+      - {series: 'floe_finding{job="floe", instance="a", severity="warning"}', values: 1x70}
+      - {series: 'floe_partitions_without_leader{job="floe", instance="a"}', values: 2x70}
+      - {series: 'floe_partitions_under_replicated{job="floe", instance="a"}', values: 2x70}
+      - {series: 'floe_finding{job="floe-ok", instance="b", severity="error"}', values: 0x70}
+      - {series: 'floe_finding{job="floe-ok", instance="b", severity="warning"}', values: 0x70}
+      - {series: 'floe_partitions_without_leader{job="floe-ok", instance="b"}', values: 0x70}
+      # A rolling restart.
+      - {series: 'floe_partitions_under_replicated{job="floe-ok", instance="b"}', values: 0x59 9x6 0x5}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 66m
+        exp_samples:
+          - {labels: '{alertname="FloeError", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeWarning", job="floe"}', value: 1}
+          - {labels: '{alertname="FloePartitionsOffline", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeUnderReplicatedPartitions", job="floe"}', value: 1}
+
+  - name: failed scrapes
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x10}
+      - {series: 'up{job="floe", instance="a"}', values: 1x10}
+      - {series: 'up{job="floe", instance="b"}', values: 0x10}
+      - {series: 'up{job="kafka/floe", instance="c"}', values: 0x10}
+      - {series: 'up{job="postgres", instance="d"}', values: 0x10}
+    promql_expr_test:
+      - expr: count by (alertname, job, instance) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="FloeNodeDown", job="floe", instance="b"}', value: 1}
+          - {labels: '{alertname="FloeNodeDown", job="kafka/floe", instance="c"}', value: 1}
+          - {labels: '{alertname="FloeMetricsAbsent", job="kafka/floe"}', value: 1}
+
+  - name: no scrape targets
+    interval: 1m
+    input_series:
+      - {series: 'up{job="postgres", instance="d"}', values: 1x10}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="FloeMetricsAbsent"}', value: 1}
+
+  - name: elections, latency and throttling
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x40}
+      - {series: 'floe_raft_leader_changes_total{job="floe", instance="a"}', values: 0+1x40}
+      - {series: 'floe_raft_leader_changes_total{job="floe-ok", instance="b"}', values: 0x35 500x5}
+      - {series: 'floe_raft_append_duration_seconds_bucket{job="floe", instance="a", le="0.256"}', values: 0+90x40}
+      - {series: 'floe_raft_append_duration_seconds_bucket{job="floe", instance="a", le="1.0"}', values: 0+100x40}
+      - {series: 'floe_raft_append_duration_seconds_bucket{job="floe", instance="a", le="+Inf"}', values: 0+100x40}
+      - {series: 'floe_raft_append_duration_seconds_bucket{job="floe-ok", instance="b", le="0.256"}', values: 0+100x40}
+      - {series: 'floe_raft_append_duration_seconds_bucket{job="floe-ok", instance="b", le="1.0"}', values: 0+100x40}
+      - {series: 'floe_raft_append_duration_seconds_bucket{job="floe-ok", instance="b", le="+Inf"}', values: 0+100x40}
+      - {series: 'floe_throttled_seconds_total{job="floe", instance="a"}', values: 0+30x40}
+      - {series: 'floe_throttled_seconds_total{job="floe-ok", instance="b"}', values: 0+1x40}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 38m
+        exp_samples:
+          - {labels: '{alertname="FloeFrequentElections", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeCommitLatencyHigh", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeProducersThrottled", job="floe"}', value: 1}
+
+  - name: consumer lag
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x40}
+      - {series: 'floe_partition_high_watermark{job="floe", instance="a", topic="t", partition="0"}', values: 5000+100x40}
+      - {series: 'floe_partition_high_watermark{job="floe", instance="b", topic="t", partition="0"}', values: 4990+100x40}
+      # The coordinator of these groups has no replica of the partition.
+      - {series: 'floe_group_committed_offset{job="floe", instance="c", group="stalled", topic="t", partition="0"}', values: 0x40}
+      - {series: 'floe_group_committed_offset{job="floe", instance="c", group="steady", topic="t", partition="0"}', values: 0+100x40}
+      # The coordinator's own figure takes precedence, because it leaves out deleted records.
+      - {series: 'floe_group_committed_offset{job="floe", instance="a", group="local", topic="t", partition="0"}', values: 0x40}
+      - {series: 'floe_group_lag_records{job="floe", instance="a", group="local", topic="t", partition="0"}', values: 7x40}
+    promql_expr_test:
+      - expr: sum by (group) (group_topic:floe_group_lag_records:sum)
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{group="stalled"}', value: 8000}
+          - {labels: '{group="steady"}', value: 5000}
+          - {labels: '{group="local"}', value: 7}
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="FloeConsumerLagGrowing", group="stalled"}', value: 1}
+
+  - name: disks
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x40}
+      - {series: 'floe_storage_healthy{job="floe", instance="a"}', values: 0x40}
+      - {series: 'floe_storage_size_bytes{job="floe", instance="a"}', values: 1000x40}
+      - {series: 'floe_storage_free_bytes{job="floe", instance="a"}', values: 190-2x40}
+      - {series: 'floe_storage_fsync_duration_seconds_bucket{job="floe", instance="a", le="0.05"}', values: 0+50x40}
+      - {series: 'floe_storage_fsync_duration_seconds_bucket{job="floe", instance="a", le="1.0"}', values: 0+100x40}
+      - {series: 'floe_storage_fsync_duration_seconds_bucket{job="floe", instance="a", le="+Inf"}', values: 0+100x40}
+      - {series: 'floe_storage_healthy{job="floe", instance="b"}', values: 1x40}
+      - {series: 'floe_storage_size_bytes{job="floe", instance="b"}', values: 1000x40}
+      - {series: 'floe_storage_free_bytes{job="floe", instance="b"}', values: 400x40}
+      - {series: 'floe_storage_fsync_duration_seconds_bucket{job="floe", instance="b", le="0.05"}', values: 0+100x40}
+      - {series: 'floe_storage_fsync_duration_seconds_bucket{job="floe", instance="b", le="+Inf"}', values: 0+100x40}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 38m
+        exp_samples:
+          - {labels: '{alertname="FloeStorageUnhealthy", instance="a"}', value: 1}
+          - {labels: '{alertname="FloeDiskAlmostFull", instance="a"}', value: 1}
+          - {labels: '{alertname="FloeDiskFillingUp", instance="a"}', value: 1}
+          - {labels: '{alertname="FloeDiskSlow", instance="a"}', value: 1}

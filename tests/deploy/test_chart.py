@@ -1,0 +1,67 @@
+"""The rendered chart, and the errors for wrong values. These tests start no server."""
+
+import json
+import unittest
+
+from .chart import CHART, IMAGE, SECURED, VARIANTS, Values, of_kind, render
+from .tools import run
+
+NODE_PORT = {"enabled": True, "authentication": ["scram"]}
+WRONG: list[tuple[Values, str]] = [
+    ({"image": {"repository": "floe"}}, "image.repository and image.tag are required"),
+    ({"replica": 5}, "replica"),
+    ({"replicas": 1}, "set seedNodes=1"),
+    ({"seedNodes": 2}, "seedNodes"),
+    ({"storage": {"size": "20GB"}}, "size"),
+    ({"access": {"closed": True}}, "access.closed requires tls.secretName"),
+    ({**SECURED, "podMonitor": {"enabled": True}}, "podMonitor.basicAuthSecretName is required"),
+    ({"podMonitor": {"basicAuthSecretName": "metrics"}}, "only over HTTPS"),
+    ({"external": {"enabled": True}}, "accepts any client"),
+    ({"external": {**NODE_PORT, "type": "Ingress"}}, "NodePort"),
+    ({"external": {**NODE_PORT, "type": "LoadBalancer", "host": "floe.example.com"}}, "must contain {ordinal}"),
+    ({"external": {**NODE_PORT, "clientNodePort": 30094}}, "must differ by at least"),
+    ({**SECURED, "external": NODE_PORT}, "external.host is required"),
+    ({"settings": {"node.id": 1}}, "the chart sets it"),
+    ({"settings": {"listeners.kafka": "0.0.0.0:1"}}, "the chart sets it"),
+    ({"settings": {"topics": {"auto_create": False}}}, "is not a whole key"),
+]
+
+
+class Chart(unittest.TestCase):
+    def test_every_variant_passes_helm_lint(self) -> None:
+        for name, values in VARIANTS.items():
+            with self.subTest(name):
+                self.assertIn("0 chart(s) failed", run("helm", "lint", "--strict", CHART, "--values", "-", text=json.dumps(IMAGE | values)))
+
+    def test_a_wrong_value_is_refused_with_its_cause(self) -> None:
+        for values, cause in WRONG:
+            with self.subTest(values), self.assertRaises(AssertionError) as refused:
+                render(values)
+            self.assertIn(cause, str(refused.exception).partition("exited with code")[2])
+
+    def test_scaling_does_not_change_the_pods(self) -> None:
+        [small], [large] = (of_kind(render({**VARIANTS["node-port"], "replicas": count}), "StatefulSet") for count in (3, 5))
+        self.assertEqual(small["spec"]["template"], large["spec"]["template"])
+
+    def test_selectors_match_the_pods_of_their_own_release_only(self) -> None:
+        values = VARIANTS["load-balancer"]
+        objects = render(values)
+        [own], [other] = of_kind(objects, "StatefulSet"), of_kind(render(values, "other"), "StatefulSet")
+        for one in objects:
+            selector = one["spec"]["selector"].get("matchLabels", one["spec"]["selector"])
+            selector = {key: value for key, value in selector.items() if key != "statefulset.kubernetes.io/pod-name"}
+            self.assertLessEqual(selector.items(), own["spec"]["template"]["metadata"]["labels"].items())
+            self.assertFalse(selector.items() <= other["spec"]["template"]["metadata"]["labels"].items())
+
+    def test_settings_become_environment_variables(self) -> None:
+        [stateful_set] = of_kind(render(VARIANTS["load-balancer"]), "StatefulSet")
+        [container] = stateful_set["spec"]["template"]["spec"]["containers"]
+        environment = {variable["name"]: variable.get("value") for variable in container["env"]}
+        self.assertEqual(environment["FLOE_LIMITS__CONNECTIONS_PER_ADDRESS"], "1000000")
+        self.assertEqual(environment["FLOE_HTTP__HOSTS"], "a.example.com,b.example.com")
+        self.assertEqual(container["readinessProbe"]["httpGet"]["scheme"], "HTTPS")
+
+    def test_each_load_balancer_is_annotated_with_its_own_host(self) -> None:
+        services = [one for one in of_kind(render(VARIANTS["load-balancer"]), "Service") if one["spec"].get("type") == "LoadBalancer"]
+        hosts = {one["spec"]["selector"]["statefulset.kubernetes.io/pod-name"]: one["metadata"]["annotations"]["example.com/host"] for one in services}
+        self.assertEqual(hosts, {f"floe-{ordinal}": f"floe-{ordinal}.example.com" for ordinal in range(3)})

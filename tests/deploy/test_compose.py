@@ -1,0 +1,91 @@
+"""The Compose files on real nodes, with clients on the host and in another container."""
+
+import json
+import os
+import urllib.request
+from functools import partial
+from typing import Any
+
+from drills.cluster import until
+
+from .container import ENTRYPOINT, IMAGE_USER_ID, Container, Mount, Spec, build_image
+from .network import Address, Forwarder, Network
+from .tools import PACKAGING, DeployTest, floe_binary, run
+from .traffic import writing
+
+
+class Compose(DeployTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.image = build_image(floe_binary(), self.directory / "image")
+        self.network = Network(self.directory)
+        self.addCleanup(self.network.close)
+        self.services: dict[str, Any] = {}
+        self.containers: dict[str, Container] = {}
+
+    def up(self, file: str) -> None:
+        """Does what `docker compose up --wait` does."""
+        self.services = json.loads(run("docker-compose", "--file", PACKAGING / "compose" / file, "config", "--format", "json"))["services"]
+        for name in self.services:
+            self.create(name)
+            self.start(name)
+        self.await_healthy()
+
+    def create(self, name: str) -> None:
+        service = self.services[name]
+        mounts = [Mount(self.directory / volume["source"], volume["target"]) for volume in service["volumes"]]
+        for mount in mounts:
+            # A new volume gets the owner that its mount point has in the image.
+            mount.source.mkdir()
+            os.chown(mount.source, IMAGE_USER_ID, IMAGE_USER_ID)
+        spec = Spec(self.image, "3f2a9c0de1b7", f"{IMAGE_USER_ID}:{IMAGE_USER_ID}", service["environment"], mounts, service["read_only"])
+        container = self.containers[name] = Container(spec, self.network, self.directory / name)
+        self.addCleanup(container.remove)
+        self.network.name(name, container.address)
+        for port in service["ports"]:
+            self.addCleanup(Forwarder((port["host_ip"], int(port["published"])), partial(self.target, name, port["target"])).close)
+
+    def target(self, name: str, port: int) -> Address:
+        return self.containers[name].address, port
+
+    def start(self, name: str) -> None:
+        self.containers[name].start([ENTRYPOINT, *self.services[name]["command"]], self.logs / f"{name}.log")
+
+    def await_healthy(self) -> None:
+        until(lambda: all(map(self.is_healthy, self.services)), "all services are healthy", pause_s=0.5)
+
+    def is_healthy(self, name: str) -> bool:
+        self.assertTrue(self.containers[name].is_running(), f"{name} has exited; see {self.logs}")
+        form, *command = self.services[name]["healthcheck"]["test"]
+        self.assertEqual(form, "CMD", "the image has no shell")
+        try:
+            self.containers[name].execute(*command)
+        except AssertionError:
+            return False
+        return True
+
+    def check_clients(self, host_addresses: set[str]) -> None:
+        """Uses the addresses of docs/deploy/compose.md, and restarts a node meanwhile."""
+        first, count = min(self.services), len(self.services)
+        run(floe_binary(), "topic", "create", "orders", "--partitions", "6", "--replication-factor", count)
+        run(floe_binary(), "topic", "create", "native", "--partitions", count)
+        in_container = self.network.inside()
+        for partition in range(count):
+            run(floe_binary(), "produce", "native", "--partition", partition, text="host\n")
+        self.assertEqual(run(*in_container, floe_binary(), "consume", "native", "--until-end", "--server", f"{first}:9192"), "host\n" * count)
+        with urllib.request.urlopen("http://127.0.0.1:9392/api/v1/cluster", timeout=30) as response:
+            self.assertEqual(response.status, 200)
+        with writing("orders", {"bootstrap.servers": "127.0.0.1:9092"}) as host, writing("orders", {"bootstrap.servers": f"{first}:9092"}, in_container) as inside:
+            self.assertEqual(self.containers[first].stop(grace_s=30), 0)
+            self.start(first)
+            self.await_healthy()
+        self.assertEqual(host, host_addresses)
+        self.assertEqual(inside, {f"{name}:9092" for name in self.services})
+
+    def test_one_node(self) -> None:
+        self.up("single.yaml")
+        self.check_clients({"127.0.0.1:9092"})
+
+    def test_three_nodes(self) -> None:
+        self.up("cluster.yaml")
+        self.check_clients({"127.0.0.1:9092", "127.0.0.1:9093", "127.0.0.1:9094"})

@@ -1,0 +1,123 @@
+"""The rendered chart on real nodes: the procedures of docs/deploy/kubernetes.md, with clients inside and outside."""
+
+import json
+import os
+from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+from drills.cluster import until
+
+from .chart import SECURED, VARIANTS, Values
+from .container import build_image
+from .kubernetes import DOMAIN, Kubernetes, Pod
+from .network import HOST_ADDRESS
+from .tools import DeployTest, floe_binary, run
+from .traffic import writing
+
+# Small journals, because all nodes share one disk.
+SMALL = {"storage.journal_size": "64 MiB", "storage.journal_segment_size": "16 MiB", "storage.disk_reserve": "64 MiB"}
+OPEN: Values = {**VARIANTS["node-port"], "settings": SMALL}
+INSIDE = {"bootstrap.servers": f"floe.{DOMAIN}:9092"}
+OUTSIDE = {"bootstrap.servers": ",".join(f"{HOST_ADDRESS}:{30092 + ordinal}" for ordinal in range(3))}
+PASSWORD = "first-password"
+
+
+class Pods(DeployTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.certificates = self.directory / "certificates"
+        hosts = f"*.floe-headless.{DOMAIN},floe.{DOMAIN},{HOST_ADDRESS},*.example.com"
+        run(floe_binary(), "cert", "ca", "--dir", self.certificates)
+        run(floe_binary(), "cert", "node", "--dir", self.certificates, "--cluster", "floe", "--id", "1,2,3,4,5", "--host", hosts)
+        files = {"tls.crt": "node-1-2-3-4-5.pem", "tls.key": "node-1-2-3-4-5.key", "ca.crt": "ca.pem"}
+        secrets = {"floe-tls": {key: (self.certificates / file).read_text() for key, file in files.items()}, "floe-admin": {"user": f"admin:{PASSWORD}"}}
+        images = dict.fromkeys(["floe:current", "floe:previous"], build_image(floe_binary(), self.directory / "current"))
+        if previous := os.environ.get("FLOE_PREVIOUS_BIN"):
+            images["floe:previous"] = build_image(Path(previous), self.directory / "previous")
+        self.cluster = Kubernetes(self.directory, self.logs, images, secrets)
+        self.addCleanup(self.cluster.close)
+
+    def tearDown(self) -> None:
+        self.assertEqual(self.cluster.faults, [])
+
+    def floe(self, *arguments: str) -> str:
+        """Runs `kubectl exec floe-0 -- floe ... --local /var/lib/floe`."""
+        return self.cluster.pods[0].container.execute("floe", *arguments, "--local", "/var/lib/floe")
+
+    def nodes(self) -> dict[int, Any]:
+        return {node["id"]: node for node in json.loads(self.floe("node", "list", "-o", "json"))}
+
+    def install(self, values: Values) -> None:
+        self.cluster.apply(values)
+        self.floe("topic", "create", "orders", "--partitions", "12")
+
+    def test_the_settings_of_every_variant_pass_the_check(self) -> None:
+        for name, values in VARIANTS.items():
+            with self.subTest(name):
+                self.cluster.define(values)
+                pod = Pod(self.cluster, 0)
+                try:
+                    pod.container.execute(*pod.spec["command"], "--check")
+                finally:
+                    pod.container.remove()
+
+    def test_pods_start_in_parallel_and_serve_clients_inside_and_outside(self) -> None:
+        self.install(OPEN)
+        self.assertEqual({node: row["rack"] for node, row in self.nodes().items()}, {1: "zone-0", 2: "zone-1", 3: "zone-2"})
+        self.assertEqual({pod.container.user_id() for pod in self.cluster.pods.values()}, {10001})
+        with writing("orders", INSIDE, self.cluster.network.inside()) as inside, writing("orders", OUTSIDE) as outside:
+            native = ["--server", f"{HOST_ADDRESS}:30192"]
+            self.floe("topic", "create", "native", "--partitions", "3")
+            for partition in range(3):
+                run(floe_binary(), "produce", "native", "--partition", partition, *native, text="outside\n")
+            self.assertEqual(self.floe("consume", "native", "--until-end"), "outside\n" * 3)
+        self.assertEqual(inside, {f"floe-{ordinal}.floe-headless.{DOMAIN}:9092" for ordinal in range(3)})
+        self.assertEqual(outside, set(OUTSIDE["bootstrap.servers"].split(",")))
+
+    def test_a_single_pod_restarts_without_waiting_for_a_turn(self) -> None:
+        self.install({**VARIANTS["single"], "settings": SMALL, "stopTimeoutSeconds": 20})
+        with writing("orders", INSIDE, self.cluster.network.inside()):
+            self.cluster.replace(0)
+            self.cluster.await_ready()
+
+    def test_a_rolling_upgrade_of_a_closed_cluster_fails_no_write(self) -> None:
+        values = {**SECURED, "external": {"enabled": True, "host": HOST_ADDRESS}, "settings": SMALL}
+        self.install({**values, "image": {"repository": "floe", "tag": "previous"}})
+        ca = str(self.certificates / "ca.pem")
+        with self.assertRaisesRegex(AssertionError, "requires authentication"):
+            run(floe_binary(), "topic", "list", "--server", f"{HOST_ADDRESS}:30192", "--ca", ca)
+        login = {"security.protocol": "SASL_SSL", "ssl.ca.location": ca, "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "admin", "sasl.password": PASSWORD}
+        before = {pod.container.address for pod in self.cluster.pods.values()}
+        with writing("orders", INSIDE | login, self.cluster.network.inside()), writing("orders", OUTSIDE | login):
+            self.cluster.apply(values)
+        self.assertFalse(before & {pod.container.address for pod in self.cluster.pods.values()})
+
+    def test_pods_that_are_deleted_together_stop_one_at_a_time(self) -> None:
+        self.install(OPEN)
+        with writing("orders", INSIDE, self.cluster.network.inside()), ThreadPoolExecutor(3) as pool:
+            downtimes = sorted(pool.map(self.cluster.replace, range(3)))
+            self.cluster.await_ready()
+        for (_, restarted_at), (next_stopped_at, _) in pairwise(downtimes):
+            self.assertLess(restarted_at, next_stopped_at)
+
+    def test_scaling_to_five_nodes_and_back_fails_no_write(self) -> None:
+        self.install(OPEN)
+        first_pods = dict(self.cluster.pods)
+        with writing("orders", INSIDE, self.cluster.network.inside()), writing("orders", OUTSIDE):
+            self.cluster.apply({**OPEN, "replicas": 5})
+            self.floe("cluster", "balance")
+            self.assertEqual([node for node, row in sorted(self.nodes().items()) if row["leaders"] > 0], [1, 2, 3, 4, 5])
+            for node in (5, 4):
+                # A removed node exits.
+                self.cluster.pods[node - 1].ignore_probes()
+                self.floe("node", "remove", str(node))
+                until(lambda: not self.cluster.pods[node - 1].container.is_running(), f"node {node} has exited")
+            self.cluster.apply(OPEN)
+            self.assertEqual(sorted(self.nodes()), [1, 2, 3])
+        self.assertEqual(self.cluster.pods, first_pods)
+        # With a new volume, the id of a removed node can be used again.
+        self.cluster.delete_claim("data-floe-3")
+        self.cluster.apply({**OPEN, "replicas": 4})
+        self.assertEqual(sorted(self.nodes()), [1, 2, 3, 4])
