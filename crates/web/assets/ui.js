@@ -7,6 +7,12 @@ import htm from "./vendor/htm.mjs";
 export const html = htm.bind(h);
 export { render };
 
+/** The path prefix under which a proxy serves the pages, such as `/floe`, or "". This module is at `ROOT/assets/HASH/`. */
+export const ROOT = new URL("../..", import.meta.url).pathname.slice(0, -1);
+
+/** Converts a path of the server to the path that the browser must request. */
+export const url = (path) => ROOT + path;
+
 /**
  * Asks for JSON, or sends a change: `ask("/api/v1/topics", { method: "POST", body: {...} })`.
  * Throws an Error with the server's sentence, its `code` and its `status`.
@@ -17,7 +23,7 @@ export async function ask(path, { method = "GET", body, signal } = {}) {
     options.headers = { "Content-Type": "application/json" };
     options.body = JSON.stringify(body ?? {});
   }
-  const response = await fetch(path, options);
+  const response = await fetch(url(path), options);
   const answer = await response.json().catch(() => ({}));
   if (response.ok) return answer;
   const error = new Error(answer.error ?? `the server answered ${response.status}`);

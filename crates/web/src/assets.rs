@@ -2,7 +2,8 @@
 //!
 //! They are served under `/assets/HASH/`, where the hash covers all files. Each build therefore has its own
 //! URLs, and a page never mixes files from two builds. Modules import each other by relative paths, and
-//! `/assets/` in an HTML file is rewritten to include the hash.
+//! `/assets/` in an HTML page is rewritten to a relative URL that includes the hash. A page therefore also works
+//! behind a proxy that serves it under a path prefix.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -89,9 +90,15 @@ impl Assets {
         self
     }
 
-    /// Serves an HTML page. It must not be cached, because it contains the hashed URLs of the other files.
-    pub(crate) fn page(&self, name: &str, takes_gzip: bool, vfs: &dyn Vfs) -> Response<Body> {
-        self.answer(name, takes_gzip, NEVER, vfs)
+    /// Serves an HTML page for a request to `path`. The page must not be cached, because it contains the hashed URLs
+    /// of the other files.
+    pub(crate) fn page(&self, name: &str, path: &str, vfs: &dyn Vfs) -> Response<Body> {
+        let Some((bytes, _)) = self.content(name, false, vfs) else {
+            return missing();
+        };
+        let folder = format!("{}{ROOT}{}/", relative_root(path), self.packed().hash);
+        let text = String::from_utf8_lossy(&bytes).replace(ROOT, &folder);
+        respond(name, text.into(), false, NEVER)
     }
 
     /// Serves a file under `/assets/`. Returns `None` for any other path.
@@ -110,37 +117,23 @@ impl Assets {
         } else {
             NEVER
         };
-        Some(self.answer(name, takes_gzip, kept, vfs))
+        Some(match self.content(name, takes_gzip, vfs) {
+            Some((body, is_gzip)) => respond(name, body, is_gzip, kept),
+            None => missing(),
+        })
     }
 
-    fn answer(
-        &self,
-        name: &str,
-        takes_gzip: bool,
-        kept: &'static str,
-        vfs: &dyn Vfs,
-    ) -> Response<Body> {
-        let packed = self.packed();
+    /// Returns a file's content, and whether that content is compressed.
+    fn content(&self, name: &str, takes_gzip: bool, vfs: &dyn Vfs) -> Option<(Bytes, bool)> {
         // Serve only known file names, which prevents path traversal.
-        let Some(file) = packed.files.get(name) else {
-            return missing();
-        };
+        let file = self.packed().files.get(name)?;
         let mut edited = self.edited.iter();
         let edited = edited.find_map(|folder| read(vfs, &folder.join(name)).ok());
-        let (body, is_gzip) = match edited {
-            Some(bytes) => (with_addresses(name, bytes.into(), &packed.hash), false),
+        Some(match edited {
+            Some(bytes) => (bytes.into(), false),
             None if takes_gzip => (file.gzip.clone(), true),
             None => (file.plain.clone(), false),
-        };
-        let mut response = Response::new(Full::new(body).boxed_unsync());
-        let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(type_of(name)));
-        headers.insert(CACHE_CONTROL, HeaderValue::from_static(kept));
-        headers.insert(VARY, HeaderValue::from_static("accept-encoding"));
-        if is_gzip {
-            headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        }
-        response
+        })
     }
 
     /// Hashes and compresses the files on first use, because most nodes never serve a browser.
@@ -152,7 +145,7 @@ impl Assets {
             }
             let hash = format!("{sum:08x}");
             let pack = |(name, bytes): (&&'static str, &Bytes)| {
-                let plain = with_addresses(name, bytes.clone(), &hash);
+                let plain = bytes.clone();
                 let gzip = compressed(&plain);
                 (*name, PackedFile { plain, gzip })
             };
@@ -167,13 +160,22 @@ fn missing() -> Response<Body> {
     Document::error(StatusCode::NOT_FOUND, "not_found", error).into_response()
 }
 
-/// Inserts this build's hash into the asset URLs of an HTML file.
-fn with_addresses(name: &str, bytes: Bytes, hash: &str) -> Bytes {
-    if !name.ends_with(".html") {
-        return bytes;
+fn respond(name: &str, body: Bytes, is_gzip: bool, kept: &'static str) -> Response<Body> {
+    let mut response = Response::new(Full::new(body).boxed_unsync());
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(type_of(name)));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static(kept));
+    headers.insert(VARY, HeaderValue::from_static("accept-encoding"));
+    if is_gzip {
+        headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
-    let text = String::from_utf8_lossy(&bytes);
-    text.replace(ROOT, &format!("{ROOT}{hash}/")).into()
+    response
+}
+
+/// The URL of the server's root, relative to a page at `path` and without a final slash.
+fn relative_root(path: &str) -> String {
+    let depth = path.matches('/').count().saturating_sub(1);
+    format!(".{}", "/..".repeat(depth))
 }
 
 fn compressed(bytes: &[u8]) -> Bytes {
@@ -201,4 +203,22 @@ fn read(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
     let read = file.read_at(&mut bytes, 0)?;
     bytes.truncate(read);
     Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_reaches_the_root_from_any_depth() {
+        for (path, root) in [
+            ("/", "."),
+            ("/topics", "."),
+            ("/topics/", "./.."),
+            ("/topics/a%2Fb", "./.."),
+            ("/a/b/c", "./../.."),
+        ] {
+            assert_eq!(relative_root(path), root, "{path}");
+        }
+    }
 }

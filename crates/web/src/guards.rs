@@ -85,7 +85,12 @@ fn check_origin(headers: &HeaderMap) -> Result<(), Document> {
     let is_foreign = text(ORIGIN.as_str()).is_some_and(|origin| !is_own(origin))
         || text("sec-fetch-site").is_some_and(|site| !matches!(site, "same-origin" | "none"));
     if is_foreign {
-        let error = "cross-origin requests are not allowed";
+        let error = match text("sec-fetch-site") {
+            Some("same-origin") => {
+                "the Origin and Host headers differ: a proxy must forward the browser's Host header"
+            }
+            _ => "cross-origin requests are not allowed",
+        };
         return Err(Document::error(
             StatusCode::FORBIDDEN,
             "foreign_page",

@@ -277,7 +277,7 @@ impl<H: Handler> Site<H> {
                 file.unwrap_or_else(|| not_found().into_response())
             }
             Ok(Some(Answer::Document(document))) => document.into_response(),
-            Ok(Some(Answer::Asset(name))) => self.assets.page(name, takes_gzip, &*self.vfs),
+            Ok(Some(Answer::Asset(name))) => self.assets.page(name, &path, &*self.vfs),
             Ok(Some(Answer::Events(events))) => event_stream(events.into()),
             Ok(Some(Answer::Watch(events))) => self.watch(events, place),
         };
@@ -346,6 +346,8 @@ fn event_stream(events: EventStream) -> Response<Body> {
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // Without this header, an nginx proxy holds events back until its buffer is full.
+    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     response
 }
 

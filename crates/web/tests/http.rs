@@ -127,7 +127,8 @@ async fn a_page_names_its_files_by_their_content_and_browsers_keep_them() {
     assert!(head.contains("default-src 'none'"), "{head}");
     let page = String::from_utf8(page).unwrap();
     let mut texts = page.split('"');
-    let path = texts.find(|text| text.contains("/ui.js")).unwrap();
+    let relative = texts.find(|text| text.contains("/ui.js")).unwrap();
+    let path = relative.strip_prefix('.').unwrap();
     let get = format!("GET {path} HTTP/1.1\r\nAccept-Encoding: br, gzip");
     let (head, packed) = ask(&server, &env, &get, b"").await;
     assert!(head.contains("immutable") && head.contains("content-encoding: gzip"));
