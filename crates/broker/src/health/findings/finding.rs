@@ -361,9 +361,16 @@ const NAMES_MAX: usize = 3;
 pub(crate) struct Names {
     first: Vec<String>,
     count: usize,
+    /// The offsets partitions in the list. They are reported apart, so that the number of topic partitions is the
+    /// same as in the cluster's status.
+    coordinators: Vec<usize>,
 }
 
 impl Names {
+    pub(crate) fn add_coordinator(&mut self, index: usize) {
+        self.coordinators.push(index);
+    }
+
     pub(crate) fn add(&mut self, name: impl FnOnce() -> String) {
         self.add_up_to(NAMES_MAX, name);
     }
@@ -377,7 +384,7 @@ impl Names {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.count == 0
+        self.count == 0 && self.coordinators.is_empty()
     }
 
     /// Returns the only name in the list if the list has exactly one. Otherwise returns the placeholder `any`.
@@ -392,14 +399,14 @@ impl Names {
     pub(super) fn as_topics(&self) -> String {
         let quoted = Self {
             first: self.first.iter().map(|name| format!("'{name}'")).collect(),
-            count: self.count,
+            ..self.clone()
         };
         format!("{} {quoted}", self.choose("topic", "topics"))
     }
 
     /// `one` for a single name, else `many`.
     pub(super) fn choose<'a>(&self, one: &'a str, many: &'a str) -> &'a str {
-        choose(self.count, one, many)
+        choose(self.count + self.coordinators.len(), one, many)
     }
 }
 
@@ -408,6 +415,11 @@ impl fmt::Display for Names {
         let mut parts = self.first.clone();
         if self.count > parts.len() {
             parts.push(format!("{} more", self.count - parts.len()));
+        }
+        match &self.coordinators[..] {
+            [] => {}
+            [index] => parts.push(format!("group coordinator {index}")),
+            many => parts.push(format!("{} group coordinators", many.len())),
         }
         f.write_str(&listed(&parts))
     }

@@ -76,14 +76,15 @@ impl Survey {
             for partition in &topic.partitions {
                 let name = || format!("{}-{}", topic.name, partition.index);
                 let set = &partition.replica_set;
-                let (lack, missing) = survey.classify(core, set, name);
+                let (lack, missing) = survey.classify(core, set, |names| names.add(name));
                 survey.without_leader += usize::from(lack == Some(Lack::Leader));
                 survey.at_risk += usize::from(matches!(lack, Some(Lack::Quorum | Lack::Spare)));
                 survey.under_replicated += usize::from(missing > 0);
             }
         }
         for (index, offsets) in state.offsets_partitions().enumerate() {
-            survey.classify(core, &offsets.replica_set, || coordinator(index));
+            let set = &offsets.replica_set;
+            survey.classify(core, set, |names| names.add_coordinator(index));
         }
         survey
     }
@@ -94,7 +95,7 @@ impl Survey {
         &mut self,
         core: &Core,
         set: &ReplicaSet,
-        name: impl FnOnce() -> String,
+        add_to: impl FnOnce(&mut Names),
     ) -> (Option<Lack>, usize) {
         let (leader, _) = core.newest_leader(set);
         let reason = Reason::of(core, set, leader);
@@ -106,7 +107,7 @@ impl Survey {
             Some(_) if reason.spare() == 0 => Lack::Spare,
             Some(_) => Lack::Replicas,
         };
-        self.shortages.entry((lack, reason)).or_default().add(name);
+        add_to(self.shortages.entry((lack, reason)).or_default());
         (Some(lack), missing)
     }
 

@@ -29,6 +29,20 @@ fn said(finding: &Finding) -> String {
 }
 
 #[test]
+fn group_coordinators_are_counted_apart_from_the_partitions_of_topics() {
+    let mut names = shortage(&["a-0", "a-1", "a-2", "a-3"], 3, &[], &[]).groups;
+    (0..8).for_each(|index| names.add_coordinator(index));
+    assert_eq!(
+        names.to_string(),
+        "a-0, a-1, a-2, 1 more and 8 group coordinators"
+    );
+    let mut names = Names::default();
+    names.add_coordinator(5);
+    assert_eq!(names.to_string(), "group coordinator 5");
+    assert_eq!(names.choose("has", "have"), "has");
+}
+
+#[test]
 fn the_text_names_the_unreachable_nodes_and_which_to_start() {
     let one = Finding::WithoutLeader(shortage(&["orders-3"], 3, &[2, 4], &[]));
     assert_eq!(
