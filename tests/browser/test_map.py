@@ -9,6 +9,7 @@ from browser.demo import Demo
 
 FLOE = os.environ["FLOE_BIN"]
 ALL_HEARD = "document.querySelector('#heard')?.innerText.includes('500 of 500 couriers')"
+PICTURE = "document.querySelector('#couriers').toDataURL()"
 SECOND = 'node="2"'
 
 FAILOVER = "The watch has continued after a leader change."
@@ -62,6 +63,34 @@ class MapTest(unittest.TestCase):
             visitor.wait_for("document.body.innerText.includes('Nothing was lost.')")
             report = demo.report()
             self.assertEqual((report["verdict"], report["lost"], report["kills"]), ("pass", 0, 1), report)
+            self.assertEqual(visitor.complaints, [])
+
+    def test_pausing_the_group_of_the_map_freezes_the_map_and_the_page_links_to_the_console(self) -> None:
+        with Demo(FLOE) as demo, chromium() as browser:
+            visitor = Visitor(browser)
+            page = visitor.page
+
+            def is_moving() -> bool:
+                before = page.evaluate(PICTURE)
+                # Longer than the interval between two positions of a courier.
+                page.wait_for_timeout(1500)
+                return bool(page.evaluate(PICTURE) != before)
+
+            page.goto(demo.url)
+            visitor.wait_for(ALL_HEARD)
+            visitor.wait_until(is_moving, "the couriers move")
+            page.locator("[data-group=customer-ui] button").click()
+            page.locator("#frozen").wait_for()
+            visitor.wait_until(lambda: not is_moving(), "the couriers stand still")
+            self.assertIn("500 of 500 couriers as last seen", visitor.text("#heard"))
+            self.assertIn("keeping up", visitor.text("[data-group=analytics] .state"))
+            page.locator("[data-group=customer-ui] button").click()
+            page.locator("#frozen").wait_for(state="hidden")
+            visitor.wait_until(is_moving, "the couriers move again")
+
+            with page.expect_popup() as popup:
+                page.get_by_role("link", name="Open the web console").click()
+            popup.value.get_by_role("link", name="customer-ui").wait_for()
             self.assertEqual(visitor.complaints, [])
 
     def test_a_clicked_courier_is_followed_while_its_leader_is_killed(self) -> None:

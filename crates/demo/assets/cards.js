@@ -3,7 +3,7 @@
 import { count, html } from "./ui.js";
 
 const GROUPS = {
-  "customer-ui": { title: "Order tracking", does: "Keeps each order’s position and estimated arrival time.", effects: "orders tracked" },
+  "customer-ui": { title: "Customers’ maps", does: "Feeds this map, and estimates when each order arrives.", effects: "orders tracked" },
   analytics: { title: "Analytics", does: "Counts couriers and their speed for each city block.", effects: "blocks counted" },
   notifications: { title: "Notifications", does: "Sends “100 m away” and “delivered” once per order.", effects: "messages sent" },
 };

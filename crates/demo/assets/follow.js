@@ -1,6 +1,6 @@
 // Follows the courier that was clicked. The positions come from a watch of the courier's key.
 
-import { count, html, render } from "./ui.js";
+import { count, html, render, url } from "./ui.js";
 
 const ACTIVITIES = {
   to_restaurant: "is riding to a restaurant",
@@ -38,7 +38,7 @@ export class Follow {
     clearTimeout(this.retry);
     this.events?.close();
     if (this.city.followed === undefined || document.hidden) return;
-    const events = new EventSource(`/api/couriers/${this.city.followed}`);
+    const events = new EventSource(url(`/api/couriers/${this.city.followed}`));
     this.events = events;
     events.addEventListener("position", (event) => {
       this.latest = JSON.parse(event.data);

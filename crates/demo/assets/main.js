@@ -4,7 +4,7 @@ import { City, PHASES, outline } from "./city.js";
 import { Groups, Nodes } from "./cards.js";
 import { Follow } from "./follow.js";
 import { Strip } from "./strip.js";
-import { ask, count, html, render } from "./ui.js";
+import { ask, count, html, render, url } from "./ui.js";
 
 const element = (id) => document.getElementById(id);
 const city = new City(element("streets"), element("couriers"));
@@ -20,7 +20,7 @@ let events = null;
 
 function listen() {
   if (events || page.report) return;
-  events = new EventSource("/api/events");
+  events = new EventSource(url("/api/events"));
   const on = (name, take) => events.addEventListener(name, (event) => take(JSON.parse(event.data)));
   on("story", (story) => {
     page.story = story;
@@ -83,10 +83,27 @@ function show() {
   const news = announcement();
   if (element("announcement").textContent !== news) element("announcement").textContent = news;
   if (!story || !state) return;
+  element("frozen").hidden = !isFrozen();
+  render(html`<${ConsoleLink} ...${page} />`, element("console"));
   render(html`<${Legend} ...${city.counts()} story=${story} />`, element("legend"));
   render(html`<${Price} ...${strip.summary()} />`, element("price"));
   render(html`<${Groups} groups=${state.groups} lags=${page.lags} order=${order} />`, element("groups"));
   render(html`<${Nodes} nodes=${state.nodes} partitions=${story.partitions} order=${order} />`, element("nodes"));
+}
+
+/** Whether the consumer group that feeds the map is paused. All groups resume when the couriers stop. */
+function isFrozen() {
+  const { story, state, isJudging, report } = page;
+  return !isJudging && !report && Boolean(state?.groups.some((group) => group.paused && group.name === story?.map_group));
+}
+
+/** Links to the console of a running node. The nodes accept connections only from the demo's own machine. */
+function ConsoleLink({ state, isLost, report }) {
+  const node = state.nodes.find((one) => one.running && one.serving);
+  if (!node || isLost || report) return null;
+  const isLocal = /^(localhost|127\.[\d.]+|\[::1\])$/.test(location.hostname);
+  if (!isLocal) return html`<p class="quiet">The web console is at ${node.http_addr}, on the machine that runs the demo.</p>`;
+  return html`<p><a href="http://${node.http_addr}/" target="_blank" rel="noopener">Open the web console</a> to inspect the records and groups.</p>`;
 }
 
 /** The text that screen readers announce. It covers only infrequent changes. */
@@ -94,7 +111,8 @@ function announcement() {
   const away = page.state?.nodes.find((node) => !node.serving);
   if (page.refusal) return page.refusal;
   if (page.report) return "The demo has ended.";
-  return away ? `Node ${away.id} is down.` : "";
+  if (away) return `Node ${away.id} is down.`;
+  return isFrozen() ? "The map is frozen." : "";
 }
 
 function Sentence({ story, state, isLost, isJudging, report, refusal }) {
@@ -124,7 +142,8 @@ function Verdict({ verdict, acked, lost, kills, groups }) {
 function Legend({ counts, heard, story }) {
   const shown = Math.ceil(story.couriers / story.every);
   const some = story.every > 1 ? ` (every ${story.every}th is shown)` : "";
-  return html`<p id="heard"><b>${count(heard)} of ${count(shown)} couriers</b> on the road${some}</p>
+  const [number, where] = isFrozen() ? [counts.reduce((sum, one) => sum + one), "as last seen"] : [heard, "on the road"];
+  return html`<p id="heard"><b>${count(number)} of ${count(shown)} couriers</b> ${where}${some}</p>
     <ul class="legend">
       ${PHASES.map(({ text, color }, phase) => html`<li>
         <svg viewBox="-8 -8 16 16" aria-hidden="true">

@@ -1,12 +1,12 @@
 //! The live map: a web page that shows couriers, groups and nodes, with buttons to pause a group and to kill
 //! a node.
 //!
-//! The demo process serves the page, so that the page stays available when any node fails. One consumer and one task
-//! serve all browsers, and nothing is consumed while no browser is connected.
+//! The demo process serves the page, so that the page stays available when any node fails. The map shows the
+//! positions that the consumer group [`MAP_GROUP`] has read, so pausing that group freezes the map. One task serves all
+//! browsers.
 
 mod follow;
 mod places;
-mod reader;
 mod streets;
 mod viewers;
 
@@ -21,13 +21,15 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use self::follow::Follower;
-use self::places::CourierPositions;
+pub(crate) use self::places::CourierPositions;
 use self::streets::Streets;
 use self::viewers::{Viewer, Viewers};
 use crate::controls::{Action, ControlError, ControlRequest};
 use crate::strip::LatencyChart;
 use crate::{DemoOptions, Report, Snapshot};
 
+/// The consumer group whose positions the map shows.
+pub(crate) const MAP_GROUP: &str = "customer-ui";
 const PAGE: &[(&str, &[u8])] = assets![
     "index.html",
     "map.css",
@@ -70,6 +72,7 @@ pub(crate) fn url_of(listener: &dyn Listener) -> String {
 pub(crate) struct Map {
     server: Server,
     news: watch::Sender<Event>,
+    places: watch::Sender<CourierPositions>,
     tasks: JoinSet<()>,
 }
 
@@ -85,24 +88,19 @@ impl Map {
         let streets = Streets::helsinki().expect("the bundled extract is tested");
         let places = watch::Sender::new(CourierPositions::new(streets.frame(), options.couriers));
         let news = watch::Sender::new(Event::new("news", "null"));
-        let is_watched = watch::Sender::new(false);
         let (arrivals, arriving) = mpsc::channel(ORDERS_MAX);
         let (orders, ordered) = mpsc::channel(ORDERS_MAX);
         let mut tasks = JoinSet::new();
-        let reader = is_watched.subscribe();
         let viewers = Viewers::new(
             env.clone(),
             options,
             places.subscribe(),
             strip,
             news.subscribe(),
-            is_watched,
         );
         tasks.spawn(viewers.run(arriving));
         let (followers, following) = mpsc::channel(ORDERS_MAX);
-        tasks.spawn(follow::run(client.clone(), following, news.subscribe()));
-        let speed = options.speed;
-        tasks.spawn(reader::run(env.clone(), client, speed, reader, places));
+        tasks.spawn(follow::run(client, following, news.subscribe()));
         let host = options.map.rsplit_once(':').map_or("", |(host, _)| host);
         let guards = Guards {
             hosts: vec![host.to_owned()],
@@ -119,9 +117,15 @@ impl Map {
         let map = Self {
             server,
             news,
+            places,
             tasks,
         };
         (map, ordered)
+    }
+
+    /// Returns the positions that the map shows, for the consumer group that updates them.
+    pub(crate) fn positions(&self) -> watch::Sender<CourierPositions> {
+        self.places.clone()
     }
 
     /// Shows where the story stands.

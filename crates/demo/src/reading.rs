@@ -8,6 +8,7 @@ use floe_env::Env;
 use tokio::sync::watch;
 
 use crate::groups::{Audit, Effects};
+use crate::map::CourierPositions;
 use crate::position::Position;
 
 /// How long a consumer group may take to catch up after the couriers have stopped producing.
@@ -25,6 +26,14 @@ pub(crate) struct GroupProgress {
     pub(crate) lag_ms: i64,
 }
 
+/// A consumer group, and what it does with the positions that it reads.
+pub(crate) struct GroupRole {
+    pub(crate) name: &'static str,
+    pub(crate) effects: Effects,
+    /// The positions on the map, if this group feeds the map.
+    pub(crate) map: Option<watch::Sender<CourierPositions>>,
+}
+
 /// What one group came to.
 pub(crate) struct GroupAccount {
     pub(crate) audit: Audit,
@@ -33,18 +42,35 @@ pub(crate) struct GroupAccount {
     pub(crate) unreadable: u64,
 }
 
+impl GroupAccount {
+    /// Processes the value of one record, and shows the position on `map` unless it is a duplicate.
+    fn process(&mut self, value: &[u8], map: Option<&watch::Sender<CourierPositions>>) {
+        let Ok(position) = Position::from_json(value) else {
+            self.unreadable += 1;
+            return;
+        };
+        if self.audit.arrived(position.courier, position.seq) {
+            self.effects.on(&position);
+            if let Some(map) = map {
+                map.send_modify(|map| map.moved(&position));
+            }
+        }
+    }
+}
+
 /// Runs a group's consumer until it has received every record that `target` lists. `target` is set when the couriers
 /// stop producing. While the group is paused, the consumer reads nothing.
 pub(crate) async fn read(
     env: Env,
     client: Client,
     topic: String,
-    (group, effects): (&'static str, Effects),
+    role: GroupRole,
     publish: watch::Sender<GroupProgress>,
     mut is_paused: watch::Receiver<bool>,
     mut target: watch::Receiver<Option<Arc<Audit>>>,
 ) -> Result<GroupAccount, Error> {
-    let mut consumer = client.consumer(group).topics([topic]).build().await?;
+    let GroupRole { name, effects, map } = role;
+    let mut consumer = client.consumer(name).topics([topic]).build().await?;
     let mut account = GroupAccount {
         audit: Audit::default(),
         effects,
@@ -61,15 +87,7 @@ pub(crate) async fn read(
                 let Some(message) = message else { break };
                 let message = message?;
                 newest_ms = message.timestamp_ms;
-                let value = message.value.unwrap_or_default();
-                match Position::from_json(&value) {
-                    Ok(position) => {
-                        if account.audit.arrived(position.courier, position.seq) {
-                            account.effects.on(&position);
-                        }
-                    }
-                    Err(_) => account.unreadable += 1,
-                }
+                account.process(&message.value.unwrap_or_default(), map.as_ref());
             }
             _ = timer.tick() => {
                 lag_records = if is_reading {

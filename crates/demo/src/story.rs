@@ -16,10 +16,10 @@ use crate::controls::{Action, ControlError, ControlRequest};
 use crate::failovers::Leaders;
 use crate::fleet::{self, FleetAccount, FleetProgress};
 use crate::groups::{Audit, Effects};
-use crate::map::{self, Map};
+use crate::map::{self, MAP_GROUP, Map};
 use crate::nodes::{NODES, Nodes, NodesError};
 use crate::position::Position;
-use crate::reading::{self, GroupAccount, GroupProgress};
+use crate::reading::{self, GroupAccount, GroupProgress, GroupRole};
 use crate::report::{GroupReport, Report, Verdict};
 use crate::snapshot::{Failover, GroupLine, NodeLine, Snapshot};
 use crate::strip::LatencyChart;
@@ -85,9 +85,8 @@ pub async fn run(
         .send()
         .await?;
     let strip = watch::Sender::new(LatencyChart::default());
-    let shown = strip.subscribe();
-    let (map, orders) = Map::start(env, listener, options, client.clone(), shown);
-    let mut story = Story::begin(env, nodes, client, options, &stop, strip);
+    let (map, orders) = Map::start(env, listener, options, client.clone(), strip.subscribe());
+    let mut story = Story::begin(env, nodes, client, options, &stop, strip, &map);
     let mut show = |mut snapshot: Snapshot| {
         snapshot.map.clone_from(&url);
         map.show(&snapshot);
@@ -165,6 +164,7 @@ impl Story {
         options: &DemoOptions,
         stop: &CancellationToken,
         strip: watch::Sender<LatencyChart>,
+        map: &Map,
     ) -> Self {
         let mut tasks = JoinSet::new();
         let target = watch::Sender::new(None);
@@ -178,15 +178,12 @@ impl Story {
                 progress: progress.subscribe(),
                 is_paused,
             });
-            let (env, client) = (env.clone(), client.clone());
-            let target = target.subscribe();
+            let (env, client, target) = (env.clone(), client.clone(), target.subscribe());
+            let map = (name == MAP_GROUP).then(|| map.positions());
+            let (topic, role) = (TOPIC.to_owned(), GroupRole { name, effects, map });
             tasks.spawn(async move {
-                let topic = TOPIC.to_owned();
-                let group = (name, effects);
-                TaskOutcome::Group(
-                    name,
-                    reading::read(env, client, topic, group, progress, paused, target).await,
-                )
+                let read = reading::read(env, client, topic, role, progress, paused, target);
+                TaskOutcome::Group(name, read.await)
             });
         }
         let fleet_progress = watch::Sender::new(FleetProgress::default());

@@ -12,8 +12,8 @@ pub(super) fn stride(couriers: u32) -> u32 {
     couriers.div_ceil(SHOWN_MAX).max(1)
 }
 
-/// The last known position of each courier. The map's consumer updates the positions, and the task that serves the
-/// browsers reads them.
+/// The last known position of each courier. The map's consumer group updates the positions, and the task that serves
+/// the browsers reads them.
 #[derive(Debug)]
 pub(crate) struct CourierPositions {
     frame: Frame,
@@ -42,7 +42,7 @@ impl CourierPositions {
     }
 
     /// Updates a courier's position. Positions must arrive in log order.
-    pub(super) fn moved(&mut self, position: &Position) {
+    pub(crate) fn moved(&mut self, position: &Position) {
         if !position.courier.is_multiple_of(self.stride) {
             return;
         }
@@ -60,11 +60,6 @@ impl CourierPositions {
                 version: self.version,
             });
         }
-    }
-
-    /// Discards all positions, which become stale while no browser is connected.
-    pub(super) fn clear(&mut self) {
-        self.couriers.fill(None);
     }
 
     /// Returns the couriers that have moved since the change counter was `version`, and the counter's current value.
@@ -117,8 +112,6 @@ mod tests {
         let (rows, version) = places.changed_since(version);
         assert_eq!(rows.len(), 1);
         assert!(places.changed_since(version).0.is_empty());
-        places.clear();
-        assert!(places.changed_since(0).0.is_empty());
     }
 
     #[test]

@@ -8,6 +8,7 @@ use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
+use super::MAP_GROUP;
 use super::places::{CourierPositions, stride};
 use crate::DemoOptions;
 use crate::story::PARTITIONS;
@@ -26,7 +27,6 @@ pub(super) struct Viewers {
     places: watch::Receiver<CourierPositions>,
     strip: watch::Receiver<LatencyChart>,
     news: watch::Receiver<Event>,
-    is_watched: watch::Sender<bool>,
     viewers: Vec<Viewer>,
     /// The change counters of the courier positions and of the latency chart at the last update that was sent to all
     /// browsers.
@@ -40,11 +40,11 @@ impl Viewers {
         places: watch::Receiver<CourierPositions>,
         strip: watch::Receiver<LatencyChart>,
         news: watch::Receiver<Event>,
-        is_watched: watch::Sender<bool>,
     ) -> Self {
         let story = json!({
             "couriers": options.couriers,
             "partitions": PARTITIONS,
+            "map_group": MAP_GROUP,
             "speed": options.speed,
             "every": stride(options.couriers),
             "bar_ms": u64::try_from(BAR.as_millis()).unwrap_or(u64::MAX),
@@ -55,7 +55,6 @@ impl Viewers {
             places,
             strip,
             news,
-            is_watched,
             viewers: Vec::new(),
             told: (0, 0),
         }
@@ -96,7 +95,6 @@ impl Viewers {
         {
             self.viewers.push(viewer);
         }
-        self.note_whether_watched();
     }
 
     /// Sends an event to all browsers. A browser that has fallen behind is disconnected, and receives the map's full
@@ -104,13 +102,6 @@ impl Viewers {
     fn tell(&mut self, event: &Event) {
         self.viewers
             .retain(|viewer| viewer.try_send(event.clone()).is_ok());
-        self.note_whether_watched();
-    }
-
-    fn note_whether_watched(&self) {
-        let now = !self.viewers.is_empty();
-        self.is_watched
-            .send_if_modified(|before| std::mem::replace(before, now) != now);
     }
 
     fn changes_since(&self, (places, strip): (u64, u64)) -> (Event, (u64, u64)) {
