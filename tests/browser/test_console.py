@@ -6,6 +6,7 @@ from urllib.parse import quote
 
 from browser.browser import Scheme, Visitor, chromium
 from browser.dev import HOSTILE, LONG_NUMBER, Dev
+from browser.proxy import PREFIX, proxy
 
 FLOE = os.environ["FLOE_BIN"]
 PAGES = [
@@ -19,6 +20,9 @@ PAGES = [
     "/groups",
     "/transactions",
     "/group?name=analytics",
+    "/users",
+    "/acls",
+    "/quotas",
 ]
 
 
@@ -40,7 +44,7 @@ class ConsoleTest(unittest.TestCase):
             # Who is behind? It stands on the first page.
             self.assertIn("analytics", page.inner_text("main"))
             page.get_by_role("link", name="courier.location").click()
-            page.get_by_label("Key").fill("courier-42")
+            page.get_by_placeholder("exact key").fill("courier-42")
             page.get_by_role("button", name="Find").click()
             visitor.wait_for("document.querySelectorAll('.records li').length === 2")
             page.locator(".records summary").first.click()
@@ -88,11 +92,67 @@ class ConsoleTest(unittest.TestCase):
                 visitor.page.goto(self.dev.url + path)
                 visitor.page.get_by_text(HOSTILE).first.wait_for()
             visitor.page.locator(".records summary").first.click()
+            visitor.page.locator(".records pre").wait_for()
             self.assertEqual(visitor.page.locator("main img").count(), 0)
             for name in ["..", "a/b"]:
                 visitor.page.goto(f"{self.dev.url}/groups")
                 visitor.page.get_by_role("link", name=name, exact=True).click()
                 visitor.page.get_by_role("heading", name=name).wait_for()
+            self.assertEqual(visitor.complaints, [])
+
+    def test_the_console_works_under_the_path_prefix_of_a_proxy(self) -> None:
+        with proxy(self.dev.url) as url, chromium() as browser:
+            visitor = Visitor(browser)
+            page = visitor.page
+            for path in PAGES:
+                page.goto(url + path)
+                visitor.wait_for("document.querySelector('main h1, main h2')")
+                self.assertNotIn("not found", visitor.text("main"), path)
+                links = page.evaluate("[...document.links].map((link) => link.pathname)")
+                self.assertEqual([link for link in links if not link.startswith(f"{PREFIX}/")], [], path)
+            page.get_by_role("link", name="Topics", exact=True).click()
+            page.get_by_role("button", name="New topic").click()
+            page.locator("dialog input[name=name]").fill("proxied")
+            page.get_by_role("button", name="Create").click()
+            page.wait_for_url(f"{url}/topics/proxied")
+            with page.expect_response(lambda response: response.request.resource_type == "eventsource"):
+                page.get_by_role("button", name="Watch live").click()
+
+            def sent_record_arrives() -> bool:
+                self.dev.ask("POST", "topics/proxied/records", {"value": "lungo"})
+                return "lungo" in visitor.text("main")
+
+            visitor.wait_until(sent_record_arrives, "a live record arrives through the proxy")
+            self.assertEqual(visitor.complaints, [])
+
+    def test_a_topic_shows_its_size_all_settings_and_a_chart_with_axes(self) -> None:
+        with chromium() as browser:
+            visitor = Visitor(browser)
+            page = visitor.page
+            page.goto(f"{self.dev.url}/topics?sort=size")
+            visitor.wait_for("document.querySelector('tbody tr')?.innerText.includes(' KB')")
+            self.assertEqual(visitor.text("tbody a"), "courier.location")
+            page.goto(f"{self.dev.url}/topics/orders?tab=settings")
+            self.assertRegex(page.locator("tr", has_text="cleanup.policy").first.inner_text(), r"delete\s+default")
+            page.locator(".plot").wait_for()
+            self.assertEqual(page.locator(".value-axis span").all_inner_texts()[-1], "0")
+            self.assertRegex(visitor.text(".time-axis"), r"^(\d\d:\d\d:\d\d\s*){3}$")
+            self.assertEqual(visitor.complaints, [])
+
+    def test_acls_and_quotas_are_listed(self) -> None:
+        with Dev(FLOE) as dev, chromium() as browser:
+            dev.command("user", "create", "billing")
+            dev.command("acl", "add", "--allow", "billing", "--producer", "--topic-prefix", "invoices.")
+            dev.command("quota", "set", "--for-user", "billing", "producer_byte_rate=2000000")
+            visitor = Visitor(browser)
+            page = visitor.page
+            page.goto(dev.url)
+            page.get_by_role("link", name="Security").click()
+            page.get_by_role("link", name="billing").click()
+            page.get_by_text("topic prefix invoices.").first.wait_for()
+            self.assertIn("enforce", visitor.text("main .warning"))
+            page.get_by_role("link", name="Quotas").click()
+            page.get_by_text("2.0 MB/s").wait_for()
             self.assertEqual(visitor.complaints, [])
 
     def test_a_refresh_keeps_what_was_typed(self) -> None:

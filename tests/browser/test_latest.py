@@ -69,7 +69,7 @@ class LatestValuesTest(unittest.TestCase):
     def test_listed_keys_follow_updates_and_deletions(self) -> None:
         self.dev.produce("live", [{"key": key, "value": "first"} for key in ("a", "b", "")] + [{"key_hex": "ff00", "value": "first"}])
         self.open("live")
-        self.await_values(dict.fromkeys(("a", "b", "", "0xff00"), "first"))
+        self.await_values(dict.fromkeys(("a", "b", "", "hex ff 00"), "first"))
         updates: list[dict[str, str | None]] = [{"key": "a", "value": "second"}, {"key": "", "value": "second"}]
         self.dev.produce("live", [*updates, {"key_hex": "ff00", "value": None}, {"key": "b", "value": None}])
         self.await_values({"a": "second", "": "second"})

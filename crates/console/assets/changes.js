@@ -1,8 +1,9 @@
-// Dialogs that change something. A change that discards records or offsets is previewed first.
+// The dialogs, most of which change something. A change that discards records or offsets is previewed first.
 
-import { ask, count, html } from "./ui.js";
+import { ask, count, html, url } from "./ui.js";
 import { go, redraw, refresh, state } from "./state.js";
 import { Refusal, known, marks, name, topicLink } from "./parts.js";
+import { exportDialog } from "./export.js";
 
 const topicPath = (topic) => `/api/v1/topics/${encodeURIComponent(topic)}`;
 const numberOf = (text) => (text ? Number(text) : undefined);
@@ -26,11 +27,27 @@ const Place = () => html`
     <label>or offset <input name="offset" inputmode="numeric" pattern="[0-9]*" /></label>`}`;
 const placeOf = ({ place, time, offset }) => place || (time ? `@${new Date(time).toISOString()}` : offset || "");
 
+/** Parses lines of the form `name=value`. */
+const headersOf = (text) => text.split(/\r?\n/).filter((line) => line.trim()).map((line) => {
+  const at = line.indexOf("=");
+  if (at < 1) throw new Error(`A header must have the form name=value: ${line}`);
+  return { key: line.slice(0, at), value: line.slice(at + 1) };
+});
+
+/** Offers the topics whose names contain what the user has typed. */
+async function suggestTopics(event) {
+  const mine = state.dialog;
+  const found = await ask(`/api/v1/topics?limit=20&search=${encodeURIComponent(event.target.value)}`).catch(() => ({}));
+  mine.suggestions = found.topics;
+  redraw();
+}
+
 /**
  * Each dialog has a title, a view, a button label and `send(fields, context, isPreview)`. If it has a
  * `preview`, the first submit only shows the effect, and the second applies it.
  */
 const DIALOGS = {
+  export: exportDialog,
   create: {
     title: () => "New topic",
     button: "Create",
@@ -55,12 +72,12 @@ const DIALOGS = {
   settings: {
     title: ({ topic }) => `Change a setting of ${topic.name}`,
     button: "Change",
-    view: () => html`
+    view: ({ topic }) => html`
       <label>Setting <input name="key" list="settings-known" required placeholder="retention.ms" autocomplete="off" /></label>
       <datalist id="settings-known">
-        ${["retention.ms", "retention.bytes", "max.message.bytes", "cleanup.policy", "compression.type", "message.timestamp.type"].map((key) => html`<option value=${key} />`)}
+        ${(topic.settings ?? []).filter((row) => row.has_effect).map((row) => html`<option value=${row.name} />`)}
       </datalist>
-      <label>Value <input name="value" placeholder="leave empty for the default" autocomplete="off" /></label>`,
+      <label>Value <input name="value" placeholder="such as 7d or 1GiB; empty for the default" autocomplete="off" /></label>`,
     send: (fields, { topic }) => ask(topicPath(topic.name), { method: "PATCH", body: { configs: { [fields.key]: fields.value || null } } }),
   },
   trim: {
@@ -87,7 +104,7 @@ const DIALOGS = {
     async send(fields, { topic }) {
       if (fields.name !== topic.name) throw new Error(`The name does not match: ${topic.name}`);
       await ask(topicPath(topic.name), { method: "DELETE" });
-      go("/topics");
+      go(url("/topics"));
     },
   },
   produce: {
@@ -95,12 +112,16 @@ const DIALOGS = {
     button: "Send",
     view: ({ topic }) => html`
       <label>Key <input name="key" placeholder="none" autocomplete="off" /></label>
-      <label>Value <textarea name="value" rows="5" required></textarea></label>
+      <label>Value <textarea name="value" rows="5" disabled=${state.dialog.isTombstone}></textarea></label>
+      <label class="check">
+        <input name="tombstone" type="checkbox" onChange=${(event) => { state.dialog.isTombstone = event.target.checked; redraw(); }} /> Send a tombstone (null)
+      </label>
+      <label>Headers <textarea name="headers" rows="2" placeholder="name=value, one per line"></textarea></label>
       <label>Partition
         <select name="partition"><option value="">choose by key</option>${topic.partitions.map((row) => html`<option>${row.partition}</option>`)}</select>
       </label>`,
     async send(fields, { topic }) {
-      const body = { key: fields.key || null, value: fields.value, partition: numberOf(fields.partition) };
+      const body = { key: fields.key || null, value: fields.tombstone ? null : fields.value, headers: headersOf(fields.headers), partition: numberOf(fields.partition) };
       const sent = await ask(`${topicPath(topic.name)}/records`, { method: "POST", body });
       return `The record was written to partition ${sent.partition}, at offset ${count(sent.offset)}.`;
     },
@@ -109,12 +130,15 @@ const DIALOGS = {
     title: () => "Send this record again",
     button: "Send again",
     view: ({ row }) => html`
-      <p>A copy with the same key, value and headers is appended to ${row.topic}. All consumers of the topic will receive it again.</p>
-      <p class="quiet">partition ${row.partition}, offset ${count(row.offset)}${row.key ? `, key ${marks(row.key)}` : ""}</p>`,
-    async send(_, { row }) {
-      const body = { copy_of: { partition: row.partition, offset: row.offset } };
-      const sent = await ask(`${topicPath(row.topic)}/records`, { method: "POST", body });
-      return `The copy is in partition ${sent.partition}, at offset ${count(sent.offset)}.`;
+      <p>A copy with the same key, value and headers is appended to the topic below. All consumers of that topic will receive it.</p>
+      <p class="quiet">From ${row.topic}, partition ${row.partition}, offset ${count(row.offset)}${row.key ? `, key ${marks(row.key)}` : ""}</p>
+      <label>Destination topic <input name="topic" list="topics-found" required defaultValue=${row.topic} autocomplete="off" onInput=${suggestTopics} /></label>
+      <datalist id="topics-found">${(state.dialog.suggestions ?? []).map((topic) => html`<option value=${topic.name} />`)}</datalist>
+      <label>Partition <input name="partition" type="number" min="0" placeholder="choose by key, like Kafka’s Java client" /></label>`,
+    async send(fields, { row }) {
+      const body = { copy_of: { topic: row.topic, partition: row.partition, offset: row.offset }, partition: numberOf(fields.partition) };
+      const sent = await ask(`${topicPath(fields.topic.trim())}/records`, { method: "POST", body });
+      return `The copy is in partition ${sent.partition} of ${sent.topic}, at offset ${count(sent.offset)}.`;
     },
   },
   seek: {
@@ -148,7 +172,7 @@ const DIALOGS = {
     async send(fields, { group }) {
       if ((fields.name ?? "") !== group.group) throw new Error(`The name does not match: ${group.group}`);
       await ask(`/api/v1/group?name=${encodeURIComponent(group.group)}`, { method: "DELETE" });
-      go("/groups");
+      go(url("/groups"));
     },
   },
   leaders: {

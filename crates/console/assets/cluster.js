@@ -1,7 +1,7 @@
 // The cluster overview and the page of one node.
 
-import { count, html } from "./ui.js";
-import { Command, Facts, Pace, Table, bytes, groupLink, known, marks, name, rate, span, topicLink } from "./parts.js";
+import { count, html, url } from "./ui.js";
+import { Command, Facts, Pace, Table, bytes, groupLink, known, marks, name, nodeLink, rate, size, span, topicLink } from "./parts.js";
 import { open } from "./changes.js";
 
 const diskUse = (node) => (node.disk_size_bytes ? 1 - node.disk_free_bytes / node.disk_size_bytes : null);
@@ -28,7 +28,7 @@ const loss = (node) => {
 
 const NodeCard = ({ node }) => html`
   <li class="card node">
-    <h3><a href=${`/nodes/${node.id}`}>Node ${node.id}</a> ${state_of(node)}</h3>
+    <h3><a href=${nodeLink(node.id)}>Node ${node.id}</a> ${state_of(node)}</h3>
     <p>leads ${count(node.leaders)} of ${count(node.replicas)} partitions${node.rack ? `, rack ${marks(node.rack)}` : ""}</p>
     <p>${html`<${Meter} part=${diskUse(node)} label="of disk used" />`}</p>
     <p>${loss(node)}</p>
@@ -58,7 +58,14 @@ export const TOPIC_COLUMNS = [
     cell: (row) => html`<a href=${topicLink(row.name)}>${name(row.name)}</a>${row.without_leader > 0 && html` <span class="bad">${row.without_leader} without leader</span>`}`,
   },
   { title: "Produce rate", number: true, cell: (row) => rate(row.records_per_s) },
-  { title: "Records", number: true, wide: 1, cell: (row) => known(row.records) },
+  { title: "Size", number: true, cell: (row) => size(row.size_bytes) },
+];
+
+const HOSTED_COLUMNS = [
+  { title: "Topic", cell: (row) => html`<a href=${topicLink(row.name)}>${row.name}</a>` },
+  { title: "Replicas", number: true, cell: (row) => count(row.replicas) },
+  { title: "Leader of", number: true, wide: 1, cell: (row) => count(row.leaders) },
+  { title: "Size on this node", number: true, cell: (row) => size(row.size_bytes) },
 ];
 
 export const cluster = {
@@ -74,13 +81,13 @@ export const cluster = {
       </section>
       <div class="halves">
         <section class="card">
-          <div class="title"><h2>Consumer groups by lag</h2><a href="/groups">${cluster.groups_total > cluster.groups.length ? `all ${count(cluster.groups_total)}` : "all"}</a></div>
+          <div class="title"><h2>Consumer groups by lag</h2><a href=${url("/groups")}>${cluster.groups_total > cluster.groups.length ? `all ${count(cluster.groups_total)}` : "all"}</a></div>
           ${cluster.groups_missing && html`<p class="warning">This list of groups may be incomplete: ${cluster.groups_missing}</p>`}
           <${Table} id="first-groups" columns=${GROUP_COLUMNS} rows=${cluster.groups} rowKey=${(row) => row.group}
             empty="There are no consumer groups yet." />
         </section>
         <section class="card">
-          <div class="title"><h2>Topics by produce rate</h2><a href="/topics">${cluster.status.topics > cluster.topics.length ? `all ${count(cluster.status.topics)}` : "all"}</a></div>
+          <div class="title"><h2>Topics by produce rate</h2><a href=${url("/topics")}>${cluster.status.topics > cluster.topics.length ? `all ${count(cluster.status.topics)}` : "all"}</a></div>
           <${Table} id="first-topics" columns=${TOPIC_COLUMNS} rows=${cluster.topics} rowKey=${(row) => row.topic_id}
             empty=${html`There are no topics yet. Try this: <${Command} text="echo hello | floe produce greetings" />`} />
         </section>
@@ -93,7 +100,7 @@ export const node = {
   source: ([id]) => `/api/v1/nodes/${encodeURIComponent(id)}`,
   view({ document }) {
     if (!document) return null;
-    const { node, stopped } = document;
+    const { node, stopped, topics, topics_total } = document;
     return html`
       <h1>Node ${node.id} <small>${state_of(node)}</small></h1>
       <${Facts} of=${[
@@ -115,6 +122,11 @@ export const node = {
             <p>${count(node.stopped_without)} of its partitions lose their quorum, and cannot be written or read until the node returns.</p>
             <ul class="names">${stopped.map((one) => html`<li><a href=${topicLink(one.topic)}>${one.topic}</a> ${one.partition}</li>`)}</ul>
             ${node.stopped_without > stopped.length && html`<p class="quiet">and ${count(node.stopped_without - stopped.length)} more</p>`}`}
+      </section>
+      <section class="card">
+        <h2>Topics on this node</h2>
+        <${Table} id="hosted" columns=${HOSTED_COLUMNS} rows=${topics} rowKey=${(row) => row.name} empty="This node has no replicas of a topic." />
+        ${topics_total > topics.length && html`<p class="quiet">These are the ${count(topics.length)} largest of ${count(topics_total)} topics.</p>`}
       </section>`;
   },
 };

@@ -2,7 +2,8 @@
 
 import { count, html } from "./ui.js";
 import { state } from "./state.js";
-import { Chart, Facts, Pace, Table, known, marks, name, span, topicLink } from "./parts.js";
+import { Facts, Pace, Table, known, marks, name, nodeLink, span, topicLink } from "./parts.js";
+import { Chart } from "./chart.js";
 import { GROUP_COLUMNS } from "./cluster.js";
 import { List } from "./topics.js";
 import { open } from "./changes.js";
@@ -31,7 +32,7 @@ const heldBack = (row) =>
 const COLUMNS = [
   { title: "Partition", cell: (row) => html`<a href=${topicLink(row.topic)}>${row.topic}</a> ${row.partition}` },
   { title: "Time lag", number: true, cell: late },
-  { title: "Lag", number: true, cell: (row) => html`${known(row.lag)}${heldBack(row)}` },
+  { title: "Lag", number: true, cell: (row) => (row.beyond_end ? html`<span class="bad">beyond the end</span>` : html`${known(row.lag)}${heldBack(row)}`) },
   { title: "Committed offset", number: true, wide: 1, cell: (row) => (row.committed_offset === null ? html`<span class="quiet">none yet</span>` : count(row.committed_offset)) },
   { title: "End offset", number: true, wide: 1, cell: (row) => known(row.end_offset) },
   { title: "Assigned to", wide: 2, cell: (row) => (row.member_id ? html`<span class="member">${marks(row.member_id)}</span>` : html`<span class="quiet">unassigned</span>`) },
@@ -59,7 +60,7 @@ export const group = {
         <${Facts} of=${[
           ["Time lag", late(group)],
           ["Members", `${count(group.members.length)} (${group.phase})`],
-          ["Coordinator", html`<a href=${`/nodes/${group.coordinator}`}>node ${group.coordinator}</a>`],
+          ["Coordinator", html`<a href=${nodeLink(group.coordinator)}>node ${group.coordinator}</a>`],
         ]} />
         <${Chart} points=${document.history} value=${known(group.lag)} label="Lag in records" />
       </div>

@@ -1,9 +1,11 @@
 // The newest record of one key of a topic, or of the keys with a prefix. The listed keys are watched, so their values stay current.
 
-import { ask, html } from "./ui.js";
+import { ask, html, url } from "./ui.js";
 import { go, redraw, state } from "./state.js";
 import { Refusal } from "./parts.js";
-import { Record } from "./records.js";
+import { open } from "./changes.js";
+import { bytesOf, field, toHex } from "./formats.js";
+import { RecordList } from "./record.js";
 
 const PAGE_KEYS = 50;
 /** The limits of a stream: the length of its address, and of one key in hexadecimal. */
@@ -13,7 +15,7 @@ const KEY_HEX_MAX = 2048;
 const address = (params) => `/api/v1/topics/${encodeURIComponent(state.params[0])}/latest?${params}`;
 
 /** Identifies a key, whether or not it is text. */
-const hexOf = (row) => row.key_hex ?? [...new TextEncoder().encode(row.key)].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+const hexOf = (row) => row.key_hex ?? toHex(bytesOf(field(row, "key")));
 
 /** Called whenever the page or its parameters change. */
 export function openLatest() {
@@ -70,7 +72,7 @@ function listen(mine) {
     if (mine.key) mine.error = new Error(`A key of more than ${KEY_HEX_MAX / 2} bytes cannot be watched. Search for it as a prefix.`);
     return;
   }
-  const stream = new EventSource(address(query));
+  const stream = new EventSource(url(address(query)));
   mine.stream = stream;
   let isDrawing = false;
   const on = (name, take) => stream.addEventListener(name, (event) => {
@@ -123,10 +125,13 @@ export function Latest({ allows }) {
       <label>Key prefix <input name="prefix" defaultValue=${prefix} placeholder="all keys" autocomplete="off" /></label>
       <span class="buttons"><button>Find</button></span>
     </form>
-    <div class="title"><h2>Newest record of ${mine.key ? "the" : "each"} key <small class="quiet">${!mine.error && live}</small></h2></div>
+    <div class="title">
+      <h2>Newest record of ${mine.key ? "the" : "each"} key <small class="quiet">${!mine.error && live}</small></h2>
+      <button disabled=${rows.length === 0} onClick=${() => open("export", { topic: state.params[0], rows: rows.map(([, row]) => row) })}>Export …</button>
+    </div>
     ${mine.error && html`<${Refusal} error=${mine.error} />`}
     ${rows.length > 0
-      ? html`<ul class="records card">${rows.map(([hex, row]) => html`<${Record} key=${hex} row=${row} allows=${allows} />`)}</ul>`
+      ? html`<${RecordList} rows=${rows} allows=${allows} />`
       : !mine.error && html`<p class="quiet empty">${mine.isBusy ? "Reading …" : none}</p>`}
     ${mine.next && html`<p class="more"><a href=${pageAt({ prefix, after: mine.next })}>Next keys</a></p>`}`;
 }

@@ -1,17 +1,18 @@
 // The frame around every page: navigation, the search field, and the cluster's health summary.
 
-import { ask, html, render } from "./ui.js";
+import { ROOT, ask, html, render, url } from "./ui.js";
 import { go, redraw, start, state } from "./state.js";
 import { Refusal, Sentence, groupLink, marks, name, span, topicLink } from "./parts.js";
 import { Dialog } from "./changes.js";
 import { cluster, node } from "./cluster.js";
 import { topic, topics } from "./topics.js";
 import { group, groups } from "./groups.js";
+import { acls, quotas, users } from "./security.js";
 import { transactions } from "./transactions.js";
 
 const missing = {
   title: () => "Not found",
-  view: () => html`<h1>Page not found</h1><p><a href="/">Go to the cluster overview</a></p>`,
+  view: () => html`<h1>Page not found</h1><p><a href=${url("/")}>Go to the cluster overview</a></p>`,
 };
 
 const PAGES = [
@@ -22,6 +23,9 @@ const PAGES = [
   [/^\/groups$/, groups],
   [/^\/group$/, group],
   [/^\/transactions$/, transactions],
+  [/^\/users$/, users],
+  [/^\/acls$/, acls],
+  [/^\/quotas$/, quotas],
 ];
 
 function find(path) {
@@ -37,14 +41,15 @@ const NAVIGATION = [
   ["/topics", "Topics", [topics, topic]],
   ["/groups", "Groups", [groups, group]],
   ["/transactions", "Transactions", [transactions]],
+  ["/users", "Security", [users, acls, quotas]],
 ];
 
 function Header() {
   return html`
     <header>
       <nav>
-        <a class="brand" href="/" aria-label="Floe, the cluster"><${Logo} />Floe</a>
-        ${NAVIGATION.map(([href, title, pages]) => html`<a href=${href} aria-current=${pages.includes(state.page) ? "page" : null}>${title}</a>`)}
+        <a class="brand" href=${url("/")} aria-label="Floe, the cluster"><${Logo} />Floe</a>
+        ${NAVIGATION.map(([href, title, pages]) => html`<a href=${url(href)} aria-current=${pages.includes(state.page) ? "page" : null}>${title}</a>`)}
       </nav>
       <${SearchField} />
     </header>`;
@@ -102,7 +107,7 @@ function Lost() {
   if (!state.lostSince) return null;
   const others = (state.cluster?.nodes ?? []).filter((one) => one.http_addr && one.id !== state.cluster.answered_by);
   const age = state.answeredAt ? `The data shown is ${span(Date.now() - state.answeredAt)} old.` : "";
-  const here = state.path + location.search;
+  const here = state.path.slice(ROOT.length) + location.search;
   return html`
     <div class="lost card" role="alert">
       <p>This node is unreachable. ${age}</p>
@@ -120,7 +125,7 @@ function App() {
       ${state.error && html`<${Refusal} error=${state.error} />`}
       ${isWaiting ? html`<p class="quiet">…</p>` : state.page.view(state)}
     </main>
-    <footer class="quiet">${state.cluster && html`${marks(state.cluster.status.name)} · served by node ${state.cluster.answered_by} · <a href="/api/v1/cluster" target="_blank">JSON</a>`}</footer>
+    <footer class="quiet">${state.cluster && html`${marks(state.cluster.status.name)} · served by node ${state.cluster.answered_by} · <a href=${url("/api/v1/cluster")} target="_blank">JSON</a>`}</footer>
     <${Dialog} />`;
 }
 

@@ -1,6 +1,6 @@
-// What several pages show: figures, states, charts, tables.
+// What several pages show: figures, states, tables.
 
-import { count, html } from "./ui.js";
+import { count, html, url } from "./ui.js";
 import { now, state } from "./state.js";
 
 /** 350 ms, 12 s, 4 min, 3 h, 5 days */
@@ -27,25 +27,30 @@ export function bytes(number) {
 /** Shows a missing value as "unknown", never as 0. */
 export const known = (figure) => (figure === null || figure === undefined ? html`<span class="quiet">unknown</span>` : count(figure));
 
+/** A size in bytes, or "unknown". */
+export const size = (figure) => (figure === null || figure === undefined ? known(null) : bytes(figure));
+
 export function rate(perSecond) {
   if (perSecond === null || perSecond === undefined) return html`<span class="quiet">…</span>`;
   return `${count(perSecond < 10 ? Math.round(perSecond * 10) / 10 : Math.round(perSecond))}/s`;
 }
 
-/** A format is made at its first use, because that would delay the first page, which needs none. */
-function timeFormat(options) {
-  let made;
-  return { format: (time) => (made ??= new Intl.DateTimeFormat([], options)).format(time) };
-}
-const clock = timeFormat({ hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
-const day = timeFormat({ year: "numeric", month: "short", day: "numeric" });
-/** 12:03:04, with the day unless that is today. */
-export function time(ms, withMillis = false) {
+const padded = (number, digits = 2) => String(number).padStart(digits, "0");
+const day = (date) => `${date.getFullYear()}-${padded(date.getMonth() + 1)}-${padded(date.getDate())}`;
+
+/** 12:03:04 in the browser's time zone. */
+export const clock = (date) => [date.getHours(), date.getMinutes(), date.getSeconds()].map((part) => padded(part)).join(":");
+
+/** 12:03:04, or 2026-12-17 12:03:04 on another day than today. */
+export function time(ms) {
   const date = new Date(ms);
   if (Number.isNaN(date.getTime())) return `${ms} ms`;
-  const text = clock.format(date) + (withMillis ? `.${String(((ms % 1000) + 1000) % 1000).padStart(3, "0")}` : "");
-  return day.format(date) === day.format(new Date(now())) ? text : `${day.format(date)}, ${text}`;
+  return day(date) === day(new Date(now())) ? clock(date) : `${day(date)} ${clock(date)}`;
 }
+
+let zoneName;
+/** The name of the browser's time zone. It is looked up at its first use, because starting `Intl` delays a page. */
+export const zone = () => (zoneName ??= new Intl.DateTimeFormat().resolvedOptions().timeZone);
 
 /** Replaces invisible and bidirectional control characters with visible symbols. */
 export function marks(text) {
@@ -58,8 +63,9 @@ export function marks(text) {
 
 /** Displays a name. Old Kafka clients can use a group whose name is empty. */
 export const name = (text) => (text === "" ? html`<i>no name</i>` : marks(text));
-export const topicLink = (topic) => `/topics/${encodeURIComponent(topic)}`;
-export const groupLink = (group) => `/group?name=${encodeURIComponent(group)}`;
+export const topicLink = (topic) => url(`/topics/${encodeURIComponent(topic)}`);
+export const groupLink = (group) => url(`/group?name=${encodeURIComponent(group)}`);
+export const nodeLink = (node) => url(`/nodes/${node}`);
 
 const PACES = {
   keeps_up: ["●", "good", "keeping up"],
@@ -72,7 +78,9 @@ const PACES = {
 
 /** A group's lag trend, shown by shape and text as well as colour. */
 export function Pace({ behind }) {
-  const [shape, colour, word] = PACES[behind.pace] ?? PACES.unknown;
+  // A group whose consumers were shut down is not a fault.
+  const isInactive = behind.members === 0 && behind.pace === "stands_still";
+  const [shape, colour, word] = isInactive ? ["○", "quiet", "no active members"] : PACES[behind.pace] ?? PACES.unknown;
   const left = behind.caught_up_in_ms ? `, ~${span(behind.caught_up_in_ms)}` : "";
   return html`<span class="pace ${behind.unused ? "quiet" : colour}" title=${behind.unknown}><i aria-hidden="true">${shape}</i> ${word}${left}</span>`;
 }
@@ -84,26 +92,6 @@ export function Sentence() {
   const summary = state.cluster?.summary;
   const [shape, colour] = SUMMARIES[summary?.state] ?? ["○", "quiet"];
   return html`<p class="sentence" aria-live="polite"><i aria-hidden="true" class=${colour}>${shape}</i> <span>${summary ? marks(summary.text) : "Loading the cluster status …"}</span></p>`;
-}
-
-/** A line chart with the current value. `points` are pairs of a time and a value. */
-export function Chart({ points, label, value, figure = count }) {
-  if (!points || points.length < 2) return html`<p class="chart-empty quiet">${label}: the chart appears within 30 seconds.</p>`;
-  const [width, height] = [600, 96];
-  const [begin, end] = [points[0][0], points.at(-1)[0]];
-  const highest = Math.max(1, ...points.map(([, value]) => value));
-  const x = (at) => ((at - begin) / (end - begin || 1)) * width;
-  const y = (value) => height - 2 - (value / highest) * (height - 6);
-  const line = points.map(([at, value]) => `${x(at).toFixed(1)},${y(value).toFixed(1)}`).join(" ");
-  return html`
-    <figure class="chart">
-      <figcaption><span>${label}</span> <b>${value}</b></figcaption>
-      <svg viewBox="0 0 ${width} ${height}" preserveAspectRatio="none" aria-hidden="true">
-        <polygon points="0,${height} ${line} ${width},${height}" />
-        <polyline points=${line} vector-effect="non-scaling-stroke" />
-      </svg>
-      <p class="quiet scale"><span>${time(begin)}</span><span>scale: 0 to ${figure(highest)}</span><span>${time(end)}</span></p>
-    </figure>`;
 }
 
 const order = new Map();

@@ -1,14 +1,15 @@
 // The page's single state object. It is refreshed every two seconds while the page is visible, and the
 // whole page is rendered from it after each response.
 
-import { ask } from "./ui.js";
+import { ROOT, ask } from "./ui.js";
 
 const EVERY_MS = 2000;
+const RARELY_MS = 30_000;
 /** The request timeout, after which the node counts as unreachable. */
 const ANSWER_MS = 8000;
 
 export const state = {
-  /** Path and query of the page that is shown. */
+  /** The path, including a proxy's prefix, and the query of the page that is shown. */
   path: "", query: new URLSearchParams(), params: [],
   page: null,
   /** The cluster's document, and that of the page, if it has one of its own. */
@@ -28,6 +29,8 @@ export const state = {
 let draw = () => {};
 let timer = null;
 let turn = 0;
+/** Until this time, timed refreshes do not request the page's own document. */
+let restUntil = 0;
 
 /** Draws the state; pages call it after changing their own part of it. */
 export const redraw = () => draw();
@@ -42,6 +45,9 @@ export function start(render, find) {
     if (!document.hidden) refresh();
   });
   document.addEventListener("click", follow);
+  // The icon's address is relative, and would otherwise change with the address of the page.
+  const icon = document.querySelector("link[rel=icon]");
+  icon.setAttribute("href", icon.href);
   open();
 }
 
@@ -62,7 +68,7 @@ export function go(address, replace = false) {
 }
 
 function open() {
-  const { page, params } = state.find(location.pathname);
+  const { page, params } = state.find(location.pathname.slice(ROOT.length));
   const isSame = page === state.page && location.pathname === state.path;
   if (!isSame) {
     state.page?.close?.();
@@ -78,12 +84,13 @@ function open() {
 }
 
 /** Asks for everything that is in view, now. */
-export async function refresh() {
+export async function refresh(isTimed = false) {
   clearTimeout(timer);
   const mine = ++turn;
   if (document.hidden) return;
   const signal = AbortSignal.timeout(ANSWER_MS);
-  const source = state.page.source?.(state.params, state.query);
+  const isResting = isTimed && Date.now() < restUntil;
+  const source = isResting ? null : state.page.source?.(state.params, state.query);
   const asked = [ask("/api/v1/cluster", { signal }), source ? ask(source, { signal }) : null];
   const [cluster, own] = await Promise.allSettled(asked);
   // A newer refresh has started in the meantime, so this response is stale.
@@ -91,6 +98,9 @@ export async function refresh() {
   if (cluster.status === "fulfilled") {
     state.cluster = cluster.value;
   }
+  // A node writes every denied request to its audit log, so such a request is repeated rarely.
+  if (own.reason?.status === 403) restUntil = Date.now() + RARELY_MS;
+  else if (!isResting) restUntil = own.value && state.page.changesRarely ? Date.now() + RARELY_MS : 0;
   const answers = [cluster, own].filter((answer) => answer.status === "fulfilled" && answer.value);
   const refusal = own.status === "rejected" ? own.reason : cluster.status === "rejected" ? cluster.reason : null;
   const isGone = refusal !== null && refusal.status === undefined;
@@ -99,12 +109,12 @@ export async function refresh() {
   } else {
     state.lostSince = null;
     state.answeredAt = Date.now();
-    state.error = refusal;
+    if (!isResting) state.error = refusal;
     if (own.status === "fulfilled" && own.value) state.document = own.value;
   }
   if (answers.length > 0) state.ahead_ms = answers[0].value.time_ms - Date.now();
   draw();
-  timer = setTimeout(refresh, EVERY_MS);
+  timer = setTimeout(() => refresh(true), EVERY_MS);
 }
 
 /** The node's current time, because the browser's clock may be wrong. */

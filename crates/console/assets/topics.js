@@ -2,7 +2,8 @@
 
 import { ask, count, html } from "./ui.js";
 import { go, redraw, state } from "./state.js";
-import { Chart, Facts, Table, known, marks, name, rate, topicLink } from "./parts.js";
+import { Facts, Table, bytes, known, marks, name, nodeLink, rate, size, span, topicLink } from "./parts.js";
+import { Chart } from "./chart.js";
 import { GROUP_COLUMNS, TOPIC_COLUMNS } from "./cluster.js";
 import { open } from "./changes.js";
 import { Records, closeRecords, openRecords, showRecords } from "./records.js";
@@ -20,7 +21,7 @@ export function withQuery(changes) {
 }
 
 /** A list that the node searches, sorts and cuts into pages. */
-export function List({ kind, sorts, columns, rowKey, empty, children }) {
+export function List({ kind, noun = kind, sorts = [], columns, rowKey, empty, children }) {
   const { document, own } = state;
   const rows = [...document[kind], ...(own.more ?? [])];
   const seen = new Set();
@@ -39,10 +40,10 @@ export function List({ kind, sorts, columns, rowKey, empty, children }) {
     own.next = page.next;
     redraw();
   };
-  const sorted = state.query.get("sort") ?? sorts[0][0];
+  const sorted = state.query.get("sort") ?? sorts[0]?.[0];
   return html`
     <div class="tools">
-      <input type="search" aria-label=${`Search ${kind}`} placeholder=${`Search ${count(document.total)} ${kind}`} value=${state.query.get("search") ?? ""} onInput=${search} />
+      <input type="search" aria-label=${`Search ${noun}`} placeholder=${`Search ${count(document.total)} ${noun}`} value=${state.query.get("search") ?? ""} onInput=${search} />
       <div class="choices" role="group" aria-label="Order">
         ${sorts.map(([sort, title]) => html`<a href=${withQuery({ sort: sort === sorts[0][0] ? "" : sort })} aria-current=${sort === sorted ? "true" : null}>${title}</a>`)}
       </div>
@@ -64,13 +65,14 @@ export const topics = {
     if (!document) return null;
     const columns = [
       ...TOPIC_COLUMNS,
+      { title: "Records", number: true, wide: 1, cell: (row) => known(row.records) },
       { title: "Partitions", number: true, wide: 1, cell: (row) => count(row.partitions) },
       { title: "Replicas", number: true, wide: 2, cell: (row) => row.replication },
     ];
     return html`
       <h1>Topics</h1>
       <${List} kind="topics" columns=${columns} rowKey=${(row) => row.topic_id} empty="No matching topics."
-        sorts=${[["name", "by name"], ["rate", "by rate"], ["partitions", "by partitions"]]}>
+        sorts=${[["name", "by name"], ["rate", "by rate"], ["size", "by size"], ["partitions", "by partitions"]]}>
         ${document.allows.changes && html`<button onClick=${() => open("create")}>New topic …</button>`}
       <//>`;
   },
@@ -80,7 +82,7 @@ const TABS = [["", "Records"], ["latest", "Latest values"], ["partitions", "Part
 
 const PARTITION_COLUMNS = [
   { title: "Partition", cell: (row) => row.partition },
-  { title: "Leader", cell: (row) => (row.leader === null ? html`<span class="bad"><i aria-hidden="true">■</i> none</span>` : html`<a href=${`/nodes/${row.leader}`}>node ${row.leader}</a>`) },
+  { title: "Leader", cell: (row) => (row.leader === null ? html`<span class="bad"><i aria-hidden="true">■</i> none</span>` : html`<a href=${nodeLink(row.leader)}>node ${row.leader}</a>`) },
   {
     title: "Replicas", wide: 1,
     cell: (row) => row.replicas.map((id, place) => {
@@ -90,6 +92,7 @@ const PARTITION_COLUMNS = [
   },
   { title: "Start offset", number: true, wide: 1, cell: (row) => known(row.log_start_offset) },
   { title: "End offset", number: true, cell: (row) => known(row.high_watermark) },
+  { title: "Size", number: true, cell: (row) => size(row.size_bytes) },
 ];
 
 const Partitions = ({ topic }) => html`
@@ -98,15 +101,28 @@ const Partitions = ({ topic }) => html`
 const Groups = ({ groups }) => html`
   <section class="card"><${Table} id="readers" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} empty="No consumer group reads this topic." /></section>`;
 
+/** A setting's value in a readable unit, or null if it needs none. */
+function readable({ name, value }) {
+  const number = Number(value);
+  const [isTime, isSize] = [name.endsWith(".ms"), name.endsWith(".bytes")];
+  if (!isTime && !isSize) return null;
+  if (number >= 2 ** 62 || (number === -1 && name.includes("retention"))) return "unlimited";
+  if (!(number >= 1000)) return null;
+  return `≈ ${isTime ? span(number) : bytes(number)}`;
+}
+
+const SETTING_COLUMNS = [
+  { title: "Setting", cell: (row) => html`${row.name}${row.description && html`<br /><small class="quiet wide-1">${row.description}</small>`}` },
+  { title: "Value", cell: (row) => html`${marks(row.value)}${readable(row) && html` <span class="quiet">(${readable(row)})</span>`}` },
+  { title: "Source", cell: (row) => html`${row.is_default ? html`<span class="quiet">default</span>` : html`<b>topic</b>`}${row.has_effect === false && html`<span class="quiet">, no effect</span>`}` },
+];
+
 function Settings({ topic, allows }) {
-  const settings = Object.entries(topic.configs);
+  const settings = topic.settings ?? Object.entries(topic.configs).map(([name, value]) => ({ name, value, is_default: false }));
+  const importance = (row) => (!row.is_default ? 0 : row.has_effect ? 1 : 2);
+  const rows = [...settings].sort((a, b) => importance(a) - importance(b));
   return html`
-    <section class="card">
-      ${settings.length === 0 ? html`<p class="quiet">All settings have their default values. To list the defaults, run <code>floe topic create --help</code>.</p>`
-        : html`<${Table} id="settings" rows=${settings} rowKey=${([key]) => key} columns=${[
-          { title: "Overridden setting", cell: ([key]) => key },
-          { title: "Value", cell: ([, value]) => marks(value) },
-        ]} />`}
+    <section class="card settings">
       ${allows.changes && html`
         <p class="buttons">
           <button onClick=${() => open("settings", { topic })}>Change a setting …</button>
@@ -114,8 +130,13 @@ function Settings({ topic, allows }) {
           <button onClick=${() => open("trim", { topic })}>Delete old records …</button>
           <button class="danger" onClick=${() => open("deleteTopic", { topic, document: state.document })}>Delete the topic …</button>
         </p>`}
+      ${!topic.settings && html`<p class="warning">The effective settings are not available. Reading them requires the DescribeConfigs permission on the topic, and nodes of the current release.</p>`}
+      ${rows.length > 0 && html`<${Table} id="settings" rows=${rows} rowKey=${(row) => row.name} columns=${SETTING_COLUMNS} />`}
     </section>`;
 }
+
+/** The record count is derived from offsets, so it includes the records that compaction has removed. */
+const isCompacted = (topic) => (topic.configs["cleanup.policy"] ?? "").includes("compact");
 
 const tabOf = () => {
   const tab = state.query.get("tab") ?? "";
@@ -148,14 +169,16 @@ export const topic = {
         <h1>${name(topic.name)}</h1>
         ${allows.changes && html`<button onClick=${() => open("produce", { topic })}>Send a record …</button>`}
       </div>
-      <div class="overview">
+      <div class=${tab === "" || tab === "latest" ? "overview secondary" : "overview"}>
         <${Facts} of=${[
-          ["Records", known(document.records)],
+          [isCompacted(topic) ? "Records before compaction" : "Records", known(document.records)],
+          ["Size", size(topic.size_bytes)],
+          topic.replication > 1 && ["Size of all replicas", size(topic.disk_bytes)],
           ["Partitions", count(topic.partitions.length)],
           ["Replication factor", topic.replication],
           ["Groups", count(groups.length)],
         ]} />
-        <${Chart} points=${document.history} value=${rate(document.records_per_s)} label="Produce rate" />
+        <${Chart} points=${document.history} value=${rate(document.records_per_s)} label="Produced records per second" />
       </div>
       <nav class="tabs" aria-label="About this topic">
         ${tabs.map(([key, title]) => html`<a href=${topicLink(params[0]) + (key ? `?tab=${key}` : "")} aria-current=${key === tab ? "page" : null}>${title}</a>`)}

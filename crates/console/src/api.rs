@@ -1,5 +1,6 @@
 //! Routes the requests of the JSON API, and adds the fields that all its documents share.
 
+mod access;
 mod cluster;
 mod groups;
 mod list;
@@ -20,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::error::ApiError;
+use crate::history::ending_with;
 use crate::latest::Watches;
 use crate::query::parameter;
 use crate::snapshot::{ClusterSnapshot, Poller};
@@ -29,7 +31,7 @@ use crate::{ConsoleOptions, search};
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
-const PATHS: [&str; 22] = [
+const PATHS: [&str; 25] = [
     "GET /api/v1/cluster",
     "GET /api/v1/nodes/N",
     "GET /api/v1/topics",
@@ -40,6 +42,9 @@ const PATHS: [&str; 22] = [
     "GET /api/v1/groups",
     "GET /api/v1/group?name=G",
     "GET /api/v1/transactions",
+    "GET /api/v1/users",
+    "GET /api/v1/acls",
+    "GET /api/v1/quotas",
     "POST /api/v1/topics",
     "PATCH /api/v1/topics/T",
     "DELETE /api/v1/topics/T",
@@ -152,10 +157,13 @@ impl Api {
             ["cluster"] => self.cluster().await?,
             ["nodes", node] => self.node(node).await?,
             ["topics"] => self.topics(request).await?,
-            ["topics", topic] => self.topic(topic).await?,
+            ["topics", topic] => Box::pin(self.topic(topic)).await?,
             ["groups"] => self.groups(request).await?,
             ["group"] => self.group(&parameter(request, "name")?).await?,
             ["transactions"] => self.transactions().await?,
+            ["users"] => self.users(request).await?,
+            ["acls"] => Box::pin(self.acls(request)).await?,
+            ["quotas"] => self.quotas(request).await?,
             _ => return Err(no_such_path(path)),
         };
         Ok(document.into())
@@ -197,10 +205,12 @@ impl Api {
         self.poller.admin().await.map_err(ApiError::from)
     }
 
-    /// Converts chart points to pairs of epoch milliseconds and a rounded value.
-    fn chart(&self, points: impl Iterator<Item = (Duration, f64)>) -> Vec<(i64, f64)> {
+    /// Converts chart points to pairs of epoch milliseconds and a rounded value. The line ends at `current`, the
+    /// value that the page shows beside the chart.
+    fn chart(&self, points: Vec<(Duration, f64)>, current: Option<f64>) -> Vec<(i64, f64)> {
         let (now, now_ms) = (self.poller.env.clock.now(), self.poller.env.clock.wall_ms());
         let ago_ms = |at: Duration| i64::try_from(now.saturating_sub(at).as_millis()).unwrap_or(0);
+        let points = ending_with(points, now, current).into_iter();
         let points =
             points.map(|(at, figure)| (now_ms - ago_ms(at), (figure * 10.0).round() / 10.0));
         points.collect()

@@ -7,6 +7,7 @@ use floe_client::{
     Admin, ElectLeaders, Header, Message, Offset, PartitionIndex, Record, Start, TopicName,
     TopicPartition,
 };
+use floe_model::units::setting_value;
 use floe_web::{Document, Method, Request, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -65,6 +66,8 @@ struct NewHeader {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RecordAddress {
+    /// The topic of the original record, if the copy goes to another topic.
+    topic: Option<String>,
     partition: u32,
     offset: i64,
 }
@@ -141,7 +144,13 @@ impl Api {
 
     async fn produce(&self, topic: &str, record: NewRecord) -> Result<Value, ApiError> {
         let mut new = match &record.copy_of {
-            Some(place) => again(self.read_one(topic, place.partition, place.offset).await?),
+            Some(place) => {
+                let source = place.topic.as_deref().unwrap_or(topic);
+                let original = self.read_one(source, place.partition, place.offset).await?;
+                // A producer could create the destination automatically, which would hide a misspelled name.
+                self.admin().await?.describe_topic(topic).await?;
+                again(original, topic)
+            }
             None => Record {
                 key: record.key.map(Into::into),
                 value: record.value.map(Into::into),
@@ -277,10 +286,11 @@ fn header(header: NewHeader) -> Header {
     }
 }
 
-/// Copies a consumed record so that it can be produced again. The copy is partitioned by its key. A copy without a
-/// key goes to the original record's partition.
-fn again(message: Message) -> Record {
-    let partition = message.key.is_none().then_some(message.partition);
+/// Copies a consumed record so that it can be produced to `topic`. The copy is partitioned by its key. Within the same
+/// topic, a copy without a key goes to the original record's partition.
+fn again(message: Message, topic: &str) -> Record {
+    let keeps_partition = message.key.is_none() && message.topic.as_str() == topic;
+    let partition = keeps_partition.then_some(message.partition);
     Record {
         key: message.key,
         value: message.value,
@@ -298,6 +308,7 @@ async fn create(admin: &Admin, topic: NewTopic) -> Result<Value, ApiError> {
         request = request.replication(replication);
     }
     for (key, value) in topic.configs {
+        let value = setting_value(&key, &value).map_err(ApiError::invalid)?;
         request = request.config(key, value);
     }
     let made = request.send().await?;
@@ -318,7 +329,10 @@ async fn alter(admin: &Admin, topic: &str, change: TopicChange) -> Result<Value,
     }
     for (key, value) in change.configs {
         request = match value {
-            Some(value) => request.config(key, value),
+            Some(value) => {
+                let value = setting_value(&key, &value).map_err(ApiError::invalid)?;
+                request.config(key, value)
+            }
             None => request.reset_config(key),
         };
     }

@@ -135,6 +135,20 @@ impl History {
     }
 }
 
+/// Makes a chart's line end at the current value, if that value is known. Points of the last half interval are
+/// replaced, because they would make the line jump vertically.
+pub(crate) fn ending_with(
+    mut points: Vec<(Duration, f64)>,
+    now: Duration,
+    current: Option<f64>,
+) -> Vec<(Duration, f64)> {
+    if let Some(current) = current {
+        points.retain(|(at, _)| now.saturating_sub(*at) >= STEP / 2);
+        points.push((now, current));
+    }
+    points
+}
+
 fn rate_between(then: (Duration, i64), now: (Duration, i64)) -> Option<f64> {
     let seconds = now.0.saturating_sub(then.0).as_secs_f64();
     // After a leader change, the reported end offset can briefly be lower than before.
@@ -206,6 +220,16 @@ mod tests {
         assert_eq!(memory.rates(&TOPIC), [(second(10), 50.0)]);
         memory.note_ends(second(20), HashMap::new());
         assert_eq!(memory.rate(&TOPIC), None);
+    }
+
+    #[test]
+    fn a_chart_ends_at_the_value_that_is_shown_beside_it() {
+        let points = vec![(second(0), 10.0), (second(10), 9.0)];
+        let later = ending_with(points.clone(), second(18), Some(75.0));
+        assert_eq!(later[1..], [(second(10), 9.0), (second(18), 75.0)]);
+        let soon = ending_with(points.clone(), second(11), Some(0.0));
+        assert_eq!(soon, [(second(0), 10.0), (second(11), 0.0)]);
+        assert_eq!(ending_with(points.clone(), second(11), None), points);
     }
 
     #[test]

@@ -90,6 +90,27 @@ impl GroupLag {
             unknown: None,
         }
     }
+
+    /// Replaces the figures with a newer measurement, and keeps the trend only if it does not contradict them.
+    pub(crate) fn updated(&self, lag: Option<i64>, lag_ms: Option<i64>) -> Self {
+        let Some(records) = lag else {
+            let why = "an end offset is not available, or a committed offset lies beyond it";
+            return Self::unknown(why.to_owned());
+        };
+        let pace = match (lag_ms, self.pace) {
+            _ if records == 0 => LagTrend::KeepsUp,
+            (Some(..=SOON_MS), _) => LagTrend::KeepsUp,
+            (Some(_), LagTrend::KeepsUp) | (_, LagTrend::Unknown) => LagTrend::Behind,
+            (_, pace) => pace,
+        };
+        Self {
+            lag,
+            lag_ms,
+            pace,
+            caught_up_in_ms: self.caught_up_in_ms.filter(|_| pace == self.pace),
+            unknown: None,
+        }
+    }
 }
 
 fn trend(points: &VecDeque<(Duration, Point)>, now: Duration, lag: i64) -> (LagTrend, Option<i64>) {
@@ -145,6 +166,18 @@ mod tests {
         );
         let still = GroupLag::of(&points(&[(0, 5, 90)]), true);
         assert_eq!(still.pace, LagTrend::StandsStill);
+    }
+
+    #[test]
+    fn a_newer_measurement_overrides_a_trend_that_contradicts_it() {
+        let stalled = GroupLag::of(&points(&[(0, 5, 90)]), true);
+        assert_eq!(stalled.updated(Some(0), Some(0)).pace, LagTrend::KeepsUp);
+        assert_eq!(stalled.updated(Some(5), Some(900)).pace, LagTrend::KeepsUp);
+        let still = stalled.updated(Some(7), Some(92_000));
+        assert_eq!((still.pace, still.lag), (LagTrend::StandsStill, Some(7)));
+        assert_eq!(stalled.updated(None, None).pace, LagTrend::Unknown);
+        let reset = GroupLag::of(&points(&[(0, 0, 0)]), false).updated(Some(9), Some(60_000));
+        assert_eq!(reset.pace, LagTrend::Behind);
     }
 
     #[test]

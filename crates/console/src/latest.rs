@@ -15,7 +15,7 @@ pub(crate) use self::stream::Watches;
 use crate::api::Api;
 use crate::documents::RecordRow;
 use crate::error::ApiError;
-use crate::query::number;
+use crate::query::{from_hex, number};
 use crate::records::shown;
 use crate::snapshot::Poller;
 
@@ -56,11 +56,6 @@ impl Selection {
             )),
         }
     }
-}
-
-fn from_hex(text: &str) -> Option<Bytes> {
-    let byte = |start| floe_model::from_hex::<1>(text.get(start..start + 2)?).map(|[byte]| byte);
-    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 async fn open(poller: &Poller, topic: &str) -> Result<Table, Error> {

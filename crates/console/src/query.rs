@@ -1,7 +1,9 @@
 //! Parameters in the query of a request.
 
+use bytes::Bytes;
 use floe_web::Request;
 
+use crate::LogPosition;
 use crate::error::ApiError;
 
 /// A parameter that must be there.
@@ -17,4 +19,25 @@ pub(crate) fn number(request: &Request, name: &str) -> Result<Option<usize>, Api
         number.ok_or_else(|| ApiError::invalid(format!("{name} must be a number, not '{text}'")))
     };
     request.parameter(name).map(parse).transpose()
+}
+
+/// A log position in the query. A relative time is resolved against `now_ms`.
+pub(crate) fn position(
+    request: &Request,
+    name: &str,
+    now_ms: i64,
+) -> Result<Option<LogPosition>, ApiError> {
+    let Some(text) = request.parameter(name).filter(|text| !text.is_empty()) else {
+        return Ok(None);
+    };
+    match text.parse::<LogPosition>() {
+        Ok(position) => Ok(Some(position.at(now_ms))),
+        Err(error) => Err(ApiError::invalid(format!("{name}: {error}"))),
+    }
+}
+
+/// Decodes pairs of hexadecimal digits.
+pub(crate) fn from_hex(text: &str) -> Option<Bytes> {
+    let byte = |start| floe_model::from_hex::<1>(text.get(start..start + 2)?).map(|[byte]| byte);
+    (0..text.len()).step_by(2).map(byte).collect()
 }

@@ -1,15 +1,14 @@
 //! The API routes that list a topic's records and return a single record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use floe_client::{
-    ErrorKind, Message, Offset, PartitionIndex, PieceReader, Start, TopicName, TopicPartition,
-    partition_for_key,
+    Admin, ErrorKind, Message, Offset, PartitionIndex, PieceReader, Start, TopicName,
+    TopicPartition,
 };
 use floe_web::header::{CONTENT_DISPOSITION, HeaderValue};
 use floe_web::{Document, Request, StatusCode};
-use memchr::memmem::Finder;
 use serde::Serialize;
 use serde_json::json;
 
@@ -17,8 +16,8 @@ use crate::api::Api;
 use crate::cursor::Cursor;
 use crate::documents::RecordRow;
 use crate::error::ApiError;
-use crate::query::number;
-use crate::search::{Direction, Filter, Search};
+use crate::query::{number, position};
+use crate::search::{Direction, Filter, Search, default_partitions};
 use crate::{LogPosition, find_offsets};
 
 /// The default and maximum number of records per response.
@@ -50,6 +49,9 @@ struct ShownRecord<'a> {
     /// The total number of headers, if some were omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     headers_total: Option<usize>,
+    /// Whether any part of the record, including a header, was truncated or omitted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    truncated: bool,
 }
 
 /// Converts a record to its truncated JSON form.
@@ -70,10 +72,11 @@ fn with_shown<T>(message: &Message, encode: impl FnOnce(&ShownRecord<'_>) -> T) 
     let value_bytes = shorten(&mut cut.value);
     let headers_total = (cut.headers.len() > SHOWN_HEADERS).then_some(cut.headers.len());
     cut.headers.truncate(SHOWN_HEADERS);
+    let mut truncated = key_bytes.or(value_bytes).or(headers_total).is_some();
     for header in &mut cut.headers {
-        shorten(&mut header.value);
+        truncated |= shorten(&mut header.value).is_some();
         let mut key = Some(header.key.clone());
-        shorten(&mut key);
+        truncated |= shorten(&mut key).is_some();
         header.key = key.unwrap_or_default();
     }
     let shown = ShownRecord {
@@ -81,6 +84,7 @@ fn with_shown<T>(message: &Message, encode: impl FnOnce(&ShownRecord<'_>) -> T) 
         key_bytes,
         value_bytes,
         headers_total,
+        truncated,
     };
     encode(&shown)
 }
@@ -110,8 +114,16 @@ pub(crate) struct RecordQuery {
     pub(crate) filter: Filter,
 }
 
+impl RecordQuery {
+    /// The selected partitions, or `None` if all are selected.
+    fn subset(&self) -> Option<Vec<u32>> {
+        let indexes = self.partitions.iter().map(|index| index.0);
+        (self.partitions.len() < self.partition_count as usize).then(|| indexes.collect())
+    }
+}
+
 impl Api {
-    /// Parses the query parameters `partition`, `key`, `contains` and `everywhere`.
+    /// Parses the query parameters that select partitions and records.
     pub(crate) async fn record_query(
         &self,
         request: &Request,
@@ -120,38 +132,8 @@ impl Api {
         let admin = self.admin().await?;
         let info = admin.describe_topic(topic).await?;
         let partition_count = u32::try_from(info.partitions.len()).unwrap_or(u32::MAX);
-        let text = |name: &str| request.parameter(name).filter(|text| !text.is_empty());
-        let filter = Filter {
-            key: text("key").map(String::into_bytes),
-            contains: text("contains").map(|text| Finder::new(&text).into_owned()),
-        };
-        let chosen = match (text("partition"), &filter.key) {
-            (Some(partition), _) => {
-                let index = partition.parse().ok();
-                let index = index.filter(|&index: &u32| index < partition_count);
-                let missing = || {
-                    let last = partition_count - 1;
-                    ApiError::invalid(format!("'{topic}' has partitions 0 to {last}"))
-                };
-                Some(index.ok_or_else(missing)?)
-            }
-            // Search only the partition that Floe's client and Kafka's Java client choose for this key. Other clients
-            // may send the key to a different partition.
-            (None, Some(key)) if request.parameter("everywhere").is_none() => {
-                Some(partition_for_key(key, partition_count))
-            }
-            (None, _) => None,
-        };
-        let partitions = match chosen {
-            Some(index) => vec![PartitionIndex(index)],
-            None => (0..partition_count).map(PartitionIndex).collect(),
-        };
-        if partitions.len() > PARTITIONS_MAX {
-            let error = format!(
-                "'{topic}' has {partition_count} partitions, which is too many to list at once; select one"
-            );
-            return Err(ApiError::invalid(error));
-        }
+        let filter = Filter::of(request)?;
+        let partitions = partitions_to_read(request, topic, partition_count, &filter)?;
         Ok(RecordQuery {
             topic: info.name,
             partition_count,
@@ -172,13 +154,9 @@ impl Api {
         request: &Request,
         topic: &str,
     ) -> Result<Document, ApiError> {
-        let from = request.parameter("from");
-        let from = from.filter(|from| !from.is_empty());
-        let place: LogPosition = match &from {
-            Some(from) => from.parse().map_err(ApiError::invalid)?,
-            None => LogPosition::End,
-        };
-        let place = place.at(self.poller.env.clock.wall_ms());
+        let now_ms = self.poller.env.clock.wall_ms();
+        let place = position(request, "from", now_ms)?.unwrap_or(LogPosition::End);
+        let until = position(request, "until", now_ms)?;
         let direction = match place {
             LogPosition::End => Direction::Backwards,
             _ => Direction::Forwards,
@@ -190,19 +168,15 @@ impl Api {
         };
         let record_query = self.record_query(request, topic).await?;
         let (admin, pieces) = (self.admin().await?, self.pieces().await?);
-        let (starts, ends) = futures::try_join!(
-            admin.offsets(topic, Start::Start),
-            admin.last_stable_offsets(topic)
-        )?;
+        let [starts, ends] = bounds(&admin, topic, until).await?;
         let begins: BTreeMap<_, _> = match (after, direction) {
             (Some(Cursor(after)), _) => after,
-            (None, Direction::Backwards) => known(&ends),
+            (None, Direction::Backwards) => ends.clone(),
             (None, Direction::Forwards) => find_offsets(&admin, topic, place).await?,
         };
-        let (starts, ends) = (known(&starts), known(&ends));
         let places = record_query.partitions.iter().filter_map(|partition| {
             let (begin, start) = (*begins.get(partition)?, *starts.get(partition)?);
-            let end = *ends.get(partition)?;
+            let end = start.max(*ends.get(partition)?);
             Some(match direction {
                 Direction::Backwards => (*partition, begin.min(end), start),
                 Direction::Forwards => (*partition, begin.clamp(start, end), end),
@@ -222,10 +196,8 @@ impl Api {
         };
         let found = search.step(places).await?;
         let records: Vec<_> = found.messages.iter().map(shown).collect();
-        let searched = match record_query.partitions.as_slice() {
-            [one] if record_query.partition_count > 1 => Some(one.0),
-            _ => None,
-        };
+        let searched = record_query.subset();
+        let only = searched.as_ref().filter(|searched| searched.len() == 1);
         Ok(Document::json(
             StatusCode::OK,
             &json!({
@@ -234,7 +206,8 @@ impl Api {
                 "next": found.next.map(|next| next.to_string()),
                 "looked_at": found.records,
                 "reached_ms": found.reached_ms,
-                "partition": searched,
+                "partition": only.map(|only| only[0]),
+                "partitions": searched,
             }),
         ))
     }
@@ -258,9 +231,10 @@ impl Api {
             return Ok(Document::json(StatusCode::OK, &RecordRow::new(&message)));
         }
         let value = message.value.unwrap_or_default();
+        let extension = extension_of(&value);
         // Serve the value as a download, so that the browser never renders it in the console's origin.
         let document = Document::new(StatusCode::OK, "application/octet-stream", value);
-        let name = format!("attachment; filename=\"{topic}-{partition}-{offset}\"");
+        let name = format!("attachment; filename=\"{topic}-{partition}-{offset}.{extension}\"");
         let name = HeaderValue::try_from(name).map_err(ApiError::invalid)?;
         Ok(document.with(CONTENT_DISPOSITION, name))
     }
@@ -293,6 +267,77 @@ impl Api {
     }
 }
 
+/// Selects the partitions that a request reads.
+///
+/// A key can be in any partition, because clients use different partitioners and topics gain partitions. A key search
+/// therefore reads all partitions, unless the topic has too many.
+fn partitions_to_read(
+    request: &Request,
+    topic: &str,
+    partition_count: u32,
+    filter: &Filter,
+) -> Result<Vec<PartitionIndex>, ApiError> {
+    if let Some(text) = request
+        .parameter("partition")
+        .filter(|text| !text.is_empty())
+    {
+        return match text.parse::<u32>() {
+            Ok(index) if index < partition_count => Ok(vec![PartitionIndex(index)]),
+            _ => {
+                let last = partition_count.saturating_sub(1);
+                Err(ApiError::invalid(format!(
+                    "'{topic}' has partitions 0 to {last}"
+                )))
+            }
+        };
+    }
+    if partition_count as usize <= PARTITIONS_MAX {
+        return Ok((0..partition_count).map(PartitionIndex).collect());
+    }
+    let likely = filter.keys.iter();
+    let likely: BTreeSet<_> = likely
+        .flat_map(|key| default_partitions(key, partition_count))
+        .collect();
+    let wants_all = request.parameter("everywhere").is_some();
+    if wants_all || likely.is_empty() || likely.len() > PARTITIONS_MAX {
+        return Err(ApiError::invalid(format!(
+            "'{topic}' has {partition_count} partitions, which is too many to list at once; select one"
+        )));
+    }
+    Ok(likely.into_iter().collect())
+}
+
+/// Returns the first offset and the last stable offset of each partition. The latter is lowered to the position `until`.
+async fn bounds(
+    admin: &Admin,
+    topic: &str,
+    until: Option<LogPosition>,
+) -> Result<[BTreeMap<PartitionIndex, Offset>; 2], ApiError> {
+    let (starts, ends) = futures::try_join!(
+        admin.offsets(topic, Start::Start),
+        admin.last_stable_offsets(topic)
+    )?;
+    let (starts, mut ends) = (known(&starts), known(&ends));
+    if let Some(until) = until {
+        for (partition, limit) in find_offsets(admin, topic, until).await? {
+            if let Some(end) = ends.get_mut(&partition) {
+                *end = limit.min(*end);
+            }
+        }
+    }
+    Ok([starts, ends])
+}
+
+/// The file extension of a downloaded value.
+fn extension_of(value: &[u8]) -> &'static str {
+    let is_json = || serde_json::from_slice::<serde::de::IgnoredAny>(value).is_ok();
+    match std::str::from_utf8(value) {
+        Ok(text) if text.trim_start().starts_with(['{', '[']) && is_json() => "json",
+        Ok(text) if !text.contains('\0') => "txt",
+        _ => "bin",
+    }
+}
+
 fn known(offsets: &BTreeMap<PartitionIndex, Option<Offset>>) -> BTreeMap<PartitionIndex, Offset> {
     let known = offsets.iter();
     known
@@ -303,6 +348,14 @@ fn known(offsets: &BTreeMap<PartitionIndex, Option<Offset>>) -> BTreeMap<Partiti
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_download_is_named_after_its_content() {
+        assert_eq!(extension_of(b" {\"a\": 1}"), "json");
+        assert_eq!(extension_of(b"[INFO] <html>"), "txt");
+        assert_eq!(extension_of(b"\0\0\0*"), "bin");
+        assert_eq!(extension_of(b"\xff"), "bin");
+    }
 
     #[test]
     fn a_long_text_is_cut_between_two_characters() {

@@ -4,6 +4,9 @@
 //! a record closer in time to the start position than the records found so far. Each step therefore returns records
 //! in timestamp order across partitions.
 
+mod filter;
+mod partitioners;
+
 use std::time::Duration;
 
 use floe_client::{
@@ -11,8 +14,9 @@ use floe_client::{
 };
 use floe_env::Env;
 use futures::StreamExt as _;
-use memchr::memmem::Finder;
 
+pub(crate) use self::filter::Filter;
+pub(crate) use self::partitioners::default_partitions;
 use crate::cursor::Cursor;
 
 /// The maximum number of concurrent searches.
@@ -37,38 +41,6 @@ const PARTITIONS_AT_ONCE_OF_SEARCH: usize = 1;
 const REST: u32 = 9;
 /// The timeout for one read from a partition.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Which records count.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Filter {
-    /// Those with this key.
-    pub(crate) key: Option<Vec<u8>>,
-    /// Matches records that contain this text in the key, the value or a header.
-    pub(crate) contains: Option<Finder<'static>>,
-}
-
-impl Filter {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.key.is_none() && self.contains.is_none()
-    }
-
-    pub(crate) fn takes(&self, message: &Message) -> bool {
-        let key = self.key.as_deref();
-        if key.is_some() && message.key.as_deref() != key {
-            return false;
-        }
-        let Some(text) = &self.contains else {
-            return true;
-        };
-        let has = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| text.find(bytes).is_some());
-        has(message.value.as_deref())
-            || has(message.key.as_deref())
-            || message
-                .headers
-                .iter()
-                .any(|header| has(Some(&header.key)) || has(header.value.as_deref()))
-    }
-}
 
 /// Which way to go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -335,55 +307,4 @@ fn size_bytes(message: &Message) -> usize {
     // The approximate overhead per record.
     const RECORD_BYTES: usize = 12;
     RECORD_BYTES + length(&message.key) + length(&message.value) + headers.sum::<usize>()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use floe_client::{Header, LeaderEpoch};
-
-    use super::*;
-
-    fn message(key: Option<&'static str>, value: &'static [u8]) -> Message {
-        Message {
-            topic: Arc::new(TopicName::new("orders").unwrap()),
-            partition: PartitionIndex(0),
-            offset: Offset(0),
-            leader_epoch: LeaderEpoch(0),
-            timestamp_ms: 0,
-            key: key.map(Into::into),
-            value: Some(value.into()),
-            headers: vec![Header {
-                key: "trace".into(),
-                value: Some("abc".into()),
-            }],
-        }
-    }
-
-    #[test]
-    fn a_text_is_found_wherever_it_stands_also_among_bytes_that_are_none() {
-        let takes = |contains: &str, message: &Message| {
-            let filter = Filter {
-                key: None,
-                contains: Some(Finder::new(contains).into_owned()),
-            };
-            filter.takes(message)
-        };
-        let text = message(Some("courier-42"), b"{\"x\":1}");
-        assert!(takes("r-42", &text) && takes("\"x\"", &text) && takes("abc", &text));
-        assert!(!takes("courier-43", &text));
-        assert!(takes("cd", &message(None, b"ab\xffcd")));
-    }
-
-    #[test]
-    fn a_key_is_compared_as_a_whole() {
-        let filter = Filter {
-            key: Some(b"courier-4".to_vec()),
-            contains: None,
-        };
-        assert!(filter.takes(&message(Some("courier-4"), b"")));
-        assert!(!filter.takes(&message(Some("courier-42"), b"")));
-        assert!(!filter.takes(&message(None, b"")));
-    }
 }

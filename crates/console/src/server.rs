@@ -65,6 +65,12 @@ impl Console {
             "groups.js",
             "transactions.js",
             "changes.js",
+            "chart.js",
+            "record.js",
+            "formats.js",
+            "filters.js",
+            "export.js",
+            "security.js",
         ];
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let pages = Pages {
@@ -141,7 +147,8 @@ impl Pages {
             }
             // These routes serve index.html, which then calls the API. Authenticating here makes the browser
             // prompt for credentials.
-            [""] | ["topics" | "groups" | "group" | "transactions"] | ["nodes" | "topics", _]
+            ["" | "topics" | "groups" | "group" | "transactions" | "users" | "acls" | "quotas"]
+            | ["nodes" | "topics", _]
                 if request.is_read_only() =>
             {
                 self.viewers.api(request).await?;

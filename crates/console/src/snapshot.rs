@@ -15,6 +15,7 @@ use floe_broker::Broker;
 use floe_client::{
     AccessFault, Admin, Client, ClientBuilder, ClusterInfo, Error, GroupListing, GroupName,
     GroupPhase, GroupPositions, NodeInfo, NodeState, Offset, PartitionKey, TopicId, TopicInfo,
+    TopicSizes,
 };
 use floe_env::Env;
 use parking_lot::Mutex;
@@ -58,6 +59,8 @@ pub(crate) struct ClusterSnapshot {
     pub(crate) topics: Vec<TopicInfo>,
     /// The end offsets of the partitions for which they are known.
     pub(crate) ends: HashMap<PartitionKey, i64>,
+    /// The sizes of the replicas on the nodes that answered.
+    pub(crate) sizes: TopicSizes,
     /// Records per second, for the topics whose rate is known.
     pub(crate) rates: HashMap<TopicId, f64>,
     /// By name.
@@ -226,7 +229,8 @@ impl Poller {
             Ok::<_, Error>((positions, topics, ends))
         };
         let health = self.node_health(&admin, &cluster, &alive);
-        let ((nodes, states, diagnosis), reading) = futures::join!(health, reading);
+        let ((nodes, states, diagnosis), reading, sizes) =
+            futures::join!(health, reading, admin.topic_sizes(None));
         let (positions, topics, ends) = reading?;
         self.ask_times(&admin, &alive, &topics, &ends, &positions)
             .await;
@@ -256,6 +260,7 @@ impl Poller {
             summary,
             topics,
             ends,
+            sizes: sizes.unwrap_or_default(),
             rates,
             groups,
             groups_missing,

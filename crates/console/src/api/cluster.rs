@@ -1,6 +1,8 @@
 //! Builds the API's JSON responses that describe the cluster and a single node.
 
-use floe_client::NodeId;
+use std::cmp::Reverse;
+
+use floe_client::{NodeId, PartitionInfo, PartitionKey, TopicInfo};
 use floe_web::{Document, StatusCode};
 use serde::Serialize;
 use serde_json::json;
@@ -16,6 +18,8 @@ use crate::snapshot::ClusterSnapshot;
 const FIRST_ROWS: usize = 10;
 /// The maximum number of partitions listed as becoming unavailable if a node fails.
 const STOPPED_NAMED: usize = 50;
+/// The maximum number of topics listed on the page of a node.
+const HOSTED_NAMED: usize = 200;
 
 impl Api {
     pub(super) async fn cluster(&self) -> Result<Document, ApiError> {
@@ -66,8 +70,55 @@ impl Api {
         let stopped = stopped_without(&snapshot.topics, NodeId(id)).take(STOPPED_NAMED);
         let stopped = stopped
             .map(|(topic, partition)| json!({ "topic": topic.name, "partition": partition.0 }));
-        let document = json!({ "node": node, "stopped": stopped.collect::<Vec<_>>() });
+        let hosted = snapshot.topics.iter();
+        let hosted = hosted.filter_map(|topic| HostedTopic::new(&snapshot, topic, NodeId(id)));
+        let mut hosted: Vec<_> = hosted.collect();
+        let topics_total = hosted.len();
+        hosted.sort_by_key(|topic| Reverse(topic.size_bytes));
+        hosted.truncate(HOSTED_NAMED);
+        let document = json!({
+            "node": node,
+            "stopped": stopped.collect::<Vec<_>>(),
+            "topics": hosted,
+            "topics_total": topics_total,
+        });
         Ok(self.document(&snapshot, document))
+    }
+}
+
+/// The replicas of one topic on one node.
+#[derive(Serialize)]
+struct HostedTopic<'a> {
+    name: &'a str,
+    replicas: usize,
+    leaders: usize,
+    size_bytes: Option<u64>,
+}
+
+impl<'a> HostedTopic<'a> {
+    /// Returns `None` if the node has no replica of the topic.
+    fn new(snapshot: &ClusterSnapshot, topic: &'a TopicInfo, node: NodeId) -> Option<Self> {
+        let hosted = topic.partitions.iter();
+        let hosted: Vec<&PartitionInfo> = hosted
+            .filter(|info| info.replicas.contains(&node))
+            .collect();
+        let sizes = hosted.iter().map(|info| {
+            let key = PartitionKey {
+                topic_id: topic.topic_id,
+                partition: info.partition,
+            };
+            snapshot.sizes.replica_bytes(key, node)
+        });
+        let led = hosted
+            .iter()
+            .filter(|info| info.leader == Some(node) && info.alive_replicas.contains(&node));
+        let row = Self {
+            name: topic.name.as_str(),
+            replicas: hosted.len(),
+            leaders: led.count(),
+            size_bytes: sizes.sum(),
+        };
+        (row.replicas > 0).then_some(row)
     }
 }
 

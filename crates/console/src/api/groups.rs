@@ -1,8 +1,9 @@
 //! Builds the API's JSON responses that list the consumer groups and describe a single group.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use floe_client::GroupDescription;
+use floe_client::{Admin, GroupDescription};
 use floe_web::{Document, Request};
 use serde::Serialize;
 use serde_json::json;
@@ -12,7 +13,7 @@ use super::{Api, alive};
 use crate::documents::{GroupDocument, GroupRow, oldest_unread, phase_name};
 use crate::error::ApiError;
 use crate::lag::GroupLag;
-use crate::snapshot::{GroupSnapshot, ask_ends};
+use crate::snapshot::{ClusterSnapshot, GroupSnapshot, ask_ends};
 
 impl Api {
     pub(super) async fn groups(&self, request: &Request) -> Result<Document, ApiError> {
@@ -64,35 +65,54 @@ impl Api {
             }
             (Err(error), _) => return Err(ApiError::from(error)),
         };
-        let ends = ask_ends(&admin, &alive(&snapshot), &snapshot.topics).await;
-        let mut document = GroupDocument::new(&group, &snapshot.topics, &ends);
         let now_ms = self.poller.env.clock.wall_ms();
-        oldest_unread(
-            &admin,
-            &snapshot.cluster.nodes,
-            &snapshot.topics,
-            &mut document,
-            now_ms,
-        )
-        .await;
-        let history = {
+        let document = measure(&admin, &snapshot, &group, now_ms).await;
+        let behind = seen.map(|seen| {
+            let mut view = GroupView::new(seen);
+            view.behind = seen.behind.updated(document.lag, document.lag_ms);
+            view.row.phase = document.phase;
+            view.row.members = u32::try_from(document.members.len()).unwrap_or(u32::MAX);
+            view
+        });
+        let history: Vec<_> = {
             let memory = self.poller.memory.lock();
-            let past = memory.groups.get(&group.group);
-            let points = past.map(|past| past.points.history.clone());
-            points.unwrap_or_default()
+            let past = memory.groups.get(&group.group).into_iter();
+            let points = past.flat_map(|past| &past.points.history);
+            points.map(|(at, point)| (*at, point.lag as f64)).collect()
         };
-        let history = history
-            .into_iter()
-            .map(|(at, point)| (at, point.lag as f64));
+        let history = self.chart(history, document.lag.map(|lag| lag as f64));
         Ok(self.document(
             &snapshot,
-            json!({
-                "group": document,
-                "behind": seen.map(GroupView::new),
-                "history": self.chart(history),
-            }),
+            json!({ "group": document, "behind": behind, "history": history }),
         ))
     }
+}
+
+/// Measures the lag of a group that has just been described.
+///
+/// The end offsets are requested from the leaders after the committed offsets were read. Those of the snapshot or of a
+/// follower are older, and can be lower than the committed offsets.
+async fn measure(
+    admin: &Admin,
+    snapshot: &ClusterSnapshot,
+    group: &GroupDescription,
+    now_ms: i64,
+) -> GroupDocument {
+    let assigned = group.members.iter().flat_map(|member| &member.partitions);
+    let committed = group.offsets.iter().map(|stored| &stored.key);
+    let read: BTreeSet<_> = assigned.chain(committed).map(|key| key.topic_id).collect();
+    let topics = snapshot.topics.iter();
+    let topics = topics.filter(|topic| read.contains(&topic.topic_id));
+    let mut topics: Vec<_> = topics.cloned().collect();
+    for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        partition.high_watermark = None;
+    }
+    let ends = ask_ends(admin, &alive(snapshot), &topics).await;
+    let mut document = GroupDocument::new(group, &topics, &ends);
+    document.mark_offsets_beyond_end();
+    let nodes = &snapshot.cluster.nodes;
+    oldest_unread(admin, nodes, &topics, &mut document, now_ms).await;
+    document
 }
 
 /// The sort key of a group: highest time lag first, then unknown lag, then no lag, and unused groups last.

@@ -1,6 +1,9 @@
 //! Builds the API's JSON responses that list the topics and describe a single topic.
 
-use floe_client::{PartitionInfo, PartitionKey, TopicInfo};
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use floe_client::{Admin, PartitionInfo, PartitionKey, Start, TopicInfo};
 use floe_web::{Document, Request};
 use serde::Serialize;
 use serde_json::json;
@@ -8,9 +11,13 @@ use serde_json::json;
 use super::groups::GroupView;
 use super::list::{Page, contains};
 use super::{Api, alive};
-use crate::documents::{PartitionRow, TopicDocument, TopicRow};
+use crate::documents::{Offsets, PartitionRow, TopicDocument, TopicRow};
 use crate::error::ApiError;
 use crate::snapshot::{ClusterSnapshot, ask_ends};
+
+/// The timeout for the details of a topic's page. The page shows a detail as unknown instead of waiting for a failed
+/// node.
+const DETAIL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Api {
     pub(super) async fn topics(&self, request: &Request) -> Result<Document, ApiError> {
@@ -25,7 +32,11 @@ impl Api {
             "" | "name" => {}
             "rate" => found.sort_by(|a, b| rate(&snapshot, b).total_cmp(&rate(&snapshot, a))),
             "partitions" => found.sort_by_key(|topic| usize::MAX - topic.partitions.len()),
-            _ => return Err(ApiError::invalid("sort must be name, rate or partitions")),
+            "size" => found.sort_by_cached_key(|topic| Reverse(snapshot.sizes.topic_bytes(topic))),
+            _ => {
+                let error = "sort must be name, rate, size or partitions";
+                return Err(ApiError::invalid(error));
+            }
         }
         let page = Page::of(request, &found, |topic| topic.name.to_string())?;
         let rows = page
@@ -44,7 +55,7 @@ impl Api {
         let info = admin.describe_topic(name).await?;
         let snapshot = self.snapshot().await?;
         let ends = ask_ends(&admin, &alive(&snapshot), std::slice::from_ref(&info)).await;
-        let mut document = TopicDocument::new(&info);
+        let mut document = describe(admin.timeout(DETAIL_TIMEOUT), &info).await;
         for row in &mut document.partitions {
             let partition = floe_client::PartitionIndex(row.partition);
             let topic_id = info.topic_id;
@@ -57,32 +68,58 @@ impl Api {
         let groups = snapshot.groups.iter().filter_map(|group| {
             let (lag, lag_ms) = *group.topics.get(&info.topic_id)?;
             let mut view = GroupView::new(group);
-            (view.behind.lag, view.behind.lag_ms) = (lag, lag_ms);
+            if lag.is_some() || group.behind.unknown.is_none() {
+                view.behind = group.behind.updated(lag, lag_ms);
+            }
             Some(view)
         });
         let history = self.poller.memory.lock().rates(&info.topic_id);
+        let records_per_s = snapshot.rates.get(&info.topic_id).copied();
         Ok(self.document(
             &snapshot,
             json!({
                 "topic": document,
                 "records": records(&document.partitions),
-                "records_per_s": snapshot.rates.get(&info.topic_id),
-                "history": self.chart(history.into_iter()),
+                "records_per_s": records_per_s,
+                "history": self.chart(history, records_per_s),
                 "groups": groups.collect::<Vec<_>>(),
             }),
         ))
     }
 }
 
+/// Builds a topic's document, with its sizes, its effective settings and the start offset of every partition.
+async fn describe(admin: Admin, info: &TopicInfo) -> TopicDocument {
+    // A node describes the start offsets of its own replicas only.
+    let mut partitions = info.partitions.iter();
+    let lacks_starts = partitions.any(|partition| partition.log_start_offset.is_none());
+    let starts = async {
+        match lacks_starts {
+            true => admin.offsets(info.name.as_str(), Start::Start).await.ok(),
+            false => None,
+        }
+    };
+    let sizes = admin.topic_sizes(Some(info.topic_id));
+    let (starts, sizes, settings) = futures::join!(starts, sizes, admin.topic_settings(info));
+    let mut document = TopicDocument::new(info)
+        .with_sizes(info, &sizes.unwrap_or_default())
+        .with_settings(settings.ok().flatten().as_deref());
+    let starts = starts.unwrap_or_default();
+    for row in &mut document.partitions {
+        row.set_offsets(&starts, &Offsets::new());
+    }
+    document
+}
+
 pub(super) fn rate(snapshot: &ClusterSnapshot, topic: &TopicInfo) -> f64 {
     snapshot.rates.get(&topic.topic_id).copied().unwrap_or(-1.0)
 }
 
-/// The number of retained records, or `None` if an end offset is unknown.
+/// The number of retained records, or `None` if a start or end offset is unknown.
 fn records(partitions: &[PartitionRow]) -> Option<i64> {
     let kept = partitions
         .iter()
-        .map(|row| Some(row.high_watermark? - row.log_start_offset.unwrap_or(0)));
+        .map(|row| Some((row.high_watermark? - row.log_start_offset?).max(0)));
     kept.sum()
 }
 
@@ -105,7 +142,7 @@ impl TopicView {
             Some(end - info.log_start_offset.map_or(0, |start| start.0))
         };
         Self {
-            row: TopicRow::new(topic),
+            row: TopicRow::new(topic).with_sizes(topic, &snapshot.sizes),
             records: topic.partitions.iter().map(kept).sum(),
             records_per_s: snapshot.rates.get(&topic.topic_id).copied(),
         }

@@ -49,6 +49,9 @@ async fn the_first_page_says_how_the_cluster_is() {
     assert_eq!(cluster["topics"][0]["records"], 1);
     let node = served.get("/api/v1/nodes/1").await;
     assert_eq!(node["stopped"][0]["topic"], "orders");
+    let hosted = &node["topics"][0];
+    assert_eq!(hosted["name"], "orders");
+    assert_eq!(hosted["replicas"], node["node"]["replicas"]);
     for (path, status) in [
         ("/api/v1/nodes/7", 404),
         ("/api/v1/nodes/x", 400),
@@ -56,7 +59,7 @@ async fn the_first_page_says_how_the_cluster_is() {
         ("/api/v1/topics/a%2Fb", 400),
         ("/api/v1/group?name=nobody", 404),
         ("/api/v1/group", 400),
-        ("/api/v1/topics?sort=size", 400),
+        ("/api/v1/topics?sort=color", 400),
         ("/api/v1/topics?limit=x", 400),
         ("/api/v1/nothing", 404),
     ] {
@@ -259,5 +262,58 @@ async fn a_group_with_only_markers_and_aborted_records_ahead_has_no_time_lag() {
     let billing = served.get("/api/v1/group?name=billing").await;
     assert_eq!(billing["group"]["lag_ms"], 0, "{billing}");
     assert!(billing["group"]["partitions"][0]["held_back_at"].is_null());
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topics_have_sizes_and_effective_settings() {
+    let served = serve().await;
+    served.become_ready().await;
+    for topic in [
+        r#"{"name":"empty","partitions":4}"#,
+        r#"{"name":"large","configs":{"retention.ms":"2d"}}"#,
+    ] {
+        let (status, created) = served.ask("POST", "/api/v1/topics", topic).await;
+        assert_eq!(status, 200, "{created}");
+    }
+    let producer = served.client().await.producer("large").build().await;
+    let record = Record::new("espresso".repeat(1000));
+    producer.unwrap().send(record).await.unwrap();
+    let is_first = |list: &Value| list["topics"][0]["name"] == "large";
+    let list = until(&served, "/api/v1/topics?sort=size", is_first).await;
+    assert!(list["topics"][0]["size_bytes"].as_u64() > Some(0), "{list}");
+    let topic = &served.get("/api/v1/topics/large").await["topic"];
+    assert!(topic["size_bytes"].as_u64() > Some(0), "{topic}");
+    assert_eq!(topic["size_bytes"], topic["partitions"][0]["size_bytes"]);
+    let settings = topic["settings"].as_array().unwrap();
+    let setting = |name: &str| settings.iter().find(|row| row["name"] == name).unwrap();
+    assert_eq!(setting("retention.ms")["value"], "172800000");
+    assert_eq!(setting("retention.ms")["is_default"], false);
+    assert_eq!(setting("cleanup.policy")["value"], "delete");
+    assert_eq!(setting("cleanup.policy")["is_default"], true);
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_figures_of_a_group_agree_although_the_snapshot_is_older() {
+    let served = serve().await;
+    served.become_ready().await;
+    let client = served.client().await;
+    client.admin().create_topic("orders").send().await.unwrap();
+    seek(&client, "kitchen", "orders", 0).await;
+    until(&served, "/api/v1/groups", |groups| groups["total"] == 1).await;
+    let producer = client.producer("orders").build().await.unwrap();
+    for committed in 0..5 {
+        producer.send(Record::new("espresso")).await.unwrap();
+        seek(&client, "kitchen", "orders", committed).await;
+        let page = served.get("/api/v1/group?name=kitchen").await;
+        let row = &page["group"]["partitions"][0];
+        assert_eq!(row["committed_offset"], committed, "{page}");
+        assert_eq!(row["end_offset"], committed + 1, "{page}");
+        assert_eq!(page["group"]["lag"], 1, "{page}");
+        assert_eq!(page["behind"]["lag"], 1, "{page}");
+        let last_point = page["history"].as_array().unwrap().last().unwrap();
+        assert_eq!(last_point[1], 1.0, "{page}");
+    }
     served.stop().await;
 }

@@ -106,3 +106,32 @@ async fn a_group_is_set_back_after_a_preview_unless_it_has_members() {
     assert_eq!(position().await, 2);
     served.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_is_resent_to_another_topic_with_its_bytes_and_headers() {
+    let served = serve().await;
+    served.become_ready().await;
+    let client = served.client().await;
+    let dead_letters = client.admin().create_topic("dead-letters").partitions(3);
+    dead_letters.send().await.unwrap();
+    client.admin().create_topic("orders").send().await.unwrap();
+    let producer = client.producer("dead-letters").build().await.unwrap();
+    let record = Record::new(vec![0xff_u8, 0]).header("trace", "abc");
+    let record = record.header("trace", vec![0xfe_u8]).partition(2);
+    producer.send(record).await.unwrap();
+    let copy = r#"{"copy_of":{"topic":"dead-letters","partition":2,"offset":0}}"#;
+    let path = "/api/v1/topics/orders/records";
+    let (status, sent) = served.ask("POST", path, copy).await;
+    assert_eq!((status, &sent["partition"]), (200, &0.into()), "{sent}");
+    let original = served.get("/api/v1/topics/dead-letters/records/2/0").await;
+    let resent = served.get(&format!("{path}/0/0")).await;
+    assert_eq!(resent["value_hex"], "ff00");
+    assert_eq!(resent["headers"][1]["value_hex"], "fe");
+    for field in ["key", "headers"] {
+        assert_eq!(resent[field], original[field], "{field}");
+    }
+    let misspelled = "/api/v1/topics/oders/records";
+    assert_eq!(served.ask("POST", misspelled, copy).await.0, 404);
+    assert_eq!(served.get("/api/v1/topics").await["total"], 2);
+    served.stop().await;
+}

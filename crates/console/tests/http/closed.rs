@@ -50,7 +50,12 @@ pub(super) fn machines(dir: &Path) -> (Env, Env) {
 }
 
 /// Status and body of a question over TLS, as this user.
-async fn ask_as(served: &TestServer, browser: &Env, user: &str, path: &str) -> (String, String) {
+pub(super) async fn ask_as(
+    served: &TestServer,
+    browser: &Env,
+    user: &str,
+    path: &str,
+) -> (String, String) {
     let addr = served.console.local_addr().to_string();
     let stream = browser.net.connect(&addr).await.unwrap().stream;
     let tls = browser.net.tls(Port::Client).unwrap();

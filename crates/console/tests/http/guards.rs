@@ -108,8 +108,9 @@ async fn pages_run_their_own_scripts_only() {
         head.contains("require-trusted-types-for 'script'"),
         "{head}"
     );
-    // Everything that the page names is there.
-    let names = body.split('"').filter(|part| part.starts_with("/assets/"));
+    // Every file is named by a relative URL, so that a proxy's path prefix is kept, and every file exists.
+    assert!(!body.contains("=\"/"), "{body}");
+    let names = body.split('"').filter_map(|part| part.strip_prefix("./.."));
     let names: Vec<_> = names.collect();
     assert!(names.len() > 5, "{body}");
     for name in names {

@@ -8,6 +8,7 @@ mod guards;
 mod latest;
 mod latest_access;
 mod records;
+mod security;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -146,3 +146,81 @@ async fn live_records_leave_connections_for_probes_however_many_watch() {
     }
     served.stop().await;
 }
+
+/// The partitions of all records that a query finds, in ascending order.
+async fn partitions_found(served: &TestServer, query: &str) -> Vec<u64> {
+    let (mut partitions, mut after) = (Vec::new(), String::new());
+    loop {
+        let path = format!("/api/v1/topics/orders/records?{query}{after}");
+        let page = served.get(&path).await;
+        let rows = page["records"].as_array().unwrap().iter();
+        partitions.extend(rows.map(|row| row["partition"].as_u64().unwrap()));
+        let Some(next) = page["next"].as_str() else {
+            partitions.sort_unstable();
+            return partitions;
+        };
+        after = format!("&after={next}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_is_found_in_whichever_partition_its_producer_chose() {
+    let served = serve().await;
+    served.become_ready().await;
+    fill(&served, 10).await;
+    let producer = served.client().await.producer("orders").build().await;
+    let producer = producer.unwrap();
+    for partition in 0..3 {
+        let record = Record::new("Espresso").key("table").partition(partition);
+        producer.send(record).await.unwrap();
+    }
+    let long = Record::new("").key(42_i64.to_be_bytes().to_vec());
+    producer.send(long.partition(1)).await.unwrap();
+    let cases: [(&str, &[u64]); 6] = [
+        ("key=table", &[0, 1, 2]),
+        ("key=table&everywhere=1", &[0, 1, 2]),
+        ("key=table&partition=2", &[2]),
+        ("key_hex=0000002a&key_hex=000000000000002a", &[1]),
+        ("contains=ESPRESSO", &[]),
+        ("contains=ESPRESSO&ignore_case=1", &[0, 1, 2]),
+    ];
+    for (query, expected) in cases {
+        assert_eq!(partitions_found(&served, query).await, expected, "{query}");
+    }
+    for wrong in ["key_hex=2", "key_hex=zz", "until=tomorrow", "partition=3"] {
+        let path = format!("/api/v1/topics/orders/records?{wrong}");
+        assert_eq!(served.ask("GET", &path, "").await.0, 400, "{wrong}");
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_stops_before_its_end_time_in_both_directions() {
+    let served = serve().await;
+    served.become_ready().await;
+    let begin_ms = fill(&served, 30).await;
+    let (from_ms, until_ms) = (begin_ms + 10_000, begin_ms + 20_000);
+    let between = format!("limit=4&from=@{from_ms}&until=@{until_ms}");
+    let expected: Vec<_> = (10..20).collect();
+    assert_eq!(read_all(&served, &between, begin_ms).await, expected);
+    let before = format!("limit=4&until=@{until_ms}");
+    let expected: Vec<_> = (0..20).rev().collect();
+    assert_eq!(read_all(&served, &before, begin_ms).await, expected);
+    let reversed = format!("from=@{until_ms}&until=@{from_ms}");
+    assert!(read_all(&served, &reversed, begin_ms).await.is_empty());
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_with_a_truncated_header_is_marked() {
+    let served = serve().await;
+    served.become_ready().await;
+    fill(&served, 1).await;
+    let producer = served.client().await.producer("orders").build().await;
+    let record = Record::new("espresso").header("trace", "x".repeat(20_000));
+    producer.unwrap().send(record).await.unwrap();
+    let page = served.get("/api/v1/topics/orders/records").await;
+    assert_eq!(page["records"][0]["truncated"], true);
+    assert_eq!(page["records"][1].get("truncated"), None);
+    served.stop().await;
+}

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
-use floe_client::{AccessEdit, QuotaEntity, QuotaInfo, QuotaKey, QuotaName, QuotaRate};
-use serde::Serialize;
+use floe_client::{AccessEdit, QuotaEntity, QuotaKey, QuotaName, QuotaRate};
+use floe_console::documents::QuotaRow;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::commands::security::user::change;
@@ -78,15 +78,6 @@ pub(crate) struct ListArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
-}
-
-#[derive(Serialize)]
-struct QuotaRow {
-    user: Option<String>,
-    client_id: Option<String>,
-    address: Option<String>,
-    quota: &'static str,
-    limit: f64,
 }
 
 /// Runs `floe quota`.
@@ -200,31 +191,4 @@ fn key_of(name: &str) -> Result<QuotaKey, CommandError> {
         CommandError::usage(format!("unknown quota '{name}'"))
             .next("see the quotas:  floe quota set --help")
     })
-}
-
-impl QuotaRow {
-    fn new(quota: &QuotaInfo) -> Self {
-        let name = |name: &Option<QuotaName>| {
-            name.as_ref().map(|name| match name {
-                QuotaName::Named(name) => name.clone(),
-                QuotaName::Default => "default".to_owned(),
-            })
-        };
-        let default = || "default".to_owned();
-        let (user, client_id, address) = match &quota.entity {
-            QuotaEntity::Client { user, client_id } => (name(user), name(client_id), None),
-            QuotaEntity::Address(ip) => (
-                None,
-                None,
-                Some(ip.map_or_else(default, |ip| ip.to_string())),
-            ),
-        };
-        Self {
-            user,
-            client_id,
-            address,
-            quota: quota.key.name(),
-            limit: quota.rate.get(),
-        }
-    }
 }

@@ -3,8 +3,9 @@
 use clap::{Args, Subcommand};
 use floe_access::Secret;
 use floe_client::{
-    AccessEdit, AccessFault, AccessQuestion, AccessReport, Mechanism, Phase, UserInfo, UserName,
+    AccessEdit, AccessFault, AccessQuestion, AccessReport, Phase, UserInfo, UserName,
 };
+use floe_console::documents::UserRow;
 use floe_model::to_hex;
 use serde::Serialize;
 use std::path::PathBuf;
@@ -126,13 +127,6 @@ struct MadeUser {
     password: Option<String>,
 }
 
-#[derive(Serialize)]
-struct UserRow {
-    user: String,
-    superuser: bool,
-    mechanisms: Vec<&'static str>,
-}
-
 /// Runs `floe user`.
 pub(crate) async fn run(command: UserCommand) -> Result<(), CommandError> {
     match command {
@@ -234,17 +228,7 @@ async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
 async fn list(args: ListArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
     let report = access(&connection).await?;
-    let row = |user: &UserInfo| UserRow {
-        user: user.name.to_string(),
-        superuser: user.is_superuser,
-        mechanisms: user
-            .mechanisms
-            .iter()
-            .copied()
-            .map(Mechanism::name)
-            .collect(),
-    };
-    let rows: Vec<_> = report.users.iter().map(row).collect();
+    let rows: Vec<_> = report.users.iter().map(UserRow::new).collect();
     if rows.is_empty() {
         say(
             "no users exist, and every client has full access. Create the first user on a node's \

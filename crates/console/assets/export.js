@@ -1,0 +1,81 @@
+// The dialog that saves records as a JSON Lines or CSV file.
+//
+// The file is assembled in the browser from pages of the API, so an export costs a node no more than browsing does.
+// A record that the API truncated is requested again in full.
+
+import { ask, count, html } from "./ui.js";
+import { redraw, state } from "./state.js";
+import { CSV_HEADER, csvLine, jsonLine } from "./formats.js";
+
+/** The limits of one export. */
+const RECORDS_MAX = 100_000;
+const CHARACTERS_MAX = 100e6;
+const PAGE_RECORDS = 500;
+
+const FILES = {
+  jsonl: { title: "JSON Lines (exact)", type: "application/x-ndjson", header: "", line: jsonLine },
+  csv: { title: "CSV (for spreadsheets)", type: "text/csv", header: CSV_HEADER, line: csvLine },
+};
+
+/** Yields the listed records, and then those of the following pages if `next` is set. Stops when `isWanted` turns false. */
+async function* records({ topic, rows, query, next }, isWanted) {
+  const path = `/api/v1/topics/${encodeURIComponent(topic)}/records`;
+  // Records whose timestamps are out of order can appear on two pages.
+  const seen = new Set();
+  for (;;) {
+    for (const row of rows) {
+      const place = `${row.partition}/${row.offset}`;
+      if (seen.has(place) || !isWanted()) continue;
+      seen.add(place);
+      yield row.truncated ? await ask(`${path}/${place}`) : row;
+    }
+    if (!next || !isWanted()) return;
+    const following = new URLSearchParams(query);
+    following.set("limit", PAGE_RECORDS);
+    following.set("after", next);
+    ({ records: rows, next } = await ask(`${path}?${following}`));
+    redraw();
+  }
+}
+
+function save(name, type, parts) {
+  const link = document.createElement("a");
+  link.href = URL.createObjectURL(new Blob(parts, { type }));
+  link.download = name;
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+}
+
+/** The context has `topic` and `rows`, and `query` and `next` if more records match than are listed. */
+export const exportDialog = {
+  title: ({ topic }) => `Export records of ${topic}`,
+  button: "Export",
+  view: ({ rows, next, exported }) => html`
+    <label>Format <select name="format">${Object.entries(FILES).map(([format, { title }]) => html`<option value=${format}>${title}</option>`)}</select></label>
+    <label>Records
+      <select name="scope">
+        <option value="listed">those that are listed (${count(rows.length)})</option>
+        ${next && html`<option value="all">all that match, up to ${count(RECORDS_MAX)}</option>`}
+      </select>
+    </label>
+    <p class="quiet">In a CSV file, an apostrophe is inserted before text that a spreadsheet could run as a formula.</p>
+    ${state.dialog.isBusy && html`<p role="status">Records read so far: ${count(exported ?? 0)}</p>`}`,
+  async send({ format, scope }, context) {
+    const { type, header, line } = FILES[format];
+    const dialog = state.dialog;
+    const isWanted = () => state.dialog === dialog;
+    const lines = [];
+    let [characters, isCut] = [0, false];
+    for await (const row of records({ ...context, next: scope === "all" ? context.next : null }, isWanted)) {
+      isCut = lines.length >= RECORDS_MAX || characters >= CHARACTERS_MAX;
+      if (isCut) break;
+      lines.push(line(row));
+      characters += lines.at(-1).length;
+      context.exported = lines.length;
+    }
+    if (!isWanted()) return null;
+    save(`${context.topic}.${format}`, type, [header, lines.join("")]);
+    const saved = `Records saved: ${count(lines.length)}.`;
+    return isCut ? `${saved} The export is incomplete, because it reached its size limit. Use floe consume to read more.` : saved;
+  },
+};

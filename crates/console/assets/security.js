@@ -1,0 +1,82 @@
+// The read-only lists of users, ACLs and quotas.
+
+import { count, html, url } from "./ui.js";
+import { Command, bytes, marks } from "./parts.js";
+import { List } from "./topics.js";
+
+const TABS = [["users", "Users"], ["acls", "ACLs"], ["quotas", "Quotas"]];
+
+/** The meaning of each value of the API's field `access`. */
+const ACCESS = {
+  open: "This cluster does not require authentication, and does not enforce ACLs. Every client has full access.",
+  prepared: "Clients can authenticate, but anonymous clients are still accepted, and ACLs are not enforced.",
+  closed: "This cluster requires authentication and enforces ACLs.",
+};
+
+function AccessNote({ document }) {
+  const { access, without_rules } = document;
+  if (!access) return null;
+  const rest = access === "closed" && without_rules === "allow" ? " A resource without ACLs is open to every user." : "";
+  return html`<p class=${access === "closed" ? "quiet" : "warning"}>${ACCESS[access]}${rest}</p>`;
+}
+
+/** Builds the page of one list. `command` is the `floe` command that changes the list. */
+const listPage = ({ kind, title, noun, columns, command }) => ({
+  title: () => title,
+  source: (_, query) => `/api/v1/${kind}?search=${encodeURIComponent(query.get("search") ?? "")}`,
+  changesRarely: true,
+  view: ({ document, query }) => html`
+    <h1>${title}</h1>
+    <nav class="tabs" aria-label="Security">
+      ${TABS.map(([tab, text]) => html`<a href=${url(`/${tab}`)} aria-current=${tab === kind ? "page" : null}>${text}</a>`)}
+    </nav>
+    ${document && html`
+      <${AccessNote} document=${document} />
+      <${List} kind=${kind} noun=${noun} columns=${columns} rowKey=${(row) => JSON.stringify(row)}
+        empty=${query.get("search") ? `No matching ${noun}.` : `There are no ${noun}.`} />
+      <p class="quiet">To change ${noun}, see <${Command} text=${command} /></p>`}`,
+});
+
+export const users = listPage({
+  kind: "users", title: "Users", noun: "users", command: "floe user --help",
+  columns: [
+    { title: "User", cell: (row) => html`<a href=${url(`/acls?search=${encodeURIComponent(row.user)}`)} title="Search the ACLs for this name">${marks(row.user)}</a>` },
+    { title: "Superuser", cell: (row) => (row.superuser ? "yes" : "no") },
+    { title: "Password mechanisms", cell: (row) => row.mechanisms.join(", ") || html`<span class="quiet">no password</span>` },
+  ],
+});
+
+function resource(row) {
+  if (row.resource === "cluster") return "cluster";
+  return html`<span class="quiet">${row.resource}${row.pattern === "prefixed" ? " prefix" : ""}</span> ${marks(row.name)}`;
+}
+
+export const acls = listPage({
+  kind: "acls", title: "ACLs", noun: "ACLs", command: "floe acl --help",
+  columns: [
+    { title: "Principal", cell: (row) => marks(row.user) },
+    { title: "Permission", cell: (row) => html`<span class=${row.permission === "deny" ? "bad" : ""}>${row.permission}</span>` },
+    { title: "Operation", cell: (row) => row.operation },
+    { title: "Resource", cell: resource },
+    { title: "Host", cell: (row) => row.from },
+  ],
+});
+
+function entity(row) {
+  const parts = [["user", row.user], ["client id", row.client_id], ["address", row.address]].filter(([, name]) => name !== null);
+  return parts.map(([kind, name], index) => html`${index > 0 && ", "}<span class="quiet">${kind}</span> ${marks(name)}`);
+}
+
+function limit({ quota, limit }) {
+  if (quota === "request_percentage") return `${count(limit)} %`;
+  return quota.endsWith("_byte_rate") ? html`<span title=${`${count(limit)} bytes per second`}>${bytes(limit)}/s</span>` : `${count(limit)}/s`;
+}
+
+export const quotas = listPage({
+  kind: "quotas", title: "Quotas", noun: "quotas", command: "floe quota --help",
+  columns: [
+    { title: "Applies to", cell: entity },
+    { title: "Quota", cell: (row) => row.quota },
+    { title: "Limit", number: true, cell: limit },
+  ],
+});

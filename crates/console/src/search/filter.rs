@@ -1,0 +1,157 @@
+//! Selects records by key and by text, for searches and for live streams.
+
+use bytes::Bytes;
+use floe_client::Message;
+use floe_web::Request;
+use memchr::memmem::Finder;
+
+use crate::error::ApiError;
+use crate::query::from_hex;
+
+/// The conditions that a record must meet.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Filter {
+    /// The record must have one of these keys, unless the list is empty.
+    pub(crate) keys: Vec<Bytes>,
+    /// The record must contain this text in the key, the value or a header.
+    contains: Option<Text>,
+}
+
+#[derive(Clone, Debug)]
+struct Text {
+    /// Finds the text, which is in lower case if `ignores_case` is set.
+    finder: Finder<'static>,
+    ignores_case: bool,
+}
+
+impl Text {
+    fn new(text: &str, ignores_case: bool) -> Self {
+        let needle = match ignores_case {
+            true => lower_case(text.as_bytes()),
+            false => text.as_bytes().to_vec(),
+        };
+        Self {
+            finder: Finder::new(&needle).into_owned(),
+            ignores_case,
+        }
+    }
+
+    fn is_in(&self, bytes: &[u8]) -> bool {
+        match self.ignores_case {
+            true => self.finder.find(&lower_case(bytes)).is_some(),
+            false => self.finder.find(bytes).is_some(),
+        }
+    }
+}
+
+/// Converts text to lower case. Each character is converted by itself, so the result does not depend on its context.
+fn lower_case(bytes: &[u8]) -> Vec<u8> {
+    if bytes.is_ascii() {
+        return bytes.to_ascii_lowercase();
+    }
+    let text = String::from_utf8_lossy(bytes);
+    let lower: String = text.chars().flat_map(char::to_lowercase).collect();
+    lower.into_bytes()
+}
+
+impl Filter {
+    /// Parses the query parameters `key`, `key_hex`, `contains` and `ignore_case`.
+    pub(crate) fn of(request: &Request) -> Result<Self, ApiError> {
+        let text = |name: &str| request.parameter(name).filter(|text| !text.is_empty());
+        let mut keys: Vec<_> = text("key").map(Bytes::from).into_iter().collect();
+        for hex in request.parameters("key_hex") {
+            let invalid = || ApiError::invalid("key_hex must be pairs of hexadecimal digits");
+            keys.push(from_hex(&hex).ok_or_else(invalid)?);
+        }
+        let ignores_case = request.parameter("ignore_case").is_some();
+        let contains = text("contains").map(|text| Text::new(&text, ignores_case));
+        Ok(Self { keys, contains })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.contains.is_none()
+    }
+
+    pub(crate) fn takes(&self, message: &Message) -> bool {
+        let key = message.key.as_ref();
+        let has_key = self.keys.is_empty() || key.is_some_and(|key| self.keys.contains(key));
+        if !has_key {
+            return false;
+        }
+        let Some(text) = &self.contains else {
+            return true;
+        };
+        let has = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| text.is_in(bytes));
+        has(message.value.as_deref())
+            || has(message.key.as_deref())
+            || message
+                .headers
+                .iter()
+                .any(|header| has(Some(&header.key)) || has(header.value.as_deref()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use floe_client::{Header, LeaderEpoch, Offset, PartitionIndex, TopicName};
+
+    use super::*;
+
+    fn message(key: Option<&'static str>, value: &'static [u8]) -> Message {
+        Message {
+            topic: Arc::new(TopicName::new("orders").unwrap()),
+            partition: PartitionIndex(0),
+            offset: Offset(0),
+            leader_epoch: LeaderEpoch(0),
+            timestamp_ms: 0,
+            key: key.map(Into::into),
+            value: Some(value.into()),
+            headers: vec![Header {
+                key: "trace".into(),
+                value: Some("abc".into()),
+            }],
+        }
+    }
+
+    #[test]
+    fn a_text_is_found_wherever_it_stands_also_among_bytes_that_are_none() {
+        let takes = |contains: &str, message: &Message| {
+            let filter = Filter {
+                keys: Vec::new(),
+                contains: Some(Text::new(contains, false)),
+            };
+            filter.takes(message)
+        };
+        let text = message(Some("courier-42"), b"{\"x\":1}");
+        assert!(takes("r-42", &text) && takes("\"x\"", &text) && takes("abc", &text));
+        assert!(!takes("courier-43", &text));
+        assert!(takes("cd", &message(None, b"ab\xffcd")));
+    }
+
+    #[test]
+    fn case_is_ignored_on_request() {
+        let cases: [(&str, &[u8]); 3] = [
+            ("Error", b"an ERROR occurred"),
+            ("KÄSE", "Frischkäse".as_bytes()),
+            ("cd", b"ab\xffCD"),
+        ];
+        for (text, bytes) in cases {
+            assert!(Text::new(text, true).is_in(bytes), "{text}");
+            assert!(!Text::new(text, false).is_in(bytes), "{text}");
+        }
+        assert!(!Text::new("errors", true).is_in(b"ERROR"));
+    }
+
+    #[test]
+    fn a_key_is_compared_as_a_whole() {
+        let filter = Filter {
+            keys: vec!["other".into(), "courier-4".into()],
+            contains: None,
+        };
+        assert!(filter.takes(&message(Some("courier-4"), b"")));
+        assert!(!filter.takes(&message(Some("courier-42"), b"")));
+        assert!(!filter.takes(&message(None, b"")));
+    }
+}
