@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use floe_model::{NodeId, NodeUuid};
+use floe_rpc::LinkLimits;
 
 /// The Raft settings of one node.
 #[derive(Clone, Debug)]
@@ -39,6 +40,8 @@ pub struct RaftConfig {
     /// The maximum unacknowledged bytes of replica recovery per peer. This value divided by the
     /// round-trip time is the highest rate at which a distant replica can catch up.
     pub recovery_window_bytes: usize,
+    /// The maximum bytes of appends that are queued for one peer or in flight to it.
+    pub link_append_bytes: usize,
     /// A `State` group (metadata or offsets) saves a snapshot after this many entries.
     pub state_entries: u64,
 }
@@ -59,6 +62,7 @@ impl RaftConfig {
             group_proposal_bytes: 8 << 20,
             node_proposal_bytes: 128 << 20,
             recovery_window_bytes: 16 << 20,
+            link_append_bytes: LinkLimits::default().append_bytes,
             state_entries: 1000,
         }
     }

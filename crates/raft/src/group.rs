@@ -140,6 +140,21 @@ impl RaftGroup {
         self.replica.role.subscribe()
     }
 
+    /// Declares that the follower on `node` serves consumers for the next `duration`, so that it applies entries as soon
+    /// as they are committed. Both the leader and that follower must call this.
+    pub fn expect_readers(&self, node: NodeId, duration: Duration) {
+        let core = &self.core;
+        let is_new = core.readers.extend(self.id(), node, core.now(), duration);
+        // The leader may be delaying its last commit position, and a heartbeat carries that position now. If the
+        // heartbeat cannot be queued, the delayed append still arrives.
+        if is_new
+            && node != core.config.node_id
+            && let Some(Err(error)) = self.replica.raft.trigger().heartbeat().now_or_never()
+        {
+            tracing::debug!(group = %self.id(), %error, "cannot send a heartbeat");
+        }
+    }
+
     // -- proposals
 
     /// Appends an entry and resolves when it is committed and applied locally. The proposal is

@@ -21,6 +21,7 @@ mod links;
 mod liveness;
 mod node;
 mod proposal;
+mod readers;
 mod recovery;
 mod replica;
 mod role;

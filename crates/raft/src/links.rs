@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 /// All links of a node.
 pub(crate) struct Links {
+    limits: LinkLimits,
     env: Env,
     me: watch::Sender<PeerIdentity>,
     links: Mutex<BTreeMap<NodeId, (PeerTarget, PeerLink)>>,
@@ -34,8 +35,9 @@ pub(crate) struct LinkChanges {
 }
 
 impl Links {
-    pub(crate) fn new(env: Env, me: PeerIdentity) -> Self {
+    pub(crate) fn new(env: Env, me: PeerIdentity, limits: LinkLimits) -> Self {
         Self {
+            limits,
             env,
             me: watch::Sender::new(me),
             links: Mutex::default(),
@@ -104,8 +106,7 @@ impl Links {
         }
         for (node, target) in targets {
             links.entry(node).or_insert_with(|| {
-                let limits = LinkLimits::default();
-                let link = PeerLink::start(&self.env, &self.me.subscribe(), &target, limits);
+                let link = PeerLink::start(&self.env, &self.me.subscribe(), &target, self.limits);
                 changes.started.push((node, link.clone()));
                 (target, link)
             });

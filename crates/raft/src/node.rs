@@ -77,7 +77,11 @@ impl RaftNode {
         listener: Box<dyn Listener>,
         cluster: Arc<dyn ClusterHandler>,
     ) -> Result<Self, StartError> {
-        let links = Links::new(env.clone(), identity);
+        let limits = floe_rpc::LinkLimits {
+            append_bytes: config.link_append_bytes,
+            ..floe_rpc::LinkLimits::default()
+        };
+        let links = Links::new(env.clone(), identity, limits);
         let core = Arc::new(NodeCore::new(config, env, journal, links, cluster)?);
         core.spawn(peer_listener::accept_peers(core.clone(), listener));
         core.spawn(beats::run_ticks(core.clone()));

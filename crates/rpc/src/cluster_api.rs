@@ -87,6 +87,12 @@ pub enum ClusterRequest {
         /// Whether the sender cannot reach the leaders that must serve the calls, and asks the receiver to pass them on.
         is_relayed: bool,
     },
+    /// Asks for permission to serve consumers from the sender's followers, and for prompt notice of their commits. The
+    /// receiver must support feature level 9.
+    ReadLeases {
+        /// The Raft groups of the partitions.
+        groups: Vec<RaftGroupId>,
+    },
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -137,6 +143,19 @@ pub enum ClusterReply {
     CleanerState(CleanerState),
     /// To `Transactions`: one reply for each call, in the same order.
     Transactions(Vec<TransactionReply>),
+    /// To `ReadLeases`: the leases that were granted. The others were refused.
+    ReadLeases(Vec<ReadLease>),
+}
+
+/// A leader's confirmation that a follower is in sync and may serve consumers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadLease {
+    /// The partition's Raft group.
+    pub group: RaftGroupId,
+    /// The leader's epoch, with which the lease ends.
+    pub epoch: LeaderEpoch,
+    /// The leader's high watermark.
+    pub high_watermark: Offset,
 }
 
 /// A call between a transaction coordinator and a participant. Every call is safe to repeat.
@@ -291,5 +310,33 @@ impl StopVerdict {
     #[must_use]
     pub fn is_yes(&self) -> bool {
         *self == Self::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use bytes::BytesMut;
+
+    use super::*;
+
+    fn encoded(value: &impl Serialize) -> Vec<u8> {
+        let mut out = BytesMut::new();
+        crate::wire::append(value, &mut out, 1 << 10).unwrap();
+        out.to_vec()
+    }
+
+    #[test]
+    fn read_leases_have_fixed_bytes() {
+        let group = RaftGroupId(7);
+        let groups = vec![group];
+        assert_eq!(encoded(&ClusterRequest::ReadLeases { groups }), [14, 1, 7]);
+        let reply = ClusterReply::ReadLeases(vec![ReadLease {
+            group,
+            epoch: LeaderEpoch(3),
+            high_watermark: Offset(40),
+        }]);
+        assert_eq!(encoded(&reply), [13, 1, 7, 6, 80]);
     }
 }

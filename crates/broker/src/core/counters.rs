@@ -48,6 +48,8 @@ pub(crate) struct Counters {
     pub(crate) produce_records: Counter,
     pub(crate) produce_bytes: Counter,
     pub(crate) fetch_bytes: Counter,
+    pub(crate) follower_fetch_bytes: Counter,
+    pub(crate) fetch_redirects: Counter,
     pub(crate) compaction_read_bytes: Counter,
     pub(crate) compaction_written_bytes: Counter,
     pub(crate) compaction_errors: Counter,
@@ -73,6 +75,8 @@ impl Default for Counters {
             produce_records: Counter::default(),
             produce_bytes: Counter::default(),
             fetch_bytes: Counter::default(),
+            follower_fetch_bytes: Counter::default(),
+            fetch_redirects: Counter::default(),
             compaction_read_bytes: Counter::default(),
             compaction_written_bytes: Counter::default(),
             compaction_errors: Counter::default(),
@@ -157,8 +161,22 @@ impl Counters {
             Unit::Seconds,
             self.append_seconds.clone(),
         );
+        self.register_follower_fetches(to);
         self.register_denials(to);
         self.gateway.register(to);
+    }
+
+    fn register_follower_fetches(&self, to: &mut Registry) {
+        to.register(
+            "follower_fetch_bytes",
+            "Bytes of record batches that clients fetched from this node's followers",
+            self.follower_fetch_bytes.clone(),
+        );
+        to.register(
+            "fetch_redirects",
+            "Times that a leader on this node sent a consumer to a follower in the consumer's rack",
+            self.fetch_redirects.clone(),
+        );
     }
 
     fn register_denials(&self, to: &mut Registry) {

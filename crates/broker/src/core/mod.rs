@@ -20,6 +20,7 @@ mod leadership;
 mod lifecycle;
 mod partitions;
 mod produce;
+mod read_leases;
 mod replicas;
 mod security;
 mod transactions;
@@ -63,6 +64,8 @@ use self::lifecycle::LifecycleState;
 pub(crate) use self::lifecycle::objections::{Objection, Objections};
 use self::partitions::Partitions;
 use self::produce::ProduceState;
+use self::read_leases::ReadLeases;
+pub(crate) use self::read_leases::{HighWatermarks, LeaderProgress, READ_LEASE};
 use self::replicas::ReplicasState;
 use self::security::SecurityState;
 pub use self::security::access_log::{LetThroughRequest, WITHOUT_TLS};
@@ -100,6 +103,7 @@ pub(crate) struct Core {
     pub(crate) due: DueQueue,
     pub(crate) cleaner: CleanerActivity,
     pub(crate) fetch_budget: FetchBudget,
+    pub(crate) read_leases: ReadLeases,
     pub(crate) metrics: Counters,
     pub(crate) produce: ProduceState,
     pub(crate) lifecycle: LifecycleState,
@@ -147,6 +151,7 @@ impl Core {
             due: DueQueue::default(),
             cleaner: CleanerActivity::default(),
             fetch_budget: FetchBudget::new(config.answer_bytes_max),
+            read_leases: ReadLeases::default(),
             metrics: Counters::default(),
             produce: ProduceState::new(&config, &env),
             lifecycle: LifecycleState::new(&config, &env, identity, registration, recovered_in),

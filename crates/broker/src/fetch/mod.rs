@@ -1,14 +1,17 @@
 //! Serves Fetch: returns record batches up to the high watermark, and waits for new ones in a long poll.
 //!
 //! Invariants:
-//! - Only a leader that is ready to serve returns records.
+//! - Only a leader that is ready to serve returns records, or on request a follower that holds a read lease.
 //! - A reader of committed records receives nothing at or beyond the last stable offset.
-//! - A long poll wakes up when a high watermark or a replica's role changes. It does not poll on a timer.
+//! - A long poll wakes up when a high watermark, a replica's role or a read lease changes. It does not poll on a timer.
 //! - A member of a native group receives records only if metadata that was confirmed after the fetch arrived
 //!   still shows it as the partition's owner.
 
+mod follower;
 mod latest;
+pub(crate) mod leases;
 mod read_pass;
+pub(crate) mod redirect;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +21,12 @@ use floe_model::{FencingToken, GroupName, LeaderEpoch, Offset};
 use floe_record::StampedBatch;
 use floe_rpc::PartitionKey;
 use futures::StreamExt as _;
-use futures::future::Either;
+use futures::future::{Either, OptionFuture};
 use futures::stream::FuturesUnordered;
+use tokio::sync::watch;
 
 use crate::Broker;
+use crate::core::Core;
 use crate::error::Error;
 use crate::partition::{AbortedTransaction, Partition};
 use read_pass::ReadPass;
@@ -41,6 +46,13 @@ pub enum Isolation {
     ReadCommitted,
     /// Like `ReadCommitted`, but the broker replaces aborted batches with control batches that have no records.
     HideAborted,
+}
+
+/// Which replicas may serve a fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    Leader,
+    LeaderOrFollower,
 }
 
 /// A request to read record batches from partitions.
@@ -105,6 +117,23 @@ impl Broker {
     /// # Errors
     /// The node is stopping or has failed.
     pub async fn fetch(&self, request: Fetch) -> Result<Vec<PartitionRead>, Error> {
+        self.fetch_from(request, Source::Leader).await
+    }
+
+    /// Like [`fetch`](Self::fetch), but followers that are in sync serve their partitions too. A follower that lags or
+    /// cannot reach its leader reports `NotLeader`.
+    ///
+    /// # Errors
+    /// The node is stopping or has failed.
+    pub async fn fetch_from_replicas(&self, request: Fetch) -> Result<Vec<PartitionRead>, Error> {
+        self.fetch_from(request, Source::LeaderOrFollower).await
+    }
+
+    async fn fetch_from(
+        &self,
+        request: Fetch,
+        source: Source,
+    ) -> Result<Vec<PartitionRead>, Error> {
         self.check_serving()?;
         let mut found = Vec::with_capacity(request.parts.len());
         for part in &request.parts {
@@ -117,10 +146,14 @@ impl Broker {
         let wait = Duration::from_millis(request.wait_ms_max.into()).min(WAIT_MAX);
         let end = tokio::time::sleep(wait);
         tokio::pin!(end);
+        if source == Source::LeaderOrFollower {
+            Box::pin(follower::acquire_leases(&self.core, &found, wait)).await;
+        }
         let (mut expired, mut permit) = (wait.is_zero(), None);
         let pass = loop {
-            let changes = watch_changes(&found);
-            let pass = ReadPass::run(&self.core, &request, &found, permit.take(), expired).await;
+            let changes = watch_changes(&self.core, &found, source);
+            let pass =
+                ReadPass::run(&self.core, &request, &found, source, permit.take(), expired).await;
             if pass.is_enough() || expired {
                 break pass;
             }
@@ -144,6 +177,10 @@ impl Broker {
             }
         };
         self.core.metrics.fetch_bytes.inc_by(pass.bytes as u64);
+        if pass.follower_bytes > 0 {
+            let counter = &self.core.metrics.follower_fetch_bytes;
+            counter.inc_by(pass.follower_bytes as u64);
+        }
         let replies = self.confirm_owners(&request, pass).await;
         for failure in replies
             .iter()
@@ -205,10 +242,14 @@ impl Broker {
     }
 }
 
-/// Resolves when the high watermark or the role of one of the partitions changes.
+/// Resolves when the high watermark or the role of one of the partitions changes, or a read lease that may matter.
 fn watch_changes(
+    core: &Core,
     found: &[Result<Arc<Partition>, Error>],
+    source: Source,
 ) -> impl Future<Output = ()> + Send + use<> {
+    let may_follow = source == Source::LeaderOrFollower;
+    let leases = may_follow.then(|| core.read_leases.changed.subscribe());
     let changes: FuturesUnordered<_> = found
         .iter()
         .flatten()
@@ -225,9 +266,13 @@ fn watch_changes(
         })
         .collect();
     async move {
-        let mut changes = changes;
-        if changes.next().await.is_none() {
-            std::future::pending::<()>().await;
+        let (mut changes, mut leases) = (changes, leases);
+        let lease_change = OptionFuture::from(leases.as_mut().map(watch::Receiver::changed));
+        tokio::select! {
+            biased;
+            Some(()) = changes.next() => {}
+            Some(_) = lease_change => {}
+            else => std::future::pending::<()>().await,
         }
     }
 }

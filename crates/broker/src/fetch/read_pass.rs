@@ -10,7 +10,7 @@ use floe_model::{LeaderEpoch, Offset};
 use floe_record::StampedBatch;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Fetch, FetchPart, Isolation, PartitionRead, read_failure};
+use super::{Fetch, FetchPart, Isolation, PartitionRead, Source, follower, read_failure};
 use crate::core::{Core, hold};
 use crate::error::{Error, out_of_range};
 use crate::partition::{AbortedList, Partition};
@@ -22,6 +22,8 @@ const BYTES_MAX: usize = 12 << 20;
 pub(super) struct ReadPass {
     pub(super) replies: Vec<PartitionRead>,
     pub(super) bytes: usize,
+    /// The part of `bytes` that was read from followers.
+    pub(super) follower_bytes: usize,
     /// Once the response has this many bytes, it is sent without waiting for more records.
     min_bytes: usize,
     /// The bytes that partitions left unused of their size limits because their next batch did not fit. They count
@@ -35,9 +37,11 @@ pub(super) struct ReadPass {
     pub(super) lacking_bytes: Option<usize>,
 }
 
-/// The range of offsets that the leader may currently return from one partition.
+/// The range of offsets that a replica may currently return from one partition.
 struct ReadBounds {
     leader_epoch: LeaderEpoch,
+    /// On a follower, the leader's high watermark at the last renewal of the read lease. `None` on the leader.
+    leader_end: Option<Offset>,
     high_watermark: Offset,
     last_stable_offset: Offset,
     /// Records are returned up to this offset, exclusive. It is at most the high watermark.
@@ -48,12 +52,25 @@ struct ReadBounds {
 }
 
 impl ReadBounds {
-    fn of(partition: &Partition, isolation: Isolation) -> Result<Self, Error> {
+    fn of(
+        core: &Core,
+        partition: &Partition,
+        isolation: Isolation,
+        source: Source,
+    ) -> Result<Self, Error> {
         // The epoch is read first, because only a serving leader has a current high watermark.
-        let leader_epoch = partition.serving_epoch()?;
+        let (leader_epoch, leader_end) = match (partition.serving_epoch(), source) {
+            (Ok(epoch), _) => (epoch, None),
+            (Err(error), Source::Leader) => return Err(error),
+            (Err(error), Source::LeaderOrFollower) => {
+                let (epoch, leader_end) = follower::lease(core, partition).ok_or(error)?;
+                (epoch, Some(leader_end))
+            }
+        };
         let view = partition.stable_view();
         Ok(Self {
             leader_epoch,
+            leader_end,
             high_watermark: view.high_watermark,
             last_stable_offset: view.last_stable_offset,
             end: match isolation {
@@ -73,6 +90,7 @@ impl ReadPass {
         core: &Core,
         request: &Fetch,
         found: &[Result<Arc<Partition>, Error>],
+        source: Source,
         mut waited_for: Option<OwnedSemaphorePermit>,
         is_last: bool,
     ) -> Self {
@@ -84,6 +102,7 @@ impl ReadPass {
         let mut pass = Self {
             replies: Vec::with_capacity(found.len()),
             bytes: 0,
+            follower_bytes: 0,
             // Cap `min_bytes` at half of the size limit. Whole batches seldom fill a response exactly, so a minimum
             // near the limit would never be reached.
             min_bytes: (bytes_max / 2).max(1).min(request.min_bytes as usize),
@@ -97,9 +116,11 @@ impl ReadPass {
             // The first batch is always allowed. Otherwise a batch larger than the limit could never be read.
             let left = if pass.bytes == 0 { left.max(1) } else { left };
             let found = found.as_ref().map_err(Error::clone);
-            let led =
-                found.and_then(|found| Ok((found, ReadBounds::of(found, request.isolation)?)));
-            let reply = match led {
+            let served = found.and_then(|partition| {
+                let bounds = ReadBounds::of(core, partition, request.isolation, source)?;
+                Ok((partition, bounds))
+            });
+            let reply = match served {
                 Ok((partition, bounds)) => {
                     let asked = left.min((part.bytes_max as usize).max(1));
                     let permit = match part.offset < bounds.end {
@@ -110,6 +131,9 @@ impl ReadPass {
                     let mut reply = read(partition, part, &bounds, asked, is_last).await;
                     if let Some((permit, batches)) = permit.zip(reply.outcome.as_mut().ok()) {
                         hold(permit, batches);
+                    }
+                    if bounds.leader_end.is_some() {
+                        pass.note_follower_read(core, partition, &mut reply);
                     }
                     pass.note_rest(part, &bounds, asked, &reply);
                     reply
@@ -125,6 +149,21 @@ impl ReadPass {
             pass.replies.push(reply);
         }
         pass
+    }
+
+    /// Counts the bytes that a follower has read, or turns its failure into a referral to the leader.
+    fn note_follower_read(
+        &mut self,
+        core: &Core,
+        partition: &Partition,
+        reply: &mut PartitionRead,
+    ) {
+        match &mut reply.outcome {
+            Ok(batches) => {
+                self.follower_bytes += batches.iter().map(StampedBatch::size_bytes).sum::<usize>();
+            }
+            Err(failure) => *failure = follower::refer_to_leader(core, partition, failure),
+        }
     }
 
     /// Records whether a partition has committed records beyond those in `reply`, for which `asked` bytes were allowed.
@@ -187,6 +226,15 @@ async fn read(
     let mut outcome = if part.offset < log_start_offset {
         let end = log.next_offset();
         Err(out_of_range(part.offset, log_start_offset, end))
+    } else if let Some(leader_end) = bounds.leader_end
+        && part.offset > bounds.high_watermark
+    {
+        // The consumer has come from a replica that is ahead of this follower, so it waits for the follower. An offset
+        // that the leader is not known to have reached may be out of range, which only the leader can decide.
+        match is_last && part.offset > leader_end {
+            true => Err(Error::OffsetNotAvailable),
+            false => Ok(Vec::new()),
+        }
     } else if part.offset > log.next_offset() {
         // A deposed leader may lack records that the new leader has, so confirm that this node still leads before
         // reporting the offset as out of range.

@@ -70,6 +70,7 @@ pub(crate) fn render(core: &Core) -> String {
     compaction::add(core, own);
     key_indexes::add(core, own);
     transactions::add(core, own);
+    add_limits(core, own);
     own.register(
         "metrics_omitted",
         "Partitions or consumer group series that are omitted because a limit was exceeded",
@@ -94,6 +95,22 @@ pub(crate) fn render(core: &Core) -> String {
     let mut text = String::new();
     encode(&mut text, &all).expect("writing to a String does not fail");
     text
+}
+
+fn add_limits(core: &Core, to: &mut Registry) {
+    to.register_with_unit(
+        "memory_limit",
+        "The bound on the node's total memory (limits.memory), or 0 if there is none",
+        Unit::Bytes,
+        ConstGauge::new(core.config.memory.total_bytes().unwrap_or(0)),
+    );
+    let now = core.env.clock.now();
+    let leases = core.read_leases.held.lock().valid_count(now);
+    to.register(
+        "read_leases",
+        "Partitions that this node serves to consumers as a follower",
+        ConstGauge::new(value(leases)),
+    );
 }
 
 /// Adds the process metrics, under the standard names of the Prometheus client libraries.

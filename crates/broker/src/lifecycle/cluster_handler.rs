@@ -17,6 +17,7 @@ use crate::cluster::node_facts;
 use crate::core::Core;
 use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
+use crate::fetch::redirect;
 use crate::health;
 use crate::operations::upgrade;
 use crate::transactions::peers;
@@ -102,6 +103,10 @@ impl ClusterHandler for PeerRequestHandler {
                 ClusterRequest::Transactions { calls, is_relayed } => {
                     let replies = peers::serve_all(core, calls, is_relayed).await;
                     Ok(ClusterReply::Transactions(replies))
+                }
+                ClusterRequest::ReadLeases { groups } => {
+                    let leases = redirect::grant_leases(&core, from.node_id, &groups);
+                    Ok(ClusterReply::ReadLeases(leases))
                 }
             }
         })

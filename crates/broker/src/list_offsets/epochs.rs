@@ -5,6 +5,7 @@
 //! contains its position.
 
 use floe_model::{LeaderEpoch, Offset};
+use floe_raft::RoleState;
 use floe_rpc::PartitionKey;
 
 use crate::Broker;
@@ -74,6 +75,21 @@ impl Broker {
                 Err(out_of_range(offset, partition.log_start_offset(), end))
             }
         }
+    }
+
+    /// Whether this node has a follower of the partition whose committed records confirm a consumer's position. `last`
+    /// is the leader epoch of the consumer's last record before `offset`. In every other case the leader must decide.
+    #[must_use]
+    pub fn follower_confirms(&self, key: PartitionKey, last: LeaderEpoch, offset: Offset) -> bool {
+        let Some(partition) = self.core.partitions.get(&key) else {
+            return false;
+        };
+        let (role, end) = (partition.role(), partition.log().high_watermark());
+        let found = end_of_epoch(&partition.epochs(), role.epoch, end, last);
+        // The current epoch has not ended, so the consumer may be ahead of the follower in it.
+        let agrees =
+            |end: EpochEnd| end.epoch == last && (offset <= end.end_offset || last == role.epoch);
+        role.state == RoleState::Follower && found.is_some_and(agrees)
     }
 }
 

@@ -10,6 +10,7 @@ mod damage;
 mod deaf;
 mod degraded;
 mod findings;
+mod follower_reads;
 mod groups;
 mod growth;
 mod harness;

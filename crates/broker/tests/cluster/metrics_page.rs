@@ -41,6 +41,7 @@ const SECTIONS: [(&str, &[&str]); 8] = [
             "floe_build_",
             "floe_uptime_",
             "floe_level",
+            "floe_memory_",
             "floe_metrics_",
         ],
     ),

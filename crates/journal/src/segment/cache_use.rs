@@ -13,7 +13,7 @@ const CONSUMER_LAGS_FOR: Duration = Duration::from_secs(30);
 /// What is known about the readers of one replica's segments.
 #[derive(Default)]
 pub(crate) struct CacheUse {
-    /// Whether this replica appended its newest entry as the leader. Consumers read only from the leader.
+    /// Whether this replica appended its newest entry as the leader. Most consumers read from the leader.
     pub(crate) is_leader: bool,
     /// When a consumer last needed records that were no longer in memory.
     pub(crate) fetched_at: Option<Duration>,
@@ -21,9 +21,10 @@ pub(crate) struct CacheUse {
 
 impl CacheUse {
     /// Whether the replica's segments belong in the page cache. A leader caches them for consumers that start later.
-    /// While segment writes hold up producers, it does so only for a consumer that already lags.
+    /// While segment writes hold up producers, it does so only for a consumer that already lags, as a follower
+    /// always does.
     pub(crate) fn is_worthwhile(&self, node: &Node) -> bool {
         let is_recent = |at| node.clock.now() < at + CONSUMER_LAGS_FOR;
-        self.is_leader && (!node.budget.is_backlogged() || self.fetched_at.is_some_and(is_recent))
+        (self.is_leader && !node.budget.is_backlogged()) || self.fetched_at.is_some_and(is_recent)
     }
 }

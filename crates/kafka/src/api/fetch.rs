@@ -7,7 +7,11 @@
 //! A long poll wakes as soon as new records are committed. If reading a partition fails, the response is sent
 //! immediately, so that the client can find the leader. The response is also sent immediately if the client's
 //! last fetched epoch shows that the client's log has diverged from the leader's log (KIP-320).
+//!
+//! A leader redirects a consumer in another rack to a follower in that rack, with a response that has no records
+//! (KIP-392).
 
+mod locality;
 pub(crate) mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,13 +26,15 @@ use floe_kafka_codec::messages::{
     FetchTopicResponse,
 };
 use floe_kafka_codec::{ApiKey, KafkaError, RecordSlices};
-use floe_model::{LeaderEpoch, Offset};
+use floe_model::{LeaderEpoch, NodeId, Offset};
 
+use crate::api::fetch::locality::Locality;
 use crate::api::fetch::sessions::{
     FetchedTopic, KnownBounds, Outcome, PartitionFetch, SessionFetch,
 };
 use crate::context::RequestContext;
 use crate::errors::{RequestFamily, kafka_error};
+use crate::lookup::endpoints::kafka_id;
 use crate::lookup::leader_hints::LeaderHints;
 use crate::lookup::topic_lookup::{self, partition_key};
 
@@ -126,6 +132,8 @@ enum Fault {
     Node(Error),
     /// The client's log has diverged from the leader's.
     Diverged { end: EpochEnd, log: LogEnds },
+    /// The client should fetch from the follower on this node.
+    Redirected { node: NodeId, log: LogEnds },
 }
 
 /// Reads the partitions. Withholds the records of topics whose read permission was revoked during
@@ -136,12 +144,18 @@ async fn read_while_allowed(
     wanted: &[PartitionFetch],
 ) -> Vec<Result<PartitionRead, Fault>> {
     let version = cx.broker().access().version();
-    let keys = find_keys(cx, wanted).await;
-    let reading = pin!(read(cx, request, wanted, keys));
+    let locality = Locality::of(cx, &request.rack_id);
+    let keys = find_keys(cx, wanted, &locality).await;
+    let reading = pin!(read(cx, request, wanted, keys, &locality));
     let session_ended = &cx.connection.session_ended;
     let replies = session_ended.run_until_cancelled(reading).await;
     let Some(mut replies) = replies.filter(|_| !cx.principal.has_session_ended()) else {
-        return vec![Err(Fault::Here(KafkaError::TOPIC_AUTHORIZATION_FAILED)); wanted.len()];
+        // A client whose token has expired reconnects with a new one, so its error must be retriable.
+        let error = match cx.principal.token {
+            Some(_) => KafkaError::NOT_LEADER_OR_FOLLOWER,
+            None => KafkaError::TOPIC_AUTHORIZATION_FAILED,
+        };
+        return vec![Err(Fault::Here(error)); wanted.len()];
     };
     if cx.broker().access().version() != version && cx.broker().seems_closed() {
         let allowed = allowed_topics(cx, wanted).await;
@@ -157,6 +171,7 @@ async fn read_while_allowed(
 async fn find_keys(
     cx: &RequestContext,
     wanted: &[PartitionFetch],
+    locality: &Locality,
 ) -> Vec<Result<PartitionKey, Fault>> {
     let allowed = allowed_topics(cx, wanted).await;
     let mut topics = BTreeMap::new();
@@ -178,7 +193,7 @@ async fn find_keys(
         };
         let key = topic_id.and_then(|topic_id| partition_key(topic_id, *index));
         keys.push(match key {
-            Ok(key) => check_position(cx, one, key).await.map(|()| key),
+            Ok(key) => check_position(cx, one, key, locality).await.map(|()| key),
             Err(error) => Err(Fault::Here(error)),
         });
     }
@@ -227,24 +242,29 @@ async fn allowed_topics(cx: &RequestContext, wanted: &[PartitionFetch]) -> Reada
     readable
 }
 
-/// Fails if the client's leader epoch is not the current one, or if its log has diverged from the
-/// leader's.
+/// Fails if the client's leader epoch is not the current one, if its log has diverged from the
+/// leader's, or if a follower in its rack should serve it.
 async fn check_position(
     cx: &RequestContext,
     one: &PartitionFetch,
     key: PartitionKey,
+    locality: &Locality,
 ) -> Result<(), Fault> {
     let Some(log) = cx.broker().log_ends(key) else {
         return Ok(());
     };
     check_epoch(one, log.serving_epoch).map_err(Fault::Here)?;
-    let Some(last) = topic_lookup::stated_epoch(one.position.last_fetched_epoch) else {
-        return Ok(());
-    };
     let offset = Offset(one.position.offset);
-    let diverging = cx.broker().diverging_epoch(key, last, offset).await;
-    match diverging.map_err(Fault::Node)? {
-        Some(end) => Err(Fault::Diverged { end, log }),
+    if let Some(last) = topic_lookup::stated_epoch(one.position.last_fetched_epoch)
+        && !(locality.is_same_rack() && cx.broker().follower_confirms(key, last, offset))
+    {
+        let diverging = cx.broker().diverging_epoch(key, last, offset).await;
+        if let Some(end) = diverging.map_err(Fault::Node)? {
+            return Err(Fault::Diverged { end, log });
+        }
+    }
+    match locality.preferred_replica(cx, key, offset) {
+        Some(node) => Err(Fault::Redirected { node, log }),
         None => Ok(()),
     }
 }
@@ -265,6 +285,7 @@ async fn read(
     request: &FetchRequest,
     wanted: &[PartitionFetch],
     keys: Vec<Result<PartitionKey, Fault>>,
+    locality: &Locality,
 ) -> Vec<Result<PartitionRead, Fault>> {
     let unsigned = |number: i32| u32::try_from(number).unwrap_or(0);
     let readable = wanted.iter().zip(&keys);
@@ -278,7 +299,7 @@ async fn read(
             })
         })
         .collect();
-    // Answer at once if a partition has already failed, or if there is no partition to wait for.
+    // Answer at once if a partition has already failed or is redirected, or if there is no partition to wait for.
     let at_once = parts.len() < wanted.len() || parts.is_empty();
     let (user, client_id) = (
         cx.principal.name(),
@@ -296,7 +317,11 @@ async fn read(
         isolation: isolation_of(request.isolation_level),
         parts,
     };
-    let (mut replies, refused) = match cx.broker().fetch(fetch).await {
+    let fetched = match locality.is_same_rack() {
+        true => cx.broker().fetch_from_replicas(fetch).await,
+        false => cx.broker().fetch(fetch).await,
+    };
+    let (mut replies, refused) = match fetched {
         Ok(replies) => (replies.into_iter(), None),
         Err(failure) => (Vec::new().into_iter(), Some(failure)),
     };
@@ -364,6 +389,13 @@ fn failed(fault: &Fault, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse 
             log_start_offset: log.log_start_offset.0,
             ..response
         },
+        Fault::Redirected { node, log } => FetchPartitionResponse {
+            preferred_read_replica: kafka_id(*node),
+            high_watermark: log.high_watermark.0,
+            last_stable_offset: log.last_stable_offset.0,
+            log_start_offset: log.log_start_offset.0,
+            ..response
+        },
     }
 }
 
@@ -373,7 +405,9 @@ fn outcome_of(one: &PartitionFetch, response: &FetchPartitionResponse) -> Outcom
         last_stable_offset: response.last_stable_offset,
         log_start_offset: response.log_start_offset,
     };
-    let is_read = response.error_code == KafkaError::NONE && response.diverging_epoch.epoch < 0;
+    let is_read = response.error_code == KafkaError::NONE
+        && response.diverging_epoch.epoch < 0
+        && response.preferred_read_replica < 0;
     Outcome {
         partition: one.partition.clone(),
         reported: is_read.then_some(reported),

@@ -29,6 +29,11 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) async fn start(count: u32) -> Self {
+        Self::start_with(count, |_| {}).await
+    }
+
+    /// Starts nodes whose configuration `tune` has changed.
+    pub(crate) async fn start_with(count: u32, tune: fn(&mut NodeConfig)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let env = Env::real().unwrap();
         // Nodes must know each other's ports before they start.
@@ -54,6 +59,7 @@ impl Cluster {
             config.classic_groups.initial_rebalance_delay_ms = 0;
             // The records here are of the year 2023, and no test is about their age.
             config.retention_check = Duration::from_secs(86_400);
+            tune(&mut config);
             let node = start_node(config, env.clone()).await.unwrap();
             let limits = GatewayLimits::default();
             let gateway = Gateway::start(listener, node.broker(), &env, limits);

@@ -4,6 +4,7 @@
 mod acls;
 mod cluster;
 mod consumer_groups;
+mod follower_fetch;
 mod groups;
 mod layout;
 mod nodes;

@@ -42,6 +42,7 @@ use super::log_store::LogStore;
 use super::type_config::{RaftLogId, RaftVote, ReplicaLocation, Types, from_raft, to_raft};
 use crate::links::Links;
 use crate::liveness::Need;
+use crate::readers::Readers;
 use crate::recovery::Recovery;
 
 /// The minimum timeout of a vote request or a leadership transfer request.
@@ -70,6 +71,7 @@ pub(crate) struct RaftGroupNetwork {
     pub(crate) links: Arc<Links>,
     pub(crate) transfers: Arc<AtomicU64>,
     pub(crate) recovery: Arc<Recovery>,
+    pub(crate) readers: Arc<Readers>,
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) store: LogStore,
     pub(crate) clock: Arc<dyn Clock>,
@@ -95,6 +97,7 @@ impl RaftNetworkFactory<Types> for RaftGroupNetwork {
             links: self.links.clone(),
             transfers: self.transfers.clone(),
             recovery: self.recovery.clone(),
+            readers: self.readers.clone(),
             acknowledged: self.acknowledged.clone(),
             store: self.store.clone(),
             clock: self.clock.clone(),
@@ -114,6 +117,7 @@ pub(crate) struct ReplicaClient {
     links: Arc<Links>,
     transfers: Arc<AtomicU64>,
     recovery: Arc<Recovery>,
+    readers: Arc<Readers>,
     acknowledged: Arc<Acknowledgements>,
     store: LogStore,
     clock: Arc<dyn Clock>,

@@ -102,9 +102,14 @@ fn begin(
         prev: request.prev,
         commit: request.commit,
     };
+    // A direct append is applied late, which would delay the consumers that read from this follower.
+    let has_readers = core.readers.exist(group, core.config.node_id, now);
     let mut direct = replica.direct.lock();
     let entries = request.entries.iter().map(|entry| &entry.0);
-    if replica.may_append_directly() && direct.allows(&replica.log, &header, entries) {
+    if !has_readers
+        && replica.may_append_directly()
+        && direct.allows(&replica.log, &header, entries)
+    {
         return append_directly(&replica, &mut direct, &header, request.entries, now);
     }
     match openraft_request(&header, request.entries) {

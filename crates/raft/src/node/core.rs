@@ -25,6 +25,7 @@ use crate::binding::settings::openraft_config;
 use crate::binding::wake_queue::WakeQueue;
 use crate::links::Links;
 use crate::liveness::{Effects, Liveness, Need, NodeHealth};
+use crate::readers::Readers;
 use crate::recovery::Recovery;
 use crate::replica::Replica;
 use crate::{RaftConfig, RoleState, StartError};
@@ -60,6 +61,7 @@ pub(crate) struct NodeCore {
     pub(crate) budget: Arc<Semaphore>,
     pub(crate) transfers: Arc<AtomicU64>,
     pub(crate) recovery: Arc<Recovery>,
+    pub(crate) readers: Arc<Readers>,
     pub(crate) wake_queue: Arc<WakeQueue>,
     /// Held by the one proposer that polls the store for capacity. The other proposers wait for
     /// this lock.
@@ -114,6 +116,7 @@ impl NodeCore {
             healths: watch::Sender::default(),
             transfers: Arc::default(),
             recovery: Arc::new(recovery),
+            readers: Arc::default(),
             wake_queue: Arc::default(),
             capacity_queue: tokio::sync::Mutex::default(),
             capacity_polls: AtomicU64::new(0),

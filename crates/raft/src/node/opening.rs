@@ -179,6 +179,7 @@ impl NodeCore {
             links: self.links.clone(),
             transfers: self.transfers.clone(),
             recovery: self.recovery.clone(),
+            readers: self.readers.clone(),
             acknowledged: acknowledged.clone(),
             store: store.clone(),
             clock: self.env.clock.clone(),

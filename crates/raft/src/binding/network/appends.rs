@@ -6,7 +6,8 @@
 //!   read from disk nor sent.
 //! - Appends that only advance the commit position. At a low, steady rate they would double the
 //!   number of messages. They are delayed until new entries can carry the position, or until they
-//!   can be sent together with those of other groups.
+//!   can be sent together with those of other groups. A follower that serves consumers gets them
+//!   at once.
 //!
 //! Invariant: the request stream is dropped together with the reply stream. Otherwise it would keep
 //! holding openraft's stream mutex and stall replication to the replica.
@@ -166,8 +167,11 @@ where
             vote: request.vote,
         };
         let Some(last) = request.entries.last().map(LogEntry::id) else {
-            if client.store.log().kind() == LogKind::Data && !is_alone {
-                let left = self.commit_delay.left(client.clock.now());
+            let (group, node) = (client.route.group, client.location.node_id);
+            let now = client.clock.now();
+            let may_wait = client.store.log().kind() == LogKind::Data && !is_alone;
+            if may_wait && !client.readers.exist(group, node, now) {
+                let left = self.commit_delay.left(now);
                 self.commit_due.as_mut().reset(timer_deadline(left));
                 self.commit = Some(append);
             } else {

@@ -119,7 +119,8 @@ async fn log_of(entries: Range<u64>) -> (Journal, RaftGroupLog) {
 async fn client(env: &Env, addr: String, log: RaftGroupLog) -> ReplicaClient {
     let mut store = LogStore::new(log);
     store.save_vote(&leader()).await.unwrap();
-    let links = Arc::new(Links::new(env.clone(), identity(1)));
+    let limits = floe_rpc::LinkLimits::default();
+    let links = Arc::new(Links::new(env.clone(), identity(1), limits));
     let target = PeerTarget {
         other_addr: None,
         node_id: NodeId(2),
@@ -133,6 +134,7 @@ async fn client(env: &Env, addr: String, log: RaftGroupLog) -> ReplicaClient {
         links,
         transfers: Arc::default(),
         recovery: Arc::new(Recovery::new(env.clock.clone(), 16 << 20)),
+        readers: Arc::default(),
         acknowledged: Arc::default(),
         store,
         clock: env.clock.clone(),
@@ -257,6 +259,21 @@ async fn a_commit_goes_with_the_entries_that_follow_it() {
     // No entry follows the last commit position, so it is sent on its own.
     assert_eq!(next(pair.got.recv()).await.entries.len(), 2);
     assert_eq!(next(pair.got.recv()).await.entries.len(), 0);
+}
+
+#[tokio::test]
+async fn a_commit_is_not_delayed_for_a_follower_with_readers() {
+    let mut pair = pair(AppendOutcome::Appended, log_of(0..12).await).await;
+    let now = pair.client.clock.now();
+    pair.client.readers.extend(GROUP, NodeId(2), now, PATIENCE);
+    let requests = stream::iter([request(9, 10..10), request(9, 10..12)]);
+    let mut replies = send(&mut pair.client, requests.chain(stream::pending())).await;
+    for last in [9, 11] {
+        let matching = next(replies.next()).await.unwrap().unwrap();
+        assert_eq!(matching, Some(to_raft(id(last))));
+    }
+    assert_eq!(next(pair.got.recv()).await.entries.len(), 0);
+    assert_eq!(next(pair.got.recv()).await.entries.len(), 2);
 }
 
 fn unread(first: u64, last: u64) -> AppendEntriesRequest<Types> {

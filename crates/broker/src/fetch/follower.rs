@@ -1,0 +1,72 @@
+//! The follower's part of fetching from followers (KIP-392): it serves committed records while it holds a read lease.
+//!
+//! Invariants:
+//! - A follower reads up to its own high watermark or last stable offset, exactly as a leader does.
+//! - Whatever a follower cannot serve fails with `NotLeader`, which makes the consumer return to the leader. It never
+//!   reports an offset as out of range, because the consumer would reset its position.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_model::{LeaderEpoch, NodeId, Offset};
+use floe_raft::RoleState;
+
+use super::leases::LEASE_TIMEOUT;
+use crate::core::Core;
+use crate::error::{Error, not_leader};
+use crate::partition::Partition;
+
+/// The leader and its epoch, if this replica is a follower that knows its leader.
+pub(super) fn leader_of(partition: &Partition) -> Option<(NodeId, LeaderEpoch)> {
+    let role = partition.role();
+    let leader = role.leader.filter(|_| role.state == RoleState::Follower)?;
+    Some((leader, role.epoch))
+}
+
+/// Records that the followers among `found` have a reader for up to `wait`. If one of them has only now requested its
+/// lease, waits for the leader's response.
+pub(super) async fn acquire_leases(
+    core: &Core,
+    found: &[Result<Arc<Partition>, Error>],
+    wait: Duration,
+) {
+    let leases = &core.read_leases;
+    let fetch_end = core.env.clock.now() + wait;
+    let mut requested = Vec::new();
+    for partition in found.iter().flatten() {
+        if let Some((_, epoch)) = leader_of(partition)
+            && leases.held.lock().want(partition.group(), epoch, fetch_end)
+        {
+            requested.push(partition.group());
+        }
+    }
+    if requested.is_empty() {
+        return;
+    }
+    let mut changed = leases.changed.subscribe();
+    leases.wanted.notify_one();
+    let is_answered = || {
+        let held = leases.held.lock();
+        !requested.iter().any(|&group| held.is_requested(group))
+    };
+    let answered = async { while !is_answered() && changed.changed().await.is_ok() {} };
+    // After a timeout the follower has no lease, so the fetch sends the consumer to the leader.
+    let _answered = Box::pin(tokio::time::timeout(LEASE_TIMEOUT, answered)).await;
+}
+
+/// If this replica is a follower with a valid lease, returns the leader's epoch and last known high watermark.
+pub(super) fn lease(core: &Core, partition: &Partition) -> Option<(LeaderEpoch, Offset)> {
+    let (_, epoch) = leader_of(partition)?;
+    let held = core.read_leases.held.lock();
+    let leader_end = held.leader_end(partition.group(), epoch, core.env.clock.now())?;
+    Some((epoch, leader_end))
+}
+
+/// Converts a follower's failure to serve a fetch into the error that sends the consumer to the leader.
+pub(super) fn refer_to_leader(core: &Core, partition: &Partition, failure: &Error) -> Error {
+    if matches!(failure, Error::StorageFailed) {
+        core.read_leases.held.lock().suspend(partition.group());
+    }
+    let role = partition.role();
+    not_leader(role.other_leader(), role.epoch)
+}

@@ -1,0 +1,58 @@
+//! Relates a consumer's rack (`client.rack`) to the racks of the nodes, for fetching from followers (KIP-392).
+//!
+//! Invariants:
+//! - A consumer that names no rack reads only from leaders, and costs no lookup.
+//! - A consumer is redirected only to a live node that has the listener through which the consumer connected.
+
+use floe_broker::api::PartitionKey;
+use floe_model::{NodeId, Offset};
+
+use crate::context::RequestContext;
+
+/// Where a consumer is, relative to this node.
+pub(super) enum Locality {
+    /// The consumer names no rack, or one without nodes.
+    Unknown,
+    /// The consumer is in this node's rack, so this node's followers may serve it.
+    SameRack,
+    /// The consumer is in the rack of these other nodes.
+    OtherRack(Vec<NodeId>),
+}
+
+impl Locality {
+    pub(super) fn of(cx: &RequestContext, rack: &str) -> Self {
+        if rack.is_empty() {
+            return Self::Unknown;
+        }
+        if cx.broker().config().rack.as_deref() == Some(rack) {
+            return Self::SameRack;
+        }
+        let endpoints = cx.endpoints();
+        let nodes = endpoints.all().iter();
+        let nearby: Vec<_> = nodes
+            .filter(|node| node.rack.as_deref() == Some(rack))
+            .filter_map(|node| u32::try_from(node.node_id).ok().map(NodeId))
+            .collect();
+        match nearby.is_empty() {
+            true => Self::Unknown,
+            false => Self::OtherRack(nearby),
+        }
+    }
+
+    pub(super) fn is_same_rack(&self) -> bool {
+        matches!(self, Self::SameRack)
+    }
+
+    /// The follower that should serve the consumer instead of this node.
+    pub(super) fn preferred_replica(
+        &self,
+        cx: &RequestContext,
+        key: PartitionKey,
+        offset: Offset,
+    ) -> Option<NodeId> {
+        match self {
+            Self::OtherRack(nearby) => cx.broker().preferred_read_replica(key, offset, nearby),
+            Self::Unknown | Self::SameRack => None,
+        }
+    }
+}
