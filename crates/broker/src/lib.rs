@@ -46,7 +46,9 @@ pub use lifecycle::disaster_recovery::{
     KeptPartition, ResetOffset, Survival, SurvivalError, survive,
 };
 pub use lifecycle::failure::{NodeFailure, ShutdownError, StartError};
+pub use lifecycle::memory::MemoryBound;
 pub use lifecycle::node::{Node, start_node};
+pub use native::accept::{BoundPort, accept_all};
 pub use partition::ProducerAccount;
 pub use produce::ProduceAdmission;
 pub use replicas::key_index::remove_key_files;

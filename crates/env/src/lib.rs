@@ -12,9 +12,11 @@
     reason = "these are the calls that the seams stand for"
 )]
 
+mod cgroup;
 mod chaos;
 mod clock;
 mod dir_lock;
+mod host;
 mod io_machine;
 mod net;
 mod process;
@@ -26,10 +28,12 @@ mod tls;
 mod unauthenticated;
 mod vfs;
 
+pub use cgroup::cgroup_memory_limit_bytes;
 pub use chaos::{
     DiskFault, FaultHits, Faults, ProcessSignal, Supervisor, SupervisorRequest, signal_process,
 };
 pub use clock::{Clock, RealClock, SimClock, timer_deadline};
+pub use host::host_name;
 pub use io_machine::{IoMachine, IoWake, Step};
 pub use net::{Connection, Listener, Net, RealNet, ReservedPort, Stream};
 pub use process::{end_with_parent, is_hangup_ignored, lift_open_files_limit, open_files_limit};

@@ -28,11 +28,12 @@ pub use call::{CallError, CallStub, TimedRequest};
 pub use client_api::*;
 pub use client_connection::{
     ClientCalls, ClientConnection, connect_client, connect_client_as, connect_client_at,
+    connect_client_with_token,
 };
 pub use cluster_api::{
     CleanerState, ClusterReply, ClusterRequest, Founder, FoundingRecord, LogPosition,
-    MetadataGroup, MetadataReplica, SeedState, StopVerdict, StoredReplicas, TransactionCall,
-    TransactionReply, Verification,
+    MetadataGroup, MetadataReplica, ReadLease, SeedState, StopVerdict, StoredReplicas,
+    TransactionCall, TransactionReply, Verification,
 };
 pub use entry_form::WireEntry;
 pub use limits::{LinkLimits, ServerLimits};
@@ -41,6 +42,7 @@ pub use link::node_facts::{NodeFacts, PeerGuard};
 pub use link::{LinkError, LinkState, PeerCalls, PeerLink, PeerTarget};
 pub use payload::Payload;
 pub use peer_api::*;
+pub use server::frame_budget::FrameBudget;
 pub use server::session::ReadGate;
 pub use server::{ClientPort, ConnectionError, serve_client, serve_peer};
 pub use tarpc::ServerError;

@@ -1,5 +1,6 @@
 //! Serves an accepted connection: first the handshake, then the requests.
 
+pub(crate) mod frame_budget;
 pub(crate) mod in_flight;
 pub(crate) mod session;
 

@@ -8,6 +8,7 @@ pub(crate) mod config;
 pub(crate) mod disaster_recovery;
 pub(crate) mod failure;
 pub(crate) mod formation;
+pub(crate) mod memory;
 pub(crate) mod node;
 pub(crate) mod removal;
 pub(crate) mod seeds;

@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use floe_broker::NodeConfig;
 use futures::future::poll_immediate;
 use tokio::time::error::Elapsed;
 
@@ -35,9 +36,11 @@ pub struct GatewayLimits {
     /// The maximum number of unanswered requests per connection.
     pub pipeline_max: usize,
     /// The memory budget, in bytes, for requests in progress that are no larger than `first_frame_bytes_max`.
-    /// All connections share this budget. Small requests other than Produce have a separate budget of the same
-    /// size. Requests larger than `first_frame_bytes_max` share a separate budget of `frame_bytes_max` bytes.
+    /// All connections share this budget. Requests larger than `first_frame_bytes_max` share a separate budget of
+    /// `frame_bytes_max` bytes.
     pub in_progress_bytes_max: usize,
+    /// The separate memory budget, in bytes, for small requests other than Produce.
+    pub small_in_progress_bytes_max: usize,
     /// How long a new connection may take for its first request.
     pub first_request_limit: Duration,
     /// How long a connection without pending requests may stay idle. The default is the same as
@@ -56,6 +59,25 @@ pub struct GatewayLimits {
     pub drain_limit: Duration,
 }
 
+impl GatewayLimits {
+    /// The default limits, lowered to fit the bound on the node's total memory.
+    #[must_use]
+    pub fn for_node(config: &NodeConfig) -> Self {
+        let (defaults, bound) = (Self::default(), config.memory);
+        let in_progress_bytes = bound.share_bytes(16, defaults.in_progress_bytes_max);
+        Self {
+            frame_bytes_max: bound.share_bytes(16, defaults.frame_bytes_max),
+            // Produce requests need both budgets, so this one follows a higher `limits.produce_memory`.
+            in_progress_bytes_max: config
+                .produce_bytes_max
+                .clamp(in_progress_bytes, defaults.in_progress_bytes_max),
+            small_in_progress_bytes_max: bound
+                .share_bytes(32, defaults.small_in_progress_bytes_max),
+            ..defaults
+        }
+    }
+}
+
 impl Default for GatewayLimits {
     fn default() -> Self {
         Self {
@@ -66,6 +88,7 @@ impl Default for GatewayLimits {
             first_frame_bytes_max: 2 << 20,
             pipeline_max: 64,
             in_progress_bytes_max: 64 << 20,
+            small_in_progress_bytes_max: 64 << 20,
             first_request_limit: Duration::from_secs(30),
             idle_limit: Duration::from_secs(600),
             stall_limit: Duration::from_secs(30),
@@ -73,5 +96,26 @@ impl Default for GatewayLimits {
             bytes_per_second_min: 64 << 10,
             drain_limit: Duration::from_secs(2),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn only_a_memory_bound_lowers_the_request_budgets() {
+        let mut config = NodeConfig::single(NodeId(1), "data".into());
+        assert_eq!(GatewayLimits::for_node(&config), GatewayLimits::default());
+        config.bound_memory(512 << 20);
+        let limits = GatewayLimits::for_node(&config);
+        assert_eq!(limits.frame_bytes_max, 32 << 20);
+        assert_eq!(limits.in_progress_bytes_max, 32 << 20);
+        assert_eq!(limits.small_in_progress_bytes_max, 16 << 20);
+        config.produce_bytes_max = 48 << 20;
+        let limits = GatewayLimits::for_node(&config);
+        assert_eq!(limits.in_progress_bytes_max, 48 << 20);
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct RequestBudget {
 impl RequestBudget {
     pub(crate) fn new(limits: &GatewayLimits) -> Self {
         Self {
-            small: Arc::new(Semaphore::new(limits.in_progress_bytes_max)),
+            small: Arc::new(Semaphore::new(limits.small_in_progress_bytes_max)),
             ordinary: Arc::new(Semaphore::new(limits.in_progress_bytes_max)),
             large: Arc::new(Semaphore::new(limits.frame_bytes_max)),
             ordinary_bytes_max: limits.first_frame_bytes_max,

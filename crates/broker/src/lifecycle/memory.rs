@@ -1,0 +1,114 @@
+//! Derives a node's memory limits from one bound on its total memory (`limits.memory`).
+//!
+//! The limits together take about half of the bound. The other half is for what no limit covers: the program, the state
+//! of replicas and connections, and memory that the allocator has not returned yet.
+//!
+//! Invariants:
+//! - A bound only lowers limits. A node with a large bound has the same limits as one without a bound.
+//! - No limit falls below what the largest record batch needs.
+
+use floe_rpc::LinkLimits;
+
+use crate::NodeConfig;
+
+const MIB: u64 = 1 << 20;
+
+/// The bound on a node's total memory. The default is no bound.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryBound {
+    total_bytes: Option<u64>,
+}
+
+impl MemoryBound {
+    /// The smallest bound. The limits for a lower one would not fit the largest requests.
+    pub const TOTAL_BYTES_MIN: u64 = 256 * MIB;
+
+    /// The bound, if there is one.
+    #[must_use]
+    pub fn total_bytes(self) -> Option<u64> {
+        self.total_bytes
+    }
+
+    /// Lowers `limit_bytes` to the fraction `1 / divisor` of the bound.
+    #[must_use]
+    pub fn share_bytes(self, divisor: u64, limit_bytes: usize) -> usize {
+        let total_bytes = self.total_bytes.map(|it| it.max(Self::TOTAL_BYTES_MIN));
+        let share = total_bytes.and_then(|total| usize::try_from(total / divisor).ok());
+        share.map_or(limit_bytes, |share| share.min(limit_bytes))
+    }
+
+    /// The limit on the appends that are queued for one peer or in flight to it.
+    pub(crate) fn link_append_bytes(self) -> usize {
+        self.share_bytes(16, LinkLimits::default().append_bytes)
+    }
+}
+
+impl NodeConfig {
+    /// Sets the bound on the node's total memory, and lowers each memory limit to its share of the bound.
+    pub fn bound_memory(&mut self, total_bytes: u64) {
+        let bound = MemoryBound {
+            total_bytes: Some(total_bytes),
+        };
+        let lower = |limit_bytes: &mut usize, divisor| {
+            *limit_bytes = bound.share_bytes(divisor, *limit_bytes);
+        };
+        lower(&mut self.produce_bytes_max, 16);
+        lower(&mut self.answer_bytes_max, 16);
+        lower(&mut self.key_map_bytes_max, 32);
+        lower(&mut self.compaction_memory_bytes, 32);
+        lower(&mut self.raft.recovery_window_bytes, 64);
+        let lower_journal = |limit_bytes: &mut u64, divisor| {
+            *limit_bytes = (*limit_bytes).min(bound.share_bytes(divisor, usize::MAX) as u64);
+        };
+        // An overloaded follower may hold twice this limit.
+        lower_journal(&mut self.journal.tail_bytes, 8);
+        // One partition without a quorum must not use up the uncommitted entries of all, a quarter of `tail_bytes`.
+        lower_journal(&mut self.journal.uncommitted_group_bytes, 128);
+        self.memory = bound;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::{NodeId, limits};
+
+    use super::*;
+
+    fn limits_bytes(total_bytes: Option<u64>) -> [u64; 8] {
+        let mut config = NodeConfig::single(NodeId(1), "data".into());
+        if let Some(total_bytes) = total_bytes {
+            config.bound_memory(total_bytes);
+        }
+        assert_eq!(config.memory.total_bytes(), total_bytes);
+        [
+            config.journal.tail_bytes,
+            config.produce_bytes_max as u64,
+            config.answer_bytes_max as u64,
+            config.memory.link_append_bytes() as u64,
+            config.key_map_bytes_max as u64,
+            config.compaction_memory_bytes as u64,
+            config.raft.recovery_window_bytes as u64,
+            config.journal.uncommitted_group_bytes,
+        ]
+    }
+
+    #[test]
+    fn the_limits_for_512_mib_are_the_documented_ones() {
+        let limits_mib = limits_bytes(Some(512 * MIB)).map(|bytes| bytes / MIB);
+        assert_eq!(limits_mib, [64, 32, 32, 32, 16, 16, 8, 4]);
+    }
+
+    #[test]
+    fn a_large_bound_changes_no_limit() {
+        assert_eq!(limits_bytes(Some(4096 * MIB)), limits_bytes(None));
+        assert_eq!(limits_bytes(Some(u64::MAX)), limits_bytes(None));
+    }
+
+    #[test]
+    fn the_largest_frame_fits_under_any_bound() {
+        let lowest = limits_bytes(Some(1));
+        assert_eq!(lowest, limits_bytes(Some(MemoryBound::TOTAL_BYTES_MIN)));
+        let frame_bytes = limits::FRAME_BYTES_MAX as u64;
+        assert!(lowest[..4].iter().all(|&bytes| bytes >= frame_bytes));
+    }
+}
