@@ -422,6 +422,7 @@ impl Server {
         config.peer_listen = format!("0.0.0.0:{PEER_PORT}");
         config.peer_advertised = Some(format!("{}:{PEER_PORT}", self.name()));
         config.kafka_advertised = Some(kafka_addr(self.node_id));
+        config.rack = Some(rack_of(self.node_id));
         // Short, so that faults outlast them.
         config.classic_groups.initial_rebalance_delay_ms = 200;
         config.classic_groups.session_timeout_ms_min = 1_000;
@@ -446,6 +447,11 @@ impl Server {
         self.limits.apply(&mut config);
         config
     }
+}
+
+/// The rack of a node. Each node has its own, so that racks do not restrict the placement of replicas.
+pub fn rack_of(node: u32) -> String {
+    format!("rack-{node}")
 }
 
 /// What a clock that is right shows.

@@ -72,6 +72,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "verification-skipped" "verified-after-marker" "staged-offsets-visible" "staged-offsets-lost"
         "prepared-outcome-flipped" "epoch-kept-at-end" "old-instance-accepted"
         "leaderless-counts-as-deleted" "open-producer-expires" "begun-before-all-ended"
+        "follower-ignores-lease" "follower-reads-unstable"
         "nemesis-idle" "drain-skipped" "clock-not-monotone" "checker-skips" "oracle-blind"
     }
 });

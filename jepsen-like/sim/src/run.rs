@@ -24,7 +24,9 @@ use crate::oracle::Oracle;
 use crate::plan::{Fault, NemesisPlan};
 use crate::signals::{Phase, Signals};
 use crate::verdict::Verdict;
-use crate::workload::transactions::{TOPICS, TransactionVersion, read_transactions};
+use crate::workload::transactions::{
+    TOPICS, TransactionVersion, read_from_followers, read_transactions,
+};
 use crate::workload::{
     GROUP, GroupProtocol, KAFKA_GROUP, TOPIC, Topic, Workload, churn, client_host,
     compare_replicas, connect, contend, look_up, make_topics, probe, run_zombies, storm, trim,
@@ -126,6 +128,7 @@ impl Run {
         let seen = ["kafka-batch", "kafka-commit"];
         let mut minimums: BTreeMap<String, u64> = seen.map(|what| (what.to_owned(), least)).into();
         minimums.insert("transaction-commit".to_owned(), CLIENTS.into());
+        minimums.insert("follower-fetch".to_owned(), 1);
         minimums
     }
 
@@ -225,7 +228,8 @@ fn start_other_clients(
         let env = || client_env("others", &rng, &links);
         let (director, prober, trimmer, zombie, asker) = (env(), env(), env(), env(), env());
         let (rivals, writer, newcomer, table_user) = (env(), env(), env(), env());
-        let committed_reader = env();
+        let (committed_reader, rack_reader) = (env(), env());
+        let nodes = servers.iter().map(Server::node).max().unwrap_or(1);
         tokio::join!(
             direct(&workload, &director, &servers),
             probe(&workload, &prober),
@@ -237,6 +241,7 @@ fn start_other_clients(
             write_backlog(&workload, &writer),
             witness(&workload, &newcomer),
             read_transactions(&workload, &committed_reader),
+            read_from_followers(&workload, &rack_reader, nodes),
         );
         Ok(())
     });

@@ -4,6 +4,7 @@
 //! first topic to the second and commit their offsets. The seed determines the version of the transaction protocol.
 
 mod fetched;
+mod nearest;
 mod reader;
 mod replay;
 mod router;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use floe_jepsen::Key;
 
+pub use nearest::run as read_from_followers;
 pub use reader::run as read_transactions;
 pub use scratch::TOPIC as SCRATCH_TOPIC;
 pub use worker::run as transact;

@@ -38,7 +38,8 @@ pub struct Fetched {
     pub high: Offset,
 }
 
-/// Fetches from `from` on without waiting for new records. Returns `None` if no leader answers.
+/// Fetches from `from` on without waiting for new records. Returns `None` if no replica answers, or if the leader
+/// redirects the client to a follower.
 pub async fn fetch(
     router: &mut Router<'_>,
     place: Place,
@@ -48,6 +49,7 @@ pub async fn fetch(
 ) -> Option<Fetched> {
     let request = FetchRequest {
         isolation_level: isolation as i8,
+        rack_id: router.rack.clone(),
         topics: vec![FetchTopic {
             topic: place.0.to_owned(),
             partitions: vec![FetchPartition {
@@ -64,6 +66,10 @@ pub async fn fetch(
         Some(response.responses.first()?.partitions.first()?.error_code)
     });
     let answer = response.await?.responses.pop()?.partitions.pop()?;
+    if let Ok(node) = u32::try_from(answer.preferred_read_replica) {
+        router.prefer(place, node);
+        return None;
+    }
     let (key, error) = (key_of(place), answer.error_code);
     let is_listed = answer.aborted_transactions.is_some();
     let wrong = match batches(&answer.records.unwrap_or_default()) {

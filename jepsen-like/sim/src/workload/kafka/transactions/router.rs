@@ -37,6 +37,10 @@ pub struct Router<'a> {
     nodes: BTreeMap<Target, u32>,
     /// Whether a write was given up or repeated while it could still take effect.
     pub has_stray_write: bool,
+    /// Whether a leader has redirected this client, and no fetch has failed since.
+    pub is_redirected: bool,
+    /// The rack that fetches name, or an empty string.
+    pub rack: String,
 }
 
 impl<'a> Router<'a> {
@@ -47,7 +51,15 @@ impl<'a> Router<'a> {
             book,
             nodes: BTreeMap::new(),
             has_stray_write: false,
+            is_redirected: false,
+            rack: String::new(),
         }
+    }
+
+    /// Sends the fetches of a partition to the follower on `node`, until one of them fails.
+    pub fn prefer(&mut self, place: Place, node: u32) {
+        self.nodes.insert(Target::Leader(place), node);
+        self.is_redirected = true;
     }
 
     /// Returns the first response that is a success or a definite refusal, or `None` if there was none. `error_of`
@@ -62,6 +74,7 @@ impl<'a> Router<'a> {
         let is_write = !matches!(R::API, ApiKey::Fetch | ApiKey::OffsetFetch);
         for attempt in 0..TRIES {
             if attempt > 0 {
+                self.is_redirected = false;
                 tokio::time::sleep(RETRY).await;
             }
             let Some(node) = self.find(target).await else {
