@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from . import compaction, console, encryption, key_index, operations, scale, transactions, watchers
+from . import compaction, console, encryption, followers, key_index, memory, operations, scale, transactions, watchers
 from .cluster import Cluster, DrillFailure
 from .keyed import Options, add_options, read_options
 
@@ -28,6 +28,8 @@ DRILLS = {
     "scale-users": scale.users,
     "scale-acls": scale.acls,
     "transactional-ids": transactions.idle_ids,
+    "follower-fetch": followers.latency,
+    "memory-bound": memory.bound,
 }
 TABLE_DRILLS: dict[str, Callable[[Cluster, Options], None]] = {
     "compaction-disk": compaction.disk,

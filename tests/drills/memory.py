@@ -1,0 +1,119 @@
+"""Checks that resident memory stays below `limits.memory` under a flood of produce requests with lagging consumers."""
+
+import asyncio
+import os
+import resource
+import struct
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from . import figures, kafka_records
+from .cluster import Cluster, DrillFailure, check
+from .kafka_records import FETCH, FETCH_VERSION, PRODUCE, PRODUCE_VERSION
+from .kafka_wire import Response, string
+
+BOUND_MIB, PARTITIONS, CONNECTIONS, CONSUMERS = 512, 500, 2000, 20
+TOPIC, NODE = "flooded", 1
+# The backlog is larger than the bound, so the consumers read from disk.
+BACKLOG_RECORDS, NATIVE_RECORDS = 600_000, 200_000
+REQUESTS_PER_CONNECTION, BATCH_BYTES = 3, 256 << 10
+CONSUMER_PAUSE_S, FLOOD_LIMIT_S = 0.2, 900
+API_VERSIONS = 18
+
+
+def bound(cluster: Cluster) -> None:
+    """peak resident memory with a bound of 512 MiB, 500 partitions, 2,000 producers and 20 lagging consumers"""
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    check(files_max >= 2 * CONNECTIONS, f"this drill needs a hard limit of {2 * CONNECTIONS} open files")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    cluster.settings.append(f"limits.memory={BOUND_MIB}MiB")
+    cluster.start(1, 2, 3)
+    cluster.fill(TOPIC, PARTITIONS, BACKLOG_RECORDS)
+    rows = cluster.ask("topic", "describe", TOPIC)["partitions"]
+    led = [index for index, row in enumerate(rows) if row["leader"] == NODE]
+    try:
+        errors, fetched_bytes = asyncio.run(asyncio.wait_for(flood(cluster, led), FLOOD_LIMIT_S))
+    except (OSError, EOFError) as error:
+        raise DrillFailure(f"the flood did not complete: {error!r}") from error
+    figures.say(f"produce requests by error code: {dict(errors)}; {fetched_bytes / figures.MB:,.0f} MB fetched")
+    check(errors[0] >= 0.9 * errors.total(), "more than a tenth of the produce requests failed")
+    check(fetched_bytes > 0, "the consumers read nothing")
+    goals = figures.Goals()
+    for node, process in cluster.nodes.items():
+        check(process.poll() is None, f"node {node} has exited")
+        goals.at_most(f"peak resident memory of node {node}", peak_mib(process.pid), BOUND_MIB, "MiB")
+    goals.check()
+
+
+def peak_mib(pid: int) -> float:
+    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) / 1024
+
+
+class Client:
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.reader, self.writer = reader, writer
+
+    async def send(self, key: int, version: int, body: bytes) -> None:
+        request = struct.pack(">hhi", key, version, 0) + string("drill") + body
+        self.writer.write(struct.pack(">i", len(request)) + request)
+        await self.writer.drain()
+
+    async def receive(self) -> Response:
+        size = int.from_bytes(await self.reader.readexactly(4), "big")
+        return Response((await self.reader.readexactly(size))[4:])
+
+
+@asynccontextmanager
+async def connections(address: str, count: int) -> AsyncIterator[list[Client]]:
+    host, port = address.split(":")
+    clients: list[Client] = []
+    try:
+        for _ in range(count):
+            clients.append(Client(*await asyncio.open_connection(host, int(port))))
+            await clients[-1].send(API_VERSIONS, 0, b"")
+            await clients[-1].receive()
+        yield clients
+    finally:
+        for client in clients:
+            client.writer.close()
+
+
+async def flood(cluster: Cluster, led: list[int]) -> tuple[Counter[int], int]:
+    """Returns the error codes of the produce requests, and the bytes that the consumers have read."""
+    batch = kafka_records.batch(os.urandom(BATCH_BYTES))
+    errors: Counter[int] = Counter()
+    is_over = asyncio.Event()
+
+    async def produce(client: Client, partition: int) -> None:
+        for _ in range(REQUESTS_PER_CONNECTION):
+            head = kafka_records.produce_head(TOPIC, partition, len(batch))
+            await client.send(PRODUCE, PRODUCE_VERSION, head + batch)
+        for _ in range(REQUESTS_PER_CONNECTION):
+            error, _ = kafka_records.produced(await client.receive())
+            errors[error] += 1
+
+    async def produce_all(clients: list[Client]) -> None:
+        native = asyncio.to_thread(cluster.fill, TOPIC, PARTITIONS, NATIVE_RECORDS)
+        await asyncio.gather(native, *(produce(client, led[at % len(led)]) for at, client in enumerate(clients)))
+        is_over.set()
+
+    address = cluster.address(NODE, "kafka")
+    async with connections(address, CONNECTIONS) as producers, connections(address, CONSUMERS) as consumers:
+        reading = asyncio.gather(*(consume(client, led, is_over) for client in consumers))
+        _, fetched_bytes = await asyncio.gather(produce_all(producers), reading)
+    return errors, sum(fetched_bytes)
+
+
+async def consume(client: Client, partitions: list[int], is_over: asyncio.Event) -> int:
+    """Reads from the start, and leaves each response in the socket for a moment. Returns the bytes read."""
+    offsets, total_bytes = dict.fromkeys(partitions, 0), 0
+    while not is_over.is_set():
+        await client.send(FETCH, FETCH_VERSION, kafka_records.fetch_body(TOPIC, offsets))
+        await asyncio.sleep(CONSUMER_PAUSE_S)
+        for part in kafka_records.fetched(await client.receive()):
+            total_bytes += part.size_bytes
+            offsets[part.partition] = part.next_offset or offsets[part.partition]
+    return total_bytes
