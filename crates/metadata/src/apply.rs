@@ -192,6 +192,12 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
         Command::AlterAccess { edits, seed } => access::alter(state, edits, seed),
         Command::AlterAccessWithRanges { changes, seed } => access::alter(state, changes, seed),
         Command::WaiveCompactionOptIn => Ok(operations::waive_compaction_opt_in(state)),
+        Command::RegisterListeners {
+            node_id,
+            node_uuid,
+            incarnation,
+            listeners,
+        } => nodes::register_listeners(state, node_id, node_uuid, incarnation, listeners),
         Command::ChangeOwnPassword {
             user,
             current,

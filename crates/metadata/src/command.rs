@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::versioned::{self, DecodeError};
 use crate::{
-    ConfigEdit, DesiredNodeState, LeaderReport, MembershipReport, MoveRate, NodeRegistration,
+    ConfigEdit, DesiredNodeState, LeaderReport, MembershipReport, MoveRate, NodeListeners,
+    NodeRegistration,
 };
 
 /// The first byte of an entry that has a request id. Other entries start with their format version.
@@ -288,6 +289,18 @@ pub enum Command {
     /// Lets all existing topics be compacted without an opt-in. A new cluster needs a few seconds to reach feature
     /// level 7, and its founder proposes this command for the topics that were created in that time.
     WaiveCompactionOptIn,
+    /// Replaces the advertised addresses of a node's named listeners.
+    RegisterListeners {
+        /// The node.
+        node_id: NodeId,
+        /// Its disk.
+        node_uuid: NodeUuid,
+        /// The start of the node's process that has these listeners. The command is refused unless this start is the
+        /// one that registered last.
+        incarnation: Incarnation,
+        /// All named listeners of the node.
+        listeners: NodeListeners,
+    },
 }
 
 impl Command {
@@ -329,6 +342,7 @@ impl Command {
             Self::ChangeOwnPassword { .. } => Level::FIFTH,
             Self::AlterAccessWithRanges { .. } => Level::SIXTH,
             Self::WaiveCompactionOptIn => Level::TABLES,
+            Self::RegisterListeners { .. } => Level::PLATFORM,
         }
     }
 }

@@ -27,6 +27,7 @@ pub use state::cluster::{ClientListener, DeadReplica, Formation, NodeRecord, Nod
 pub use state::group_record::GroupRecord;
 pub use state::indexes::NodeLoad;
 pub use state::layout_log::{LayoutChanges, LayoutCursor};
+pub use state::listeners::{ListenerAddresses, NodeListeners};
 pub use state::operations::{DesiredNodeState, MoveRate, Operations};
 pub use state::replica_move::ReplicaMove;
 pub use state::replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};

@@ -14,6 +14,7 @@ mod compaction;
 pub(crate) mod group_record;
 pub(crate) mod indexes;
 pub(crate) mod layout_log;
+pub(crate) mod listeners;
 mod node_use;
 pub(crate) mod operations;
 pub(crate) mod replica_move;
@@ -37,6 +38,7 @@ use self::answered_requests::AnsweredRequests;
 use self::group_record::RetiredGroup;
 use self::indexes::Indexes;
 use self::layout_log::LayoutLog;
+use self::listeners::NodeListeners;
 use crate::{
     DeadReplica, DesiredNodeState, Formation, GroupRecord, MoveRate, NodeRecord, OffsetsPartition,
     Operations, Partition, ReplicaSet, Tombstone, Topic,
@@ -76,6 +78,9 @@ pub struct State {
     /// after an opt-in. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) compacted_groups_from: u64,
+    /// The named listeners of each node that has any. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) listeners: Arc<BTreeMap<NodeId, NodeListeners>>,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -137,6 +142,7 @@ impl Default for State {
             operations: Arc::default(),
             access: Arc::default(),
             compacted_groups_from: 0,
+            listeners: Arc::default(),
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }

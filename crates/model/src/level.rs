@@ -28,8 +28,10 @@ impl Level {
     pub const TABLES: Self = Self(7);
     /// Adds transactions.
     pub const TRANSACTIONS: Self = Self(8);
+    /// Adds the addresses of named listeners.
+    pub const PLATFORM: Self = Self(9);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::TRANSACTIONS;
+    pub const NEWEST: Self = Self::PLATFORM;
 }
 
 impl Default for Level {

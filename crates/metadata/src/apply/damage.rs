@@ -11,7 +11,7 @@
 
 use floe_model::{Incarnation, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 
-use super::nodes::reserve_replicas;
+use super::nodes::{check_process, reserve_replicas};
 use super::{Change, Reach};
 use crate::{MembershipReport, MetadataEffect, MetadataRefusal, State};
 
@@ -23,21 +23,7 @@ pub(super) fn report(
     given: Incarnation,
     replicas: &[(RaftGroupId, ReplicaId)],
 ) -> Change {
-    let node = state.node(node_id).map(|node| &node.registration);
-    let node = node.filter(|node| node.node_uuid == node_uuid);
-    // If the report comes from a start of the node's process that has not registered yet, refuse the report as coming
-    // from an unknown node.
-    let node = node.filter(|node| node.incarnation >= given);
-    let known = node
-        .ok_or(MetadataRefusal::UnknownNode { node_id })?
-        .incarnation;
-    if given < known {
-        return Err(MetadataRefusal::StaleIncarnation {
-            node_id,
-            known,
-            given,
-        });
-    }
+    check_process(state, node_id, node_uuid, given)?;
     let fresh: Vec<_> = replicas
         .iter()
         .copied()

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use floe_model::limits::OFFSETS_PARTITIONS;
-use floe_model::{ClusterId, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaId};
+use floe_model::{ClusterId, Incarnation, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 
 use super::topics::place;
 use super::{Change, Reach, damage};
 use crate::{
-    DeadReplica, Formation, MetadataEffect, MetadataRefusal, NodeRecord, NodeRegistration,
-    OffsetsPartition, Replica, State,
+    DeadReplica, Formation, MetadataEffect, MetadataRefusal, NodeListeners, NodeRecord,
+    NodeRegistration, OffsetsPartition, Replica, State,
 };
 
 /// The maximum number of metadata voters. In a cluster with fewer seed nodes, the number of voters is the largest odd
@@ -113,6 +113,49 @@ pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) ->
     ))
 }
 
+/// Replaces the named listeners of a node. They outlive a restart of the node, so that its clients see no gap.
+pub(super) fn register_listeners(
+    state: &mut State,
+    node_id: NodeId,
+    node_uuid: NodeUuid,
+    incarnation: Incarnation,
+    listeners: NodeListeners,
+) -> Change {
+    check_process(state, node_id, node_uuid, incarnation)?;
+    if *state.listeners_of(node_id) == listeners {
+        return Ok((MetadataEffect::Done, Reach::Nothing));
+    }
+    let all = Arc::make_mut(&mut state.listeners);
+    match listeners.is_empty() {
+        true => all.remove(&node_id),
+        false => all.insert(node_id, listeners),
+    };
+    Ok((MetadataEffect::Done, Reach::Facts))
+}
+
+/// Checks that a command comes from the process that registered last under `node_id`. A process that has not
+/// registered yet counts as an unknown node.
+pub(super) fn check_process(
+    state: &State,
+    node_id: NodeId,
+    node_uuid: NodeUuid,
+    given: Incarnation,
+) -> Result<(), MetadataRefusal> {
+    let node = state.node(node_id).map(|node| &node.registration);
+    let node = node.filter(|node| node.node_uuid == node_uuid && node.incarnation >= given);
+    let known = node
+        .ok_or(MetadataRefusal::UnknownNode { node_id })?
+        .incarnation;
+    if given < known {
+        return Err(MetadataRefusal::StaleIncarnation {
+            node_id,
+            known,
+            given,
+        });
+    }
+    Ok(())
+}
+
 fn is_node_id(node_id: NodeId) -> bool {
     (1..=i32::MAX.unsigned_abs()).contains(&node_id.0)
 }
@@ -209,9 +252,11 @@ fn replace_disk(
     Ok(metadata_replica)
 }
 
-/// Permanently bans a disk from the cluster, and stops waiting for its node to confirm the removal of deleted topics.
+/// Permanently bans a disk from the cluster, forgets the named listeners of its node, and stops waiting for that node
+/// to confirm the removal of deleted topics.
 pub(super) fn retire_disk(state: &mut State, node_id: NodeId, disk: NodeUuid) {
     state.retired_disks.insert(disk);
+    Arc::make_mut(&mut state.listeners).remove(&node_id);
     let unconfirmed: Vec<_> = state.to_delete_on(node_id).collect();
     for raft_group in unconfirmed {
         state.confirm_deleted(node_id, raft_group);

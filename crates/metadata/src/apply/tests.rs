@@ -8,6 +8,7 @@ mod desired_state;
 mod golden;
 mod groups;
 mod histories;
+mod listeners;
 mod moves;
 mod nodes;
 mod operations;

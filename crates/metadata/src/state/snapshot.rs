@@ -36,6 +36,8 @@ const ACCESS: u16 = 4;
 const RANGE_ACLS: u16 = 5;
 /// Which topics predate log compaction, from feature level 7 on.
 const COMPACTION: u16 = 6;
+/// The addresses of named listeners, from feature level 9 on.
+const LISTENERS: u16 = 7;
 
 impl State {
     /// The whole state as bytes.
@@ -60,6 +62,9 @@ impl State {
         }
         if self.level() >= Level::TABLES {
             sections.push((COMPACTION, versioned::encode(&self.compacted_groups_from)));
+        }
+        if self.level() >= Level::PLATFORM {
+            sections.push((LISTENERS, versioned::encode(&*self.listeners)));
         }
         for (number, body) in sections {
             bytes.extend(number.to_le_bytes());
@@ -91,6 +96,7 @@ impl State {
 fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut state, mut answered, mut operations) = (None, None, None);
     let (mut access, mut range_acls, mut compaction) = (None, None, None);
+    let mut listeners = None;
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
         let number = u16::from_le_bytes([n0, n1]);
@@ -103,6 +109,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             ACCESS => access = Some(versioned::decode::<Access, BYTES_MAX>(body)?),
             RANGE_ACLS => range_acls = Some(versioned::decode::<Vec<Acl>, BYTES_MAX>(body)?),
             COMPACTION => compaction = Some(versioned::decode::<u64, BYTES_MAX>(body)?),
+            LISTENERS => listeners = Some(versioned::decode::<_, BYTES_MAX>(body)?),
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
@@ -112,6 +119,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
         (0, Some(_), Some(_), Some(operations))
             if (access.is_none() && operations.level >= Level::ACCESS)
                 || (range_acls.is_none() && operations.level >= Level::SIXTH)
+                || (listeners.is_none() && operations.level >= Level::PLATFORM)
                 || (compaction.is_none() && operations.level >= Level::TABLES) =>
         {
             Err(DecodeError::Empty)
@@ -125,6 +133,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
                     .with_range_acls(range_acls.unwrap_or_default()),
             ),
             compacted_groups_from: compaction.unwrap_or_default(),
+            listeners: Arc::new(listeners.unwrap_or_default()),
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),
