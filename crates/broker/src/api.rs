@@ -26,6 +26,9 @@ pub use crate::error::{BatchFault, Error, RecordFault};
 pub use crate::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
 pub use crate::groups::members::JoinOutcome;
 pub use crate::groups::offsets::{Claimant, StableOffsets};
+pub use crate::lifecycle::config::listeners::{
+    AuthenticationMethod, AuthenticationMethods, ListenerId, NamedListener,
+};
 pub use crate::list_offsets::epochs::EpochEnd;
 pub use crate::list_offsets::{FoundOffset, ListOffset, OffsetSought};
 pub use crate::operations::reassignment::PartitionMove;

@@ -11,6 +11,7 @@ use floe_model::{LeaderEpoch, NodeId, Offset, RequestId};
 use floe_raft::RaftGroup;
 use floe_rpc::{PartitionKey, StoreHealth};
 
+use crate::api::ListenerId;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::error::{Error, not_leader};
 use crate::lifecycle::seeds;
@@ -24,6 +25,8 @@ use crate::{NodeStatus, NotReadyReason, PartitionStatus};
 #[derive(Clone)]
 pub struct Broker {
     pub(crate) core: Arc<Core>,
+    /// The listener whose addresses this handle reports to native clients.
+    pub(crate) listener: ListenerId,
 }
 
 /// Where a partition is, according to this node's own metadata.
@@ -38,7 +41,12 @@ pub(crate) enum Location {
 
 impl Broker {
     pub(crate) fn new(core: Arc<Core>) -> Self {
-        Self { core }
+        Self::for_listener(core, ListenerId::Default)
+    }
+
+    /// A handle for the native clients of one listener.
+    pub(crate) fn for_listener(core: Arc<Core>, listener: ListenerId) -> Self {
+        Self { core, listener }
     }
 
     /// The reasons why the node should not receive traffic. Empty if the node is ready.
@@ -50,7 +58,9 @@ impl Broker {
         // registration from an earlier start of this node.
         let state = core.metadata.state();
         let recorded = state.node(core.config.node_id);
-        if recorded.is_none_or(|node| node.registration != core.lifecycle.registration) {
+        if recorded.is_none_or(|node| node.registration != core.lifecycle.registration)
+            || core.is_registering_listeners(&state)
+        {
             reasons.push(NotReadyReason::NotJoined);
         } else {
             reasons.extend(core.lacks_controller());

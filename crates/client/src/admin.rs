@@ -10,6 +10,7 @@ mod findings;
 mod groups;
 mod nodes;
 mod positions;
+mod probes;
 mod topic_details;
 mod topics;
 mod transactions;

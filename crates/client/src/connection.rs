@@ -12,12 +12,13 @@ use std::time::Duration;
 
 use floe_env::Env;
 use floe_model::ClusterId;
-use floe_rpc::{ClientConnection, ClientLogin, ConnectError, connect_client, connect_client_as};
+use floe_rpc::{ClientConnection, ConnectError, connect_client};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 
 use crate::backoff::Backoff;
+use crate::builder::login::Login;
 
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_LONGEST: Duration = Duration::from_secs(1);
@@ -28,14 +29,14 @@ type Dial = Shared<BoxFuture<'static, Result<ClientConnection, Arc<ConnectError>
 pub(crate) struct Dialler {
     env: Env,
     /// The credentials with which every connection authenticates, if any.
-    login: Option<ClientLogin>,
+    login: Option<Login>,
     /// The id of the first cluster that was reached. Nodes of any other cluster are rejected.
     cluster_id: OnceLock<ClusterId>,
     connects: AtomicU64,
 }
 
 impl Dialler {
-    pub(crate) fn new(env: Env, login: Option<ClientLogin>) -> Self {
+    pub(crate) fn new(env: Env, login: Option<Login>) -> Self {
         Self {
             env,
             login,
@@ -55,12 +56,16 @@ impl Dialler {
         addr: &str,
         resolved_at: &OnceLock<Duration>,
     ) -> Result<ClientConnection, Arc<ConnectError>> {
+        if addr.is_empty() {
+            let cause = "the node does not have the listener that this client uses";
+            return Err(Arc::new(ConnectError::Io(std::io::Error::other(cause))));
+        }
         let resolved = self.env.net.resolve(addr).await;
         resolved_at.get_or_init(|| self.env.clock.now());
         resolved.map_err(ConnectError::Io)?;
         let cluster_id = self.cluster_id.get().copied();
         let connection = match &self.login {
-            Some(login) => connect_client_as(&self.env, addr, cluster_id, login).await?,
+            Some(login) => login.connect(&self.env, addr, cluster_id).await?,
             None => connect_client(&self.env, addr, cluster_id).await?,
         };
         if let Some(found) = connection.server().cluster_id {

@@ -237,8 +237,10 @@ impl KnownLayouts {
         }
         self.metadata_version = metadata_version;
         if !nodes.is_empty() {
+            // A node that lacks this client's listener has no address.
             let addrs = nodes
                 .iter()
+                .filter(|info| !info.client_addr.is_empty())
                 .map(|info| (info.node, info.client_addr.clone()));
             self.nodes = addrs.collect();
         }

@@ -96,8 +96,8 @@ pub use floe_rpc::{
     GroupDescription, GroupListing, GroupMember, GroupPhase, GroupPositions, LetThroughInfo,
     MoveOrder, MovePlan, NodeFindings, NodeInfo, NodeLevel, NodeOrder, NodeState, NodeStats,
     OpenTransaction, PROTOCOL_VERSION, PartitionInfo, PartitionKey, PlannedMove, PositionsPage,
-    PositionsRequest, QuotaInfo, Severity, StoreHealth, StuckCopy, TopicInfo, TopicSetting,
-    TransactionInfo, TransactionPhase, UpgradeCluster, UserInfo,
+    PositionsRequest, QuotaInfo, Severity, StopVerdict, StoreHealth, StuckCopy, TopicInfo,
+    TopicSetting, TransactionInfo, TransactionPhase, UpgradeCluster, UserInfo,
 };
 
 /// The partition that a replica belongs to. Another name for [`CopyOf`].

@@ -22,6 +22,10 @@ pub enum Port {
     Peer,
     /// Health, metrics and the console.
     Http,
+    /// Kafka clients of the named listener with this index in the node's configuration.
+    NamedKafka(u8),
+    /// Native clients of the named listener with this index in the node's configuration.
+    NamedClient(u8),
 }
 
 /// TLS for the incoming and outgoing connections of one port.

@@ -26,7 +26,8 @@ use std::time::Duration;
 
 use floe_access::{Protocol, UserName};
 use floe_broker::SESSION_END_GRACE;
-use floe_env::{AcceptedConnection, Connection, Port, SecuredStream, TlsError};
+use floe_broker::api::AuthenticationMethod;
+use floe_env::{AcceptedConnection, Connection, SecuredStream, TlsError};
 use futures::StreamExt as _;
 use futures::future::select;
 use futures::stream::FuturesUnordered;
@@ -42,7 +43,7 @@ use crate::connection::frame_writer::write_frame;
 use crate::connection::limits::within;
 use crate::connection::pipeline::{PendingAnswer, Pipeline};
 use crate::connection::request_budget::RequestBudget;
-use crate::context::{GatewayCore, RequestContext};
+use crate::context::{GatewayCore, KafkaListener, RequestContext};
 use crate::dispatch::{self, Answer};
 use crate::security::authentication::{Admission, Login};
 
@@ -62,7 +63,11 @@ pub(crate) struct ConnectionSetting {
 }
 
 /// Serves a Kafka connection until the connection ends or the node's Kafka listener shuts down.
-pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
+pub(crate) async fn serve(
+    connection: Connection,
+    listener: KafkaListener,
+    setting: ConnectionSetting,
+) {
     let peer_addr = connection.peer_addr;
     let limits = setting.limits;
     let shared = Arc::clone(&setting.shared);
@@ -73,18 +78,18 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     // unauthenticated and is evicted in favour of a newer connection.
     let end = setting.draining.child_token();
     let now = shared.env.clock.now();
-    let is_closed = shared.broker.seems_closed();
-    let slot = is_closed.then(|| shared.unauthenticated.enter(end.clone()));
+    let must_authenticate = listener.requires_authentication(&shared.broker);
+    let slot = must_authenticate.then(|| shared.unauthenticated.enter(end.clone()));
     // Boxed, because the handshake's state would otherwise occupy memory for as long as the connection is open.
-    let securing = Box::pin(end.run_until_cancelled(secure(&shared, connection, limits)));
+    let securing = Box::pin(end.run_until_cancelled(secure(&shared, connection, listener, limits)));
     let Some(Some(secured)) = securing.await else {
         return;
     };
-    let mut cx = RequestContext::new(Arc::clone(&shared), peer_addr);
+    let mut cx = RequestContext::new(Arc::clone(&shared), peer_addr, listener);
     // If the client presented a TLS certificate, the certificate's user is the connection's principal until the
     // client authenticates with SASL.
     let user = secured.user.and_then(|name| UserName::new(name).ok());
-    if let Some(user) = user {
+    if let Some(user) = user.filter(|_| listener.allows(AuthenticationMethod::Certificate)) {
         cx.open_session(user, None, None);
     }
     let login = Login::new(secured.uris.is_some(), slot, now + limits.login_limit);
@@ -136,6 +141,7 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
 async fn secure(
     shared: &GatewayCore,
     connection: Connection,
+    listener: KafkaListener,
     limits: GatewayLimits,
 ) -> Option<SecuredStream> {
     let Connection { stream, peer_addr } = connection;
@@ -153,7 +159,7 @@ async fn secure(
         let broker = &shared.broker;
         broker.audit_failed_authentication(Protocol::Kafka, peer_addr.ip(), None, reason);
     };
-    let Some(tls) = shared.env.net.tls(Port::Kafka) else {
+    let Some(tls) = shared.env.net.tls(listener.tls_port) else {
         return Some(stream.into());
     };
     let accepted = timeout(limits.first_request_limit, tls.accept(stream)).await;

@@ -4,10 +4,12 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use floe_access::{Credential, Mechanism, Principal, Protocol, UserName};
-use floe_broker::api::ClientListener;
-use floe_broker::{AuditedChange, Broker, OpenSession, WarningLimit};
-use floe_env::{Env, UnauthenticatedConnections};
+use floe_access::{Credential, Mechanism, Principal, Protocol, UserName, VerifiedToken};
+use floe_broker::api::{
+    AuthenticationMethod, AuthenticationMethods, ClientListener, KnownNode, ListenerId,
+};
+use floe_broker::{AuditedChange, Broker, NodeConfig, OpenSession, WarningLimit};
+use floe_env::{Env, Port, UnauthenticatedConnections};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::fetch::sessions::FetchSessions;
@@ -38,6 +40,35 @@ impl GatewayCore {
     }
 }
 
+/// The listener that a connection arrived on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KafkaListener {
+    id: ListenerId,
+    /// The key of the listener's TLS settings.
+    pub(crate) tls_port: Port,
+    pub(crate) authentication: AuthenticationMethods,
+}
+
+impl KafkaListener {
+    pub(crate) fn of(id: ListenerId, config: &NodeConfig) -> Self {
+        Self {
+            id,
+            tls_port: id.kafka_port(),
+            authentication: config.kafka_methods(id),
+        }
+    }
+
+    /// Whether the listener accepts `method`. The cluster may still refuse the client.
+    pub(crate) fn allows(self, method: AuthenticationMethod) -> bool {
+        self.authentication.allows(method)
+    }
+
+    /// Whether a client must authenticate, because either this listener or the cluster requires it.
+    pub(crate) fn requires_authentication(self, broker: &Broker) -> bool {
+        !self.allows(AuthenticationMethod::Anonymous) || broker.seems_closed()
+    }
+}
+
 /// The context of one request. State that outlives a request belongs in [`GatewayCore`] or
 /// [`ConnectionMemory`].
 #[derive(Clone)]
@@ -47,6 +78,7 @@ pub(crate) struct RequestContext {
     pub(crate) client_id: Option<Arc<str>>,
     /// The client's address.
     pub(crate) peer_addr: SocketAddr,
+    pub(crate) listener: KafkaListener,
     /// The principal that the request is authorized as.
     pub(crate) principal: Arc<Principal>,
     pub(crate) connection: Arc<ConnectionMemory>,
@@ -61,18 +93,23 @@ pub(crate) struct ConnectionMemory {
     /// The quota throttle of the connection.
     pub(crate) pause: Pause,
     pub(crate) pattern: PatternSubscription,
-    /// Cancelled when the connection's user is deleted.
+    /// Cancelled when the connection's user is deleted, or its token expires.
     pub(crate) session_ended: CancellationToken,
     pub(crate) standalone_commits: StandaloneCommits,
 }
 
 impl RequestContext {
     /// Creates the context of a new, unauthenticated connection.
-    pub(crate) fn new(shared: Arc<GatewayCore>, peer_addr: SocketAddr) -> Self {
+    pub(crate) fn new(
+        shared: Arc<GatewayCore>,
+        peer_addr: SocketAddr,
+        listener: KafkaListener,
+    ) -> Self {
         Self {
             shared,
             client_id: None,
             peer_addr,
+            listener,
             principal: Arc::new(Principal::anonymous(peer_addr.ip()).via(Protocol::Kafka)),
             connection: Arc::default(),
             session: None,
@@ -86,7 +123,23 @@ impl RequestContext {
         credential: Option<Credential>,
         mechanism: Option<Mechanism>,
     ) {
-        let principal = Principal::user(user, self.peer_addr.ip()).via(Protocol::Kafka);
+        let principal = Principal::user(user, self.peer_addr.ip());
+        self.open_session_as(principal, credential, mechanism);
+    }
+
+    /// Makes the holder of a token the principal of the connection, until the token expires.
+    pub(crate) fn open_token_session(&mut self, token: Arc<VerifiedToken>) {
+        let principal = Principal::with_token(token, self.peer_addr.ip());
+        self.open_session_as(principal, None, None);
+    }
+
+    fn open_session_as(
+        &mut self,
+        principal: Principal,
+        credential: Option<Credential>,
+        mechanism: Option<Mechanism>,
+    ) {
+        let principal = principal.via(Protocol::Kafka);
         let ended = self.connection.session_ended.clone();
         let session = self
             .broker()
@@ -134,8 +187,14 @@ impl RequestContext {
         &self.shared.env
     }
 
-    /// Returns the current Kafka endpoints of the live nodes.
+    /// Returns all nodes, with the Kafka addresses that they advertise for the client's listener.
+    pub(crate) fn nodes(&self) -> Vec<KnownNode> {
+        self.broker()
+            .nodes_on(self.listener.id, ClientListener::Kafka)
+    }
+
+    /// Returns the current Kafka endpoints of the live nodes that have the client's listener.
     pub(crate) fn endpoints(&self) -> Endpoints {
-        Endpoints::of(&self.shared.broker.nodes(ClientListener::Kafka))
+        Endpoints::of(&self.nodes())
     }
 }

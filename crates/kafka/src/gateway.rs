@@ -1,10 +1,14 @@
-//! The Kafka listener of a node: one acceptor task, which owns all Kafka connections.
+//! The Kafka ports of a node: one acceptor task, which owns all Kafka connections.
+//!
+//! Invariant: all listeners share the limits on connections and memory, and the fetch sessions.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use floe_broker::{Broker, WarningLimit};
+use floe_broker::api::ListenerId;
+use floe_broker::{BoundPort, Broker, WarningLimit, accept_all};
 use floe_env::{Env, Listener, UnauthenticatedConnections};
+use futures::StreamExt as _;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +17,7 @@ use crate::api::fetch::sessions::FetchSessions;
 use crate::connection::addresses::Addresses;
 use crate::connection::request_budget::RequestBudget;
 use crate::connection::{ConnectionSetting, serve};
-use crate::context::GatewayCore;
+use crate::context::{GatewayCore, KafkaListener};
 use crate::lookup::missing_topics::MissingTopics;
 
 /// The maximum number of unauthenticated connections when the cluster requires authentication.
@@ -29,7 +33,7 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Serves `broker` on a bound listener.
+    /// Serves `broker` on the bound Kafka port of the default listener.
     #[must_use]
     pub fn start(
         listener: Box<dyn Listener>,
@@ -37,7 +41,22 @@ impl Gateway {
         env: &Env,
         limits: GatewayLimits,
     ) -> Self {
-        let local_addr = listener.local_addr();
+        let port = (ListenerId::Default, listener);
+        Self::start_on(port, Vec::new(), broker, env, limits)
+    }
+
+    /// Serves `broker` on the bound Kafka ports of one or more listeners.
+    #[must_use]
+    pub fn start_on(
+        first: BoundPort,
+        others: Vec<BoundPort>,
+        broker: Broker,
+        env: &Env,
+        limits: GatewayLimits,
+    ) -> Self {
+        let local_addr = first.1.local_addr();
+        let mut ports = vec![first];
+        ports.extend(others);
         let draining = CancellationToken::new();
         let shared = Arc::new(GatewayCore {
             broker,
@@ -54,7 +73,7 @@ impl Gateway {
             budget: RequestBudget::new(&limits),
             draining: draining.clone(),
         };
-        let acceptor = env.spawn.task(accept(listener, setting));
+        let acceptor = env.spawn.task(accept(ports, setting));
         Self {
             local_addr,
             draining,
@@ -62,7 +81,7 @@ impl Gateway {
         }
     }
 
-    /// The bound address.
+    /// The bound address of the first port.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
@@ -86,26 +105,25 @@ impl std::fmt::Debug for Gateway {
     }
 }
 
-async fn accept(mut listener: Box<dyn Listener>, setting: ConnectionSetting) {
+async fn accept(ports: Vec<BoundPort>, setting: ConnectionSetting) {
+    let mut incoming = accept_all(ports);
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let accepted = setting
-            .draining
-            .run_until_cancelled(listener.accept())
-            .await;
-        match accepted {
+        let accepted = setting.draining.run_until_cancelled(incoming.next()).await;
+        match accepted.flatten() {
             None => break,
-            Some(Ok(connection)) if connections.len() < setting.limits.connections_max => {
-                connections.spawn(serve(connection, setting.clone()));
+            Some((id, Ok(connection))) if connections.len() < setting.limits.connections_max => {
+                let listener = KafkaListener::of(id, setting.shared.broker.config());
+                connections.spawn(serve(connection, listener, setting.clone()));
             }
-            Some(Ok(connection)) => {
+            Some((_, Ok(connection))) => {
                 if let Some(left_out) = setting.shared.may_warn() {
                     let peer_addr = connection.peer_addr;
                     tracing::warn!(%peer_addr, left_out, "too many Kafka connections");
                 }
             }
-            Some(Err(error)) => {
+            Some((_, Err(error))) => {
                 if let Some(left_out) = setting.shared.may_warn() {
                     tracing::warn!(%error, left_out, "failed to accept a Kafka connection");
                 }
@@ -113,7 +131,7 @@ async fn accept(mut listener: Box<dyn Listener>, setting: ConnectionSetting) {
             }
         }
     }
-    drop(listener);
+    drop(incoming);
     let limit = setting.limits.drain_limit * 2;
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(limit, drained).await.is_err() {

@@ -60,6 +60,8 @@ use floe_access::{AclEdit, UserName};
 use floe_model::{ErrorCode, GroupName, LeaderEpoch, NodeAddress, NodeId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
+use crate::StopVerdict;
+
 /// The prefix of the reason text that marks an `InvalidRequest` failure as an authorization failure. A prefix is
 /// used because a new error code would break programs that match on all codes.
 const DENIAL: &str = "access denied: ";
@@ -253,4 +255,9 @@ pub trait ClientApi {
     async fn topic_settings(
         request: TopicSettingsRequest,
     ) -> Result<Option<Vec<TopicSetting>>, Failure>;
+    /// Whether this node can stop without making a partition unavailable. If `takes_turn` is set, a positive verdict
+    /// also keeps other nodes from getting one.
+    async fn stop_turn(takes_turn: bool) -> Result<StopVerdict, Failure>;
+    /// The reasons why this node is not ready, as text for people. The list is empty if the node is ready.
+    async fn readiness() -> Result<Vec<String>, Failure>;
 }

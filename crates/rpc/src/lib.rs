@@ -51,5 +51,5 @@ pub use tarpc::server::Serve;
 pub use transport::dial::ConnectError;
 pub use transport::frame::FrameError;
 pub use transport::handshake::{Channel, HandshakeError, Levels, PROTOCOL_VERSION, PeerIdentity};
-pub use transport::login::{Caller, ClientGate, ClientLogin, LoginClaim, LoginFault};
+pub use transport::login::{Caller, ClientGate, ClientLogin, LoginClaim, LoginFault, LoginKind};
 pub use transport::refusal::Refusal;

@@ -275,6 +275,8 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 metadata_version: 9,
             },
         },
+        R::StopTurn { takes_turn: true },
+        R::Readiness {},
     ]
 }
 

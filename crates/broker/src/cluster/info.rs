@@ -77,7 +77,10 @@ impl Broker {
         let info = |node: &floe_metadata::NodeRecord| {
             let registration = &node.registration;
             let node_id = registration.node_id;
-            let advertised = |listener| registration.advertised(listener).map(str::to_owned);
+            let advertised = |kind| {
+                let address = self.core.advertised(state, node_id, self.listener, kind);
+                address.map(str::to_owned)
+            };
             NodeInfo {
                 node: node_id,
                 client_addr: advertised(ClientListener::Native).unwrap_or_default(),

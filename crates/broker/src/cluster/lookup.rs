@@ -8,6 +8,7 @@ use floe_model::{ClusterId, LeaderEpoch, NodeId, Offset, TopicId, TopicName};
 use floe_rpc::{PartitionKey, TopicInfo};
 
 use crate::Broker;
+use crate::api::ListenerId;
 
 /// The offset range of a local partition replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,18 +49,27 @@ impl Broker {
         self.core.config.node_id
     }
 
-    /// All registered nodes, ordered by id.
+    /// Like [`Self::nodes_on`], for the default listener.
+    #[must_use]
+    pub fn nodes(&self, kind: ClientListener) -> Vec<KnownNode> {
+        self.nodes_on(ListenerId::Default, kind)
+    }
+
+    /// All registered nodes, ordered by id, with the addresses that they advertise for one port of a listener.
     ///
     /// If this node cannot reach a majority, it reports all nodes as alive. In that case this node is probably isolated
     /// itself, and its clients need other nodes to try.
     #[must_use]
-    pub fn nodes(&self, listener: ClientListener) -> Vec<KnownNode> {
+    pub fn nodes_on(&self, listener: ListenerId, kind: ClientListener) -> Vec<KnownNode> {
         let state = self.core.metadata.state();
         let is_cut_off = self.core.is_cut_off();
         let (facts, now) = (&self.core.cluster.peer_facts, self.core.env.clock.now());
         let known = |node: &NodeRecord| KnownNode {
             node_id: node.registration.node_id,
-            advertised: node.registration.advertised(listener).map(str::to_owned),
+            advertised: self
+                .core
+                .advertised(&state, node.registration.node_id, listener, kind)
+                .map(str::to_owned),
             rack: node.registration.rack.clone(),
             is_alive: is_cut_off || self.core.is_running(node.registration.node_id),
             unreachable_for: facts.silence(node.registration.node_id, now),

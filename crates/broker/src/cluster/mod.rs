@@ -3,5 +3,6 @@
 pub(crate) mod hosted;
 pub(crate) mod info;
 pub(crate) mod inventory;
+pub(crate) mod listeners;
 pub(crate) mod lookup;
 pub(crate) mod node_facts;

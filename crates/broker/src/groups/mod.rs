@@ -85,8 +85,8 @@ impl Broker {
             .ok_or(Error::NotCoordinator(None))?;
         let hint = LeaderHint { node, epoch };
         let unregistered = Error::NotCoordinator(Some(hint));
-        let registration = state.node(node).map(|record| &record.registration);
-        let address = registration.and_then(|node| node.advertised(ClientListener::Native));
+        let kind = ClientListener::Native;
+        let address = self.core.advertised(&state, node, self.listener, kind);
         Ok(NodeAddress {
             node,
             client_addr: address.ok_or(unregistered)?.to_owned(),

@@ -7,6 +7,7 @@
 mod cluster;
 mod compaction;
 mod finding;
+mod listeners;
 mod local;
 mod messages;
 mod placement;
@@ -63,6 +64,7 @@ impl Core {
         let mut findings = cluster::check(self, state);
         findings.extend(survey.findings());
         findings.extend(placement::check(self, state));
+        findings.extend(listeners::check(self, state));
         findings.extend(compaction::check(state));
         findings.extend(local::check(self, state));
         let held_back = open_transactions::led_here(self);

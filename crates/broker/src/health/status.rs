@@ -1,5 +1,7 @@
 //! The status and readiness of a node, for health checks and the console.
 
+use std::fmt;
+
 use floe_model::{LeaderEpoch, NodeId, Offset, PartitionIndex, RaftGroupId, TopicName};
 use serde::Serialize;
 
@@ -7,7 +9,7 @@ use serde::Serialize;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "reason", rename_all = "snake_case")]
 pub enum NotReadyReason {
-    /// The node has not joined a cluster.
+    /// The node has not joined a cluster, or has not registered its addresses there yet.
     NotJoined,
     /// The cluster has not been created yet, because creating it requires a response from every seed node (every
     /// configured initial member).
@@ -62,6 +64,49 @@ pub enum NotReadyReason {
     StoreFailed,
     /// The node is stopping.
     Draining,
+}
+
+impl fmt::Display for NotReadyReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotJoined => f.write_str("it has not registered with a cluster yet"),
+            Self::WaitingForSeed { seed, address, why } => {
+                write!(f, "it is waiting for seed node {seed} at {address}: {why}")
+            }
+            Self::Refused { seed, why } => {
+                write!(f, "its connection to seed node {seed} was refused: {why}")
+            }
+            Self::NoController {
+                voters,
+                voters_alive,
+            } => write!(
+                f,
+                "there is no controller (reachable metadata voters: {voters_alive} of {voters})"
+            ),
+            Self::WithoutLeaders { partitions } => {
+                write!(
+                    f,
+                    "none of its partitions has a leader ({partitions} in total)"
+                )
+            }
+            Self::OpeningReplicas { remaining } => {
+                write!(f, "it is opening replicas ({remaining} remaining)")
+            }
+            Self::DamagedReplicas { remaining } => {
+                write!(
+                    f,
+                    "it is rebuilding damaged replicas ({remaining} remaining)"
+                )
+            }
+            Self::CatchingUp { remaining } => {
+                write!(f, "its replicas are catching up ({remaining} remaining)")
+            }
+            Self::DiskFull => f.write_str("its disk is full"),
+            Self::DiskHangs => f.write_str("its disk has stopped completing writes"),
+            Self::StoreFailed => f.write_str("its storage has failed"),
+            Self::Draining => f.write_str("it is stopping"),
+        }
+    }
 }
 
 /// A summary of a node's state.

@@ -9,6 +9,7 @@ use floe_model::{Incarnation, NodeId, RaftGroupId};
 use floe_raft::OpenRaftGroupError;
 
 use crate::NodeFailure;
+use crate::cluster::listeners;
 use crate::controller;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::leadership;
@@ -42,8 +43,9 @@ pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
     core.spawn_until_stop(transfer::run(Arc::clone(&core)));
     core.spawn_until_stop(controller::run(Arc::clone(&core)));
     core.spawn_until_stop(removal::watch(Arc::clone(&core)));
-    if let Err(failure) = register(&core).await {
-        core.fail(failure);
+    match register(&core).await {
+        Ok(()) => listeners::register(&core).await,
+        Err(failure) => core.fail(failure),
     }
 }
 

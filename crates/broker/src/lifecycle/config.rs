@@ -2,15 +2,21 @@
 //!
 //! These types are plain data. The CLI fills them from files, flags and environment variables.
 
+pub(crate) mod listeners;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::AccessEdit;
+use floe_access::{AccessEdit, TokenVerifier};
 use floe_env::Faults;
 use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
 use floe_rpc::PeerGuard;
+
+use self::listeners::{AuthenticationMethods, NamedListener};
+use crate::MemoryBound;
 
 /// Configuration of one node.
 #[derive(Clone, Debug)]
@@ -31,6 +37,10 @@ pub struct NodeConfig {
     pub peer_advertised: Option<String>,
     /// The address advertised to Kafka clients, if this process runs the Kafka gateway.
     pub kafka_advertised: Option<String>,
+    /// How clients may authenticate on the Kafka port of the default listener.
+    pub kafka_authentication: AuthenticationMethods,
+    /// The listeners in addition to the default one. They have distinct names, and there are at most 256.
+    pub named_listeners: Vec<NamedListener>,
     /// The advertised address of the HTTP listener, if this process has one.
     pub http_advertised: Option<String>,
     /// The nodes that form the cluster, including this one. Empty for a single-node cluster.
@@ -64,6 +74,8 @@ pub struct NodeConfig {
     pub transaction_timeout_max: Duration,
     /// How long a transactional id without an open transaction is kept after its last use.
     pub transactional_id_expiry: Duration,
+    /// The bound on the node's total memory, from which the smaller buffers are sized.
+    pub memory: MemoryBound,
     /// The memory limit for produce requests in progress. Further requests wait.
     pub produce_bytes_max: usize,
     /// The memory limit for fetch responses that have not been sent yet. Further fetches wait.
@@ -94,6 +106,8 @@ pub struct NodeConfig {
     /// The changes to users and ACLs that create the first superuser. They are applied only if the cluster has never
     /// had a user.
     pub first_user: Vec<AccessEdit>,
+    /// Verifies the tokens of an identity provider. `None` if single sign-on is not configured.
+    pub tokens: Option<Arc<dyn TokenVerifier>>,
     /// How long a client stays authenticated. `None` means for the life of its connection.
     pub session_lifetime: Option<Duration>,
     /// The fault injector that clients may control. `None` if fault injection is disabled.
@@ -189,6 +203,8 @@ impl NodeConfig {
             peer_listen: any_port,
             peer_advertised: None,
             kafka_advertised: None,
+            kafka_authentication: AuthenticationMethods::ANY,
+            named_listeners: Vec::new(),
             http_advertised: None,
             seeds: Vec::new(),
             commit: "unknown",
@@ -205,6 +221,7 @@ impl NodeConfig {
             offsets_retention: Duration::from_secs(7 * 86_400),
             transaction_timeout_max: Duration::from_secs(15 * 60),
             transactional_id_expiry: Duration::from_secs(7 * 86_400),
+            memory: MemoryBound::default(),
             produce_bytes_max: 64 << 20,
             answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,
             key_map_bytes_max: NodeConfig::KEY_MAP_BYTES_MAX,
@@ -218,6 +235,7 @@ impl NodeConfig {
             starts_closed: false,
             is_console_exposed: false,
             first_user: Vec::new(),
+            tokens: None,
             session_lifetime: None,
             faults: None,
         }

@@ -13,9 +13,11 @@ use floe_raft::{RaftConfig, RaftNode};
 use floe_rpc::{Levels, PeerIdentity};
 use futures::future::BoxFuture;
 
+use crate::api::ListenerId;
 use crate::cluster::node_facts;
 use crate::compaction;
 use crate::core::{ClusterClock, Core};
+use crate::fetch::leases;
 use crate::groups::expiry;
 use crate::health;
 use crate::lifecycle::bootstrap;
@@ -29,7 +31,7 @@ use crate::retention;
 use crate::security::audit;
 use crate::security::enforcement;
 use crate::transactions;
-use crate::{Broker, NodeConfig, NodeFailure, ShutdownError, StartError};
+use crate::{BoundPort, Broker, NodeConfig, NodeFailure, ShutdownError, StartError};
 
 /// The minimum time that Raft groups get to close, however short the shutdown deadline is.
 const CLOSE_LIMIT_MIN: Duration = Duration::from_secs(1);
@@ -37,7 +39,8 @@ const CLOSE_LIMIT_MIN: Duration = Duration::from_secs(1);
 /// A running node. Dropping it does not stop it cleanly; call [`Node::shutdown`].
 pub struct Node {
     core: Arc<Core>,
-    client_addr: SocketAddr,
+    /// The bound native port of each listener that has one. The first is that of the default listener.
+    client_addrs: Vec<SocketAddr>,
     peer_addr: SocketAddr,
 }
 
@@ -46,7 +49,10 @@ pub struct Node {
 /// # Errors
 /// See [`StartError`]. Problems that appear only after the node has contacted its cluster are reported by
 /// [`Node::failed`].
-pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Node, StartError>> {
+pub fn start_node(
+    mut config: NodeConfig,
+    env: Env,
+) -> BoxFuture<'static, Result<Node, StartError>> {
     Box::pin(async move {
         check(&config)?;
         let (client, peer) = (&config.client_advertised, &config.peer_advertised);
@@ -55,6 +61,12 @@ pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Nod
         let peer_listener = env.net.listen(&config.peer_listen).await;
         let peer_listener = reachable(peer_listener, &config.peer_listen, peer.as_ref())?;
         let (client_addr, peer_addr) = (client_listener.local_addr(), peer_listener.local_addr());
+        let mut client_ports = vec![(ListenerId::Default, client_listener)];
+        client_ports.extend(bind_named_listeners(&mut config, &env).await?);
+        let client_addrs: Vec<_> = client_ports
+            .iter()
+            .map(|port| port.1.local_addr())
+            .collect();
         cluster_check::check(&config, &env).await?;
         let dir = config.data_dir.clone();
         let settings = JournalConfig {
@@ -99,12 +111,12 @@ pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Nod
         let core = Arc::new(core);
         core.raft.set_peers(core.seed_peers());
         handler.open(&core);
-        core.spawn(listener::run(Arc::clone(&core), client_listener));
+        core.spawn(listener::run(Arc::clone(&core), client_ports));
         start_background_tasks(&core);
         core.spawn_until_stop(bootstrap::run(Arc::clone(&core), publisher));
         Ok(Node {
             core,
-            client_addr,
+            client_addrs,
             peer_addr,
         })
     })
@@ -123,6 +135,7 @@ fn start_background_tasks(core: &Arc<Core>) {
     core.spawn_until_stop(transactions::expiry::run(Arc::clone(core)));
     core.spawn_until_stop(transactions::peers::run(Arc::clone(core)));
     core.spawn_until_stop(node_facts::run(Arc::clone(core)));
+    core.spawn_until_stop(leases::run(Arc::clone(core)));
     health::start(core);
     core.spawn_until_stop(upgrade::follow(Arc::clone(core)));
     core.spawn_until_stop(enforcement::run(Arc::clone(core)));
@@ -139,7 +152,13 @@ impl Node {
     /// Where native clients connect.
     #[must_use]
     pub fn client_addr(&self) -> SocketAddr {
-        self.client_addr
+        self.client_addrs[0]
+    }
+
+    /// The bound native ports of all listeners, starting with that of the default listener.
+    #[must_use]
+    pub fn client_addrs(&self) -> &[SocketAddr] {
+        &self.client_addrs
     }
 
     /// Where other nodes connect.
@@ -259,34 +278,56 @@ fn reachable(
     Ok(listener)
 }
 
-/// Builds the registration that this node sends to the controller. For each listener, the registration contains the
-/// advertised address if one is set, and otherwise the configured listen address. If the configured port is 0, the
-/// address that was actually bound is used.
+/// Binds the native ports of the named listeners, and fills in the addresses that they advertise.
+async fn bind_named_listeners(
+    config: &mut NodeConfig,
+    env: &Env,
+) -> Result<Vec<BoundPort>, StartError> {
+    let mut ports = Vec::new();
+    for (index, named) in (0..=u8::MAX).zip(&mut config.named_listeners) {
+        let Some(listen) = &named.client_listen else {
+            continue;
+        };
+        let bound = env.net.listen_for_clients(listen).await;
+        let bound = reachable(bound, listen, named.client_advertised.as_ref())?;
+        let address = address_of(named.client_advertised.as_ref(), listen, bound.local_addr());
+        named.client_advertised = Some(address);
+        ports.push((ListenerId::Named(index), bound));
+    }
+    Ok(ports)
+}
+
+/// The address that a port advertises: `advertised` if it is set, and otherwise the configured listen address. If the
+/// configured port is 0, the address that was actually bound is used.
+fn address_of(advertised: Option<&String>, listen: &str, bound: SocketAddr) -> String {
+    match advertised {
+        Some(advertised) => advertised.clone(),
+        None if listen.ends_with(":0") => bound.to_string(),
+        None => listen.to_owned(),
+    }
+}
+
+/// Builds the registration that this node sends to the controller.
 fn registration(
     config: &NodeConfig,
     stored: &NodeIdentity,
     client_addr: SocketAddr,
     peer_addr: SocketAddr,
 ) -> NodeRegistration {
-    let address_of = |advertised: &Option<String>, listen: &str, bound: SocketAddr| {
-        let chosen_by_system = listen.ends_with(":0");
-        let listen = if chosen_by_system {
-            bound.to_string()
-        } else {
-            listen.to_owned()
-        };
-        advertised.clone().unwrap_or(listen)
-    };
     NodeRegistration {
         node_id: config.node_id,
         node_uuid: stored.node_uuid,
         incarnation: stored.incarnation,
         client_addr: address_of(
-            &config.client_advertised,
+            config.client_advertised.as_ref(),
             &config.client_listen,
             client_addr,
         ),
-        peer_addr: address_of(&config.peer_advertised, &config.peer_listen, peer_addr),
+        peer_addr: address_of(
+            config.peer_advertised.as_ref(),
+            &config.peer_listen,
+            peer_addr,
+        ),
         kafka_addr: config.kafka_advertised.clone(),
         http_addr: config.http_advertised.clone(),
         rack: config.rack.clone(),
@@ -320,6 +361,7 @@ fn raft_config(config: &NodeConfig) -> RaftConfig {
         fence_after: config.raft.fence_after,
         disk_hangs_after: config.raft.disk_hangs_after,
         recovery_window_bytes: config.raft.recovery_window_bytes,
+        link_append_bytes: config.memory.link_append_bytes(),
         ..RaftConfig::new(config.node_id)
     }
 }

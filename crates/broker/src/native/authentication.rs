@@ -6,14 +6,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use floe_access::{Credential, FoundRecord, Mechanism, Phase, Protocol, ScramRecord, UserName};
+use floe_access::{
+    Credential, FoundRecord, Mechanism, Phase, Protocol, ScramRecord, Secret, TokenError, UserName,
+    VerifiedToken,
+};
 use floe_env::{Tls, TlsError};
 use floe_model::NodeId;
-use floe_rpc::{Caller, ClientGate, ConnectionError, HandshakeError, LoginClaim, Refusal};
+use floe_rpc::{
+    Caller, ClientGate, ConnectionError, HandshakeError, LoginClaim, LoginKind, Refusal,
+};
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use crate::Broker;
+use crate::api::{AuthenticationMethod, ListenerId};
 use crate::native::authorization::ClientService;
 use crate::security::authentication::found;
 
@@ -52,7 +58,8 @@ impl ConnectionGate {
     ) -> ClientService {
         let has_password = matches!(caller, Caller::User(_));
         let credential = self.credential.get().filter(|_| has_password).cloned();
-        let unused_tls = tls.filter(|_| has_password && self.is_plaintext.load(Ordering::Relaxed));
+        let has_login = has_password || matches!(caller, Caller::Token(_));
+        let unused_tls = tls.filter(|_| has_login && !self.is_encrypted());
         let service = ClientService::new(self.broker.clone(), caller, self.address);
         service.in_session(credential, unused_tls.cloned(), ended)
     }
@@ -73,6 +80,10 @@ impl ConnectionGate {
         if is_failure {
             self.audit(None, &error.to_string());
         }
+    }
+
+    fn is_encrypted(&self) -> bool {
+        !self.is_plaintext.load(Ordering::Relaxed)
     }
 
     fn audit(&self, user: Option<&str>, reason: &str) {
@@ -113,8 +124,47 @@ impl ClientGate for ConnectionGate {
         })
     }
 
+    fn check_kind(&self, kind: LoginKind) -> Result<(), Refusal> {
+        let listener = self.broker.listener;
+        let methods = self.broker.core.config.client_methods(listener);
+        let is_allowed = match kind {
+            LoginKind::Anonymous => methods.allows(AuthenticationMethod::Anonymous),
+            LoginKind::Certificate => methods.allows(AuthenticationMethod::Certificate),
+            LoginKind::Password => methods.allows(AuthenticationMethod::Scram),
+            LoginKind::Token => methods.allows(AuthenticationMethod::OAuthBearer),
+            LoginKind::NodeSecret => listener == ListenerId::Default,
+        };
+        let reason = match kind {
+            _ if is_allowed => return Ok(()),
+            // A certificate that the listener does not accept is ignored, so the client counts as anonymous.
+            LoginKind::Anonymous | LoginKind::Certificate => return Err(Refusal::LoginRequired),
+            LoginKind::Password | LoginKind::Token => {
+                format!(
+                    "this listener does not accept the client's authentication method; it accepts: {methods}"
+                )
+            }
+            LoginKind::NodeSecret => {
+                "only the default listener accepts the local administrator and consoles".to_owned()
+            }
+        };
+        self.audit(None, &reason);
+        Err(Refusal::Untrusted { reason })
+    }
+
     fn note_plaintext(&self) {
         self.is_plaintext.store(true, Ordering::Relaxed);
+    }
+
+    fn check_token_login(&self) -> Result<(), TokenError> {
+        let checked = self.broker.check_token_login(self.is_encrypted());
+        checked.inspect_err(|error| self.audit(None, &error.to_string()))
+    }
+
+    fn verify_token(&self, token: Secret) -> BoxFuture<'_, Result<Arc<VerifiedToken>, TokenError>> {
+        Box::pin(async move {
+            let verified = self.broker.verify_token(&token, self.is_encrypted()).await;
+            verified.inspect_err(|error| self.audit(None, &error.to_string()))
+        })
     }
 
     fn nonce(&self) -> String {

@@ -2,18 +2,18 @@
 //!
 //! Invariants:
 //! - An error on one connection ends only that connection.
-//! - The numbers of connections and of unfinished handshakes are limited.
+//! - The numbers of connections and of unfinished handshakes are limited for all listeners together.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use floe_env::{Listener, Port, UnauthenticatedConnections};
+use floe_env::UnauthenticatedConnections;
 use floe_rpc::{
-    ClientApi as _, ClientApiRequest, ClientApiResponse, ClientPort, Context, Failure, ReadGate,
-    Serve as _, ServerError, ServerLimits, serve_client,
+    ClientApi as _, ClientApiRequest, ClientApiResponse, ClientPort, Context, Failure, Serve as _,
+    ServerError, ServerLimits, serve_client,
 };
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
 use tarpc::RequestName as _;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -22,17 +22,19 @@ use crate::core::Core;
 use crate::native::authentication::ConnectionGate;
 use crate::native::authorization::ClientService;
 use crate::native::throttle;
-use crate::{Broker, SESSION_END_GRACE};
+use crate::{BoundPort, Broker, SESSION_END_GRACE, accept_all};
 
 /// The limit on connections that have not finished their handshake.
 const UNAUTHENTICATED_MAX: usize = 1024;
 
 /// Accepts connections until the node begins to stop.
-pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
+pub(crate) async fn run(core: Arc<Core>, ports: Vec<BoundPort>) {
     let draining = core.draining.clone();
     let places = Arc::new(Semaphore::new(core.config.client_connections_max));
     let unauthenticated = UnauthenticatedConnections::new(UNAUTHENTICATED_MAX);
-    while let Some(accepted) = draining.run_until_cancelled(listener.accept()).await {
+    let mut incoming = accept_all(ports);
+    while let Some(Some((listener, accepted))) = draining.run_until_cancelled(incoming.next()).await
+    {
         let connection = match accepted {
             Ok(connection) => connection,
             Err(error) => {
@@ -55,14 +57,16 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
         core.spawn(async move {
             let _place = place;
             let peer_addr = connection.peer_addr;
-            let gate = ConnectionGate::new(Broker::new(Arc::clone(&served)), peer_addr.ip());
+            let broker = Broker::for_listener(Arc::clone(&served), listener);
+            let gate = ConnectionGate::new(broker, peer_addr.ip());
             let session_ended = CancellationToken::new();
             served.metrics.connections.inc();
             let limits = ServerLimits::default();
             let budget = &served.fetch_budget;
             let wanted = || budget.exhausted();
-            let (me, tls) = (served.identity_now(), served.env.net.tls(Port::Client));
-            let read_gate = ReadGate::default();
+            let me = served.identity_now();
+            let tls = served.env.net.tls(listener.client_port());
+            let read_gate = served.produce.read_gate();
             let port = ClientPort {
                 me: &me,
                 tls: tls.as_ref(),
@@ -186,6 +190,8 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::OpenTransactions(answer) => answer.as_ref().err(),
         R::ReplicaSizes(answer) => answer.as_ref().err(),
         R::TopicSettings(answer) => answer.as_ref().err(),
+        R::StopTurn(answer) => answer.as_ref().err(),
+        R::Readiness(answer) => answer.as_ref().err(),
         R::Trim(answer)
         | R::StageOffsets(answer)
         | R::AlterAcls(answer)

@@ -1,9 +1,11 @@
 //! The server side of the native client protocol: listener, authentication, authorization and dispatch.
 
+pub(crate) mod accept;
 pub(crate) mod authentication;
 pub(crate) mod authorization;
 mod errors;
 pub(crate) mod listener;
+mod probes;
 mod produce;
 mod requests;
 pub(crate) mod service;

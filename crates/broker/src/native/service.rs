@@ -16,8 +16,8 @@ use floe_rpc::{
     ListedOffset, MoveOrder, MovePlan, NodeFindings, NodeOrder, NodeState, NodeStats,
     OpenTransaction, OrderMoves, PositionsPage, PositionsRequest, Produce, ProducePartReply,
     ProducerIdentity, RecordTime, RecordTimes, ReplicaSize, SetReplication, StageOffsets,
-    TopicInfo, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest, TransactionInfo,
-    TransactionalProduce, TransactionsPage, Trim, UpgradeCluster,
+    StopVerdict, TopicInfo, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest,
+    TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -480,5 +480,13 @@ impl ClientApi for ClientService {
         request: TopicSettingsRequest,
     ) -> Result<Option<Vec<TopicSetting>>, Failure> {
         Ok(Box::pin(self.visible_settings(request)).await?)
+    }
+
+    async fn stop_turn(self, _: Context, takes_turn: bool) -> Result<StopVerdict, Failure> {
+        Ok(Box::pin(self.ask_to_stop(takes_turn)).await?)
+    }
+
+    async fn readiness(self, _: Context) -> Result<Vec<String>, Failure> {
+        Ok(self.not_ready_reasons().await?)
     }
 }

@@ -19,6 +19,7 @@ mod latest;
 mod leaders;
 mod levels;
 mod limits;
+mod listeners;
 mod lone_node;
 mod members;
 mod metrics_page;

@@ -151,3 +151,15 @@ fn the_end_of_a_topic_forgets_nothing_of_its_successor() {
     layouts.forget(&orders(), 8);
     assert!(layouts.topic(&orders()).is_none());
 }
+
+#[test]
+fn a_node_without_the_listener_of_the_client_is_not_contacted() {
+    let layouts = Layouts::default();
+    let mut partial = answer(1, ORDERS, &[(Some(2), 1)]);
+    partial.nodes[1].client_addr.clear();
+    layouts.merge(&partial);
+    assert_eq!(layouts.addrs(), ["node-1:9192", "node-3:9192"]);
+    assert_eq!(leader(&layouts, ORDERS, 0), None);
+    layouts.merge(&answer(2, ORDERS, &[(Some(2), 1)]));
+    assert_eq!(leader(&layouts, ORDERS, 0), Some((2, 1)));
+}

@@ -1,6 +1,6 @@
 //! DescribeCluster: lists the nodes and the controller. Unreachable nodes are reported as fenced.
 
-use floe_broker::api::{ClientListener, KnownNode};
+use floe_broker::api::KnownNode;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
@@ -40,7 +40,7 @@ pub(crate) async fn handle(
         let text = "the node has not joined a cluster yet";
         return refused(KafkaError::BROKER_NOT_AVAILABLE, text);
     };
-    let nodes = cx.broker().nodes(ClientListener::Kafka);
+    let nodes = cx.nodes();
     let shown = nodes
         .iter()
         .filter(|node| node.is_alive || request.include_fenced_brokers);

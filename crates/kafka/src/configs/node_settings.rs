@@ -261,7 +261,7 @@ fn identity(cx: &RequestContext, config: &NodeConfig) -> [NodeSetting; 5] {
     let node_id = Some(kafka_id(config.node_id).to_string());
     let endpoints = cx.endpoints();
     let listener = endpoints.get(config.node_id).map(|endpoint| {
-        let protocol = protocol(cx, Port::Kafka);
+        let protocol = protocol(cx, cx.listener.tls_port);
         format!("{protocol}://{}:{}", endpoint.host, endpoint.port)
     });
     [
@@ -276,7 +276,7 @@ fn identity(cx: &RequestContext, config: &NodeConfig) -> [NodeSetting; 5] {
             "advertised.listeners",
             ConfigType::String,
             listener,
-            "The address that is advertised to Kafka clients.",
+            "The address that is advertised to the Kafka clients of this listener.",
         ),
         set(
             "broker.rack",

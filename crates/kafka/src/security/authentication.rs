@@ -7,24 +7,27 @@
 //! - No request is served after authentication has failed.
 //! - No response reveals whether a user exists.
 
-use std::fmt::Display;
+mod mechanisms;
+mod oauthbearer;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_access::{Access, Credential, Mechanism, Phase, ScramServer, Secret, UserName};
-use floe_broker::{LoginRefusal, SESSION_ENDED};
-use floe_env::{Port, Tls, UnauthenticatedSlot};
+use floe_access::{Mechanism, Phase, ScramServer, UserName};
+use floe_broker::SESSION_ENDED;
+use floe_broker::api::AuthenticationMethod;
+use floe_env::{Tls, UnauthenticatedSlot};
 use floe_kafka_codec::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use floe_kafka_codec::{ApiKey, Frame, KafkaError, RequestHeader};
 use tokio_util::sync::CancellationToken;
 
+use self::mechanisms::{Proof, SaslMechanism, Step, step};
 use crate::context::RequestContext;
 use crate::dispatch::{self, Answer, RawRequest};
 
-const PLAIN: &str = "PLAIN";
 /// From this SaslHandshake version on, SASL messages are wrapped in SaslAuthenticate requests.
 const FRAMED_FROM: i16 = 1;
 /// The minimum time between two authentications on one connection, as in Kafka.
@@ -36,22 +39,6 @@ pub(crate) enum Admission {
     Request(RawRequest),
     /// The frame was part of the SASL exchange, or it was rejected.
     Answered(Answer),
-}
-
-/// The supported SASL mechanisms.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SaslMechanism {
-    Plain,
-    Scram(Mechanism),
-}
-
-impl SaslMechanism {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Plain => PLAIN,
-            Self::Scram(mechanism) => mechanism.name(),
-        }
-    }
 }
 
 enum Stage {
@@ -71,30 +58,6 @@ struct Exchange {
     /// Whether the messages are SaslAuthenticate requests. Otherwise they are raw size-prefixed
     /// tokens.
     is_framed: bool,
-}
-
-/// One step of an exchange.
-enum Step {
-    /// The server's next message. The exchange continues.
-    Continue(Vec<u8>, Box<ScramServer>),
-    /// The server's final message, and the authenticated user.
-    Done(Vec<u8>, UserName, Credential),
-    Refused {
-        user: Option<String>,
-        reason: String,
-    },
-    /// This node cannot decide whether the credentials are valid, because its metadata may be stale. The
-    /// connection is closed so that the client retries.
-    Unsure { user: String },
-}
-
-impl Step {
-    fn refused(user: Option<&str>, reason: impl Display) -> Self {
-        Self::Refused {
-            user: user.map(str::to_owned),
-            reason: reason.to_string(),
-        }
-    }
 }
 
 /// A successful authentication.
@@ -136,7 +99,7 @@ impl Login {
         }
     }
 
-    /// Starts the authentication deadline of an anonymous connection if the cluster requires authentication.
+    /// Starts the authentication deadline of an anonymous connection if authentication is required.
     /// This also applies to a connection that was opened before authentication became required.
     ///
     /// The client has the duration `limit` to authenticate. The token `end` is cancelled if the connection is
@@ -147,7 +110,7 @@ impl Login {
         end: &CancellationToken,
         limit: Duration,
     ) {
-        if cx.principal.user.is_some() || !cx.broker().seems_closed() {
+        if cx.principal.user.is_some() || !cx.listener.requires_authentication(cx.broker()) {
             self.slot = None;
         } else if self.slot.is_none() {
             self.slot = Some(cx.shared.unauthenticated.enter(end.clone()));
@@ -190,6 +153,16 @@ impl Login {
             // ApiVersions is always allowed: every client starts with it, and it reveals only the
             // supported versions.
             (Stage::Unauthenticated, Some(ApiKey::ApiVersions)) => Admission::Request(received),
+            (Stage::Unauthenticated, _)
+                if cx.principal.user.is_none()
+                    && !cx.listener.allows(AuthenticationMethod::Anonymous) =>
+            {
+                let methods = cx.listener.authentication;
+                self.reject(
+                    cx,
+                    &format!("this listener requires authentication; it accepts: {methods}"),
+                )
+            }
             // If the connection has a user although no SASL exchange took place, its TLS client certificate
             // authenticated that user.
             (Stage::Unauthenticated, _) if cx.is_open() || cx.principal.user.is_some() => {
@@ -219,7 +192,9 @@ impl Login {
             && let Some(ends_at) = session.ends_at
         {
             let is_handshake = received.header.api() == Some(ApiKey::SaslHandshake);
-            if is_handshake && now >= session.begun_at + AGAIN_AFTER {
+            // A token that was about to expire gives a session that must be renewed sooner.
+            let pause = AGAIN_AFTER.min(ends_at.saturating_sub(session.begun_at) / 2);
+            if is_handshake && now >= session.begun_at + pause {
                 return Admission::Answered(self.agree(cx, &received));
             }
             if now >= ends_at {
@@ -264,10 +239,15 @@ impl Login {
     }
 
     /// Returns the mechanisms offered on this connection. PLAIN requires TLS, because it sends the
-    /// password.
-    fn mechanisms(&self) -> impl Iterator<Item = SaslMechanism> {
+    /// password. So does OAUTHBEARER, unless the node's configuration waives that.
+    fn mechanisms(&self, cx: &RequestContext) -> Vec<SaslMechanism> {
+        let takes_tokens = cx.broker().check_token_login(self.is_encrypted).is_ok();
         let scram = Mechanism::ALL.map(SaslMechanism::Scram).into_iter();
-        scram.chain(self.is_encrypted.then_some(SaslMechanism::Plain))
+        scram
+            .chain(self.is_encrypted.then_some(SaslMechanism::Plain))
+            .chain(takes_tokens.then_some(SaslMechanism::OAuthBearer))
+            .filter(|mechanism| cx.listener.allows(mechanism.method()))
+            .collect()
     }
 
     /// Answers a SaslHandshake.
@@ -277,15 +257,14 @@ impl Login {
             self.stage = Stage::Over;
             return Answer::Close;
         };
-        let chosen = self
-            .mechanisms()
-            .find(|one| one.name() == request.mechanism);
+        let offered = self.mechanisms(cx);
+        let chosen = offered.iter().find(|one| one.name() == request.mechanism);
         let response = |error_code| SaslHandshakeResponse {
             error_code,
-            mechanisms: self.mechanisms().map(|one| one.name().to_owned()).collect(),
+            mechanisms: offered.iter().map(|one| one.name().to_owned()).collect(),
         };
         match chosen {
-            Some(mechanism) => {
+            Some(&mechanism) => {
                 let answer = response(KafkaError::NONE);
                 let is_framed = received.header.api_version >= FRAMED_FROM;
                 self.stage = Stage::Agreed(Exchange {
@@ -296,8 +275,19 @@ impl Login {
             }
             None => {
                 let wanted = &request.mechanism;
-                let reason =
-                    format!("SASL mechanism '{wanted}' is not offered; PLAIN requires TLS");
+                let methods = cx.listener.authentication;
+                let cause = match cx.broker().check_token_login(self.is_encrypted) {
+                    _ if SaslMechanism::named(wanted)
+                        .is_some_and(|one| !methods.allows(one.method())) =>
+                    {
+                        format!("this listener accepts: {methods}")
+                    }
+                    Err(error) if SaslMechanism::OAuthBearer.name() == request.mechanism => {
+                        error.to_string()
+                    }
+                    _ => "PLAIN requires TLS".to_owned(),
+                };
+                let reason = format!("SASL mechanism '{wanted}' is not offered; {cause}");
                 cx.audit_failed_authentication(None, &reason);
                 let answer = response(KafkaError::UNSUPPORTED_SASL_MECHANISM);
                 self.stage = Stage::Over;
@@ -326,7 +316,7 @@ impl Login {
             LoginReply::Bytes(bytes) => {
                 let auth_bytes = bytes.into();
                 let lifetime = match self.stage {
-                    Stage::User => cx.broker().session_lifetime(),
+                    Stage::User => cx.broker().session_lifetime_of(&cx.principal),
                     _ => None,
                 };
                 let lifetime_ms = lifetime.unwrap_or_default().as_millis();
@@ -338,13 +328,7 @@ impl Login {
                 (false, response)
             }
             LoginReply::Nothing => return Answer::Close,
-            LoginReply::Refusal => {
-                // Use Kafka's error message, which is the same regardless of why authentication failed.
-                let text = format!(
-                    "Authentication failed during authentication due to invalid credentials with \
-                     SASL mechanism {}",
-                    exchange.mechanism.name()
-                );
+            LoginReply::Refusal(text) => {
                 let response = SaslAuthenticateResponse {
                     error_code: KafkaError::SASL_AUTHENTICATION_FAILED,
                     error_message: Some(text),
@@ -366,7 +350,7 @@ impl Login {
     ) -> Answer {
         match self.take(cx, exchange, token).await {
             LoginReply::Bytes(bytes) => Answer::Frame(Frame::of_token(&bytes)),
-            LoginReply::Nothing | LoginReply::Refusal => Answer::Close,
+            LoginReply::Nothing | LoginReply::Refusal(_) => Answer::Close,
         }
     }
 
@@ -380,7 +364,7 @@ impl Login {
             Stage::Begun(_, server) => Some(server),
             _ => None,
         };
-        let next = match step(cx, exchange.mechanism, begun, message).await {
+        let next = match step(cx, exchange.mechanism, begun, message, self.is_encrypted).await {
             Step::Done(_, user, _) if !self.may_become(cx, &user, exchange.mechanism) => {
                 let reason = "re-authentication must keep the user and the mechanism";
                 Step::refused(Some(user.as_str()), reason)
@@ -392,116 +376,73 @@ impl Login {
                 self.stage = Stage::Begun(exchange, server);
                 LoginReply::Bytes(answer)
             }
-            Step::Done(answer, user, credential) => {
-                tracing::debug!(peer_addr = %cx.peer_addr, %user, "a Kafka client authenticated");
-                let is_scram = exchange.mechanism != SaslMechanism::Plain;
-                let mechanism = is_scram.then_some(credential.mechanism);
-                cx.open_session(user, Some(credential), mechanism);
-                if cx.principal.has_session_ended() {
-                    return LoginReply::Nothing;
+            Step::Done(answer, user, proof) => {
+                match self.begin_session(cx, exchange.mechanism, user, proof) {
+                    true => LoginReply::Bytes(answer),
+                    false => LoginReply::Nothing,
                 }
-                self.unused_tls = cx.env().net.tls(Port::Kafka).filter(|_| !self.is_encrypted);
-                if let Some(tls) = &self.unused_tls {
-                    cx.broker().note_plaintext_login(&cx.principal, &**tls);
-                }
-                let now = cx.env().clock.now();
-                self.session = Some(Session {
-                    mechanism: exchange.mechanism,
-                    begun_at: now,
-                    ends_at: cx
-                        .broker()
-                        .session_lifetime()
-                        .map(|lifetime| now + lifetime),
-                });
-                self.stage = Stage::User;
-                self.slot = None;
-                LoginReply::Bytes(answer)
             }
             Step::Refused { user, reason } => {
                 cx.broker().gateway_metrics().login_failed();
-                let reason = format!("{}: {reason}", exchange.mechanism.name());
-                cx.audit_failed_authentication(user.as_deref(), &reason);
-                LoginReply::Refusal
+                let logged = format!("{}: {reason}", exchange.mechanism.name());
+                cx.audit_failed_authentication(user.as_deref(), &logged);
+                LoginReply::Refusal(exchange.mechanism.failure_message(&reason))
             }
-            Step::Unsure { user } => {
-                let reason = "the password does not match, and this node's metadata may be stale";
-                cx.audit_failed_authentication(Some(&user), reason);
+            Step::Unsure { user, reason } => {
+                cx.audit_failed_authentication(user.as_deref(), &reason);
                 LoginReply::Nothing
             }
         }
+    }
+
+    /// Makes an authenticated user the principal of the connection. Returns `false` if the user was deleted during
+    /// the exchange.
+    fn begin_session(
+        &mut self,
+        cx: &mut RequestContext,
+        mechanism: SaslMechanism,
+        user: UserName,
+        proof: Proof,
+    ) -> bool {
+        tracing::debug!(peer_addr = %cx.peer_addr, %user, "a Kafka client authenticated");
+        match proof {
+            Proof::Password(credential) => {
+                let scram = (mechanism != SaslMechanism::Plain).then_some(credential.mechanism);
+                cx.open_session(user, Some(credential), scram);
+            }
+            Proof::Token(token) => cx.open_token_session(token),
+        }
+        if cx.principal.has_session_ended() {
+            return false;
+        }
+        self.unused_tls = cx
+            .env()
+            .net
+            .tls(cx.listener.tls_port)
+            .filter(|_| !self.is_encrypted);
+        if let Some(tls) = &self.unused_tls {
+            cx.broker().note_plaintext_login(&cx.principal, &**tls);
+        }
+        let now = cx.env().clock.now();
+        let lifetime = cx.broker().session_lifetime_of(&cx.principal);
+        self.session = Some(Session {
+            mechanism,
+            begun_at: now,
+            ends_at: lifetime.map(|lifetime| now + lifetime),
+        });
+        self.stage = Stage::User;
+        self.slot = None;
+        true
     }
 }
 
 /// The response to one step of the SASL exchange.
 enum LoginReply {
     Bytes(Vec<u8>),
-    Refusal,
+    /// The exchange has failed, with this message for the client.
+    Refusal(String),
     /// The connection ends.
     Nothing,
-}
-
-async fn step(
-    cx: &RequestContext,
-    mechanism: SaslMechanism,
-    begun: Option<Box<ScramServer>>,
-    message: &[u8],
-) -> Step {
-    match (mechanism, begun) {
-        (SaslMechanism::Plain, _) => plain(cx, message).await,
-        (SaslMechanism::Scram(mechanism), None) => {
-            let access: Arc<Access> = cx.broker().access();
-            let nonce = cx.broker().login_nonce();
-            let find = |user: &str| (mechanism, access.scram_record(user, mechanism));
-            match ScramServer::first(message, &nonce, find) {
-                Ok((server, answer)) => Step::Continue(answer, Box::new(server)),
-                Err(error) => Step::refused(None, error),
-            }
-        }
-        (SaslMechanism::Scram(mechanism), Some(server)) => match server.last(message) {
-            Ok(verified) => {
-                let record = server.found().record.clone();
-                let credential = Credential { mechanism, record };
-                Step::Done(verified.server_final, verified.user, credential)
-            }
-            Err(error) => {
-                let (user, found) = (server.claimed_user(), server.found());
-                match cx
-                    .broker()
-                    .is_refused_for_sure(user, mechanism, found)
-                    .await
-                {
-                    true => Step::refused(Some(user), error),
-                    false => Step::Unsure {
-                        user: user.to_owned(),
-                    },
-                }
-            }
-        },
-    }
-}
-
-/// Verifies a PLAIN message (RFC 4616): authorization id, user and password, separated by NUL
-/// bytes.
-async fn plain(cx: &RequestContext, message: &[u8]) -> Step {
-    let mut parts = message.split(|&byte| byte == 0);
-    let (Some(acts_for), Some(user), Some(password), None) =
-        (parts.next(), parts.next(), parts.next(), parts.next())
-    else {
-        return Step::refused(None, "the message is malformed");
-    };
-    let Ok(name) = std::str::from_utf8(user) else {
-        return Step::refused(None, "the name is not UTF-8");
-    };
-    if !acts_for.is_empty() && acts_for != user {
-        return Step::refused(Some(name), "the authorization id names another user");
-    }
-    match cx.broker().log_in_plain(name, Secret::new(password)).await {
-        Ok((user, credential)) => Step::Done(Vec::new(), user, credential),
-        Err(LoginRefusal::Wrong) => Step::refused(Some(name), "user name or password is wrong"),
-        Err(LoginRefusal::Unsure) => Step::Unsure {
-            user: name.to_owned(),
-        },
-    }
 }
 
 /// Rejects an unexpected request that arrives during the SASL exchange, and closes the connection. Only a

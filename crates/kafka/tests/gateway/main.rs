@@ -5,6 +5,7 @@
 mod access;
 mod audit;
 mod hostile;
+mod listeners;
 mod login;
 mod metadata;
 mod pipeline;
@@ -16,6 +17,7 @@ mod server;
 mod sessions;
 mod slow_readers;
 mod tls;
+mod tokens;
 mod transactions;
 mod versions;
 mod writing;

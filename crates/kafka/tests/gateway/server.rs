@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use floe_broker::api::{CreateTopic, PartitionKey, TopicInfo};
+use floe_broker::api::{CreateTopic, ListenerId, PartitionKey, TopicInfo};
 use floe_broker::{Node, NodeConfig, start_node};
 use floe_env::{Env, Stream};
 use floe_kafka::{Gateway, GatewayLimits};
@@ -80,8 +80,15 @@ impl Server {
         config.journal.journal_segment_bytes = 16 << 20;
         config.journal.prewrite = false;
         tune(&mut config);
+        let mut others = Vec::new();
+        for (index, named) in (0..).zip(&mut config.named_listeners) {
+            let port = env.net.listen("127.0.0.1:0").await.unwrap();
+            named.kafka_advertised = Some(port.local_addr().to_string());
+            others.push((ListenerId::Named(index), port));
+        }
         let node = start_node(config, env.clone()).await.unwrap();
-        let gateway = Gateway::start(listener, node.broker(), &env, limits);
+        let first = (ListenerId::Default, listener);
+        let gateway = Gateway::start_on(first, others, node.broker(), &env, limits);
         let ready = async {
             while !node.broker().readiness().is_empty() {
                 tokio::time::sleep(Duration::from_millis(5)).await;

@@ -18,6 +18,11 @@ use crate::server::{Client, Server, batch, fetch_request};
 
 /// A node's machine and a client's, which trusts the node.
 fn machines(dir: &TempDir, mode: Mode) -> (Env, Env) {
+    machines_with(dir, vec![(Port::Kafka, mode)])
+}
+
+/// Like [`machines`], with TLS on these ports.
+pub(crate) fn machines_with(dir: &TempDir, ports: Vec<(Port, Mode)>) -> (Env, Env) {
     let env = Env::real().unwrap();
     let validity = Validity {
         now_s: env.clock.wall_ms() / 1000,
@@ -42,7 +47,7 @@ fn machines(dir: &TempDir, mode: Mode) -> (Env, Env) {
                 key: path("node.key"),
                 ca: Some(path("ca.pem")),
             },
-            ports: vec![(Port::Kafka, mode)],
+            ports,
             hosts: hosts.to_vec(),
             principals: PrincipalRules::CommonName,
         }),
@@ -70,7 +75,7 @@ async fn client_of(client: &Env, server: &Server) -> Client {
     }
 }
 
-async fn connected(client: &Env, addr: &str) -> floe_env::Stream {
+pub(crate) async fn connected(client: &Env, addr: &str) -> floe_env::Stream {
     let stream = client.net.connect(addr).await.unwrap().stream;
     let tls = client.net.tls(Port::Client).unwrap();
     tls.connect(addr, stream).await.unwrap().stream

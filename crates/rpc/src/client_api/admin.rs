@@ -32,9 +32,10 @@ pub struct ClusterInfo {
 pub struct NodeInfo {
     /// The node id.
     pub node: NodeId,
-    /// The address of the native client listener, as `host:port`.
+    /// The `host:port` for native clients of the listener that the request arrived on. It is empty if the node does
+    /// not have that listener.
     pub client_addr: String,
-    /// The address of the Kafka listener, if the node has one.
+    /// The address for Kafka clients of the same listener, if the node has one.
     pub kafka_addr: Option<String>,
     /// The address of the HTTP listener, if the node has one.
     pub http_addr: Option<String>,

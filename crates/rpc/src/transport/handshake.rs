@@ -14,7 +14,6 @@ use std::future::Future;
 use std::io;
 
 use bytes::{Bytes, BytesMut};
-use floe_access::UserName;
 use floe_env::{Stream, TlsError};
 use floe_model::{ClusterId, Incarnation, Level, NodeId, NodeUuid};
 use serde::de::DeserializeOwned;
@@ -236,18 +235,7 @@ pub(crate) async fn accept_client(
                     Err(refusal) => (Err(refusal), Fields::new()),
                 }
             }
-            (Ok(_), Some(gate)) => {
-                let user = user.and_then(|name| UserName::new(name).ok());
-                let verdict = match user {
-                    Some(user) => Ok(Caller::Certified(user)),
-                    None => match gate.admits_anonymous_clients().await {
-                        Some(true) => Ok(Caller::Anonymous),
-                        Some(false) => Err(Refusal::LoginRequired),
-                        None => Err(Refusal::NotReady),
-                    },
-                };
-                (verdict, Fields::new())
-            }
+            (Ok(_), Some(gate)) => (login::without_login(gate, user).await, Fields::new()),
         };
         answer(stream, version, me, final_fields, verdict).await
     })

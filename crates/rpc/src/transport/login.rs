@@ -1,4 +1,4 @@
-//! Authentication of native clients: a SCRAM exchange inside the handshake.
+//! Authentication of native clients: a SCRAM exchange inside the handshake. Tokens are in the `token` module.
 //!
 //! Invariants:
 //! - No password is sent over the connection.
@@ -6,7 +6,12 @@
 //!   credentials.
 //! - An unknown user gets the same refusal as a wrong password.
 
-use floe_access::{FoundRecord, Mechanism, ScramClient, ScramError, ScramServer, Secret, UserName};
+use std::sync::Arc;
+
+use floe_access::{
+    FoundRecord, Mechanism, ScramClient, ScramError, ScramServer, Secret, TokenError, UserName,
+    VerifiedToken,
+};
 use floe_env::{Env, Stream};
 use floe_model::{NodeId, to_hex};
 use futures::future::BoxFuture;
@@ -15,11 +20,12 @@ use crate::transport::handshake::{
     Fields, HandshakeError, Hello, field, read_answer, read_fields, send_hello, within_limit,
     write_answer, write_fields,
 };
+use crate::transport::token;
 use crate::{PeerIdentity, Refusal};
 
 /// The number of the handshake extension field that says who the client claims to be. The field's value is
-/// [`USER`], [`LOCAL`], or [`CONSOLE`] followed by a node id.
-const CLAIM: u16 = 4;
+/// [`USER`], [`LOCAL`], [`TOKEN`], or [`CONSOLE`] followed by a node id.
+pub(crate) const CLAIM: u16 = 4;
 /// One message of SCRAM.
 const SCRAM: u16 = 5;
 /// The mechanism that the node chose.
@@ -28,6 +34,7 @@ const MECHANISM: u16 = 6;
 const USER: &str = "user";
 const LOCAL: &str = "local";
 const CONSOLE: &str = "console:";
+pub(crate) const TOKEN: &str = "token";
 
 /// The identity that a client claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,8 +70,25 @@ pub enum Caller {
     User(UserName),
     /// The user that a client certificate names. The user need not exist in the metadata.
     Certified(UserName),
+    /// The holder of a valid token. The user need not exist in the metadata.
+    Token(Arc<VerifiedToken>),
     /// The local administrator, who can read the node's data directory.
     LocalAdministrator,
+}
+
+/// How a client intends to obtain its identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoginKind {
+    /// Not at all.
+    Anonymous,
+    /// With its TLS certificate.
+    Certificate,
+    /// With the password of a user.
+    Password,
+    /// With a token.
+    Token,
+    /// With a secret of a node, as the local administrator or as a console.
+    NodeSecret,
 }
 
 /// Why authentication failed, other than by the node rejecting the credentials.
@@ -73,6 +97,9 @@ pub enum LoginFault {
     /// The node's release does not support authentication.
     #[error("the node runs an older build, which does not support authentication")]
     OlderBuild,
+    /// The node's release does not support tokens.
+    #[error("the node runs an older build, which does not accept tokens")]
+    NoTokenSupport,
     /// The node's SCRAM messages are invalid.
     #[error("{0}")]
     Scram(#[from] ScramError),
@@ -82,6 +109,14 @@ pub enum LoginFault {
 pub trait ClientGate: Send + Sync {
     /// Whether anonymous clients are accepted, or `None` if the node cannot determine that in time.
     fn admits_anonymous_clients(&self) -> BoxFuture<'_, Option<bool>>;
+
+    /// Checks that the listener accepts this kind of login, before any credentials are checked.
+    ///
+    /// # Errors
+    /// The refusal to send to the client.
+    fn check_kind(&self, _kind: LoginKind) -> Result<(), Refusal> {
+        Ok(())
+    }
 
     /// Called before the handshake if the connection does not use TLS.
     fn note_plaintext(&self) {}
@@ -100,6 +135,22 @@ pub trait ClientGate: Send + Sync {
         claim: &'a LoginClaim,
         used: &'a FoundRecord,
     ) -> BoxFuture<'a, bool>;
+
+    /// Checks that the client may send a token on this connection.
+    ///
+    /// # Errors
+    /// The node accepts no tokens, or none on this connection.
+    fn check_token_login(&self) -> Result<(), TokenError> {
+        Err(TokenError::NotConfigured)
+    }
+
+    /// Verifies the client's token.
+    fn verify_token(
+        &self,
+        _token: Secret,
+    ) -> BoxFuture<'_, Result<Arc<VerifiedToken>, TokenError>> {
+        Box::pin(std::future::ready(Err(TokenError::NotConfigured)))
+    }
 }
 
 /// Whether the client's hello requests authentication.
@@ -107,7 +158,33 @@ pub(crate) fn is_wanted(extensions: &Fields) -> bool {
     field(extensions, CLAIM).is_some()
 }
 
-/// Runs the server side of SCRAM. Returns the authenticated identity of the client, and the extension fields to
+fn kind_of(claim: &str) -> LoginKind {
+    match claim {
+        TOKEN => LoginKind::Token,
+        _ if claim == LOCAL || claim.starts_with(CONSOLE) => LoginKind::NodeSecret,
+        _ => LoginKind::Password,
+    }
+}
+
+/// Decides about a client that sends no login. `certified` is the user that its certificate names.
+pub(crate) async fn without_login(
+    gate: &dyn ClientGate,
+    certified: Option<String>,
+) -> Result<Caller, Refusal> {
+    if let Some(user) = certified.and_then(|name| UserName::new(name).ok())
+        && gate.check_kind(LoginKind::Certificate).is_ok()
+    {
+        return Ok(Caller::Certified(user));
+    }
+    gate.check_kind(LoginKind::Anonymous)?;
+    match gate.admits_anonymous_clients().await {
+        Some(true) => Ok(Caller::Anonymous),
+        Some(false) => Err(Refusal::LoginRequired),
+        None => Err(Refusal::NotReady),
+    }
+}
+
+/// Runs the server side of a login. Returns the authenticated identity of the client, and the extension fields to
 /// send in the node's final handshake reply.
 pub(crate) async fn serve(
     stream: &mut Stream,
@@ -115,6 +192,14 @@ pub(crate) async fn serve(
     me: &PeerIdentity,
     gate: &dyn ClientGate,
 ) -> Result<Result<(Caller, Fields), Refusal>, HandshakeError> {
+    let kind = kind_of(field(extensions, CLAIM).unwrap_or_default());
+    if let Err(refusal) = gate.check_kind(kind) {
+        return Ok(Err(refusal));
+    }
+    if kind == LoginKind::Token {
+        let verdict = token::serve(stream, me, gate).await?;
+        return Ok(verdict.map(|caller| (caller, Fields::new())));
+    }
     let first = field(extensions, SCRAM).unwrap_or_default();
     let is_local = field(extensions, CLAIM) == Some(LOCAL);
     let console =

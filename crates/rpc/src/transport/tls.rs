@@ -22,7 +22,9 @@ const CLIENT_LIMIT: Duration = Duration::from_secs(5);
 fn limit(port: Port) -> Duration {
     match port {
         Port::Peer => HANDSHAKE_TIMEOUT,
-        Port::Kafka | Port::Client | Port::Http => CLIENT_LIMIT,
+        Port::Kafka | Port::Client | Port::Http | Port::NamedKafka(_) | Port::NamedClient(_) => {
+            CLIENT_LIMIT
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt;
 use floe_model::{Level, NodeId};
 use floe_rpc::Severity;
 
+use super::listeners::ListenerGap;
 use crate::core::{ClockDifference, UnresolvedName};
 use crate::lifecycle::seeds::AwaitedSeed;
 
@@ -63,12 +64,14 @@ pub(crate) enum Finding {
     /// Several running nodes advertise the same address.
     DuplicateAddress {
         /// The listener, as it is named in the configuration.
-        listener: &'static str,
+        listener: String,
         /// The address.
         address: String,
         /// The nodes.
         nodes: Vec<NodeId>,
     },
+    /// The clients of a named listener cannot reach some running nodes.
+    ListenerMissing(ListenerGap),
     /// This node's data directory is on a file system that exists in memory only.
     DataInMemory(NodeId),
     /// These Raft groups are under-replicated, and one more failure would make them unavailable.
@@ -207,6 +210,7 @@ impl Finding {
             | Self::BackPressure(_)
             | Self::QuorumInOneRack { .. }
             | Self::DuplicateAddress { .. }
+            | Self::ListenerMissing(_)
             | Self::DataInMemory(_)
             | Self::PeerUnencrypted(_)
             | Self::ReplicasMissing(_)
@@ -242,6 +246,7 @@ impl Finding {
             Self::BackPressure(_) => "back_pressure",
             Self::QuorumInOneRack { .. } => "quorum_in_one_rack",
             Self::DuplicateAddress { .. } => "duplicate_address",
+            Self::ListenerMissing(_) => "listener_missing",
             Self::DataInMemory(_) => "data_in_memory",
             Self::PeerUnencrypted(_) => "peer_unencrypted",
             Self::AtRisk(_) => "at_risk",
@@ -295,6 +300,7 @@ impl Finding {
             | Self::LinkDown(..)
             | Self::QuorumInOneRack { .. }
             | Self::DuplicateAddress { .. }
+            | Self::ListenerMissing(_)
             | Self::AtRisk(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)

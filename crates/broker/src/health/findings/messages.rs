@@ -61,6 +61,7 @@ pub(super) fn of(finding: &Finding) -> Message {
             address,
             nodes,
         } => duplicate_address(listener, address, nodes),
+        Finding::ListenerMissing(gap) => gap.message(),
         Finding::PeerUnencrypted(node) => peer_unencrypted(*node),
         Finding::DataInMemory(node) => data_in_memory(*node),
         Finding::AtRisk(Shortage { groups, reason }) => {
@@ -575,7 +576,7 @@ fn refusing(leads: bool) -> &'static str {
     }
 }
 
-fn nodes(ids: &[NodeId]) -> String {
+pub(super) fn nodes(ids: &[NodeId]) -> String {
     let numbers: Vec<_> = ids.iter().map(NodeId::to_string).collect();
     let word = choose(ids.len(), "node", "nodes");
     format!("{word} {}", listed(&numbers))

@@ -1,8 +1,8 @@
-//! Finds mistakes in how the cluster is laid out: quorums in one rack, and addresses that several nodes advertise.
+//! Finds mistakes in how the cluster is laid out: quorums in one rack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_metadata::{ClientListener, NodeRegistration, State};
+use floe_metadata::State;
 use floe_model::{NodeId, RaftGroupId};
 
 use super::finding::{Finding, MetadataVotes, Names};
@@ -14,15 +14,6 @@ use crate::core::Core;
 const REPLICAS_MIN: usize = 3;
 
 pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
-    let mut findings = check_racks(core, state);
-    let nodes = state.nodes().map(|node| &node.registration);
-    let running: Vec<_> = nodes.filter(|it| core.is_running(it.node_id)).collect();
-    findings.extend(duplicates(&running, "kafka", ClientListener::Kafka));
-    findings.extend(duplicates(&running, "client", ClientListener::Native));
-    findings
-}
-
-fn check_racks(core: &Core, state: &State) -> Vec<Finding> {
     let nodes = state.nodes().map(|node| &node.registration);
     let racks: BTreeMap<NodeId, &str> = nodes
         .filter_map(|node| Some((node.node_id, node.rack.as_deref()?)))
@@ -59,28 +50,6 @@ fn critical_racks<'a>(nodes: &[NodeId], racks: &BTreeMap<NodeId, &'a str>) -> Ve
     }
     counts.retain(|_, count| nodes.len() >= REPLICAS_MIN && 2 * *count >= nodes.len());
     counts.into_keys().collect()
-}
-
-fn duplicates(
-    nodes: &[&NodeRegistration],
-    listener: &'static str,
-    kind: ClientListener,
-) -> Vec<Finding> {
-    let mut by_address: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
-    for node in nodes {
-        if let Some(address) = node.advertised(kind) {
-            // Host names are case-insensitive.
-            let sharing = by_address.entry(address.to_lowercase()).or_default();
-            sharing.push(node.node_id);
-        }
-    }
-    let shared = by_address.into_iter().filter(|(_, nodes)| nodes.len() > 1);
-    let finding = |(address, nodes)| Finding::DuplicateAddress {
-        listener,
-        address,
-        nodes,
-    };
-    shared.map(finding).collect()
 }
 
 #[cfg(test)]

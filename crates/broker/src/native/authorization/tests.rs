@@ -86,6 +86,8 @@ fn expected(request: &Request) -> Answer {
         | Request::AbortTransaction { .. }
         | Request::AbortInPartition { .. }
         | Request::TopicSettings { .. }
+        | Request::StopTurn { .. }
+        | Request::Readiness { .. }
         | Request::AlterAcls { .. }
         | Request::AlterAccess { .. } => Answer::Refusal,
     }
@@ -276,6 +278,9 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         },
         Request::ListAcls {},
         Request::ReplicationThrottle {},
+        Request::StopTurn { takes_turn: false },
+        Request::StopTurn { takes_turn: true },
+        Request::Readiness {},
         Request::ReplicaSizes { topic: None },
         Request::TopicSettings {
             request: floe_rpc::TopicSettingsRequest {

@@ -1,0 +1,31 @@
+//! Serves the native protocol's counterparts of `/stopz` and `/readyz`, with the same permissions.
+//!
+//! A container's hooks use them, because the `floe` command can authenticate with the key in the data directory.
+
+use floe_access::{Operation, Resource};
+use floe_rpc::StopVerdict;
+
+use crate::error::Error;
+use crate::native::authorization::ClientService;
+
+impl ClientService {
+    pub(super) async fn ask_to_stop(&self, takes_turn: bool) -> Result<StopVerdict, Error> {
+        if !takes_turn {
+            let broker = self.with(Operation::Describe, Resource::Cluster).await?;
+            return broker.may_stop(false).await;
+        }
+        let broker = self.with(Operation::Alter, Resource::Cluster).await?;
+        let claim = self.audit("stop_node", format!("node {}", broker.node_id()));
+        let verdict = broker.may_stop(true).await;
+        match &verdict {
+            Ok(refusal) if !refusal.is_yes() => claim.failed("the node may not stop now"),
+            Ok(_) | Err(_) => claim.record_ref(&verdict),
+        }
+        verdict
+    }
+
+    pub(super) async fn not_ready_reasons(&self) -> Result<Vec<String>, Error> {
+        let broker = self.with(Operation::Describe, Resource::Cluster).await?;
+        Ok(broker.readiness().iter().map(ToString::to_string).collect())
+    }
+}
