@@ -30,6 +30,7 @@ mod everyday;
 mod groups;
 mod habits;
 mod ledger;
+mod listeners;
 mod lost_journal;
 mod minority;
 mod mount;

@@ -7,10 +7,14 @@
 mod combinations;
 mod file;
 pub(crate) mod first_user;
+mod host_name;
 pub(crate) mod keys;
 mod layers;
+pub(crate) mod listeners;
+mod memory;
 mod misspelt;
 pub(crate) mod node;
+pub(crate) mod oauth;
 pub(crate) mod page;
 mod show;
 pub(crate) mod tls;

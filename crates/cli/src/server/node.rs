@@ -2,20 +2,23 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{AccessEdit, Phase};
-use floe_broker::{Broker, Node, NodeConfig, start_node};
+use floe_broker::api::ListenerId;
+use floe_broker::{BoundPort, Broker, Node, NodeConfig, start_node};
 use floe_console::{Console, ConsoleOptions};
 use floe_env::{Env, Listener, lift_open_files_limit, open_files_limit};
 use floe_kafka::{Gateway, GatewayLimits};
 use floe_tls::NodeTls;
+use floe_token::Verifier;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::closed_ports::ClosedPorts;
 use super::config::first_user::first_user;
 use super::config::tls::{ConfiguredTls, node_tls};
-use super::config::{Settings, keys};
+use super::config::{Settings, keys, listeners, oauth};
 use super::local_key::LocalKey;
 use super::start_error::{self, StartContext};
 use crate::commands::version;
@@ -25,12 +28,15 @@ use crate::ui::failure::CommandError;
 /// service managers kill a process.
 pub(crate) const DRAIN_LIMIT: Duration = Duration::from_secs(9);
 
-/// The settings that the broker does not handle itself: Kafka and HTTP listeners, TLS, and the first user.
+/// The settings that the broker does not handle itself: Kafka and HTTP listeners, TLS, single sign-on, and the first
+/// user.
 pub(crate) struct FrontendConfig {
-    kafka: Option<String>,
+    /// The listen address of each Kafka port.
+    kafka: Vec<(ListenerId, String)>,
     http: Option<String>,
     /// For all ports that have it.
     tls: Option<ConfiguredTls>,
+    tokens: Option<Arc<Verifier>>,
     first_user: Vec<AccessEdit>,
     console: ConsoleOptions,
 }
@@ -39,7 +45,7 @@ impl FrontendConfig {
     /// Those that are configured.
     pub(crate) fn of(settings: &Settings, env: &Env) -> Result<Self, CommandError> {
         Ok(Self {
-            kafka: settings.optional(&keys::KAFKA),
+            kafka: listeners::kafka_ports(settings),
             http: settings.optional(&keys::HTTP),
             console: ConsoleOptions {
                 client_addr: settings.text(&keys::CLIENT).to_owned(),
@@ -48,8 +54,17 @@ impl FrontendConfig {
                 hosts: console_hosts(settings),
             },
             tls: node_tls(settings, env)?,
+            tokens: oauth::verifier(settings, env)?,
             first_user: first_user(settings, env)?,
         })
+    }
+
+    /// The warnings about the certificates and their keys.
+    pub(crate) fn tls_warnings(&self) -> &[String] {
+        match &self.tls {
+            Some(tls) => &tls.warnings,
+            None => &[],
+        }
     }
 }
 
@@ -119,20 +134,19 @@ impl RunningNode {
             .clone()
             .map(|tls| ClosedPorts::recall(tls, &home.dir, config.starts_closed));
         config.first_user = frontends.first_user;
+        if let Some(verifier) = frontends.tokens {
+            config.tokens = Some(verifier.clone());
+            tasks.push(AbortOnDropHandle::new(env.spawn.task(verifier.follow())));
+        }
         let http = match &frontends.http {
             Some(addr) => Some(bound(env.net.listen(addr).await, addr, home)?),
             None => None,
         };
-        let kafka = match &frontends.kafka {
-            Some(addr) => Some(bound(env.net.listen_for_clients(addr).await, addr, home)?),
-            None => None,
-        };
-        tell_chosen_port(&mut config.kafka_advertised, kafka.as_deref());
+        let kafka = bind_kafka_ports(&frontends.kafka, &mut config, home, env).await?;
         tell_chosen_port(&mut config.http_advertised, http.as_deref());
         let console_addr = http.as_ref().map(|listener| listener.local_addr());
         config.is_console_exposed =
             frontends.console.changes && console_addr.is_some_and(is_exposed);
-        let node_id = config.node_id;
         let node = start_node(config, env.clone())
             .await
             .map_err(|error| start_error::explain(&error, home))?;
@@ -141,39 +155,50 @@ impl RunningNode {
             let following = env.spawn.task(ports.follow(node.broker()));
             tasks.push(AbortOnDropHandle::new(following));
         }
-        let limits = GatewayLimits::default();
-        let gateway = kafka.map(|listener| Gateway::start(listener, node.broker(), env, limits));
+        let is_kafka_exposed = kafka.iter().any(|(_, port)| is_exposed(port.local_addr()));
+        let gateway = start_gateway(kafka, &node, env);
         let options = ConsoleOptions {
             client_addr: node.client_addr().to_string(),
             ..frontends.console
         };
-        let reachable = [
-            Some(node.client_addr()),
-            gateway.as_ref().map(Gateway::local_addr),
-        ];
-        if reachable.into_iter().flatten().any(is_exposed) {
+        if is_kafka_exposed || node.client_addrs().iter().copied().any(is_exposed) {
             let warning = env.spawn.task(warn_if_open(node.broker()));
             tasks.push(AbortOnDropHandle::new(warning));
         }
         let console = http.map(|listener| Console::start(listener, node.broker(), options, env));
-        let addr = |addr: Option<SocketAddr>| addr.map_or("off".to_owned(), |a| a.to_string());
-        tracing::info!(
-            node = node_id.0,
-            version = version::VERSION,
-            commit = version::COMMIT,
-            client = %node.client_addr(),
-            peer = %node.peer_addr(),
-            kafka = %addr(gateway.as_ref().map(Gateway::local_addr)),
-            http = %addr(console.as_ref().map(Console::local_addr)),
-            data_dir = %home.dir.display(),
-            "node started"
-        );
-        Ok(Self {
+        let running = Self {
             node,
             gateway,
             console,
             _tasks: tasks,
-        })
+        };
+        running.log_start(home);
+        Ok(running)
+    }
+
+    fn log_start(&self, home: &StartContext) {
+        let broker = self.node.broker();
+        let addr = |addr: Option<SocketAddr>| addr.map_or("off".to_owned(), |a| a.to_string());
+        tracing::info!(
+            node = broker.node_id().0,
+            version = version::VERSION,
+            commit = version::COMMIT,
+            client = %self.node.client_addr(),
+            peer = %self.node.peer_addr(),
+            kafka = %addr(self.kafka_addr()),
+            http = %addr(self.http_addr()),
+            data_dir = %home.dir.display(),
+            "node started"
+        );
+        for listener in &broker.config().named_listeners {
+            tracing::info!(
+                listener = %listener.name,
+                kafka_advertised = listener.kafka_advertised.as_deref().unwrap_or("off"),
+                client_advertised = listener.client_advertised.as_deref().unwrap_or("off"),
+                authentication = %listener.authentication,
+                "listener started"
+            );
+        }
     }
 
     /// Where Kafka clients connect, if they can.
@@ -202,6 +227,41 @@ impl RunningNode {
                 .at("acknowledged records are on disk and will be recovered at the next start")
         })
     }
+}
+
+/// Binds the Kafka port of every listener that has one, and advertises the ports that the operating system assigned.
+async fn bind_kafka_ports(
+    addresses: &[(ListenerId, String)],
+    config: &mut NodeConfig,
+    home: &StartContext,
+    env: &Env,
+) -> Result<Vec<BoundPort>, CommandError> {
+    let mut ports = Vec::new();
+    for (id, addr) in addresses {
+        let port = bound(env.net.listen_for_clients(addr).await, addr, home)?;
+        let advertised = match *id {
+            ListenerId::Default => &mut config.kafka_advertised,
+            ListenerId::Named(index) => {
+                &mut config.named_listeners[usize::from(index)].kafka_advertised
+            }
+        };
+        tell_chosen_port(advertised, Some(&*port));
+        ports.push((*id, port));
+    }
+    Ok(ports)
+}
+
+/// Starts one gateway for all Kafka ports, unless there are none.
+fn start_gateway(ports: Vec<BoundPort>, node: &Node, env: &Env) -> Option<Gateway> {
+    let (mut ports, broker) = (ports.into_iter(), node.broker());
+    let (first, limits) = (ports.next()?, GatewayLimits::for_node(broker.config()));
+    Some(Gateway::start_on(
+        first,
+        ports.collect(),
+        broker,
+        env,
+        limits,
+    ))
 }
 
 /// Writes `local.key`, which gives the owner of the data directory superuser access through this node.

@@ -1,4 +1,6 @@
-//! `floe node`: lists, drains and decommissions nodes.
+//! `floe node`: lists, drains and decommissions nodes, and runs the hooks of a container.
+
+mod hooks;
 
 use std::time::Duration;
 
@@ -22,7 +24,8 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum NodeCommand {
     /// List the nodes with their state, build, disk usage, clock offset and replica count
     ///
-    /// The replica count includes the internal partitions that store the offsets of consumer groups.
+    /// REPLICAS counts the replicas of topics. INTERNAL counts those of the internal partitions that store the
+    /// offsets of consumer groups.
     #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Move all leaders and replicas off a node, but keep it in the cluster
@@ -36,6 +39,16 @@ pub(crate) enum NodeCommand {
     /// node with that node.id and an empty disk joins as a new node. To replace a failed node, do not remove
     /// it; start a node with its node.id and an empty disk.
     Remove(RemoveArgs),
+    /// Wait until a node may stop, as the stop hook of a container or service
+    ///
+    /// The command waits for the same turn as POST /stopz: one node at a time may stop, and only while the replicas
+    /// on all other nodes are in sync. It does not stop the node. The turn expires after a minute. Select the node
+    /// with --local or with a single address in --server.
+    Prestop(hooks::PrestopArgs),
+    /// Exit with status 0 if a node is ready, as the health check of a container
+    ///
+    /// This is the same check as GET /readyz. Select the node with --local or with a single address in --server.
+    Ready(hooks::ReadyArgs),
 }
 
 /// Arguments of `floe node list`.
@@ -97,7 +110,11 @@ struct NodeRow {
     disk_free_bytes: Option<u64>,
     clock_offset_ms: Option<i64>,
     leaders: u32,
+    /// The replicas of topics and of internal partitions together.
     copies: u32,
+    /// The replicas of topics.
+    #[serde(skip)]
+    replicas: u32,
     votes: bool,
     rack: Option<String>,
     kafka_addr: Option<String>,
@@ -109,6 +126,8 @@ pub(crate) async fn run(command: NodeCommand) -> Result<(), CommandError> {
         NodeCommand::List(args) => list(args).await,
         NodeCommand::Drain(args) => drain(args).await,
         NodeCommand::Remove(args) => remove(args).await,
+        NodeCommand::Prestop(args) => hooks::prestop(args).await,
+        NodeCommand::Ready(args) => hooks::ready(args).await,
     }
 }
 
@@ -121,7 +140,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
     let cluster = cluster.map_err(|error| connection.explain(&error))?;
     let row = |node: NodeState| {
         let info = cluster.nodes.iter().find(|info| info.node == node.node);
-        NodeRow::new(node, info.and_then(|info| info.kafka_addr.clone()))
+        NodeRow::new(node, info)
     };
     let mut rows: Vec<_> = nodes.into_iter().map(row).collect();
     if args.output.output == OutputForm::Table {
@@ -129,6 +148,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
     }
     let header = [
         "NODE", "STATE", "BUILD", "DISK", "CLOCK", "LEADERS", "REPLICAS", "VOTER", "RACK", "KAFKA",
+        "INTERNAL",
     ];
     Stdout::new().rows(args.output.output, &rows, &header, NodeRow::cells)
 }
@@ -204,7 +224,7 @@ async fn check_node(connection: &Connection, node: u32) -> Result<(), CommandErr
 }
 
 impl NodeRow {
-    fn new(node: NodeState, kafka_addr: Option<String>) -> Self {
+    fn new(node: NodeState, info: Option<&NodeInfo>) -> Self {
         Self {
             id: node.node.0,
             state: state_of(&node, "silent"),
@@ -218,9 +238,10 @@ impl NodeRow {
             clock_offset_ms: node.clock_offset_ms,
             leaders: node.leaders,
             copies: node.copies,
+            replicas: info.map_or(node.copies, |info| info.replicas),
             votes: node.votes,
             rack: node.rack,
-            kafka_addr,
+            kafka_addr: info.and_then(|info| info.kafka_addr.clone()),
         }
     }
 
@@ -255,10 +276,11 @@ impl NodeRow {
             text(&disk),
             text(&clock),
             self.leaders.to_string(),
-            self.copies.to_string(),
+            self.replicas.to_string(),
             if self.votes { "yes" } else { "no" }.to_owned(),
             text(&self.rack),
             text(&self.kafka_addr),
+            self.copies.saturating_sub(self.replicas).to_string(),
         ]
     }
 }

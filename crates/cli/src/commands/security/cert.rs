@@ -1,4 +1,4 @@
-//! `floe cert`: creates a certificate authority (CA), and issues certificates for nodes and clients.
+//! `floe cert`: creates a certificate authority (CA), issues certificates for nodes and clients, and revokes them.
 //!
 //! All files are in one directory. Running a command again renews its certificate, and nodes reload renewed
 //! files without a restart.
@@ -13,7 +13,7 @@ use floe_tls::{Authority, IssueError, IssuedCertificate, Validity};
 
 use crate::process::real_env;
 use crate::server::config::value::split_address;
-use crate::server::config::{SettingArgs, Settings, keys, load};
+use crate::server::config::{SettingArgs, Settings, keys, listeners, load};
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::program::quoted;
@@ -37,6 +37,10 @@ pub(crate) enum CertCommand {
     /// Client certificates are optional. A node that has tls.ca rejects a client whose certificate is
     /// invalid.
     Client(ClientArgs),
+    /// Add a certificate to the CA's revocation list, ca.crl
+    ///
+    /// Nodes that have the list as tls.crl refuse the certificate within 10 seconds, also on open connections.
+    Revoke(RevokeArgs),
 }
 
 /// Where the files are.
@@ -101,12 +105,23 @@ pub(crate) struct ClientArgs {
     cert_dir: CertDir,
 }
 
+/// Arguments of `floe cert revoke`.
+#[derive(Args, Debug)]
+pub(crate) struct RevokeArgs {
+    /// PEM file of the certificate; without it, the list is only created
+    #[arg(value_name = "CERTIFICATE")]
+    certificate: Option<PathBuf>,
+    #[command(flatten)]
+    cert_dir: CertDir,
+}
+
 /// Runs `floe cert`.
 pub(crate) fn run(command: &CertCommand) -> Result<(), CommandError> {
     match command {
         CertCommand::Ca(args) => make_authority(args),
         CertCommand::Node(args) => sign_node(args),
         CertCommand::Client(args) => sign_client(args),
+        CertCommand::Revoke(args) => revoke(args),
     }
 }
 
@@ -182,6 +197,30 @@ fn sign_client(args: &ClientArgs) -> Result<(), CommandError> {
     write_pair(&args.cert_dir.dir, &name, &issued.map_err(|e| refused(&e))?)
 }
 
+fn revoke(args: &RevokeArgs) -> Result<(), CommandError> {
+    let authority = authority(&args.cert_dir)?;
+    let path = args.cert_dir.dir.join("ca.crl");
+    let unusable = |file: &Path, error: &dyn std::error::Error| {
+        CommandError::failed(format!("cannot use {}: {error}", file.display()))
+            .next("see the options:  floe cert revoke --help")
+    };
+    let read = |file: &Path| fs::read_to_string(file).map_err(|error| unusable(file, &error));
+    let previous = path.exists().then(|| read(&path)).transpose()?;
+    let certificate = args.certificate.as_deref().map(read).transpose()?;
+    let now_s = real_env()?.clock.wall_ms() / 1000;
+    let list = authority.revoke(previous.as_deref(), certificate.as_deref(), now_s);
+    let list = list.map_err(|error| match (&error, &args.certificate) {
+        (IssueError::ForeignCertificate, Some(file)) => unusable(file, &error),
+        _ => unusable(&path, &error),
+    })?;
+    replace(&path, list.as_bytes(), 0o644).map_err(|error| cannot_write(&path, &error))?;
+    say(format_args!(
+        "wrote {}; copy it to every node, to the file that tls.crl names",
+        path.display()
+    ));
+    Ok(())
+}
+
 impl CertDir {
     fn flag(&self) -> String {
         match self.dir.to_str() {
@@ -203,7 +242,11 @@ fn hosts(settings: &Settings, named: &[String]) -> Vec<String> {
     let told = told.iter().filter_map(|keys| keys.iter().find_map(host));
     let named = named.iter().map(String::as_str);
     let mut hosts: Vec<String> = Vec::new();
-    for host in named.chain(told).chain(LOCAL_HOSTS) {
+    for host in named
+        .chain(told)
+        .chain(listeners::advertised_hosts(settings))
+        .chain(LOCAL_HOSTS)
+    {
         let host = host.trim_matches(['[', ']']);
         // Leave wildcard addresses out of the certificate. A node that listens on a wildcard address needs an
         // advertised address in order to start.

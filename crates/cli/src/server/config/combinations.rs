@@ -9,8 +9,8 @@ use super::layers::Source;
 use super::value::{has_placeholder, show_ms, split_address};
 use crate::ui::failure::CommandError;
 
-/// Each listen address with its advertised address.
-const LISTENERS: [(&Key, &Key); 4] = [
+/// Each listen address with its advertised address, apart from those of named listeners.
+pub(super) const DEFAULT_PORTS: [(&Key, &Key); 4] = [
     (&keys::CLIENT, &keys::CLIENT_ADVERTISED),
     (&keys::PEER, &keys::PEER_ADVERTISED),
     (&keys::KAFKA, &keys::KAFKA_ADVERTISED),
@@ -27,17 +27,26 @@ const SILENCES: [(&Key, &Key); 3] = [
 
 /// Checks what no single key shows.
 pub(super) fn check(settings: &Settings) -> Result<(), CommandError> {
-    for (listen, advertised) in LISTENERS {
+    for (listen, advertised) in ports(settings) {
         refuse_wildcard(settings, listen, advertised)?;
         refuse_no_port(settings, advertised)?;
     }
     refuse_shared_ports(settings)?;
+    super::listeners::check(settings)?;
     refuse_short_silences(settings)?;
     refuse_no_session(settings)?;
     refuse_double_seeds(settings)?;
     refuse_unnamed_data_dir(settings)?;
     refuse_tilde(settings)?;
     refuse_list_or_placeholder(settings)
+}
+
+/// The keys of every port's listen address and advertised address.
+fn ports(settings: &Settings) -> Vec<(&'static Key, &'static Key)> {
+    let named = settings
+        .listeners()
+        .flat_map(|(_, _, keys)| keys.addresses());
+    DEFAULT_PORTS.into_iter().chain(named).collect()
 }
 
 /// Refuses to advertise a wildcard address, because clients cannot connect to it.
@@ -87,7 +96,7 @@ fn is_wildcard(host: &str) -> bool {
 
 fn refuse_shared_ports(settings: &Settings) -> Result<(), CommandError> {
     let mut taken: Vec<(&Key, &str, u16)> = Vec::new();
-    for (key, _) in LISTENERS {
+    for (key, _) in ports(settings) {
         // Port 0 is a free one.
         let addr = split_address(settings.text(key)).filter(|(_, port)| *port != 0);
         let Some((host, port)) = addr else { continue };
@@ -196,9 +205,11 @@ fn refuse_unnamed_data_dir(settings: &Settings) -> Result<(), CommandError> {
         Source::File(..) => CommandError::usage(what)
             .at(format!("{place}; the file may be truncated"))
             .next("add it under [storage] (the default was ./floe-data):  data_dir = \"DIR\""),
-        Source::Default | Source::Env(_) | Source::Flag => CommandError::usage(what)
-            .at(place)
-            .next(settings.args.serve_elsewhere()),
+        Source::Default | Source::Env(_) | Source::Flag | Source::HostName(_) => {
+            CommandError::usage(what)
+                .at(place)
+                .next(settings.args.serve_elsewhere())
+        }
     })
 }
 

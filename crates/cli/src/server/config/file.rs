@@ -4,13 +4,18 @@
 use toml::de::{DeTable, DeValue};
 
 use super::keys::{KEYS, find};
+use super::listeners::split_path;
 use crate::ui::nearest::nearest;
+
+/// The section that can contain tables: one for each named listener.
+const LISTENERS: &str = "listeners";
+const ZERO_WIDTH_SPACE: char = '\u{200b}';
 
 /// One key of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FileEntry {
-    /// `section.key`, known to exist.
-    pub(crate) path: &'static str,
+    /// Either a `section.key` that is known to exist, or an unchecked `listeners.NAME.key`.
+    pub(crate) path: String,
     /// The value as text, in the same form as in an environment variable.
     pub(crate) text: String,
     /// Counted from 1.
@@ -38,7 +43,8 @@ pub(crate) fn read(text: &str) -> Result<Vec<FileEntry>, FileFault> {
     };
     let document = DeTable::parse(text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
-        fault(offset, error.message().to_owned(), None)
+        let line = text.lines().nth(line_at(offset) - 1).unwrap_or_default();
+        fault(offset, syntax_error(error.message(), line), None)
     })?;
     let mut entries = Vec::new();
     for (section, value) in document.get_ref() {
@@ -47,7 +53,7 @@ pub(crate) fn read(text: &str) -> Result<Vec<FileEntry>, FileFault> {
             let text = scalar(value.get_ref())
                 .map_err(|what| fault(value.span().start, format!("{}: {what}", key.path), None))?;
             entries.push(FileEntry {
-                path: key.path,
+                path: key.path.to_owned(),
                 text,
                 line: line_at(section.span().start),
             });
@@ -67,21 +73,20 @@ pub(crate) fn read(text: &str) -> Result<Vec<FileEntry>, FileFault> {
             let meant = nearest(section_name, known);
             return Err(fault(section.span().start, what, meant));
         }
-        for (name, value) in table {
-            let path = format!("{section_name}.{}", name.get_ref());
-            let Some(key) = find(&path) else {
-                let meant = nearest_key(&path);
-                let what = format!("unknown key {path}");
-                return Err(fault(name.span().start, what, meant));
-            };
-            let line = line_at(name.span().start);
-            let text = scalar(value.get_ref())
-                .map_err(|what| fault(value.span().start, format!("{path}: {what}"), None))?;
-            entries.push(FileEntry {
-                path: key.path,
-                text,
-                line,
-            });
+        for (path, offset, value) in values_of(section_name, table) {
+            if find(&path).is_none() && split_path(&path).is_none() {
+                let (what, meant) = match value {
+                    DeValue::Table(_) if section_name == LISTENERS => {
+                        (format!("[{path}] has no keys"), None)
+                    }
+                    _ => (format!("unknown key {path}"), nearest_key(&path)),
+                };
+                return Err(fault(offset, what, meant));
+            }
+            let text =
+                scalar(value).map_err(|what| fault(offset, format!("{path}: {what}"), None))?;
+            let line = line_at(offset);
+            entries.push(FileEntry { path, text, line });
         }
     }
     // A section heading on the last line is a sign that the file was truncated.
@@ -92,6 +97,37 @@ pub(crate) fn read(text: &str) -> Result<Vec<FileEntry>, FileFault> {
         return Err(fault(whole.len(), what.to_owned(), None));
     }
     Ok(entries)
+}
+
+/// Adds to the parser's `message` if `line` has a character that looks like a space, as text from a web page often has.
+fn syntax_error(message: &str, line: &str) -> String {
+    let is_invisible = |c: &char| !c.is_ascii() && (c.is_whitespace() || *c == ZERO_WIDTH_SPACE);
+    match line.chars().find(is_invisible) {
+        Some(c) => format!(
+            "{message}; the line contains the invisible character U+{:04X}, which is not a space in TOML",
+            u32::from(c)
+        ),
+        None => message.to_owned(),
+    }
+}
+
+/// The values of a section, each with its path and the offset of its key in the file. The tables of named listeners
+/// are replaced by their values.
+fn values_of<'a, 'i>(
+    section: &str,
+    table: &'a DeTable<'i>,
+) -> Vec<(String, usize, &'a DeValue<'i>)> {
+    let mut values = Vec::new();
+    for (name, value) in table {
+        let path = format!("{section}.{}", name.get_ref());
+        match value.get_ref() {
+            DeValue::Table(listener) if section == LISTENERS && !listener.is_empty() => {
+                values.extend(values_of(&path, listener));
+            }
+            value => values.push((path, name.span().start, value)),
+        }
+    }
+    values
 }
 
 /// The key that the user probably meant: the same name in another section, or a similar path.
@@ -127,12 +163,35 @@ mod tests {
         let entries = read(text).unwrap();
         let seen: Vec<_> = entries
             .iter()
-            .map(|e| (e.path, e.text.as_str(), e.line))
+            .map(|e| (e.path.as_str(), e.text.as_str(), e.line))
             .collect();
         assert!(seen.contains(&("node.id", "3", 2)), "{seen:?}");
         assert!(
             seen.contains(&("cluster.seeds", "1@a:1,3@b:1", 5)),
             "{seen:?}"
+        );
+    }
+
+    #[test]
+    fn the_table_of_a_named_listener_is_flattened_and_must_not_be_empty() {
+        let entries = read("[listeners.out]\nauthentication = [\"scram\", \"plain\"]\n").unwrap();
+        let expected = FileEntry {
+            path: "listeners.out.authentication".to_owned(),
+            text: "scram,plain".to_owned(),
+            line: 2,
+        };
+        assert_eq!(entries, [expected]);
+        let empty = read("[listeners.out]\n[node]\nid = 1\n").unwrap_err();
+        assert_eq!(empty.what, "[listeners.out] has no keys");
+        assert!(read("[storage.out]\nkafka = \"a:1\"\n").is_err());
+    }
+
+    #[test]
+    fn a_no_break_space_is_named() {
+        let fault = read("[node]\nid\u{a0}= 1\n").unwrap_err();
+        assert!(
+            fault.line == 2 && fault.what.contains("U+00A0"),
+            "{fault:?}"
         );
     }
 

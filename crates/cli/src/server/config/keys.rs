@@ -3,7 +3,7 @@
 use super::value::Kind;
 
 /// One key.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Key {
     /// `section.key`, or only `key` for a top-level key.
     pub(crate) path: &'static str,
@@ -67,6 +67,12 @@ macro_rules! keys {
 keys! {
     NODE_ID = "node.id", Kind::Integer(1, i32::MAX as u64), "1",
         "The node's unique id in the cluster. It cannot be changed for an existing data directory.";
+    FROM_HOST_NAME = "node.from_host_name", Kind::Bool, "false",
+        "Whether the node derives its id from a host name that ends in an ordinal, as in a \
+         Kubernetes StatefulSet: `floe-0` is node 1. This also enables the \
+         [placeholders](#placeholders) in addresses and TLS file names.";
+    HOST_NAME = "node.host_name", Kind::OptionalText, "",
+        "The host name for node.from_host_name. If empty, the system's host name is used.";
     NODE_RACK = "node.rack", Kind::OptionalText, "",
         "The node's failure domain. The replicas of a partition are spread across racks.";
     CLUSTER_NAME = "cluster.name", Kind::Text, "floe",
@@ -97,6 +103,9 @@ keys! {
     KAFKA_ADVERTISED = "listeners.kafka_advertised", Kind::OptionalAddress, "",
         "The address advertised to Kafka clients. If empty, the listen address is used. Required \
          if the listen address is a wildcard such as 0.0.0.0.";
+    KAFKA_AUTHENTICATION = "listeners.kafka_authentication", Kind::Authentication, "any",
+        "How clients may authenticate on listeners.kafka. A list without `anonymous` requires \
+         authentication even in an open cluster. A closed cluster always requires it.";
     HTTP = "listeners.http", Kind::OptionalAddress, "127.0.0.1:9392",
         "The listen address for the web console, its API, /livez, /readyz, /stopz and /metrics. \
          If empty, the HTTP listener is disabled.";
@@ -120,6 +129,9 @@ keys! {
     TLS_CA = "tls.ca", Kind::OptionalText, "",
         "A PEM file with the CA that verifies the certificates of clients and other nodes. \
          Client certificates are optional, but an invalid one is rejected.";
+    TLS_CRL = "tls.crl", Kind::OptionalText, "",
+        "A PEM or DER file with certificate revocation lists. Changes are reloaded within 10 \
+         seconds, and also end open connections.";
     TLS_PEER_CERT = "tls.peer_cert", Kind::OptionalText, "",
         "The certificate that is presented to other nodes instead of tls.cert. Use it if \
          tls.cert is valid only for server authentication.";
@@ -153,6 +165,27 @@ keys! {
     SESSION_LIFETIME = "access.session_lifetime", Kind::Time(0, 365 * DAY), "0ms",
         "How long a session lasts before the client must authenticate again, which clients do \
          automatically. 0 means no limit. This corresponds to Kafka's connections.max.reauth.ms.";
+    OAUTH_ISSUER = "oauth.issuer", Kind::OptionalText, "",
+        "The exact `iss` claim of the tokens that the node accepts. Setting it enables \
+         [single sign-on](single-sign-on.md).";
+    OAUTH_AUDIENCE = "oauth.audience", Kind::OptionalText, "",
+        "A comma-separated list of audiences. A token's `aud` claim must contain one of them.";
+    OAUTH_PRINCIPAL_CLAIM = "oauth.principal_claim", Kind::OptionalText, "",
+        "The claim that holds the user name, such as `sub`. It is required for single sign-on.";
+    OAUTH_GROUPS_CLAIM = "oauth.groups_claim", Kind::OptionalText, "",
+        "The claim that lists the user's groups, which ACLs name as `Group:NAME`.";
+    OAUTH_JWKS_FILE = "oauth.jwks_file", Kind::OptionalText, "",
+        "A file with the identity provider's public keys, as a JSON Web Key Set (JWKS).";
+    OAUTH_JWKS_URL = "oauth.jwks_url", Kind::OptionalText, "",
+        "The URL of the JWKS, instead of a file. It must use HTTPS, except on a loopback address.";
+    OAUTH_JWKS_CA = "oauth.jwks_ca", Kind::OptionalText, "",
+        "A PEM file with the CA that verifies the server of oauth.jwks_url. If empty, the \
+         system's CA bundle is used.";
+    OAUTH_JWKS_REFRESH = "oauth.jwks_refresh", Kind::Time(SECOND, DAY), "5m",
+        "How often the keys are loaded again.";
+    OAUTH_ALLOW_PLAINTEXT = "oauth.allow_plaintext", Kind::Bool, "false",
+        "Whether tokens are accepted on connections without TLS, where others can read and \
+         reuse them.";
     DATA_DIR = "storage.data_dir", Kind::Text, "./floe-data",
         "The directory for all of the node's data. A relative path starts at the working \
          directory. It is required if cluster.name or cluster.seeds is set, or if the \
@@ -174,6 +207,10 @@ keys! {
     COMPACTION_RATE = "storage.compaction_rate", Kind::Bytes(MIB, TIB), "16 MiB",
         "The bytes per second that log compaction may write. Bytes that it reads count a quarter. \
          Compaction exceeds the limit if producers would otherwise outrun it.";
+    MEMORY = "limits.memory", Kind::Bytes(0, TIB), "0",
+        "The memory that the node may use in total, at least 256 MiB. The other memory limits \
+         are derived from it unless they are set. 0 means the memory limit of the process's \
+         cgroup, if there is one. See [Memory](memory.md).";
     TAIL_MEMORY = "limits.tail_memory", Kind::Bytes(MIB, TIB), "256 MiB",
         "The memory limit for the recent records of all partitions. Up to a quarter of it caches \
          records that are already on disk.";
@@ -230,6 +267,50 @@ keys! {
          least twice raft.beat_interval.";
 }
 
+/// The keys of a named listener, in which `NAME` stands for the listener's name.
+pub(crate) const LISTENER_KEYS: [Key; 6] = [
+    Key::new(
+        "listeners.NAME.kafka",
+        Kind::OptionalAddress,
+        "",
+        "The listen address for Kafka clients. If empty, the listener has no Kafka port.",
+    ),
+    Key::new(
+        "listeners.NAME.kafka_advertised",
+        Kind::OptionalAddress,
+        "",
+        "The address advertised to the listener's Kafka clients. If empty, the listen address is \
+         used. Required if the listen address is a wildcard such as 0.0.0.0.",
+    ),
+    Key::new(
+        "listeners.NAME.client",
+        Kind::OptionalAddress,
+        "",
+        "The listen address for native clients. If empty, the listener has no native port.",
+    ),
+    Key::new(
+        "listeners.NAME.client_advertised",
+        Kind::OptionalAddress,
+        "",
+        "The address advertised to the listener's native clients. If empty, the listen address is \
+         used. Required if the listen address is a wildcard such as 0.0.0.0.",
+    ),
+    Key::new(
+        "listeners.NAME.tls",
+        Kind::Choice(TLS_MODES),
+        "auto",
+        "TLS for both ports, with the certificate in tls.cert. The values have the same meaning \
+         as for tls.kafka.",
+    ),
+    Key::new(
+        "listeners.NAME.authentication",
+        Kind::Authentication,
+        "any",
+        "How clients may authenticate on both ports. The values have the same meaning as for \
+         listeners.kafka_authentication.",
+    ),
+];
+
 /// The setting that enables fault injection. It belongs to no section, because it affects the whole node and should
 /// be easy to spot in a configuration file.
 pub(crate) const CHAOS: Key = Key {
@@ -276,6 +357,9 @@ mod tests {
                 assert!(!sections.contains(&key.section()), "{}", key.path);
                 sections.push(key.section());
             }
+        }
+        for key in LISTENER_KEYS {
+            assert!(key.kind.parse(key.default).is_ok(), "{}", key.path);
         }
         let env = find("storage.data_dir").map(Key::env_name);
         assert_eq!(env.as_deref(), Some("FLOE_STORAGE__DATA_DIR"));

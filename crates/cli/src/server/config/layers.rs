@@ -6,11 +6,14 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use super::SettingArgs;
+use floe_broker::api::{AuthenticationMethods, ListenerId};
+
 use super::file::{self, nearest_key};
 use super::keys::{KEYS, Key, TLS_PRINCIPAL, find};
+use super::listeners::{self, LISTENERS_MAX, ListenerKeys};
 use super::misspelt::meant_by;
 use super::value::{Value, has_placeholder};
+use super::{SettingArgs, host_name};
 use crate::ui::failure::{CommandError, ExitStatus};
 
 /// Where a value is from.
@@ -24,6 +27,8 @@ pub(crate) enum Source {
     Env(String),
     /// The command line.
     Flag,
+    /// This host name, because of `node.from_host_name`.
+    HostName(String),
 }
 
 impl fmt::Display for Source {
@@ -33,6 +38,7 @@ impl fmt::Display for Source {
             Self::File(path, line) => write!(f, "{}:{line}", path.display()),
             Self::Env(name) => write!(f, "{name}"),
             Self::Flag => f.write_str("command line"),
+            Self::HostName(name) => write!(f, "host name {name}"),
         }
     }
 }
@@ -48,10 +54,23 @@ pub(crate) struct Setting {
     pub(crate) source: Source,
 }
 
+impl Setting {
+    fn default_of(key: &Key) -> Self {
+        let value = key.kind.parse(key.default);
+        Self {
+            text: key.default.to_owned(),
+            value: value.expect("defaults are checked by a test"),
+            source: Source::Default,
+        }
+    }
+}
+
 /// A value for every key.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     by_path: BTreeMap<&'static str, Setting>,
+    /// The named listeners that any layer mentions. `by_path` has a value for each of their keys.
+    listeners: BTreeMap<String, ListenerKeys>,
     /// What they were read by.
     pub(crate) args: SettingArgs,
     /// Environment variables that look like misspelt settings, each with the key that was probably meant.
@@ -74,32 +93,76 @@ pub(crate) fn load(args: &SettingArgs) -> Result<Settings, CommandError> {
     settings
         .add_env(std::env::vars_os().map(|(name, text)| (name.to_string_lossy().into(), text)))?;
     settings.add_flags(args)?;
+    host_name::apply(&mut settings)?;
     Ok(settings)
 }
 
 impl Settings {
     /// Every key at its default.
     pub(crate) fn defaults() -> Self {
-        let by_path = KEYS.iter().map(|key| {
-            let value = key
-                .kind
-                .parse(key.default)
-                .expect("defaults are checked by a test");
-            let setting = Setting {
-                text: key.default.to_owned(),
-                value,
-                source: Source::Default,
-            };
-            (key.path, setting)
-        });
+        let by_path = KEYS.iter().map(|key| (key.path, Setting::default_of(key)));
         Self {
             by_path: by_path.collect(),
+            listeners: BTreeMap::new(),
             args: SettingArgs::default(),
             misspelt: Vec::new(),
         }
     }
 
+    /// Returns the key at `path` if the path has the form `listeners.NAME.KEY`. The first mention of a name creates
+    /// the listener.
+    fn listener_key(
+        &mut self,
+        path: &str,
+        source: &Source,
+    ) -> Result<Option<&'static Key>, CommandError> {
+        let Some((name, typed)) = listeners::split_path(path) else {
+            return Ok(None);
+        };
+        let refused = |fault: String| {
+            CommandError::usage(format!("{path}: {fault}")).at(format!("set by {source}"))
+        };
+        if !self.listeners.contains_key(name) {
+            listeners::check_name(name).map_err(refused)?;
+            if self.listeners.len() == LISTENERS_MAX {
+                return Err(refused(format!(
+                    "a node can have at most {LISTENERS_MAX} named listeners"
+                )));
+            }
+            let keys = ListenerKeys::new(name);
+            for key in keys.all() {
+                self.by_path.insert(key.path, Setting::default_of(key));
+            }
+            self.listeners.insert(name.to_owned(), keys);
+        }
+        let mut keys = self.listeners[name].all().into_iter();
+        match keys.find(|key| key.path == path) {
+            Some(key) => Ok(Some(key)),
+            None => Err(refused(listeners::unknown_key(typed))),
+        }
+    }
+
+    /// Stores a value. A value with placeholders for the host name is checked later, when they are expanded.
     fn put(&mut self, key: &'static Key, text: String, source: Source) -> Result<(), CommandError> {
+        if !host_name::is_template(key, &text) {
+            return self.put_checked(key, text, source);
+        }
+        let setting = Setting {
+            value: Value::Text(text.trim().to_owned()),
+            text,
+            source,
+        };
+        self.by_path.insert(key.path, setting);
+        Ok(())
+    }
+
+    /// Checks a value and stores it.
+    pub(super) fn put_checked(
+        &mut self,
+        key: &'static Key,
+        text: String,
+        source: Source,
+    ) -> Result<(), CommandError> {
         let value = key.kind.parse(&text).map_err(|fault| {
             CommandError::usage(format!("{} = '{text}': {fault}", key.path))
                 .at(format!("set by {source}"))
@@ -128,8 +191,12 @@ impl Settings {
                 .next("list the keys:  floe config show"));
         }
         for entry in entries {
-            let key = find(entry.path).expect("the file reader gives known keys only");
-            self.put(key, entry.text, Source::File(path.to_owned(), entry.line))?;
+            let source = Source::File(path.to_owned(), entry.line);
+            let key = self
+                .listener_key(&entry.path, &source)?
+                .or(find(&entry.path));
+            let key = key.expect("the file reader gives known keys only");
+            self.put(key, entry.text, source)?;
         }
         Ok(())
     }
@@ -144,8 +211,9 @@ impl Settings {
             if let Some(key) = KEYS.iter().find(|key| key.short_env == Some(name.as_str())) {
                 short.push((key, name, text));
             } else if name.starts_with("FLOE_") && name.contains("__") {
-                let Some(key) = KEYS.iter().find(|key| key.env_name() == name) else {
-                    let path = name["FLOE_".len()..].replacen("__", ".", 1).to_lowercase();
+                let path = name["FLOE_".len()..].replace("__", ".").to_lowercase();
+                let named = self.listener_key(&path, &Source::Env(name.clone()))?;
+                let Some(key) = named.or(KEYS.iter().find(|key| key.env_name() == name)) else {
                     let what = format!("environment variable {name} does not match any key");
                     return Err(unknown(what, nearest_key(&path)));
                 };
@@ -171,7 +239,7 @@ impl Settings {
                 let what = format!("--set {pair}: expected SECTION.KEY=VALUE");
                 return Err(CommandError::usage(what));
             };
-            let Some(key) = find(path) else {
+            let Some(key) = self.listener_key(path, &Source::Flag)?.or(find(path)) else {
                 let what = format!("--set {pair}: unknown key {path}");
                 return Err(unknown(what, nearest_key(path)));
             };
@@ -205,9 +273,18 @@ impl Settings {
         }))
     }
 
-    /// Iterates over every configuration key with its setting, in the order of `KEYS`.
+    /// Iterates over every configuration key with its setting, in the order of `KEYS`. The keys of the named
+    /// listeners come last.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static Key, &Setting)> {
-        KEYS.iter().map(|key| (key, &self.by_path[key.path]))
+        let named = self.listeners.values().flat_map(|keys| keys.all());
+        let all = KEYS.iter().chain(named);
+        all.map(|key| (key, &self.by_path[key.path]))
+    }
+
+    /// The named listeners with their ids, ordered by name.
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = (ListenerId, &str, ListenerKeys)> {
+        let numbered = (0..=u8::MAX).zip(&self.listeners);
+        numbered.map(|(index, (name, keys))| (ListenerId::Named(index), name.as_str(), *keys))
     }
 
     /// One setting as it was made.
@@ -249,6 +326,14 @@ impl Settings {
     pub(crate) fn number(&self, key: &Key) -> u64 {
         match self.by_path[key.path].value {
             Value::Number(number) => number,
+            ref other => unreachable!("{} holds {other:?}", key.path),
+        }
+    }
+
+    /// The authentication methods of a listener.
+    pub(crate) fn methods(&self, key: &Key) -> AuthenticationMethods {
+        match self.by_path[key.path].value {
+            Value::Methods(methods) => methods,
             ref other => unreachable!("{} holds {other:?}", key.path),
         }
     }

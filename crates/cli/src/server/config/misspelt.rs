@@ -10,8 +10,14 @@ use crate::ui::nearest::nearest;
 /// words.
 const NAME_LEN_MIN: usize = 4;
 
+/// Pods commonly have this variable for the name of their Kubernetes node. It does not stand for `node.host_name`.
+const KUBERNETES_NODE: &str = "FLOE_NODE_NAME";
+
 /// The key that the variable `name` was probably meant to set.
 pub(super) fn meant_by(name: &str) -> Option<&'static Key> {
+    if name == KUBERNETES_NODE {
+        return None;
+    }
     let typed = name.strip_prefix("FLOE_")?.to_lowercase();
     let is_named = |key: &&Key| key.name().contains('_') && key.name() == typed;
     KEYS.iter().find(is_named).or_else(|| {

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use floe_broker::{
-    ClassicGroupLimits, ConsumerGroupLimits, ControllerTimings, NodeConfig, RaftTimings, Seed,
+    ClassicGroupLimits, ConsumerGroupLimits, ControllerTimings, MemoryBound, NodeConfig,
+    RaftTimings, Seed,
 };
 use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
 
 use super::keys::{self, Key};
-use super::{Settings, combinations, tls};
+use super::{Settings, combinations, listeners, memory, tls};
 use crate::commands::version;
 use crate::ui::failure::CommandError;
 
@@ -17,17 +18,9 @@ use crate::ui::failure::CommandError;
 pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandError> {
     combinations::check(settings)?;
     let node_id = NodeId(small(settings, &keys::NODE_ID));
-    let seeds: Vec<_> = settings
-        .seeds(&keys::CLUSTER_SEEDS)
-        .iter()
-        .map(|(id, addr)| Seed {
-            node_id: NodeId(*id),
-            peer_addr: addr.clone(),
-        })
-        .collect();
     let http = settings.optional(&keys::HTTP_ADVERTISED);
     let kafka = settings.optional(&keys::KAFKA_ADVERTISED);
-    Ok(NodeConfig {
+    let mut config = NodeConfig {
         is_console_exposed: false,
         node_id,
         cluster_name: settings.text(&keys::CLUSTER_NAME).to_owned(),
@@ -37,19 +30,16 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         peer_listen: settings.text(&keys::PEER).to_owned(),
         peer_advertised: settings.optional(&keys::PEER_ADVERTISED),
         kafka_advertised: kafka.or_else(|| settings.optional(&keys::KAFKA)),
+        kafka_authentication: settings.methods(&keys::KAFKA_AUTHENTICATION),
+        named_listeners: listeners::named_listeners(settings),
         http_advertised: http.or_else(|| settings.optional(&keys::HTTP)),
-        seeds,
+        seeds: seeds(settings),
         commit: version::COMMIT,
         rack: settings.optional(&keys::NODE_RACK),
         auto_create_topics: settings.optional_flag(&keys::AUTO_CREATE),
         default_partitions: small(settings, &keys::DEFAULT_PARTITIONS),
         journal: journal_config(settings),
-        raft: RaftTimings {
-            beat_interval: time(settings, &keys::BEAT_INTERVAL),
-            suspect_after: time(settings, &keys::SUSPECT_AFTER),
-            fence_after: time(settings, &keys::FENCE_AFTER),
-            ..RaftTimings::default()
-        },
+        raft: raft_timings(settings),
         classic_groups: ClassicGroupLimits {
             initial_rebalance_delay_ms: small(settings, &keys::INITIAL_REBALANCE_DELAY),
             session_timeout_ms_min: small(settings, &keys::SESSION_TIMEOUT_MIN),
@@ -65,6 +55,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         offsets_retention: time(settings, &keys::OFFSETS_RETENTION),
         transaction_timeout_max: time(settings, &keys::TRANSACTION_TIMEOUT_MAX),
         transactional_id_expiry: time(settings, &keys::TRANSACTIONAL_ID_EXPIRY),
+        memory: MemoryBound::default(),
         produce_bytes_max: settings.number(&keys::PRODUCE_MEMORY) as usize,
         answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,
         key_map_bytes_max: NodeConfig::KEY_MAP_BYTES_MAX,
@@ -81,10 +72,32 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         starts_closed: settings.flag(&keys::ACCESS_CLOSED),
         // The first user is filled in later, because hashing the password needs the random number generator.
         first_user: Vec::new(),
+        // Filled in at startup, because the verifier loads its keys through the environment.
+        tokens: None,
         session_lifetime: Some(time(settings, &keys::SESSION_LIFETIME))
             .filter(|lifetime| !lifetime.is_zero()),
         faults: None,
-    })
+    };
+    memory::bound(settings, &mut config)?;
+    Ok(config)
+}
+
+fn seeds(settings: &Settings) -> Vec<Seed> {
+    let seeds = settings.seeds(&keys::CLUSTER_SEEDS).iter();
+    let seeds = seeds.map(|(id, addr)| Seed {
+        node_id: NodeId(*id),
+        peer_addr: addr.clone(),
+    });
+    seeds.collect()
+}
+
+fn raft_timings(settings: &Settings) -> RaftTimings {
+    RaftTimings {
+        beat_interval: time(settings, &keys::BEAT_INTERVAL),
+        suspect_after: time(settings, &keys::SUSPECT_AFTER),
+        fence_after: time(settings, &keys::FENCE_AFTER),
+        ..RaftTimings::default()
+    }
 }
 
 fn journal_config(settings: &Settings) -> JournalConfig {
@@ -127,7 +140,8 @@ mod tests {
 
     #[test]
     fn defaults_are_those_of_the_broker_and_the_journal() {
-        let ours = config(&[]).unwrap();
+        // Without an explicit bound, a small cgroup would lower the memory limits.
+        let ours = config(&["limits.memory=1TiB"]).unwrap();
         let theirs = NodeConfig::single(NodeId(1), ours.data_dir.clone());
         let journal = JournalConfig::new(ours.data_dir.clone());
         assert_eq!(ours.journal, journal);

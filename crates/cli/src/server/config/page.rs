@@ -1,6 +1,7 @@
 //! `docs/configuration.md`, generated from the table of keys.
 
-use super::keys::KEYS;
+use super::keys::{KEYS, Key, LISTENER_KEYS};
+use super::listeners::last_part;
 
 const INTRODUCTION: &str = "\
 # Configuration
@@ -18,6 +19,32 @@ Without a file, `floe serve` runs a single-node cluster in `./floe-data`.
   In both forms, list items are separated by commas. `log.level` can also be set with `FLOE_LOG`.
 
 ";
+
+const NAMED_LISTENERS: &str = "\
+## [listeners.NAME]
+
+A node can have up to 8 [named listeners](listeners.md) in addition to the default one. A name consists of
+lowercase letters, digits and underscores. The keys can also be set as `--set listeners.NAME.kafka=...` and
+`FLOE_LISTENERS__NAME__KAFKA`.
+
+";
+
+const PLACEHOLDERS: &str = "\
+## Placeholders
+
+With `node.from_host_name`, all nodes of a cluster can share one configuration. The node replaces these
+placeholders in the addresses of all listeners and in the names of the `tls` files.
+
+| placeholder | meaning | on the host `floe-2.floe.svc` |
+|---|---|---|
+| `{host}` | The host name, up to its first dot | `floe-2` |
+| `{ordinal}` | The number at the end of `{host}` | `2` |
+| `{id}` | The node id, which is the ordinal plus 1 | `3` |
+| `{30092+ordinal}` | Any number plus the ordinal, for a port | `30094` |
+
+";
+
+const TABLE_HEAD: &str = "| key | value | default | meaning |\n|---|---|---|---|\n";
 
 const CLOCKS: &str = "\
 ## Clocks
@@ -67,29 +94,31 @@ pub(crate) fn page() -> String {
                 "" => "Top-level keys".to_owned(),
                 section => format!("[{section}]"),
             };
-            let head = format!("## {title}\n\n| key | value | default | meaning |\n");
-            page.push_str(&head);
-            page.push_str("|---|---|---|---|\n");
+            page.push_str(&format!("## {title}\n\n{TABLE_HEAD}"));
         }
-        let default = match key.default {
-            "" => "empty".to_owned(),
-            text => format!("`{text}`"),
-        };
-        let row = format!(
-            "| `{}` | {} | {default} | {} |\n",
-            key.name(),
-            key.kind.describe(),
-            key.doc
-        );
-        page.push_str(&row);
+        page.push_str(&row(key));
         let last = KEYS.iter().rfind(|other| Some(other.section()) == section);
         if last == Some(key) {
             page.push('\n');
         }
     }
+    page.push_str(NAMED_LISTENERS);
+    page.push_str(TABLE_HEAD);
+    page.extend(LISTENER_KEYS.iter().map(row));
+    page.push('\n');
+    page.push_str(PLACEHOLDERS);
     page.push_str(CLOCKS);
     page.push_str(EXAMPLE);
     page
+}
+
+fn row(key: &Key) -> String {
+    let default = match key.default {
+        "" => "empty".to_owned(),
+        text => format!("`{text}`"),
+    };
+    let (name, kind) = (last_part(key), key.kind.describe());
+    format!("| `{name}` | {kind} | {default} | {} |\n", key.doc)
 }
 
 #[cfg(test)]

@@ -48,15 +48,22 @@ pub(crate) fn node_tls(
 ) -> Result<Option<ConfiguredTls>, CommandError> {
     let clients = client_ports(settings)?;
     let peers = peer_port(settings)?;
+    let crl = settings.optional(&keys::TLS_CRL);
     if clients.is_none() && peers.is_none() {
-        return Ok(None);
+        return match crl {
+            None => Ok(None),
+            Some(_) => Err(CommandError::usage("tls.crl is set, but no port uses TLS")
+                .at("revocation lists need tls.cert, tls.key and tls.ca")
+                .next("issue a certificate:  floe cert node --help")),
+        };
     }
     let files = [
         clients.as_ref().map(|clients| &clients.files),
         peers.as_ref().map(|peers| &peers.files),
     ];
     let mut warnings = open_keys(files.into_iter().flatten());
-    let tls = NodeTls::load(&NodeTlsSettings { clients, peers }, env);
+    let crl = crl.as_deref().map(Path::new);
+    let tls = NodeTls::load_with_crl(&NodeTlsSettings { clients, peers }, crl, env);
     let tls = tls.map_err(|fault| explain(&fault))?;
     warnings.extend(tls.warnings());
     Ok(Some(ConfiguredTls { tls, warnings }))
@@ -69,7 +76,7 @@ fn client_ports(settings: &Settings) -> Result<Option<ClientPorts>, CommandError
         ..files
     });
     let (mut ports, mut hosts) = (Vec::new(), Vec::new());
-    for (port, key, told) in CLIENT_PORTS {
+    for (port, key, told) in CLIENT_PORTS.into_iter().chain(named_ports(settings)) {
         let needs = "tls.cert and tls.key";
         if let Some(mode) = mode(settings, key, files.is_some(), needs)? {
             ports.push((port, mode));
@@ -92,6 +99,20 @@ fn client_ports(settings: &Settings) -> Result<Option<ClientPorts>, CommandError
             hosts,
             principals,
         }))
+}
+
+/// The ports of the named listeners, in the form of [`CLIENT_PORTS`].
+fn named_ports(settings: &Settings) -> Vec<(Port, &'static Key, [&'static Key; 2])> {
+    let mut ports = Vec::new();
+    for (id, _, keys) in settings.listeners() {
+        let both = [id.kafka_port(), id.client_port()].into_iter();
+        for (port, (listen, advertised)) in both.zip(keys.addresses()) {
+            if !settings.text(listen).is_empty() {
+                ports.push((port, keys.tls, [advertised, listen]));
+            }
+        }
+    }
+    ports
 }
 
 fn peer_port(settings: &Settings) -> Result<Option<PeerPort>, CommandError> {
@@ -234,6 +255,11 @@ mod tests {
         for (set, words) in [
             (&["tls.cert=a.pem"][..], ["tls.cert", "tls.key"]),
             (&["tls.peer_key=a.key"], ["tls.peer_key", "tls.peer_cert"]),
+            (&["tls.crl=a.crl"], ["tls.crl", "no port uses TLS"]),
+            (
+                &["listeners.out.client=a:1", "listeners.out.tls=required"],
+                ["listeners.out.tls", "tls.cert"],
+            ),
             (&["tls.kafka=required"], ["tls.kafka", "tls.cert"]),
             (
                 &["tls.peer=optional", "tls.cert=a", "tls.key=b"],

@@ -2,6 +2,7 @@
 
 use std::net::Ipv6Addr;
 
+use floe_broker::api::{AuthenticationMethod, AuthenticationMethods};
 pub(crate) use floe_model::units::{parse_bytes, parse_duration, show_bytes, show_ms};
 
 /// The type of a key's value, with its valid range.
@@ -31,6 +32,8 @@ pub(crate) enum Kind {
     Seeds,
     /// A level, or directives as `info,floe_raft=debug`.
     LogFilter,
+    /// `any`, or a list of authentication methods.
+    Authentication,
 }
 
 impl Kind {
@@ -51,6 +54,7 @@ impl Kind {
             Self::Choice(words) => words.join(" or "),
             Self::Seeds => "list of NODE_ID@HOST:PORT".to_owned(),
             Self::LogFilter => LOG_FILTERS.to_owned(),
+            Self::Authentication => format!("any, or a list of {}", AuthenticationMethods::ANY),
         }
     }
 
@@ -88,6 +92,7 @@ impl Kind {
             Self::Choice(words) => Err(format!("expected {}", words.join(" or "))),
             Self::Seeds => parse_seeds(text).map(Value::Seeds),
             Self::LogFilter => parse_log_filter(text).map(Value::Text),
+            Self::Authentication => parse_methods(text).map(Value::Methods),
         }
     }
 }
@@ -103,6 +108,8 @@ pub(crate) enum Value {
     Number(u64),
     /// Node ids and peer addresses.
     Seeds(Vec<(u32, String)>),
+    /// The authentication methods of a listener.
+    Methods(AuthenticationMethods),
 }
 
 fn in_range(number: u64, min: u64, max: u64, show: fn(u64) -> String) -> Result<u64, String> {
@@ -133,6 +140,22 @@ pub(crate) fn parse_log_filter(text: &str) -> Result<String, String> {
     }
 }
 
+fn parse_methods(text: &str) -> Result<AuthenticationMethods, String> {
+    if text.eq_ignore_ascii_case("any") {
+        return Ok(AuthenticationMethods::ANY);
+    }
+    let method = |word: &str| {
+        let word = word.trim();
+        let mut all = AuthenticationMethod::ALL.into_iter();
+        let found = all.find(|method| method.name().eq_ignore_ascii_case(word));
+        found.ok_or_else(|| {
+            let expected = Kind::Authentication.describe();
+            format!("'{word}' is not an authentication method; expected {expected}")
+        })
+    };
+    text.split(',').map(method).collect()
+}
+
 /// Splits `host:port`; the host may be an IPv6 address in brackets.
 pub(crate) fn split_address(text: &str) -> Option<(&str, u16)> {
     let (host, port) = text.rsplit_once(':')?;
@@ -159,7 +182,14 @@ fn check_address(text: &str) -> Result<(), String> {
         );
     }
     if text.contains(',') {
-        return Err("expected one host:port, not a list".to_owned());
+        return Err(
+            "expected one host:port, not a list; a further address needs a named listener, \
+                    such as [listeners.external]"
+                .to_owned(),
+        );
+    }
+    if text.contains("://") {
+        return Err("expected host:port, without a protocol or a listener name".to_owned());
     }
     match split_address(text) {
         Some((host, _)) if is_host(host) => Ok(()),

@@ -44,6 +44,31 @@ fn a_flag_beats_the_environment_beats_the_file_beats_the_default() {
 }
 
 #[test]
+fn a_named_listener_is_merged_from_all_layers() {
+    let file = "[listeners.my_net]\nkafka = \"a:1\"\nclient = \"a:2\"\n";
+    let env = [("FLOE_LISTENERS__MY_NET__CLIENT", "a:3")];
+    let settings = with(file, &env, &["listeners.my_net.tls=off"]).unwrap();
+    let [(_, "my_net", listener)] = settings.listeners().collect::<Vec<_>>()[..] else {
+        panic!("one listener")
+    };
+    assert_eq!(source(&settings, listener.kafka), "node.toml:2");
+    assert_eq!(settings.text(listener.client), "a:3");
+    assert_eq!(
+        source(&settings, listener.client),
+        listener.client.env_name()
+    );
+    assert_eq!(source(&settings, listener.tls), "command line");
+    assert_eq!(source(&settings, listener.authentication), "default");
+    assert_eq!(settings.iter().count(), KEYS.len() + 6);
+    let refused = with("[listeners.out]\nport = 1\n", &[], &[]).unwrap_err();
+    let text = refused.message().unwrap();
+    assert!(
+        text.contains("no key 'port'") && text.contains("node.toml:2"),
+        "{text}"
+    );
+}
+
+#[test]
 fn the_long_variable_beats_the_short_one() {
     let env = [("FLOE_LOG__LEVEL", "warn"), ("FLOE_LOG", "debug")];
     let settings = with("", &env, &[]).unwrap();

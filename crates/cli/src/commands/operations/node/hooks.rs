@@ -1,0 +1,144 @@
+//! `floe node prestop` and `floe node ready`: the stop hook and the health check of a container.
+//!
+//! The container image has no shell and no HTTP client, so these commands take the place of `/stopz` and `/readyz`.
+
+use std::time::Duration;
+
+use clap::Args;
+use floe_client::{Admin, Error, ErrorKind, NodeId, StopVerdict};
+
+use crate::arguments::ConnectArgs;
+use crate::connect::connection::Connection;
+use crate::server::config::value::parse_duration;
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::stderr::say;
+
+/// The interval between two requests for the turn to stop.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Arguments of `floe node prestop`.
+#[derive(Args, Debug)]
+pub(crate) struct PrestopArgs {
+    /// How long to wait for the turn to stop
+    #[arg(long, value_parser = parse_duration, default_value = "5m", value_name = "TIME")]
+    wait: Duration,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Arguments of `floe node ready`.
+#[derive(Args, Debug)]
+pub(crate) struct ReadyArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Runs `floe node prestop`.
+pub(super) async fn prestop(args: PrestopArgs) -> Result<(), CommandError> {
+    let connection = connect_to_one(&args.connect).await?;
+    let (admin, clock) = (connection.admin(), crate::process::real_env()?.clock);
+    let deadline = clock.now().saturating_add(args.wait);
+    let mut reported = String::new();
+    loop {
+        let obstacle = match take_turn(&admin, &connection.server).await {
+            Ok(verdict) if verdict.is_yes() => {
+                say("the node may stop now");
+                return Ok(());
+            }
+            Ok(verdict) => obstacles(&verdict),
+            Err(error) if is_temporary(&error) => error.to_string(),
+            Err(error) => return Err(connection.explain(&error)),
+        };
+        if clock.now() >= deadline {
+            let what = format!("the node may not stop yet: {obstacle}");
+            return Err(CommandError::new(ExitStatus::Unavailable, what)
+                .at("stopping it now can make partitions unavailable; --wait sets how long to wait")
+                .next(connection.see_status()));
+        }
+        if obstacle != reported {
+            say(format_args!("waiting: {obstacle}"));
+            reported = obstacle;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Runs `floe node ready`.
+pub(super) async fn ready(args: ReadyArgs) -> Result<(), CommandError> {
+    let connection = connect_to_one(&args.connect).await?;
+    let reasons = connection.admin().readiness(&connection.server).await;
+    let reasons = reasons.map_err(|error| connection.explain(&error))?;
+    if reasons.is_empty() {
+        say("the node is ready");
+        return Ok(());
+    }
+    let what = format!("the node is not ready: {}", reasons.join("; "));
+    Err(CommandError::new(ExitStatus::Unavailable, what).next(connection.see_status()))
+}
+
+async fn connect_to_one(args: &ConnectArgs) -> Result<Connection, CommandError> {
+    let unconnected = Connection::prepare(args)?;
+    if unconnected.server.contains(',') {
+        let what = format!(
+            "this command asks one node, but '{}' is a list",
+            unconnected.server
+        );
+        return Err(
+            CommandError::usage(what).next("select the node:  --local DIR  or  --server HOST:PORT")
+        );
+    }
+    Connection::connect(args, unconnected, Duration::MAX).await
+}
+
+/// Claims the turn only when it is available, because every claim is written to the audit log.
+async fn take_turn(admin: &Admin, addr: &str) -> Result<StopVerdict, Error> {
+    let verdict = admin.may_stop(addr).await?;
+    match verdict.is_yes() {
+        true => admin.take_stop_turn(addr).await,
+        false => Ok(verdict),
+    }
+}
+
+/// Whether the node still runs and may answer later, for example after the election of a controller.
+fn is_temporary(error: &Error) -> bool {
+    error.is_retriable() && (error.code().is_some() || error.kind() == ErrorKind::TimedOut)
+}
+
+/// Describes why a verdict is negative.
+fn obstacles(verdict: &StopVerdict) -> String {
+    let turn = verdict.turn_of.iter();
+    let mut parts: Vec<String> = turn
+        .map(|node| format!("it is the turn of node {node}"))
+        .collect();
+    let behind = |node: &NodeId| format!("node {node} is unreachable or lagging");
+    parts.extend(verdict.behind.iter().map(behind));
+    if verdict.without_leader > 0 {
+        parts.push(format!(
+            "partitions without a leader: {}",
+            verdict.without_leader
+        ));
+    }
+    let unasked = |node: &NodeId| format!("node {node} did not report its lag");
+    parts.extend(verdict.unasked.iter().map(unasked));
+    parts.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_part_of_a_negative_verdict_is_named() {
+        let verdict = StopVerdict {
+            turn_of: Some(NodeId(1)),
+            behind: vec![NodeId(2)],
+            without_leader: 7,
+            unasked: vec![NodeId(3)],
+        };
+        assert_eq!(
+            obstacles(&verdict),
+            "it is the turn of node 1; node 2 is unreachable or lagging; \
+             partitions without a leader: 7; node 3 did not report its lag"
+        );
+    }
+}

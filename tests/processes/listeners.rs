@@ -1,0 +1,107 @@
+//! What a container relies on: named listeners, an id from the host name, the health check and the stop hook.
+
+use std::path::Path;
+use std::process::{Command, Output};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::cluster::{Cluster, binary};
+use crate::process::{Node, floe, refused, stdout};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+fn until<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
+    let began = Instant::now();
+    loop {
+        if let Some(found) = find() {
+            return found;
+        }
+        assert!(began.elapsed() < PATIENCE, "timed out waiting for {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Runs `floe node ARGUMENTS --local DIR`, as a hook in the node's container does.
+fn hook(data_dir: &Path, arguments: &[&str]) -> Output {
+    let mut command = Command::new(binary());
+    command
+        .arg("node")
+        .args(arguments)
+        .arg("--local")
+        .arg(data_dir);
+    command.env_remove("FLOE_SERVER").output().unwrap()
+}
+
+fn until_ready(data_dir: &Path) {
+    until("a ready node", || {
+        hook(data_dir, &["ready"]).status.success().then_some(())
+    });
+}
+
+/// The log entry in which the node reports the addresses of a named listener.
+fn listener(node: &Node, name: &str) -> Value {
+    until("the listener's log entry", || {
+        let log = node.log();
+        let mut entries = log
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        entries.find(|entry| entry["listener"] == name)
+    })
+}
+
+#[test]
+fn a_node_takes_its_id_from_the_host_name_and_serves_named_listeners() {
+    let home = TempDir::new().unwrap();
+    let set = [
+        "node.from_host_name=true",
+        "node.host_name=floe-2",
+        "listeners.out.client=127.0.0.1:0",
+        "listeners.out.kafka=127.0.0.1:0",
+        "listeners.out.kafka_advertised={host}.invalid:{30092+ordinal}",
+        "listeners.strict.client=127.0.0.1:0",
+        "listeners.strict.authentication=scram",
+    ];
+    let node = Node::start_set(home.path(), &set.map(str::to_owned));
+    until_ready(&home.path().join("data"));
+    let (out, strict) = (listener(&node, "out"), listener(&node, "strict"));
+    let out = out["client_advertised"].as_str().unwrap();
+    let listed = floe(out, &["cluster", "nodes", "-o", "json"], b"");
+    let listed: Value = serde_json::from_str(&stdout(&listed)).unwrap();
+    assert_eq!(listed[0]["id"], 3);
+    assert_eq!(listed[0]["client_addr"], out);
+    assert_eq!(listed[0]["kafka_addr"], "floe-2.invalid:30094");
+    refused(&floe(out, &["topic", "create", "t"], b""), 0, &[]);
+    refused(&floe(out, &["produce", "t"], b"from outside\n"), 0, &[]);
+    let read = node.floe(&["consume", "t", "--until-end"], b"");
+    assert_eq!(stdout(&read), "from outside\n");
+    let strict = strict["client_advertised"].as_str().unwrap();
+    refused(
+        &floe(strict, &["topic", "list"], b""),
+        1,
+        &["requires authentication"],
+    );
+    refused(
+        &hook(&home.path().join("data"), &["prestop"]),
+        0,
+        &["may stop"],
+    );
+}
+
+#[test]
+fn the_stop_hook_lets_one_node_stop_at_a_time() {
+    let cluster = Cluster::up(3);
+    let prestop =
+        |node: u32, wait: &str| hook(&cluster.data_dir(node), &["prestop", "--wait", wait]);
+    refused(&prestop(1, "30s"), 0, &["may stop"]);
+    refused(&prestop(2, "0s"), 4, &["the turn of node 1"]);
+    cluster.stop(1);
+    assert!(!prestop(1, "30s").status.success(), "the node does not run");
+    assert!(!hook(&cluster.data_dir(1), &["ready"]).status.success());
+    refused(&prestop(2, "2s"), 4, &["may not stop yet"]);
+    cluster.start(1);
+    until_ready(&cluster.data_dir(1));
+    refused(&prestop(2, "30s"), 0, &["may stop"]);
+    refused(&cluster.floe(&["node", "prestop"]), 2, &["one node"]);
+}
