@@ -140,7 +140,7 @@ pub struct Acl {
     pub kind: ResourceKind,
     /// The resource names.
     pub name: NamePattern,
-    /// The user, or `None` for every user.
+    /// The user or [group](UserName::group), or `None` for every user.
     pub user: Option<UserName>,
     /// Whether the ACL allows or denies the operation.
     pub permission: Permission,

@@ -18,7 +18,7 @@ use crate::{
 /// The maximum number of ACLs in a cluster.
 pub const ACLS_MAX: usize = 100_000;
 
-/// The ACLs for one resource pattern, by user. The key `None` holds the ACLs that apply to every user.
+/// The ACLs for one resource pattern, by user or group. The key `None` holds the ACLs that apply to every user.
 type Grants = RedBlackTreeMapSync<Option<UserName>, BTreeSet<Grant>>;
 /// The ACLs by resource name or name prefix. The maps are persistent (structurally shared), so cloning all ACLs is
 /// cheap.
@@ -179,8 +179,7 @@ impl AclIndex {
                 let named = of_kind.exactly.values().chain(of_kind.prefixes.values());
                 named.chain([&of_kind.any])
             });
-            let own = all.flat_map(|grants| [grants.get(&None), grants.get(&principal.user)]);
-            let mut own = own.flatten().flatten();
+            let mut own = all.flat_map(|grants| applicable(grants, principal));
             own.any(|grant| grant.permission == Permission::Deny && grant.address == Some(host))
         })
     }
@@ -278,20 +277,26 @@ fn shared_length(one: &str, other: &str) -> usize {
     shared.map(|(one, _)| one.len_utf8()).sum()
 }
 
+/// The ACLs for every user, for the principal's user, and for the principal's groups.
+fn applicable<'a>(grants: &'a Grants, principal: &'a Principal) -> impl Iterator<Item = &'a Grant> {
+    let own = principal
+        .user
+        .as_ref()
+        .and_then(|_| grants.get(&principal.user));
+    let groups = principal.groups().iter();
+    let of_groups = groups.filter_map(move |group| grants.get(&Some(group.clone())));
+    let for_all = grants.get(&None).into_iter();
+    for_all.chain(own).chain(of_groups).flatten()
+}
+
 fn permission(
     grants: &Grants,
     principal: &Principal,
     host: IpAddr,
     operation: Operation,
 ) -> Option<Permission> {
-    let for_all = grants.get(&None);
-    let own = principal
-        .user
-        .as_ref()
-        .and_then(|_| grants.get(&principal.user));
-    let applicable = for_all.into_iter().chain(own).flatten();
     // `Allow` sorts before `Deny`, so `max` lets a denial win.
-    applicable
+    applicable(grants, principal)
         .filter_map(|grant| grant.permission_for(host, operation))
         .max()
 }

@@ -17,6 +17,7 @@ mod scram_record;
 mod secret;
 mod session;
 mod state;
+mod token;
 mod user_name;
 mod users;
 
@@ -40,4 +41,5 @@ pub use scram_record::{FoundRecord, Mechanism, ScramRecord};
 pub use secret::Secret;
 pub use session::{Credential, Session};
 pub use state::{Access, Phase, USERS_MAX, USERS_MAX_BEFORE_LEVEL_5, User};
+pub use token::{TOKEN_BYTES_MAX, TokenError, TokenVerification, TokenVerifier, VerifiedToken};
 pub use user_name::{InvalidUserName, UserName};

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::{Session, UserName};
+use crate::{Session, UserName, VerifiedToken};
 
 /// The protocol in which a request arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +42,8 @@ pub struct Principal {
     pub protocol: Protocol,
     /// The session of an authenticated connection.
     pub session: Option<Arc<Session>>,
+    /// The token with which the client authenticated, if any. Such a client is never a superuser.
+    pub token: Option<Arc<VerifiedToken>>,
 }
 
 impl Principal {
@@ -54,6 +56,7 @@ impl Principal {
             is_local_administrator: false,
             protocol: Protocol::Native,
             session: None,
+            token: None,
         }
     }
 
@@ -63,6 +66,25 @@ impl Principal {
         Self {
             user: Some(user),
             ..Self::anonymous(address)
+        }
+    }
+
+    /// A user who authenticated with a token.
+    #[must_use]
+    pub fn with_token(token: Arc<VerifiedToken>, address: IpAddr) -> Self {
+        Self {
+            user: Some(token.user.clone()),
+            token: Some(token),
+            ..Self::anonymous(address)
+        }
+    }
+
+    /// The groups in the client's token.
+    #[must_use]
+    pub fn groups(&self) -> &[UserName] {
+        match &self.token {
+            Some(token) => &token.groups,
+            None => &[],
         }
     }
 

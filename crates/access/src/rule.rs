@@ -228,7 +228,7 @@ pub struct Rule {
     pub kind: ResourceKind,
     /// The resource names.
     pub name: NamePattern,
-    /// The user, or `None` for every user.
+    /// The user or [group](UserName::group), or `None` for every user.
     pub user: Option<UserName>,
     /// The permission, the operation and the host.
     pub grant: Grant,

@@ -158,9 +158,13 @@ impl Access {
         self.quotas.of_address(address.to_canonical())
     }
 
-    /// Whether the principal is a superuser or the local administrator.
+    /// Whether the principal is a superuser or the local administrator. A token never makes its holder a superuser,
+    /// because the identity provider chooses names without regard to the cluster's own users.
     #[must_use]
     pub fn is_superuser(&self, principal: &Principal) -> bool {
+        if principal.token.is_some() {
+            return false;
+        }
         let user = principal
             .user
             .as_ref()

@@ -1,4 +1,6 @@
-//! Names of users.
+//! Names of users, and of the groups that ACLs can name in their place.
+//!
+//! An ACL stores a group as the name `Group:NAME`, so group ACLs need no format of their own.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,6 +11,9 @@ use serde::{Deserialize, Serialize};
 const BYTES_MAX: usize = 255;
 /// Kafka's name for an anonymous client, and the ACL wildcard.
 const RESERVED: [&str; 2] = [UserName::ANONYMOUS, "*"];
+
+/// The prefix that marks the name of a group, which is also the principal type in Kafka's ACLs.
+const GROUP_PREFIX: &str = "Group:";
 
 /// Why a name is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -59,16 +64,36 @@ impl UserName {
         Ok(Self(name))
     }
 
+    /// The name under which ACLs refer to the members of a group: `Group:NAME`. A client's groups come from its token.
+    ///
+    /// # Errors
+    /// The name is empty or too long, or contains control characters.
+    pub fn group(name: &str) -> Result<Self, InvalidUserName> {
+        match name.is_empty() {
+            true => Err(InvalidUserName::Length { length: 0 }),
+            false => Self::new(format!("{GROUP_PREFIX}{name}")),
+        }
+    }
+
+    /// Whether this is the name of a group.
+    #[must_use]
+    pub fn is_group(&self) -> bool {
+        self.0.starts_with(GROUP_PREFIX)
+    }
+
     /// The name as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The principal name in Kafka's ACLs, such as `User:alice`.
+    /// The principal name in Kafka's ACLs, such as `User:alice` or `Group:devs`.
     #[must_use]
     pub fn principal(&self) -> String {
-        format!("User:{}", self.0)
+        match self.is_group() {
+            true => self.0.to_string(),
+            false => format!("User:{}", self.0),
+        }
     }
 }
 

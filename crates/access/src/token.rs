@@ -1,0 +1,115 @@
+//! The result of verifying a bearer token, and the interface through which a node has tokens verified.
+//!
+//! The implementation is in `floe-token`, so that the broker depends on neither TLS nor HTTP.
+//!
+//! Invariant: no error contains the token or its signature.
+
+use std::fmt::Debug;
+use std::pin::Pin;
+
+use crate::{Secret, UserName};
+
+/// The maximum size of a token in bytes. A token that lists a few hundred groups fits.
+pub const TOKEN_BYTES_MAX: usize = 32 << 10;
+
+/// The identity that a valid token proves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VerifiedToken {
+    /// The user. It is never the name of a group.
+    pub user: UserName,
+    /// The user's groups, each as [`UserName::group`] returns it.
+    pub groups: Vec<UserName>,
+    /// The expiry time in milliseconds since the Unix epoch.
+    pub expires_at_ms: i64,
+}
+
+/// Why a token was not accepted. The messages are sent to the client and written to the audit log.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    /// The node has no identity provider.
+    #[error("this node does not accept tokens, because oauth.issuer is not set")]
+    NotConfigured,
+    /// The connection is not encrypted.
+    #[error("tokens are accepted only over TLS, unless oauth.allow_plaintext is set")]
+    TlsRequired,
+    /// The token exceeds [`TOKEN_BYTES_MAX`].
+    #[error("the token is larger than {TOKEN_BYTES_MAX} bytes")]
+    TooLarge,
+    /// The token is not a signed JWT. The value says what is wrong with it.
+    #[error("the token is not a signed JSON Web Token: {0}")]
+    Malformed(&'static str),
+    /// The token is from another identity provider.
+    #[error("the token's issuer is {found:?}, which is not oauth.issuer")]
+    Issuer {
+        /// The beginning of the issuer in the token.
+        found: String,
+    },
+    /// The identity provider does not publish the key that the token names.
+    #[error("the token's signing key {key_id:?} is not in the identity provider's key set")]
+    UnknownKey {
+        /// The beginning of the key id in the token.
+        key_id: String,
+    },
+    /// The token's header names another algorithm than its key has.
+    #[error("the token's algorithm {found:?} is not the algorithm of its signing key")]
+    Algorithm {
+        /// The beginning of the algorithm in the token.
+        found: String,
+    },
+    /// The token was not signed with the key, or was changed afterwards.
+    #[error("the token's signature is invalid")]
+    Signature,
+    /// The token is for another service.
+    #[error("the token's audience is {found:?}, which is not in oauth.audience")]
+    Audience {
+        /// The beginning of the audiences in the token.
+        found: String,
+    },
+    /// The token has expired.
+    #[error("the token expired {ago_s} s ago")]
+    Expired {
+        /// The time since the expiry, by the node's clock.
+        ago_s: i64,
+    },
+    /// The token is not valid yet.
+    #[error("the token becomes valid in {in_s} s; check the clocks")]
+    NotYetValid {
+        /// The time until the token is valid, by the node's clock.
+        in_s: i64,
+    },
+    /// A claim is missing or has an unusable value.
+    #[error("the token's claim '{claim}' {problem}")]
+    Claim {
+        /// The name of the claim.
+        claim: String,
+        /// The problem, phrased to follow the name.
+        problem: &'static str,
+    },
+    /// The token may be valid, but the node could not load the current keys.
+    #[error("the identity provider's keys are not available; the node's log has the cause")]
+    KeysUnavailable,
+}
+
+impl TokenError {
+    /// Whether the same token may be accepted in a moment.
+    #[must_use]
+    pub fn is_retriable(&self) -> bool {
+        *self == Self::KeysUnavailable
+    }
+}
+
+/// The pending result of [`TokenVerifier::verify`].
+pub type TokenVerification<'a> =
+    Pin<Box<dyn Future<Output = Result<VerifiedToken, TokenError>> + Send + 'a>>;
+
+/// Verifies the tokens of one identity provider.
+pub trait TokenVerifier: Debug + Send + Sync {
+    /// Checks a token's signature and claims. It takes less than two seconds, even if it has to load new keys.
+    fn verify<'a>(&'a self, token: &'a Secret) -> TokenVerification<'a>;
+
+    /// Whether clients may send tokens over connections without TLS.
+    fn allows_plaintext(&self) -> bool;
+}
+
+#[cfg(test)]
+mod tests;
