@@ -1,19 +1,22 @@
-//! Creates a certificate authority (CA), and issues certificates for nodes and clients.
+//! Creates a certificate authority (CA), issues certificates for nodes and clients, and revokes them.
 
 use floe_env::node_uri;
 use floe_model::NodeId;
 use rcgen::string::Ia5String;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
+    DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    PKCS_ECDSA_P256_SHA256, RevokedCertParams, SanType, SerialNumber,
 };
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use time::{Duration, OffsetDateTime};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_parser::revocation_list::CertificateRevocationList;
 
 use crate::credentials::Facts;
 use crate::explain::day_of;
+use crate::revocation::lists::check_signature;
 
 /// A new certificate is backdated by this much, so that a machine whose clock is behind accepts it.
 const BEGINS_BEFORE: Duration = Duration::hours(1);
@@ -27,6 +30,12 @@ pub enum IssueError {
     /// The certificate could not be generated, for example because a name is invalid.
     #[error("cannot issue the certificate: {0}")]
     Refused(#[from] rcgen::Error),
+    /// The certificate to revoke is not from this CA.
+    #[error("it is not a PEM certificate that this CA has issued")]
+    ForeignCertificate,
+    /// The revocation list to extend is not from this CA.
+    #[error("it is not a single PEM revocation list of this CA")]
+    ForeignList,
 }
 
 /// The validity period of a certificate.
@@ -62,6 +71,7 @@ pub struct IssuedCertificate {
 /// A CA that can issue certificates.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
+    certificate: CertificateDer<'static>,
     ends_at_s: i64,
 }
 
@@ -97,7 +107,11 @@ impl Authority {
         }
         let ends_at_s = Facts::of(&der).map_or(0, |facts| facts.ends_at_s);
         let issuer = Issuer::from_ca_cert_der(&der, key).map_err(none)?;
-        Ok(Self { issuer, ends_at_s })
+        Ok(Self {
+            issuer,
+            certificate: der,
+            ends_at_s,
+        })
     }
 
     /// Issues a certificate for nodes of a cluster. `hosts` are the DNS names and IP addresses at
@@ -142,6 +156,69 @@ impl Authority {
         self.sign(params)
     }
 
+    /// Returns a PEM revocation list with the entries of the `previous` list and, if given, the PEM `certificate`. The
+    /// list is due for an update only when the CA expires.
+    ///
+    /// # Errors
+    /// This CA did not issue the certificate or the previous list.
+    pub fn revoke(
+        &self,
+        previous: Option<&str>,
+        certificate: Option<&str>,
+        now_s: i64,
+    ) -> Result<String, IssueError> {
+        let at = |at_s| OffsetDateTime::from_unix_timestamp(at_s);
+        let now = at(now_s).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+        let (number, mut entries) = match previous {
+            Some(list) => self.read_list(list).ok_or(IssueError::ForeignList)?,
+            None => (0_u64, Vec::new()),
+        };
+        if let Some(certificate) = certificate {
+            let serial = self.serial_of(certificate);
+            let serial = serial.ok_or(IssueError::ForeignCertificate)?;
+            if entries.iter().all(|entry| entry.serial_number != serial) {
+                entries.push(revoked(serial, now));
+            }
+        }
+        let params = CertificateRevocationListParams {
+            this_update: now.saturating_sub(BEGINS_BEFORE),
+            next_update: at(self.ends_at_s).unwrap_or(now),
+            crl_number: number.saturating_add(1).into(),
+            issuing_distribution_point: None,
+            revoked_certs: entries,
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        Ok(params.signed_by(&self.issuer)?.pem()?)
+    }
+
+    /// The number and the entries of a PEM revocation list, if this CA signed it.
+    fn read_list(&self, pem: &str) -> Option<(u64, Vec<RevokedCertParams>)> {
+        let mut lists = CertificateRevocationListDer::pem_slice_iter(pem.as_bytes());
+        let (Some(Ok(der)), None) = (lists.next(), lists.next()) else {
+            return None;
+        };
+        let (_, list) = CertificateRevocationList::from_der(&der).ok()?;
+        check_signature(&list, std::slice::from_ref(&self.certificate)).ok()?;
+        let number = match list.crl_number() {
+            Some(number) => u64::try_from(number).ok()?,
+            None => 0,
+        };
+        let entries = list.iter_revoked_certificates().map(|entry| {
+            let serial = entry.serial().to_bytes_be();
+            revoked(serial.into(), entry.revocation_date.to_datetime())
+        });
+        Some((number, entries.collect()))
+    }
+
+    /// The serial number of a PEM certificate, if this CA issued it to someone else.
+    fn serial_of(&self, pem: &str) -> Option<SerialNumber> {
+        let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+        let (_, issued) = X509Certificate::from_der(&der).ok()?;
+        let (_, own) = X509Certificate::from_der(&self.certificate).ok()?;
+        issued.verify_signature(Some(own.public_key())).ok()?;
+        (der != self.certificate).then(|| issued.serial.to_bytes_be().into())
+    }
+
     fn sign(&self, mut params: CertificateParams) -> Result<IssuedCertificate, IssueError> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
@@ -162,6 +239,15 @@ fn params(name: &str, validity: Validity, ends_at_s: i64) -> CertificateParams {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params
+}
+
+fn revoked(serial_number: SerialNumber, at: OffsetDateTime) -> RevokedCertParams {
+    RevokedCertParams {
+        serial_number,
+        revocation_time: at,
+        reason_code: None,
+        invalidity_date: None,
+    }
 }
 
 fn issued(

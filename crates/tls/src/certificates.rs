@@ -23,6 +23,7 @@ use crate::credentials::Credentials;
 use crate::explain::day_of;
 use crate::files::{FileFault, TlsFiles};
 use crate::objection::{self, Objection, Usage};
+use crate::revocation::Revocations;
 use crate::session::{self, PEER_IDENTITY_ALPN, TlsProviders};
 
 const DAY_S: i64 = 86_400;
@@ -65,6 +66,8 @@ pub(crate) struct Certificates {
     providers: TlsProviders,
     clock: Arc<dyn Clock>,
     vfs: Arc<dyn Vfs>,
+    /// The revocation lists that apply to the certificates of the other side.
+    pub(crate) revocations: Option<Arc<Revocations>>,
     in_use: ArcSwap<InUse>,
     last_warning: Mutex<LastWarning>,
 }
@@ -85,17 +88,19 @@ impl Certificates {
     pub(crate) fn load(
         files: TlsFiles,
         holder: Holder,
+        revocations: Option<Arc<Revocations>>,
         clock: &Arc<dyn Clock>,
         vfs: &Arc<dyn Vfs>,
     ) -> Result<Self, FileFault> {
         let providers = TlsProviders::new(Arc::clone(clock));
-        let in_use = InUse::read(&files, &holder, &providers, &**vfs)?;
+        let in_use = InUse::read(&files, &holder, &providers, revocations.as_ref(), &**vfs)?;
         Ok(Self {
             files,
             holder,
             providers,
             clock: Arc::clone(clock),
             vfs: Arc::clone(vfs),
+            revocations,
             in_use: ArcSwap::from_pointee(in_use),
             last_warning: Mutex::default(),
         })
@@ -104,7 +109,15 @@ impl Certificates {
     /// Reloads the files. Changes are detected by content, because symlinks and modification times
     /// are unreliable.
     pub(crate) fn reload(&self) {
-        let fault = match InUse::read(&self.files, &self.holder, &self.providers, &*self.vfs) {
+        let (providers, revocations) = (&self.providers, self.revocations.as_ref());
+        let found = InUse::read(
+            &self.files,
+            &self.holder,
+            providers,
+            revocations,
+            &*self.vfs,
+        );
+        let fault = match found {
             Ok(found) => self.apply_renewal(found).err(),
             Err(fault) => Some(fault.to_string()),
         };
@@ -311,6 +324,13 @@ impl Certificates {
                 }
             });
         }
+        if let Some(revocations) = &self.revocations
+            && revocations.revokes(&in_use.credentials.certified.cert)
+        {
+            warnings.push(format!(
+                "the certificate in {cert} has been revoked: other nodes will reject it"
+            ));
+        }
         for objection in self.objections(&in_use.credentials) {
             // Without tls.ca, clients are expected to trust a CA that this node does not know.
             if self.has_ca() || !matches!(objection, Objection::Untrusted { .. }) {
@@ -358,6 +378,7 @@ impl InUse {
         files: &TlsFiles,
         holder: &Holder,
         providers: &TlsProviders,
+        revocations: Option<&Arc<Revocations>>,
         vfs: &dyn Vfs,
     ) -> Result<Self, FileFault> {
         let credentials = Credentials::read(files, vfs, &providers.provider)?;
@@ -366,7 +387,7 @@ impl InUse {
             own: Arc::clone(&credentials.certified),
             peer: holder.peer().cloned(),
         });
-        let server = session::server(&credentials, presenter, providers, is_node);
+        let server = session::server(&credentials, presenter, providers, is_node, revocations);
         let server = server.map_err(|reason| FileFault::Unusable {
             path: files.ca.clone().unwrap_or_else(|| files.cert.clone()),
             reason,

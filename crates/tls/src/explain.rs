@@ -36,7 +36,7 @@ pub(crate) fn explain(error: io::Error) -> TlsError {
     }
 }
 
-fn fault_of(error: &CertificateError) -> CertificateFault {
+pub(crate) fn fault_of(error: &CertificateError) -> CertificateFault {
     match error {
         CertificateError::ExpiredContext { not_after, .. } => CertificateFault::Expired {
             on: day(*not_after),
@@ -72,6 +72,7 @@ pub(crate) fn defect(error: &Error) -> String {
 
 fn defect_of(error: &CertificateError) -> String {
     let text = match error {
+        CertificateError::Revoked => "has been revoked",
         CertificateError::BadEncoding => "is not a well-formed X.509 certificate",
         CertificateError::ExpiredContext { not_after, .. } => {
             return format!("has a chain that expired on {}", day(*not_after));
@@ -118,6 +119,7 @@ fn reason_of(alert: AlertDescription) -> String {
             "it does not trust the CA that issued the certificate"
         }
         AlertDescription::CertificateExpired => "it reports that the certificate has expired",
+        AlertDescription::CertificateRevoked => "it reports that the certificate has been revoked",
         AlertDescription::BadCertificate
         | AlertDescription::CertificateUnknown
         | AlertDescription::UnsupportedCertificate => "it does not accept the certificate",

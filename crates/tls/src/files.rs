@@ -71,7 +71,7 @@ pub enum FileFault {
     },
 }
 
-fn read(vfs: &dyn Vfs, path: &Path) -> Result<Vec<u8>, FileFault> {
+pub(crate) fn read(vfs: &dyn Vfs, path: &Path) -> Result<Vec<u8>, FileFault> {
     let read = || {
         let file = vfs.open(path, OpenMode::READ)?;
         let length = file.len_bytes()?;

@@ -1,7 +1,7 @@
 //! TLS for a node's ports and for native clients, and certificate generation.
 //!
 //! This is the only crate that uses rustls. Libraries do all the cryptography. This crate loads and
-//! reloads certificates, maps them to identities, and explains failures.
+//! reloads certificates and revocation lists, maps certificates to identities, and explains failures.
 //!
 //! Invariants:
 //! - No setting disables certificate verification.
@@ -12,6 +12,7 @@ mod authority;
 mod certificates;
 mod client;
 mod credentials;
+mod endable;
 mod explain;
 mod files;
 mod first_byte;
@@ -20,6 +21,7 @@ mod objection;
 mod plaintext;
 mod port;
 mod principal;
+mod revocation;
 mod session;
 
 pub use authority::{Authority, IssueError, IssuedCertificate, PrivateKeyPem, Validity};

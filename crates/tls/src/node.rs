@@ -1,6 +1,7 @@
 //! TLS of all ports of a node.
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use crate::certificates::{Certificates, Holder};
 use crate::files::{FileFault, TlsFiles};
 use crate::port::PortTls;
 use crate::principal::PrincipalRules;
+use crate::revocation::Revocations;
 
 /// The interval at which the certificate files are reloaded.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -60,6 +62,16 @@ pub struct NodeTlsSettings {
     pub peers: Option<PeerPort>,
 }
 
+impl NodeTlsSettings {
+    /// The files that can hold CA certificates: the CA files, and the node's own chains with their intermediates.
+    fn issuer_files(&self) -> Vec<PathBuf> {
+        let clients = self.clients.iter().map(|clients| &clients.files);
+        let all = clients.chain(self.peers.iter().map(|peers| &peers.files));
+        let paths = all.flat_map(|files| files.ca.iter().chain([&files.cert]));
+        paths.cloned().collect()
+    }
+}
+
 /// TLS of the ports of one node.
 #[derive(Clone)]
 pub struct NodeTls {
@@ -67,6 +79,7 @@ pub struct NodeTls {
     /// The distinct certificate sets that the ports use. The set of the peer port comes first, because the other
     /// ports also trust the peer port's CAs.
     certificates: Vec<Arc<Certificates>>,
+    revocations: Option<Arc<Revocations>>,
 }
 
 impl NodeTls {
@@ -76,12 +89,29 @@ impl NodeTls {
     /// A file cannot be read, the key does not match the certificate, or peer TLS is required and
     /// the certificate does not name this node.
     pub fn load(settings: &NodeTlsSettings, env: &Env) -> Result<Self, FileFault> {
+        Self::load_with_crl(settings, None, env)
+    }
+
+    /// Like [`Self::load`]. All ports also refuse the certificates that the revocation lists in the file `crl` name.
+    ///
+    /// # Errors
+    /// Those of [`Self::load`], or the file has no list or a list that no CA of this node has signed.
+    pub fn load_with_crl(
+        settings: &NodeTlsSettings,
+        crl: Option<&Path>,
+        env: &Env,
+    ) -> Result<Self, FileFault> {
+        let revocations = crl.map(|path| Revocations::load(path, settings.issuer_files(), env));
+        let revocations = revocations.transpose()?.map(Arc::new);
         let load = |files: &TlsFiles, holder| {
-            Certificates::load(files.clone(), holder, &env.clock, &env.vfs).map(Arc::new)
+            let revocations = revocations.clone();
+            Certificates::load(files.clone(), holder, revocations, &env.clock, &env.vfs)
+                .map(Arc::new)
         };
         let mut tls = Self {
             ports: Vec::new(),
             certificates: Vec::new(),
+            revocations: revocations.clone(),
         };
         if let Some(peers) = &settings.peers {
             let shown = load(&peers.files, Holder::Node(peers.node_uri.clone()))?;
@@ -141,6 +171,7 @@ impl NodeTls {
                 warnings.push(warning);
             }
         }
+        warnings.extend(self.revocations.iter().filter_map(|lists| lists.outdated()));
         warnings
     }
 
@@ -168,8 +199,12 @@ impl NodeTls {
         }
     }
 
-    /// Reloads the certificate files once.
+    /// Reloads the certificate files and the revocation lists once.
     pub async fn reload(&self, env: &Env) {
+        if let Some(revocations) = self.revocations.clone() {
+            // Fails only when the process ends.
+            drop(env.spawn.blocking(move || revocations.reload()).await);
+        }
         for certificates in self.certificates.iter().map(Arc::clone) {
             // Fails only when the process ends.
             drop(env.spawn.blocking(move || certificates.reload()).await);

@@ -108,8 +108,9 @@ impl PortTls {
             Ok(Ok(stream)) => {
                 let chain = stream.get_ref().1.peer_certificates();
                 let (uris, user) = (uris_of(chain), self.user_of(chain));
+                let chain = chain.map(<[_]>::to_vec);
                 Ok(AcceptedConnection::Ready(SecuredStream {
-                    stream: Box::new(stream),
+                    stream: self.until_revoked(chain.as_deref(), Box::new(stream))?,
                     uris: Some(uris),
                     user,
                 }))
@@ -133,11 +134,25 @@ impl PortTls {
         let connector = TlsConnector::from(Arc::new(self.certificates.client_config()));
         let connected = connector.connect(name, stream).await;
         let stream = connected.map_err(|error| self.explain_connect(error))?;
+        let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
         Ok(SecuredStream {
-            uris: Some(uris_of(stream.get_ref().1.peer_certificates())),
+            uris: Some(uris_of(chain.as_deref())),
             user: None,
-            stream: Box::new(stream),
+            stream: self.until_revoked(chain.as_deref(), Box::new(stream))?,
         })
+    }
+
+    /// Makes a stream fail as soon as the other side's certificate is revoked. Without revocation lists or without a
+    /// certificate, the stream is returned unchanged.
+    fn until_revoked(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+        stream: Stream,
+    ) -> Result<Stream, TlsError> {
+        match self.certificates.revocations.as_ref().zip(chain) {
+            Some((revocations, chain)) => revocations.watch(chain, stream),
+            None => Ok(stream),
+        }
     }
 
     /// Converts the error of a failed outgoing TLS handshake into a `TlsError`. If no CA file (`tls.ca`) is

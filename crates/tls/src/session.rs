@@ -11,6 +11,7 @@ use rustls::client::{
 };
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{
     NoServerSessionStorage, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier,
 };
@@ -22,6 +23,8 @@ use rustls::{
 };
 
 use crate::credentials::Credentials;
+use crate::revocation::Revocations;
+use crate::revocation::verifier::UnlessRevoked;
 
 /// An ALPN protocol name that the web console offers when it connects to a node's client port. It asks the node to
 /// present the certificate of its peer port. The protocol is never negotiated, and older releases ignore it.
@@ -78,6 +81,7 @@ pub(crate) fn server(
     presenter: Arc<dyn ResolvesServerCert>,
     providers: &TlsProviders,
     asks_all: bool,
+    revocations: Option<&Arc<Revocations>>,
 ) -> Result<ServerConfig, String> {
     let verifier = match &credentials.authorities {
         Some(authorities) => {
@@ -91,6 +95,13 @@ pub(crate) fn server(
             builder.build().map_err(|error| error.to_string())?
         }
         None => WebPkiClientVerifier::no_client_auth(),
+    };
+    let verifier: Arc<dyn ClientCertVerifier> = match revocations {
+        Some(revocations) => Arc::new(UnlessRevoked {
+            chains: verifier,
+            revocations: Arc::clone(revocations),
+        }),
+        None => verifier,
     };
     let builder = ServerConfig::builder_with_details(
         Arc::clone(&providers.provider),
