@@ -15,6 +15,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("access", &["model"]),
     ("env", &["model"]),
     ("tls", &["env", "model"]),
+    ("token", &["access", "tls", "env"]),
     ("record", &["model"]),
     ("journal", &["env", "record", "model"]),
     ("key-index", &["env", "model"]),
@@ -77,10 +78,10 @@ const ARROWS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "broker", "kafka", "console", "client", "demo", "jepsen", "raft", "metadata",
-            "journal", "record", "access", "env", "model", "tls",
+            "journal", "record", "access", "env", "model", "tls", "token",
         ],
     ),
-    ("testkit", &["record", "env", "model"]),
+    ("testkit", &["access", "record", "env", "model"]),
 ];
 
 /// Crates that a unit test of theirs would see twice through the testkit.
@@ -213,7 +214,8 @@ fn replaceable_libraries_have_one_home() {
     let homes: &[(&str, &[&str])] = &[
         ("openraft", &["raft"]),
         ("openraft-rt-tokio", &["raft"]),
-        ("hyper", &["web"]),
+        ("hyper", &["web", "token"]),
+        ("jsonwebtoken", &["token"]),
         ("rustls", &["tls"]),
         ("rustls-webpki", &["tls"]),
         ("tokio-rustls", &["tls"]),

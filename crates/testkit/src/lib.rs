@@ -5,11 +5,13 @@
 //! folders, because a unit test would see two copies of their types.
 
 mod generate;
+mod tokens;
 mod values;
 mod wait;
 
 pub use generate::{
     any_batch, any_compression, any_entry, any_entry_body, any_header, any_record, any_records,
 };
+pub use tokens::{UNVERIFIABLE_TOKEN, UnsignedTokens, unsigned_token};
 pub use values::{batch, batch_of, data_entry, record, value};
 pub use wait::{eventually, eventually_within};

@@ -1,0 +1,189 @@
+//! Downloads a key set with one HTTP/1.1 request.
+//!
+//! Whoever can change the response can sign tokens for any user, so the server must be authenticated.
+//!
+//! Invariants:
+//! - A download uses verified HTTPS, or plain HTTP on a connection to a loopback address.
+//! - Redirects are not followed.
+//! - The size of a response is bounded. The caller bounds the time.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::Path;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use floe_env::{Env, Port, Stream};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper::header::{ACCEPT, HOST, USER_AGENT};
+use hyper::{Request, StatusCode, Uri};
+use hyper_util::rt::TokioIo;
+
+use crate::source::{KEY_SET_BYTES_MAX, LoadError};
+
+/// The files in which Linux distributions keep the public CAs.
+const SYSTEM_CA_FILES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// Why a text cannot be the URL of a key set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidUrl {
+    /// It is not an absolute HTTP URL.
+    #[error("it is not a URL of the form https://HOST[:PORT]/PATH")]
+    Syntax,
+    /// It has a user name or password, which would appear in the log.
+    #[error("it must not contain a user name or password")]
+    Credentials,
+    /// It uses plain HTTP to another machine.
+    #[error("it must use https://, unless its host is localhost or a loopback address")]
+    Insecure,
+}
+
+/// The URL of a key set: HTTPS, or HTTP on a loopback address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JwksUrl {
+    is_https: bool,
+    /// The host and the port, if the URL has one.
+    authority: String,
+    /// The address to connect to, as `host:port`.
+    addr: String,
+    path_and_query: String,
+}
+
+impl FromStr for JwksUrl {
+    type Err = InvalidUrl;
+
+    fn from_str(text: &str) -> Result<Self, InvalidUrl> {
+        let uri: Uri = text.parse().map_err(|_| InvalidUrl::Syntax)?;
+        let (is_https, default_port) = match uri.scheme_str() {
+            Some("https") => (true, 443),
+            Some("http") => (false, 80),
+            _ => return Err(InvalidUrl::Syntax),
+        };
+        let authority = uri.authority().ok_or(InvalidUrl::Syntax)?;
+        let (host, port) = (authority.host(), authority.port_u16());
+        if authority.as_str().contains('@') {
+            return Err(InvalidUrl::Credentials);
+        }
+        if host.is_empty() || (port.is_none() && authority.as_str() != host) {
+            return Err(InvalidUrl::Syntax);
+        }
+        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        let is_loopback = host == "localhost" || address.is_ok_and(|ip| ip.is_loopback());
+        if !is_https && !is_loopback {
+            return Err(InvalidUrl::Insecure);
+        }
+        let query = uri.query().map(|query| format!("?{query}"));
+        Ok(Self {
+            is_https,
+            authority: authority.as_str().to_owned(),
+            addr: format!("{host}:{}", port.unwrap_or(default_port)),
+            path_and_query: format!("{}{}", uri.path(), query.unwrap_or_default()),
+        })
+    }
+}
+
+impl fmt::Display for JwksUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.is_https { "https" } else { "http" };
+        write!(f, "{scheme}://{}{}", self.authority, self.path_and_query)
+    }
+}
+
+impl JwksUrl {
+    /// Returns the environment for one download. For HTTPS, it trusts the CAs in the file `ca`, or else those of the
+    /// system. This reads a file, so it blocks.
+    pub(crate) fn environment(&self, env: &Env, ca: Option<&Path>) -> Result<Env, LoadError> {
+        if !self.is_https {
+            return Ok(env.clone());
+        }
+        if let Some(ca) = ca {
+            return Ok(floe_tls::client_env(env, ca)?);
+        }
+        let mut files = SYSTEM_CA_FILES.into_iter();
+        let found = files.find_map(|file| floe_tls::client_env(env, Path::new(file)).ok());
+        found.ok_or(LoadError::NoSystemCas)
+    }
+
+    /// Downloads the document. `env` must come from [`Self::environment`].
+    pub(crate) async fn download(&self, env: &Env) -> Result<Bytes, LoadError> {
+        let stream = TokioIo::new(self.connect(env).await?);
+        let request = Request::get(self.path_and_query.as_str())
+            .header(HOST, self.authority.as_str())
+            .header(ACCEPT, "application/jwk-set+json, application/json")
+            .header(USER_AGENT, "floe")
+            .body(Empty::<Bytes>::new())
+            .map_err(http_error)?;
+        let handshake = hyper::client::conn::http1::handshake(stream).await;
+        let (mut sender, connection) = handshake.map_err(http_error)?;
+        let exchange = async move {
+            let response = sender.send_request(request).await.map_err(http_error)?;
+            if response.status() != StatusCode::OK {
+                return Err(LoadError::Status(response.status().as_u16()));
+            }
+            let body = Limited::new(response.into_body(), KEY_SET_BYTES_MAX);
+            Ok(body.collect().await.map_err(http_error)?.to_bytes())
+        };
+        let driver = async move {
+            // If the connection fails, the exchange reports the error.
+            drop(connection.await);
+            std::future::pending::<Result<Bytes, LoadError>>().await
+        };
+        tokio::select! {
+            biased;
+            downloaded = exchange => downloaded,
+            never = driver => never,
+        }
+    }
+
+    async fn connect(&self, env: &Env) -> Result<Stream, LoadError> {
+        let addr = self.addr.as_str();
+        env.net.resolve(addr).await.map_err(LoadError::Connect)?;
+        let connection = env.net.connect(addr).await.map_err(LoadError::Connect)?;
+        // The name `localhost` is checked here, because a resolver can map it to any address.
+        let is_loopback = connection.peer_addr.ip().to_canonical().is_loopback();
+        match (self.is_https, env.net.tls(Port::Client)) {
+            (true, Some(tls)) => Ok(tls.connect(addr, connection.stream).await?.stream),
+            (false, _) if is_loopback => Ok(connection.stream),
+            _ => Err(LoadError::NotLoopback),
+        }
+    }
+}
+
+fn http_error(error: impl fmt::Display) -> LoadError {
+    LoadError::Http(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_needs_https_except_on_loopback() {
+        for (text, addr) in [
+            ("https://id.example/keys?tenant=1", "id.example:443"),
+            ("https://id.example:8443/keys", "id.example:8443"),
+            ("http://localhost/keys", "localhost:80"),
+            ("http://127.0.0.2:8080/keys", "127.0.0.2:8080"),
+            ("http://[::1]:8080/keys", "[::1]:8080"),
+        ] {
+            let url: JwksUrl = text.parse().unwrap();
+            assert_eq!((url.to_string().as_str(), url.addr.as_str()), (text, addr));
+        }
+        for (text, error) in [
+            ("http://id.example/keys", InvalidUrl::Insecure),
+            ("http://localhost.example/keys", InvalidUrl::Insecure),
+            ("http://127.0.0.1.example/keys", InvalidUrl::Insecure),
+            ("http://localhost@id.example/keys", InvalidUrl::Credentials),
+            ("https://id.example:99999/keys", InvalidUrl::Syntax),
+            ("file:///etc/keys.json", InvalidUrl::Syntax),
+            ("/keys", InvalidUrl::Syntax),
+        ] {
+            assert_eq!(text.parse::<JwksUrl>(), Err(error), "{text}");
+        }
+    }
+}

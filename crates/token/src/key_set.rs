@@ -1,0 +1,177 @@
+//! Parses a JSON Web Key Set (RFC 7517), and verifies signatures with its keys.
+//!
+//! Invariants:
+//! - Each key has exactly one algorithm, which is fixed when the set is parsed.
+//! - A key that is symmetric, too short, meant for encryption or of an unknown type is omitted. It does not
+//!   invalidate the other keys, because providers publish such keys in the same set.
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use floe_access::TokenError;
+use jsonwebtoken::{Algorithm, DecodingKey};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::jwt::{Jwt, excerpt};
+
+/// The length of a 2048-bit RSA modulus, which is the minimum of RFC 7518.
+const MODULUS_BYTES_MIN: usize = 256;
+/// How many keys are tried for one token. Several keys are candidates only if the token or the keys have no id.
+const CANDIDATES_MAX: usize = 8;
+
+/// The signing keys of an identity provider.
+#[derive(Default)]
+pub(crate) struct KeySet {
+    keys: Vec<Key>,
+}
+
+struct Key {
+    id: Option<String>,
+    algorithm: Algorithm,
+    public: DecodingKey,
+}
+
+#[derive(Deserialize)]
+struct Document {
+    keys: Vec<Value>,
+}
+
+/// One key as the provider publishes it.
+#[derive(Deserialize)]
+struct Jwk {
+    kty: String,
+    kid: Option<String>,
+    alg: Option<String>,
+    #[serde(rename = "use")]
+    usage: Option<String>,
+    key_ops: Option<Vec<String>>,
+    crv: Option<String>,
+    n: Option<String>,
+    e: Option<String>,
+    x: Option<String>,
+    y: Option<String>,
+}
+
+impl KeySet {
+    pub(crate) fn parse(json: &[u8]) -> Result<Self, serde_json::Error> {
+        let document: Document = serde_json::from_slice(json)?;
+        let published = document.keys.into_iter();
+        let keys = published.filter_map(|key| serde_json::from_value::<Jwk>(key).ok()?.into_key());
+        Ok(Self {
+            keys: keys.collect(),
+        })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    /// The ids of the keys, for the log.
+    pub(crate) fn ids(&self) -> Vec<&str> {
+        let ids = self.keys.iter().map(|key| key.id.as_deref());
+        ids.map(Option::unwrap_or_default).collect()
+    }
+
+    /// Checks that one of the keys signed the token.
+    pub(crate) fn verify(&self, jwt: &Jwt<'_>) -> Result<(), TokenError> {
+        let has_id = |key: &&Key| key.id.is_none() || jwt.key_id.is_none() || key.id == jwt.key_id;
+        let mut candidates: Vec<&Key> = self.keys.iter().filter(has_id).collect();
+        if candidates.is_empty() {
+            let key_id = excerpt(jwt.key_id.as_deref().unwrap_or_default());
+            return Err(TokenError::UnknownKey { key_id });
+        }
+        let claimed = jwt.algorithm.parse::<Algorithm>().ok();
+        candidates.retain(|key| Some(key.algorithm) == claimed);
+        if candidates.is_empty() {
+            let found = excerpt(&jwt.algorithm);
+            return Err(TokenError::Algorithm { found });
+        }
+        let has_signed = |key: &Key| {
+            let signed = jwt.signed.as_bytes();
+            jsonwebtoken::crypto::verify(jwt.signature, signed, &key.public, key.algorithm)
+                .unwrap_or(false)
+        };
+        match candidates.into_iter().take(CANDIDATES_MAX).any(has_signed) {
+            true => Ok(()),
+            false => Err(TokenError::Signature),
+        }
+    }
+}
+
+impl Jwk {
+    fn into_key(self) -> Option<Key> {
+        use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
+        if !self.is_for_signatures() {
+            return None;
+        }
+        let (x, y) = (self.x.as_deref(), self.y.as_deref());
+        // The first algorithm is that of a key that names none.
+        let (possible, public): (&[Algorithm], _) = match (self.kty.as_str(), self.crv.as_deref()) {
+            ("RSA", _) => (&[RS256, RS384, RS512, PS256, PS384, PS512], self.rsa()?),
+            ("EC", Some("P-256")) => (&[ES256], DecodingKey::from_ec_components(x?, y?).ok()?),
+            ("EC", Some("P-384")) => (&[ES384], DecodingKey::from_ec_components(x?, y?).ok()?),
+            ("OKP", Some("Ed25519")) => (&[EdDSA], DecodingKey::from_ed_components(x?).ok()?),
+            _ => return None,
+        };
+        let algorithm: Algorithm = match &self.alg {
+            Some(name) => name.parse().ok()?,
+            None => *possible.first()?,
+        };
+        possible.contains(&algorithm).then_some(Key {
+            id: self.kid,
+            algorithm,
+            public,
+        })
+    }
+
+    fn is_for_signatures(&self) -> bool {
+        let may_verify = |operations: &Vec<String>| operations.iter().any(|one| one == "verify");
+        self.usage.as_deref().is_none_or(|usage| usage == "sig")
+            && self.key_ops.as_ref().is_none_or(may_verify)
+    }
+
+    fn rsa(&self) -> Option<DecodingKey> {
+        let (modulus, exponent) = (integer(self.n.as_deref()?)?, integer(self.e.as_deref()?)?);
+        (modulus.len() >= MODULUS_BYTES_MIN)
+            .then(|| DecodingKey::from_rsa_raw_components(&modulus, &exponent))
+    }
+}
+
+/// Decodes a big-endian integer. Some providers add padding or a leading zero byte, although RFC 7518 forbids both.
+fn integer(encoded: &str) -> Option<Vec<u8>> {
+    let bytes = BASE64_URL_SAFE_NO_PAD.decode(encoded.trim_end_matches('='));
+    let bytes = bytes.ok()?.into_iter();
+    Some(bytes.skip_while(|&byte| byte == 0).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_public_keys_for_signatures_are_kept_each_with_one_algorithm() {
+        let [long, short] = [256, 128].map(|bytes| BASE64_URL_SAFE_NO_PAD.encode(vec![255; bytes]));
+        let set = json!({"keys": [
+            {"kid": "default", "kty": "RSA", "n": long, "e": "AQAB"},
+            {"kid": "pss", "kty": "RSA", "n": long, "e": "AQAB", "alg": "PS384", "use": "sig"},
+            {"kid": "short", "kty": "RSA", "n": short, "e": "AQAB"},
+            {"kid": "encrypts", "kty": "RSA", "n": long, "e": "AQAB", "use": "enc"},
+            {"kid": "wraps", "kty": "RSA", "n": long, "e": "AQAB", "key_ops": ["wrapKey"]},
+            {"kid": "confused", "kty": "RSA", "n": long, "e": "AQAB", "alg": "HS256"},
+            {"kid": "symmetric", "kty": "oct", "k": "c2VjcmV0", "alg": "HS256"},
+            {"kid": "unknown", "kty": "EC", "crv": "secp256k1", "x": "AA", "y": "AA"},
+            "not a key",
+        ]});
+        let set = KeySet::parse(set.to_string().as_bytes()).unwrap();
+        assert_eq!(set.ids(), ["default", "pss"]);
+        let algorithms: Vec<_> = set.keys.iter().map(|key| key.algorithm).collect();
+        assert_eq!(algorithms, [Algorithm::RS256, Algorithm::PS384]);
+    }
+
+    #[test]
+    fn a_discovery_document_is_not_a_key_set() {
+        let error = KeySet::parse(br#"{"jwks_uri": "https://id.example/keys"}"#).err();
+        assert!(error.unwrap().to_string().contains("`keys`"));
+    }
+}
