@@ -41,6 +41,14 @@ pub(crate) struct ConnectArgs {
         value_name = "FILE"
     )]
     pub(crate) password_file: Option<PathBuf>,
+    /// Authenticate with the single sign-on token (JWT) in this file, or set FLOE_TOKEN
+    #[arg(
+        long,
+        env = "FLOE_TOKEN_FILE",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
+    pub(crate) token_file: Option<PathBuf>,
     /// Take the servers, CA and user from this section of ~/.config/floe/profiles.toml
     #[arg(
         long,
@@ -77,7 +85,14 @@ pub(crate) fn here(server: &str) -> String {
         true => String::new(),
         false => format!(" --server {server}"),
     };
-    let flags = ["--ca", "--cert", "--user", "--password-file"].into_iter();
+    let flags = [
+        "--ca",
+        "--cert",
+        "--user",
+        "--password-file",
+        "--token-file",
+    ]
+    .into_iter();
     std::iter::once(server)
         .chain(flags.filter_map(repeated))
         .collect()

@@ -4,3 +4,4 @@ pub(crate) mod acl_advice;
 pub(crate) mod connection;
 pub(crate) mod identity;
 pub(crate) mod target;
+mod token;

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use floe_env::Env;
-use floe_rpc::ClientLogin;
 use parking_lot::Mutex;
 
 use crate::admin::Admin;
+use crate::builder::login::Login;
 use crate::connection::{Connections, Dialler};
 use crate::consumer::{ConsumerBuilder, ReaderBuilder};
 use crate::error::Cause;
@@ -107,7 +107,7 @@ impl Client {
     pub(crate) async fn connect_as(
         env: Env,
         seeds: &str,
-        login: Option<ClientLogin>,
+        login: Option<Login>,
     ) -> Result<Self, Error> {
         let client = Self::unconnected(env, seeds, login)?;
         seeds::resolve_any(&client.core.env, &client.core.seeds).await?;
@@ -115,11 +115,7 @@ impl Client {
         Ok(client)
     }
 
-    pub(crate) fn unconnected(
-        env: Env,
-        seeds: &str,
-        login: Option<ClientLogin>,
-    ) -> Result<Self, Error> {
+    pub(crate) fn unconnected(env: Env, seeds: &str, login: Option<Login>) -> Result<Self, Error> {
         let seeds = seeds::parse(seeds)?;
         let dialler = Arc::new(Dialler::new(env.clone(), login));
         let core = Core {

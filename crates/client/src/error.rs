@@ -52,7 +52,7 @@ pub enum ErrorKind {
 pub enum AccessFault {
     /// The cluster requires authentication, and the client sent no credentials.
     LoginRequired,
-    /// The user does not exist, or the password is wrong.
+    /// The user does not exist, the password is wrong, or the token was rejected.
     LoginFailed,
     /// The user is not authorized to perform the operation.
     Denied,
@@ -304,6 +304,12 @@ impl Error {
         self.attempts().iter().any(Attempt::is_tls_required)
     }
 
+    /// Returns whether a node rejected the client's token. The error's message has the cause.
+    #[must_use]
+    pub fn is_token_rejected(&self) -> bool {
+        self.attempts().iter().any(Attempt::is_token_rejected)
+    }
+
     /// Returns the TLS failure, if that is why the client could not connect.
     #[must_use]
     pub fn tls(&self) -> Option<&TlsError> {
@@ -331,7 +337,7 @@ impl Error {
         }
     }
 
-    /// Whether a node rejected the client's password. Retrying cannot help, so a producer or consumer reports it.
+    /// Whether a node rejected the client's password or token. Retrying cannot help, so a producer or consumer reports it.
     pub(crate) fn is_login_rejected(&self) -> bool {
         self.access() == Some(AccessFault::LoginFailed)
     }
@@ -459,6 +465,13 @@ impl Attempt {
         matches!(&*self.error, ConnectError::Refused(Refusal::TlsRequired))
     }
 
+    fn is_token_rejected(&self) -> bool {
+        matches!(
+            &*self.error,
+            ConnectError::Refused(Refusal::TokenRejected { .. })
+        )
+    }
+
     fn tls(&self) -> Option<&TlsError> {
         match &*self.error {
             ConnectError::Tls(error) => Some(error),
@@ -469,7 +482,9 @@ impl Attempt {
     fn access(&self) -> Option<AccessFault> {
         match &*self.error {
             ConnectError::Refused(Refusal::LoginRequired) => Some(AccessFault::LoginRequired),
-            ConnectError::Refused(Refusal::LoginFailed) => Some(AccessFault::LoginFailed),
+            ConnectError::Refused(Refusal::LoginFailed | Refusal::TokenRejected { .. }) => {
+                Some(AccessFault::LoginFailed)
+            }
             _ => None,
         }
     }
@@ -506,7 +521,9 @@ struct Attempts<'a>(&'a [Attempt]);
 impl fmt::Display for Attempts<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let has = |fault| self.0.iter().any(|attempt| attempt.access() == Some(fault));
-        f.write_str(if has(AccessFault::LoginFailed) {
+        f.write_str(if self.0.iter().any(Attempt::is_token_rejected) {
+            "the token was rejected"
+        } else if has(AccessFault::LoginFailed) {
             "authentication failed (the password may have changed, or the user was deleted)"
         } else if has(AccessFault::LoginRequired) {
             "the cluster requires authentication"

@@ -5,8 +5,10 @@
 //!
 //! Invariants:
 //! - Passwords are accepted only over TLS, and reach other nodes only as SCRAM proofs.
-//! - The console acts for a user without a password only after it has verified the user's certificate.
+//! - The console acts for a user without a password only after it has verified the user's certificate or token.
 //! - The client of a deleted user is never used again.
+
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,6 +25,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use self::tokens::{KnownToken, bearer};
 use crate::ConsoleOptions;
 use crate::api::Api;
 
@@ -46,6 +49,8 @@ pub(crate) struct Viewers {
     /// The authenticated users, keyed by user name and by whether the user authenticated with a password. The lock is
     /// held only for a single lookup or update.
     users: Mutex<BTreeMap<(UserName, bool), KnownUser>>,
+    /// The bearer tokens in use. The lock is held only for a single lookup or update.
+    tokens: Mutex<Vec<KnownToken>>,
 }
 
 /// An authenticated user.
@@ -105,6 +110,7 @@ impl Viewers {
             tasks: tasks.clone(),
             anonymous_api: Arc::new(anonymous_api),
             users: Mutex::default(),
+            tokens: Mutex::default(),
         }
     }
 
@@ -114,15 +120,23 @@ impl Viewers {
         if !self.is_closed().await {
             return Ok((principal_of(request, None), Arc::clone(&self.anonymous_api)));
         }
-        let (user, api) = match certified_user(request) {
-            Some(user) if request.header("authorization").is_none() => {
-                (user.clone(), self.api_of(request, user, None))
+        let (principal, api) = match (bearer(request), certified_user(request)) {
+            (Some(token), _) => {
+                let principal = self.verify_token(request, &token).await?;
+                let api = self.api_of_token(&principal, token);
+                (principal, api)
             }
-            Some(_) | None => self.log_in(request).await?,
+            (None, Some(user)) if request.header("authorization").is_none() => {
+                let principal = principal_of(request, Some(user.clone()));
+                (principal, self.api_of(request, user, None))
+            }
+            (None, _) => {
+                let (user, api) = self.log_in(request).await?;
+                (principal_of(request, Some(user)), api)
+            }
         };
         // Refuse a user whom an ACL denies by IP address. The cluster cannot enforce such an ACL here, because it
         // sees the address of this node, from which the console connects, rather than the user's address.
-        let principal = principal_of(request, Some(user));
         if self.broker.access().denies_by_address(&principal) {
             let error = format!(
                 "an ACL denies {principal} access from {}, and the console cannot enforce ACLs by \
@@ -142,12 +156,12 @@ impl Viewers {
         request: &Request,
         operation: Operation,
     ) -> Result<Principal, Document> {
-        let user = match certified_user(request) {
-            _ if !self.is_closed().await => None,
-            Some(user) => Some(user),
-            None => Some(self.log_in(request).await?.0),
+        let principal = match (bearer(request), certified_user(request)) {
+            _ if !self.is_closed().await => principal_of(request, None),
+            (_, Some(user)) => principal_of(request, Some(user)),
+            (Some(token), None) => self.verify_token(request, &token).await?,
+            (None, None) => principal_of(request, Some(self.log_in(request).await?.0)),
         };
-        let principal = principal_of(request, user);
         let may = self
             .broker
             .authorize(&principal, operation, Resource::Cluster);

@@ -7,13 +7,14 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_access::Secret;
 use floe_env::{Env, Port, Stream};
 use floe_model::ClusterId;
 use floe_model::limits::FRAME_BYTES_MAX;
 use tarpc::client::RpcError;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::transport::dial::{ConnectError, dial, dial_with_login, open};
+use crate::transport::dial::{ConnectError, dial, dial_with_login, dial_with_token, open};
 use crate::transport::handshake::Hello;
 use crate::{
     CallError, CallStub, ClientApiClient, ClientApiRequest, ClientApiResponse, ClientLogin,
@@ -114,6 +115,23 @@ pub async fn connect_client_as(
         cluster_id: cluster,
     };
     let (stream, server) = dial_with_login(env, addr, &hello, login).await?;
+    connected(env, stream, server, cluster)
+}
+
+/// Connects as [`connect_client`] does, and authenticates with a bearer token.
+///
+/// # Errors
+/// The same as [`connect_client`]. Also fails if the node rejects the token or does not support tokens.
+pub async fn connect_client_with_token(
+    env: &Env,
+    addr: &str,
+    cluster: Option<ClusterId>,
+    token: &Secret,
+) -> Result<ClientConnection, ConnectError> {
+    let hello = Hello::Client {
+        cluster_id: cluster,
+    };
+    let (stream, server) = dial_with_token(env, addr, &hello, token).await?;
     connected(env, stream, server, cluster)
 }
 

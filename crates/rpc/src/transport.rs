@@ -7,3 +7,4 @@ pub(crate) mod handshake;
 pub(crate) mod login;
 pub(crate) mod refusal;
 pub(crate) mod tls;
+pub(crate) mod token;

@@ -214,6 +214,7 @@ fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> 
         | Refusal::NotReady
         | Refusal::LoginRequired
         | Refusal::LoginFailed
+        | Refusal::TokenRejected { .. }
         | Refusal::Malformed
         | Refusal::TlsRequired
         | Refusal::Untrusted { .. }

@@ -46,18 +46,19 @@ pub(crate) struct ClientService {
 impl ClientService {
     pub(crate) fn new(broker: Broker, caller: Caller, address: IpAddr) -> Self {
         let must_exist = matches!(caller, Caller::User(_));
-        let (now, lifetime) = (broker.core.env.clock.now(), broker.session_lifetime());
-        let ends_at = lifetime
-            .filter(|_| must_exist)
-            .map(|lifetime| now + lifetime);
         let principal = match caller {
             Caller::Anonymous => Principal::anonymous(address),
             Caller::User(user) | Caller::Certified(user) => Principal::user(user, address),
+            Caller::Token(token) => Principal::with_token(token, address),
             Caller::LocalAdministrator => Principal {
                 is_local_administrator: true,
                 ..Principal::anonymous(address)
             },
         };
+        let lifetime = broker.session_lifetime_of(&principal);
+        let ends_at = lifetime
+            .filter(|_| must_exist || principal.token.is_some())
+            .map(|lifetime| broker.core.env.clock.now() + lifetime);
         Self {
             broker,
             principal,
@@ -74,7 +75,8 @@ impl ClientService {
         Self { read_gate, ..self }
     }
 
-    /// Binds the connection of a user to a session. `ended` is cancelled when that user is deleted.
+    /// Binds the connection of a user to a session. `ended` is cancelled when that user is deleted, or when the
+    /// user's token expires.
     pub(crate) fn in_session(
         mut self,
         credential: Option<Credential>,
@@ -121,6 +123,11 @@ impl ClientService {
             Some(session) => session.ended().run_until_cancelled(fetch).await,
             None => Some(fetch.await),
         };
+        if replies.is_none() && self.principal.token.is_some() {
+            // The token has expired, and the listener is about to close the connection. The client then connects with a
+            // new token and repeats the fetch, which it would not do after a denial.
+            return std::future::pending().await;
+        }
         let Some(replies) = replies.filter(|_| !self.principal.has_session_ended()) else {
             let ended = |key| refuse(key, Error::Denied(SESSION_ENDED.to_owned()).into());
             return Ok(keys.into_iter().map(ended).collect());

@@ -75,6 +75,7 @@ impl Broker {
         if edits.is_empty() {
             return Ok(());
         }
+        check_new_user_names(&access, &edits)?;
         edits.extend(access.implied_edits(&edits));
         let changes = edits
             .iter()
@@ -137,6 +138,11 @@ impl Broker {
         for acl in edits.iter().filter_map(AccessChange::added_acl) {
             let checked = acl.check_wildcard();
             checked.map_err(|error| refused(error.to_string()))?;
+            if acl.user.is_some_and(|user| user.as_str() == "Group:*") {
+                return Err(refused(
+                    "'Group:*' is not a wildcard; use '*' for every user",
+                ));
+            }
         }
         let rng = &self.core.env.rng;
         let mut seed = [0; 32];
@@ -173,6 +179,20 @@ impl Broker {
             // After a timeout, the proposal reports that the level is too low.
             drop(tokio::time::timeout(FIRST_LEVEL_LIMIT, has_risen).await);
         }
+    }
+}
+
+/// Refuses to create a user with the name of a group, who would get the ACLs of that group.
+fn check_new_user_names(access: &Access, edits: &[AccessChange]) -> Result<(), Error> {
+    let mut named = edits.iter().filter_map(|edit| match edit.plain()? {
+        AccessEdit::SetPassword { user, .. } | AccessEdit::SetSuperuser { user, .. } => Some(user),
+        _ => None,
+    });
+    match named.find(|user| user.is_group() && access.user(user).is_none()) {
+        Some(name) => Err(refused(format!(
+            "'{name}' names a group in ACLs, and cannot be the name of a user"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -7,3 +7,4 @@ pub(crate) mod changes;
 pub(crate) mod enforcement;
 pub(crate) mod quotas;
 pub(crate) mod sessions;
+pub(crate) mod tokens;

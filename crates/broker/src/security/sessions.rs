@@ -2,18 +2,22 @@
 //!
 //! When the user is deleted, the session ends: the connection loses all rights at once, waiting fetches fail,
 //! and the listener closes the connection.
+//!
+//! The session of a token ends when the token expires. Its client is expected to return with a new token, so requests
+//! that are already in progress keep their rights: a denial would not be retried.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{Credential, Mechanism, Principal, Session};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::Broker;
 use crate::metadata::{MetadataWatch, TrackedSession};
 
 /// The error message for requests of a session that has ended.
-pub const SESSION_ENDED: &str = "the session has ended because its user was deleted";
+pub const SESSION_ENDED: &str =
+    "the session has ended because its user was deleted or its token has expired";
 
 /// How long the connection of an ended session may stay open to deliver pending responses, such as the
 /// response to a user who deleted their own account.
@@ -25,6 +29,8 @@ pub struct OpenSession {
     ended: CancellationToken,
     id: Option<u64>,
     metadata: MetadataWatch,
+    /// Stops the task that waits for the token's expiry.
+    _expiry: Option<DropGuard>,
 }
 
 impl OpenSession {
@@ -50,11 +56,11 @@ impl Drop for OpenSession {
 }
 
 impl Broker {
-    /// Opens a session for a principal that was authenticated against `credential`, or by a certificate.
+    /// Opens a session for a principal that was authenticated against `credential`, by a certificate or by a token.
     ///
     /// The session ends, and `ended` is cancelled, when the user or the user's credential for `mechanism` is deleted.
     /// If `credential` was replaced during authentication, the returned session has already ended. A session without a
-    /// user never ends.
+    /// user never ends. For a token, `ended` is cancelled at its expiry instead, unless the session was dropped before.
     #[must_use]
     pub fn open_session(
         &self,
@@ -65,7 +71,11 @@ impl Broker {
     ) -> OpenSession {
         let metadata = self.core.metadata.clone();
         let session = Arc::new(Session::new(credential));
-        let id = principal.user.as_ref().map(|user| {
+        let token = principal.token.as_deref();
+        let expiry = token.map(|token| self.cancel_after(self.token_time_left(token), &ended));
+        // The user of a token is unrelated to a stored user with the same name.
+        let stored_user = principal.user.as_ref().filter(|_| token.is_none());
+        let id = stored_user.map(|user| {
             let tracked = TrackedSession {
                 session: Arc::clone(&session),
                 mechanism,
@@ -82,6 +92,20 @@ impl Broker {
             ended,
             id,
             metadata,
+            _expiry: expiry,
         }
+    }
+
+    /// Cancels `ended` after `lifetime`, unless the returned guard has been dropped by then.
+    fn cancel_after(&self, lifetime: Duration, ended: &CancellationToken) -> DropGuard {
+        let (dropped, ended) = (CancellationToken::new(), ended.clone());
+        let guard = dropped.clone().drop_guard();
+        self.core.spawn_until_stop(async move {
+            let expired = tokio::time::timeout(lifetime, dropped.cancelled()).await;
+            if expired.is_err() {
+                ended.cancel();
+            }
+        });
+        guard
     }
 }

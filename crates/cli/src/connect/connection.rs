@@ -131,6 +131,7 @@ impl Connection {
         client = match &login {
             Some(Login::User(user, password)) => client.login(user.as_str(), password.expose()),
             Some(Login::Local(password)) => client.local_login(password.expose()),
+            Some(Login::Token(token)) => token.apply(client),
             None => client,
         };
         Ok(Unconnected {
@@ -414,6 +415,11 @@ fn access_advice(fault: AccessFault, error: &Error, server: &str) -> Option<Stri
             "authenticate:  --user NAME --password-file FILE{}",
             here(server)
         )),
+        AccessFault::LoginFailed if error.is_token_rejected() => Some(
+            "connect over TLS with a current token:  --ca FILE --token-file FILE,  or check the \
+             node's oauth settings:  floe config show"
+                .to_owned(),
+        ),
         AccessFault::LoginFailed => Some(
             "a superuser can reset the password:  floe user passwd NAME,  and so can a node's \
              local administrator:  --local DATA_DIR"

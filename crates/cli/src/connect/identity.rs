@@ -11,8 +11,8 @@ pub(crate) struct Identity {
     pub(crate) is_tls: bool,
     /// The user who authenticates with a password.
     user: Option<String>,
-    /// Whether the command presents a client certificate.
-    has_certificate: bool,
+    /// Whether the command presents a client certificate or a token, either of which names the user.
+    has_certificate_or_token: bool,
 }
 
 impl Identity {
@@ -21,9 +21,10 @@ impl Identity {
             is_tls: trust.is_some(),
             user: match login {
                 Some(Login::User(user, _)) => Some(user.clone()),
-                Some(Login::Local(_)) | None => None,
+                Some(Login::Local(_) | Login::Token(_)) | None => None,
             },
-            has_certificate: matches!(trust, Some(Trust::Authority { own: Some(_), .. })),
+            has_certificate_or_token: matches!(trust, Some(Trust::Authority { own: Some(_), .. }))
+                || matches!(login, Some(Login::Token(_))),
         }
     }
 
@@ -36,7 +37,7 @@ impl Identity {
             report.phase != Phase::Closed
                 || superusers.any(|user| self.user.as_deref() == Some(user.name.as_str()))
         });
-        (self.user.is_some() || self.has_certificate) && !is_exempt
+        (self.user.is_some() || self.has_certificate_or_token) && !is_exempt
     }
 }
 

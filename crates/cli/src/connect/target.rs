@@ -4,7 +4,7 @@
 //! flags and environment variables apply.
 //!
 //! Invariants:
-//! - No flag takes a password, because command lines are visible to other users and saved in shell history.
+//! - No flag takes a password or a token, because command lines are visible to other users and saved in shell history.
 //! - The credentials of a profile are sent only to the servers of that profile.
 
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use floe_access::Secret;
 use serde::Deserialize;
 
 use crate::arguments::{ConnectArgs, typed};
+use crate::connect::token::Token;
 use crate::server::local_key::LocalKey;
 use crate::ui::failure::CommandError;
 use crate::ui::nearest::nearest;
@@ -49,6 +50,8 @@ pub(crate) enum Login {
     User(String, Secret),
     /// The owner of a node's machine.
     Local(Secret),
+    /// The holder of a token.
+    Token(Token),
 }
 
 /// A section of the file of profiles.
@@ -61,6 +64,7 @@ struct Profile {
     user: Option<String>,
     password_file: Option<PathBuf>,
     password: Option<String>,
+    token_file: Option<PathBuf>,
 }
 
 /// Determines the cluster's addresses, TLS settings and credentials from the flags, environment variables and files.
@@ -76,15 +80,31 @@ pub(crate) fn find(args: &ConnectArgs) -> Result<Target, CommandError> {
     if let Some(name) = &args.profile {
         return of_profile(name, args);
     }
-    let login = match &args.user {
-        Some(user) => Some(Login::User(user.clone(), password(user, args)?)),
-        None => None,
-    };
     Ok(Target {
         server: args.server.clone(),
         trust: trust(args.ca.clone(), args.cert.clone())?,
-        login,
+        login: login(args)?,
     })
+}
+
+/// The credentials that the flags and environment variables select. If there are both a user and a token, the one
+/// that was given as a flag is used.
+fn login(args: &ConnectArgs) -> Result<Option<Login>, CommandError> {
+    let is_typed = |flag: &str| typed(flag).is_some();
+    let Some(user) = &args.user else {
+        return Ok(Token::find(args)?.map(Login::Token));
+    };
+    match (is_typed("--user"), is_typed("--token-file")) {
+        (false, true) => Ok(Token::find(args)?.map(Login::Token)),
+        (true, true) => Err(two_logins("--user", "--token-file")),
+        (false, false) if Token::is_given(args) => Err(two_logins("FLOE_USER", "a token")),
+        (_, false) => Ok(Some(Login::User(user.clone(), password(user, args)?))),
+    }
+}
+
+fn two_logins(one: &str, other: &str) -> CommandError {
+    CommandError::usage(format!("both {one} and {other} are set"))
+        .next("choose one:  --user NAME --password-file FILE,  or:  --token-file FILE")
 }
 
 fn of_profile(name: &str, args: &ConnectArgs) -> Result<Target, CommandError> {
@@ -105,15 +125,18 @@ fn of_profile(name: &str, args: &ConnectArgs) -> Result<Target, CommandError> {
         }
     }
     // Flags take precedence over the profile, and the profile over environment variables.
-    let login = match (typed("--user"), profile.user) {
-        (Some(user), _) => Some((password(&user, args)?, user)),
-        (None, Some(user)) => {
+    let has_flag = typed("--user").or_else(|| typed("--token-file")).is_some();
+    let login = match (profile.user, &profile.token_file) {
+        _ if has_flag => login(args)?,
+        (Some(_), Some(_)) => return Err(two_logins("user", "token_file")),
+        (None, Some(file)) => Some(Login::Token(Token::in_file(file)?)),
+        (Some(user), None) => {
             let password = match (&profile.password_file, profile.password) {
                 (Some(file), _) => read_password(file)?,
                 (None, Some(password)) => Secret::new(password),
                 (None, None) => password(&user, args)?,
             };
-            Some((password, user))
+            Some(Login::User(user, password))
         }
         (None, None) => None,
     };
@@ -122,7 +145,7 @@ fn of_profile(name: &str, args: &ConnectArgs) -> Result<Target, CommandError> {
     Ok(Target {
         server: typed("--server").unwrap_or(profile.server),
         trust: trust(ca.or_else(|| args.ca.clone()), cert)?,
-        login: login.map(|(password, user)| Login::User(user, password)),
+        login,
     })
 }
 

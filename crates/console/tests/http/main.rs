@@ -9,6 +9,7 @@ mod latest;
 mod latest_access;
 mod records;
 mod security;
+mod tokens;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -20,6 +20,7 @@ const PREFIXED: i8 = 4;
 /// The ACL wildcard: any resource, user or host.
 const EVERY: &str = "*";
 const USER: &str = "User:";
+const GROUP: &str = "Group:";
 
 const KINDS: [(i8, ResourceKind); 4] = [
     (2, ResourceKind::Topic),
@@ -153,8 +154,20 @@ fn operation(code: i8) -> Result<Option<Operation>, AdminError> {
 }
 
 fn user(principal: &str) -> Result<Option<UserName>, AdminError> {
-    let Some(name) = principal.strip_prefix(USER) else {
-        let text = format!("the principal must have the form {USER}NAME, not '{principal}'");
+    if let Some(name) = principal.strip_prefix(GROUP) {
+        if name == EVERY {
+            let text =
+                format!("{GROUP}{EVERY} is not a wildcard; use {USER}{EVERY} for every user");
+            return Err(AdminError::invalid(text));
+        }
+        let group = UserName::group(name).map(Some);
+        return group.map_err(|error| AdminError::invalid(error.to_string()));
+    }
+    let user_name = principal.strip_prefix(USER);
+    let Some(name) = user_name.filter(|name| !name.starts_with(GROUP)) else {
+        let text = format!(
+            "the principal must have the form {USER}NAME or {GROUP}NAME, not '{principal}'"
+        );
         return Err(AdminError::invalid(text));
     };
     if name == EVERY {
@@ -297,10 +310,19 @@ mod tests {
     }
 
     #[test]
+    fn an_acl_for_a_group_is_listed_as_it_was_created() {
+        let acl = rule(&wanted("orders", LITERAL, "Group:devs", "*")).unwrap();
+        assert_eq!(acl.user, UserName::group("devs").ok());
+        assert_eq!(WireAcl::from(&acl).principal, "Group:devs");
+    }
+
+    #[test]
     fn acls_that_could_never_apply_are_refused_with_a_reason() {
         for (principal, host, reason) in [
             ("User:ANONYMOUS", "*", "requires authentication"),
-            ("Group:admins", "*", "User:NAME"),
+            ("Role:admins", "*", "User:NAME or Group:NAME"),
+            ("User:Group:admins", "*", "User:NAME or Group:NAME"),
+            ("Group:*", "*", "not a wildcard"),
             ("User:alice", "db1.example", "host name"),
             ("User:alice", "10.0.0.1/8", "network address"),
         ] {

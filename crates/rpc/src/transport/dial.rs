@@ -8,6 +8,7 @@
 use std::future::Future;
 use std::io;
 
+use floe_access::Secret;
 use floe_env::{Env, Port, SecuredStream, Stream, TlsError};
 use floe_model::Level;
 use serde::Serialize;
@@ -19,7 +20,7 @@ use crate::call::{CallStub, Pulse};
 use crate::limits::BUFFER_BYTES;
 use crate::transport::codec::ClientCodec;
 use crate::transport::handshake::{self, HandshakeError, Hello};
-use crate::transport::{login, tls};
+use crate::transport::{login, tls, token};
 use crate::{ClientLogin, LoginFault, PeerIdentity, Refusal};
 
 /// Why a connection could not be established.
@@ -77,6 +78,7 @@ enum HelloExtra<'a> {
     /// The identity of the dialling node.
     Node(&'a PeerIdentity),
     Login(&'a ClientLogin),
+    Token(&'a Secret),
 }
 
 /// Connects and sends `hello`. Returns the stream and the identity of the other side.
@@ -112,6 +114,16 @@ pub(crate) async fn dial_with_login(
     greet(env, Port::Client, addr, hello, HelloExtra::Login(login)).await
 }
 
+/// Connects, sends `hello` and authenticates with a token.
+pub(crate) async fn dial_with_token(
+    env: &Env,
+    addr: &str,
+    hello: &Hello,
+    token: &Secret,
+) -> Result<(Stream, PeerIdentity), ConnectError> {
+    greet(env, Port::Client, addr, hello, HelloExtra::Token(token)).await
+}
+
 /// Makes one connection.
 async fn greet(
     env: &Env,
@@ -127,6 +139,7 @@ async fn greet(
         HelloExtra::Nothing => handshake::dial(&mut stream, hello).await,
         HelloExtra::Node(me) => handshake::dial_with_fields(&mut stream, hello, me).await,
         HelloExtra::Login(login) => login::dial(env, &mut stream, hello, login).await,
+        HelloExtra::Token(token) => token::dial(&mut stream, hello, token).await,
     };
     let server = answered.map_err(|error| match (error, env.net.tls(port)) {
         // If the other side refuses our certificate, that shows up here as invalid data.

@@ -103,4 +103,10 @@ pub enum Refusal {
     /// The user does not exist, or the password is wrong.
     #[error("user name or password is wrong")]
     LoginFailed,
+    /// The node does not accept the client's token. Only a client that sends a token receives this refusal.
+    #[error("{reason}")]
+    TokenRejected {
+        /// What is wrong with the token.
+        reason: String,
+    },
 }

@@ -1,14 +1,19 @@
 //! The builder for clients that use TLS or authentication.
 
+pub(crate) mod login;
+
+use std::error::Error as StdError;
 use std::fmt;
-#[cfg(feature = "tls")]
 use std::path::Path;
+use std::sync::Arc;
 
 use floe_access::Secret;
 use floe_env::Env;
 use floe_model::NodeId;
 use floe_rpc::{ClientLogin, LoginClaim};
+use futures::{FutureExt as _, TryFutureExt as _};
 
+use self::login::{Login, ProviderError};
 use crate::error::Cause;
 use crate::{Client, Error};
 
@@ -30,7 +35,7 @@ use crate::{Client, Error};
 #[derive(Clone, Default)]
 pub struct ClientBuilder {
     env: Option<Env>,
-    login: Option<ClientLogin>,
+    login: Option<Login>,
 }
 
 impl Client {
@@ -116,6 +121,41 @@ impl ClientBuilder {
         self.claiming(LoginClaim::User(user.into()), password)
     }
 
+    /// Authenticates every connection with a bearer token (a JWT) from the cluster's identity provider. The client
+    /// stops working when the token expires, so a long-running program needs [`token_file`](Self::token_file) or
+    /// [`token_provider`](Self::token_provider).
+    ///
+    /// Whoever reads a token can use it, so enable TLS too.
+    #[must_use]
+    pub fn token(self, token: impl Into<Vec<u8>>) -> Self {
+        self.with_login(Login::Token(Secret::new(token)))
+    }
+
+    /// Like [`token`](Self::token), but reads the token from this file for every new connection. Another program can
+    /// then renew the token, as Kubernetes does for a service account.
+    #[must_use]
+    pub fn token_file(self, path: impl AsRef<Path>) -> Self {
+        self.with_login(Login::TokenFile(path.as_ref().to_owned()))
+    }
+
+    /// Like [`token`](Self::token), but calls `provider` for every new connection. The provider should cache its
+    /// token until shortly before the expiry. If it fails or takes more than 10 seconds, the client treats the node as
+    /// unreachable and tries again.
+    ///
+    /// ```
+    /// # async fn current_token() -> std::io::Result<String> { Ok(String::new()) }
+    /// let builder = floe_client::Client::builder().token_provider(|| current_token());
+    /// ```
+    #[must_use]
+    pub fn token_provider<F, E>(self, provider: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<String, E>> + Send + 'static,
+        E: Into<Box<dyn StdError + Send + Sync>> + 'static,
+    {
+        let boxed = move || provider().map_err(Into::<ProviderError>::into).boxed();
+        self.with_login(Login::TokenProvider(Arc::new(boxed)))
+    }
+
     /// Authenticates as the local administrator of one node, with the password from the file
     /// `local.key` in that node's data directory. Other nodes do not accept this password.
     #[must_use]
@@ -151,7 +191,11 @@ impl ClientBuilder {
 
     fn claiming(self, claim: LoginClaim, password: impl Into<Vec<u8>>) -> Self {
         let password = Secret::new(password);
-        let login = Some(ClientLogin { claim, password });
+        self.with_login(Login::Password(ClientLogin { claim, password }))
+    }
+
+    fn with_login(self, login: Login) -> Self {
+        let login = Some(login);
         Self { login, ..self }
     }
 
@@ -166,7 +210,7 @@ impl ClientBuilder {
 impl fmt::Debug for ClientBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientBuilder")
-            .field("claim", &self.login.as_ref().map(|login| &login.claim))
+            .field("claim", &self.login)
             .finish_non_exhaustive()
     }
 }

@@ -1,0 +1,63 @@
+//! Authenticates clients by the bearer tokens of an identity provider, for all protocols.
+//!
+//! Each node verifies tokens by itself, and the metadata stores nothing about them.
+//!
+//! Invariants:
+//! - A token is accepted only over TLS, unless the node's configuration allows plaintext.
+//! - A session never outlasts its token.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_access::{Principal, Secret, TokenError, VerifiedToken};
+
+use crate::Broker;
+
+/// The longest session with one token. It bounds how long a token whose key was withdrawn stays in use, and keeps the
+/// lifetime within the range that clients can compute with.
+const SESSION_MAX: Duration = Duration::from_secs(24 * 3600);
+
+impl Broker {
+    /// Checks that a client may send a token on a connection.
+    ///
+    /// # Errors
+    /// The node has no identity provider, or requires TLS for tokens.
+    pub fn check_token_login(&self, is_encrypted: bool) -> Result<(), TokenError> {
+        match &self.core.config.tokens {
+            None => Err(TokenError::NotConfigured),
+            Some(verifier) if is_encrypted || verifier.allows_plaintext() => Ok(()),
+            Some(_) => Err(TokenError::TlsRequired),
+        }
+    }
+
+    /// Verifies a token that arrived on a connection with or without TLS.
+    ///
+    /// # Errors
+    /// The token is invalid, or cannot be verified at the moment.
+    pub async fn verify_token(
+        &self,
+        token: &Secret,
+        is_encrypted: bool,
+    ) -> Result<Arc<VerifiedToken>, TokenError> {
+        self.check_token_login(is_encrypted)?;
+        let verifier = self.core.config.tokens.as_ref();
+        let verifier = verifier.ok_or(TokenError::NotConfigured)?;
+        verifier.verify(token).await.map(Arc::new)
+    }
+
+    /// How long a principal that has just authenticated may go on before it must authenticate again. `None` means no
+    /// limit.
+    #[must_use]
+    pub fn session_lifetime_of(&self, principal: &Principal) -> Option<Duration> {
+        let token = principal.token.as_deref();
+        let of_token = token.map(|token| self.token_time_left(token));
+        of_token.into_iter().chain(self.session_lifetime()).min()
+    }
+
+    /// The time until a token's session ends. It is never zero, which means "no limit" in Kafka's protocol.
+    pub(crate) fn token_time_left(&self, token: &VerifiedToken) -> Duration {
+        let now_ms = self.core.env.clock.wall_ms();
+        let left_ms = token.expires_at_ms.saturating_sub(now_ms).max(1);
+        Duration::from_millis(left_ms.unsigned_abs()).min(SESSION_MAX)
+    }
+}

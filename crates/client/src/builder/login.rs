@@ -1,0 +1,89 @@
+//! The credentials with which a client authenticates each new connection.
+//!
+//! A node closes a connection when its token expires, and the client then connects again.
+//!
+//! Invariant: a token is obtained anew for every connection, so a renewed token takes effect without a new client.
+
+use std::error::Error as StdError;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use floe_access::{Secret, TOKEN_BYTES_MAX};
+use floe_env::{Env, OpenMode, Vfs};
+use floe_model::ClusterId;
+use floe_rpc::{
+    ClientConnection, ClientLogin, ConnectError, connect_client_as, connect_client_with_token,
+};
+use futures::future::BoxFuture;
+
+/// How long a token provider may take.
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) type ProviderError = Box<dyn StdError + Send + Sync>;
+type Provider = dyn Fn() -> BoxFuture<'static, Result<String, ProviderError>> + Send + Sync;
+
+/// How a client authenticates.
+#[derive(Clone)]
+pub(crate) enum Login {
+    Password(ClientLogin),
+    Token(Secret),
+    TokenFile(PathBuf),
+    TokenProvider(Arc<Provider>),
+}
+
+impl Login {
+    /// Connects to `addr` and authenticates.
+    pub(crate) async fn connect(
+        &self,
+        env: &Env,
+        addr: &str,
+        cluster_id: Option<ClusterId>,
+    ) -> Result<ClientConnection, ConnectError> {
+        let token = match self {
+            Self::Password(login) => return connect_client_as(env, addr, cluster_id, login).await,
+            Self::Token(token) => token.clone(),
+            Self::TokenFile(path) => {
+                let (vfs, file) = (Arc::clone(&env.vfs), path.clone());
+                let read = env.spawn.blocking(move || read_file(&*vfs, &file)).await;
+                read.and_then(|read| read)
+                    .map_err(|error| no_token(format!("{}: {error}", path.display())))?
+            }
+            Self::TokenProvider(provider) => {
+                let provided = tokio::time::timeout(PROVIDER_TIMEOUT, provider()).await;
+                let provided = provided.map_err(|_| no_token("the token provider timed out"))?;
+                Secret::new(provided.map_err(no_token)?)
+            }
+        };
+        let token = Secret::new(token.expose().trim_ascii());
+        connect_client_with_token(env, addr, cluster_id, &token).await
+    }
+}
+
+/// The failure to obtain a token. It counts as a network failure, so the client tries again.
+fn no_token(cause: impl fmt::Display) -> ConnectError {
+    ConnectError::Io(io::Error::other(format!("no token is available: {cause}")))
+}
+
+fn read_file(vfs: &dyn Vfs, path: &Path) -> io::Result<Secret> {
+    let file = vfs.open(path, OpenMode::READ)?;
+    // One more byte than a token may have, so that a longer file is refused as too large.
+    let mut bytes = vec![0; TOKEN_BYTES_MAX + 1];
+    let count = file.read_at(&mut bytes, 0)?;
+    bytes.truncate(count);
+    // The file may be empty for a moment while another program replaces the token.
+    match bytes.trim_ascii().is_empty() {
+        true => Err(io::Error::other("the file is empty")),
+        false => Ok(Secret::new(bytes)),
+    }
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Password(login) => write!(f, "{:?}", login.claim),
+            Self::Token(_) | Self::TokenFile(_) | Self::TokenProvider(_) => f.write_str("Token"),
+        }
+    }
+}
