@@ -13,7 +13,7 @@ from confluent_kafka.admin import (
     NewPartitions,
     NewTopic,
 )
-from protocol import CA, PASSWORD, USER, Record, Refused, event, row, seen, serve
+from protocol import CA, PASSWORD, TOKEN_URL, USER, Record, Refused, event, row, seen, serve
 
 ADMIN_LIMIT_S = 30
 TRANSACTION_LIMIT_S = 60
@@ -28,7 +28,10 @@ def refused(error):
 class Driver:
     def __init__(self, bootstrap):
         tls = {"security.protocol": "SSL", "ssl.ca.location": CA} if CA else {}
-        if USER:
+        if TOKEN_URL:
+            tls |= {"security.protocol": "SASL_SSL", "sasl.mechanism": "OAUTHBEARER", "sasl.oauthbearer.method": "oidc"}
+            tls |= {"sasl.oauthbearer.token.endpoint.url": TOKEN_URL, "sasl.oauthbearer.client.id": USER, "sasl.oauthbearer.client.secret": PASSWORD}
+        elif USER:
             tls |= {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512"}
             tls |= {"sasl.username": USER, "sasl.password": PASSWORD}
         self.where = {"bootstrap.servers": bootstrap, **tls}

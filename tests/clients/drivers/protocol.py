@@ -17,6 +17,8 @@ import threading
 CA = os.environ.get("FLOE_CLIENT_CA")
 # Who the client is to log in as, where the cluster asks for it.
 USER, PASSWORD = os.environ.get("FLOE_CLIENT_USER"), os.environ.get("FLOE_CLIENT_PASSWORD")
+# The token endpoint of an identity provider. If it is set, USER and PASSWORD are the client's credentials there.
+TOKEN_URL = os.environ.get("FLOE_CLIENT_TOKEN_URL")
 
 
 class Lacks(Exception):

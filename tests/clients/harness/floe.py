@@ -20,6 +20,8 @@ class FloeCluster:
         self.certificates = directory + "-certs" if has_tls else None
         self.ca = os.path.join(self.certificates, "ca.pem") if has_tls else None
         self.is_closed = is_closed
+        # Further settings of all nodes; they take effect at `up`.
+        self.settings = {}
         self.native = ",".join(f"127.0.0.1:{base_port + 10 * node}" for node in range(3))
 
     def _cluster(self, *arguments):
@@ -30,7 +32,7 @@ class FloeCluster:
 
     def up(self):
         # The script keeps the settings of the caller's shell away from the nodes.
-        settings = " ".join(f"--set {key}={value}" for key, value in (self.TIMING | self._tls()).items())
+        settings = " ".join(f"--set {key}={value}" for key, value in (self.TIMING | self._tls() | self.settings).items())
         with open(self.program, "w") as program:
             program.write(f'#!/bin/sh\nexec "{self.binary}" "$@" {settings}\n')
         os.chmod(self.program, 0o755)
@@ -44,8 +46,10 @@ class FloeCluster:
         subprocess.run([self.binary, "cert", "ca", *where], check=True, capture_output=True, timeout=60)
         nodes = ["--id", "1,2,3", "--cluster", f"local-{self.base_port}"]
         subprocess.run([self.binary, "cert", "node", *nodes, *where], check=True, capture_output=True, timeout=60)
+        subprocess.run([self.binary, "cert", "revoke", *where], check=True, capture_output=True, timeout=60)
         pair = os.path.join(self.certificates, "node-1-2-3")
         settings = {"tls.cert": pair + ".pem", "tls.key": pair + ".key", "tls.ca": self.ca, "tls.peer": "required"}
+        settings["tls.crl"] = os.path.join(self.certificates, "ca.crl")
         # A closed cluster takes only TLS otherwise, and the tests' own client speaks none.
         return settings | ({"tls.kafka": "optional"} if self.is_closed else {})
 

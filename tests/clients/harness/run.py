@@ -11,10 +11,11 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from . import access, delivery, failover, install, matrix, older, pairwise, snippets, tables, transactions
+from . import access, delivery, failover, install, matrix, older, pairwise, snippets, sso, tables, transactions
 from .clients import Layout, all_clients
 from .driver import Driver, Failed, Lacks, Silent
 from .floe import FloeCluster
+from .issuer import Issuer
 from .reference import KafkaCluster
 from .results import FAIL, GAP, GAPS, LACKS, PASS, Results
 from .scenarios import SCENARIOS, Bench
@@ -173,7 +174,10 @@ def one_pass(options, layout, binary, clients, native, results):
         cluster = KafkaCluster(directory, free_base_port(), layout.cached("java", "jars", "*"))
     else:
         cluster = FloeCluster(layout.root, directory, free_base_port(), binary, options.tls, options.closed)
+    issuer = Issuer() if options.closed else None
     try:
+        if issuer:
+            cluster.settings = issuer.settings()
         cluster.up()
         if options.closed:
             access.close(cluster)
@@ -183,6 +187,8 @@ def one_pass(options, layout, binary, clients, native, results):
             java = next((client for client in clients if client.name == "java"), None)
             if options.closed and java and wanted(options.only, "users and rules by tools"):
                 run.attempt(java, "users and rules by tools", lambda: access.managed_by_tools(run))
+            if issuer:
+                sso.run(run, issuer, lambda cell: wanted(options.only, cell))
             run.scenarios(options.only)
             if wanted(options.only, "pairwise"):
                 pairwise.run(run)
@@ -199,6 +205,8 @@ def one_pass(options, layout, binary, clients, native, results):
                 cluster.keep_logs(run.logs)
     finally:
         cluster.down()
+        if issuer:
+            issuer.close()
         shutil.rmtree(directory, ignore_errors=True)
 
 

@@ -61,7 +61,15 @@ public final class Driver {
       where.putAll(Map.of("security.protocol", "SSL", "ssl.truststore.type", "PEM", "ssl.truststore.location", ca));
     }
     String user = System.getenv("FLOE_CLIENT_USER");
-    if (user != null) {
+    String tokenUrl = System.getenv("FLOE_CLIENT_TOKEN_URL");
+    if (tokenUrl != null) {
+      System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", tokenUrl);
+      String classes = "org.apache.kafka.common.security.oauthbearer.";
+      String login = " required clientId=\"" + user + "\" clientSecret=\"" + System.getenv("FLOE_CLIENT_PASSWORD") + "\";";
+      where.putAll(Map.of("security.protocol", "SASL_SSL", "sasl.mechanism", "OAUTHBEARER", "sasl.oauthbearer.token.endpoint.url", tokenUrl));
+      where.put("sasl.login.callback.handler.class", classes + "OAuthBearerLoginCallbackHandler");
+      where.put("sasl.jaas.config", classes + "OAuthBearerLoginModule" + login);
+    } else if (user != null) {
       String module = "org.apache.kafka.common.security.scram.ScramLoginModule";
       String login = " required username=\"" + user + "\" password=\"" + System.getenv("FLOE_CLIENT_PASSWORD") + "\";";
       where.putAll(Map.of("security.protocol", "SASL_SSL", "sasl.mechanism", "SCRAM-SHA-512", "sasl.jaas.config", module + login));
