@@ -14,7 +14,7 @@ x-node: &node
   restart: unless-stopped
   stop_grace_period: 30s
   healthcheck:
-    test: [CMD, floe, topic, list, --local, /var/lib/floe, --timeout, 3s]
+    test: [CMD, floe, node, ready, --local, /var/lib/floe, --timeout, 3s]
     interval: 5s
     timeout: 5s
     retries: 3

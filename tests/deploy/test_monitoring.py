@@ -43,7 +43,7 @@ class Prometheus(DeployTest):
     def setUp(self) -> None:
         super().setUp()
         self.cluster = Cluster(str(floe_binary()), self.directory, 20000)
-        self.cluster.settings += ["storage.journal_size=256 MiB"]
+        self.cluster.settings += ["storage.journal_size=256 MiB", "limits.memory=512 MiB"]
         self.addCleanup(self.cluster.end)
         self.cluster.start(*NODES)
         targets = [self.cluster.address(node, "http") for node in NODES]

@@ -1,5 +1,5 @@
 {{/*
-The node's settings, as environment variables, which `floe serve`, `floe prestop` and `floe config show` all read.
+The node's settings, as environment variables, so that Kubernetes restarts the pods when one changes.
 
 Invariants:
 - All pods have the same settings. A node expands {host} and {ordinal} from its host name.

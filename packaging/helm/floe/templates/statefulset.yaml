@@ -108,7 +108,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [/usr/bin/floe, prestop, --timeout, {{ int .Values.stopTimeoutSeconds }}s]
+                command: [/usr/bin/floe, node, prestop, --local, /var/lib/floe, --wait, {{ int .Values.stopTimeoutSeconds }}s]
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
