@@ -162,6 +162,11 @@ async fn an_operator_sees_what_a_transaction_holds_back_and_aborts_it() {
         "{described}"
     );
     assert_eq!(described["partitions"][0]["first_offset"], 0);
+    // The end of a partition is its high watermark, although the last stable offset is still 0.
+    let line = "topic delete-records debits --before end --dry-run";
+    let planned = document(&cluster, &line.split(' ').collect::<Vec<_>>());
+    assert_eq!(planned[0]["log_start_offset"], 1, "{planned}");
+    assert_eq!(planned[0]["high_watermark"], 1, "{planned}");
 
     let orphans = cluster.floe(&["transaction", "abort", "--orphaned"]);
     refused(&orphans, 0, &["no transaction is orphaned"]);

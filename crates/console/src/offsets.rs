@@ -36,7 +36,7 @@ pub async fn find_offsets(
         .collect())
 }
 
-/// Like [`find_offsets`], but for a consumer group's committed offsets: `LogPosition::End` is the high watermark.
+/// Like [`find_offsets`], but for a group's offsets and for deleting records: `LogPosition::End` is the high watermark.
 ///
 /// # Errors
 /// `NotFound`, `Unavailable`.

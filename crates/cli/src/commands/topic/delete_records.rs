@@ -6,7 +6,7 @@
 
 use clap::Args;
 use floe_client::{Error, Offset, PartitionIndex, TopicInfo};
-use floe_console::LogPosition;
+use floe_console::{LogPosition, find_group_offsets};
 use futures::StreamExt as _;
 use serde::Serialize;
 
@@ -129,11 +129,13 @@ async fn plan(
     before: LogPosition,
 ) -> Result<Vec<StartRow>, Error> {
     let topic = args.topic.as_str();
-    let mut wanted = find_offsets(connection, topic, before).await?;
+    // As in Kafka, the end is the high watermark, even if a transaction is open.
+    let admin = connection.admin();
+    let mut wanted = find_group_offsets(&admin, topic, before).await?;
     wanted.retain(|index, _| args.partition.is_empty() || args.partition.contains(&index.0));
     let starts = find_offsets(connection, topic, LogPosition::Start).await?;
     // The ends are looked up last, so that no offset that was found above can be beyond them.
-    let ends = find_offsets(connection, topic, LogPosition::End).await?;
+    let ends = find_group_offsets(&admin, topic, LogPosition::End).await?;
     let rows = wanted.into_iter().map(|(index, wanted)| {
         let start = starts.get(&index).copied().unwrap_or(Offset::ZERO);
         let end = ends.get(&index).copied().unwrap_or(start).max(start);
