@@ -105,3 +105,15 @@ fn the_stop_hook_lets_one_node_stop_at_a_time() {
     refused(&prestop(2, "30s"), 0, &["may stop"]);
     refused(&cluster.floe(&["node", "prestop"]), 2, &["one node"]);
 }
+
+#[test]
+fn the_check_only_warns_about_a_missing_first_user_file() {
+    let home = TempDir::new().unwrap();
+    let missing = home.path().join("first-user");
+    let set = format!("access.first_user_file={}", missing.display());
+    refused(
+        &floe("", &["serve", "--check", "--set", &set], b""),
+        0,
+        &["warning: cannot read", "the configuration is valid"],
+    );
+}

@@ -6,7 +6,8 @@ use clap::Args;
 use floe_env::{Faults, Supervisor, end_with_parent};
 
 use crate::process::{Signals, real_env};
-use crate::server::config::{SettingArgs, keys, load, node::node_config, oauth};
+use crate::server::config::tls::node_tls;
+use crate::server::config::{SettingArgs, first_user, keys, load, node::node_config, oauth};
 use crate::server::node::{FrontendConfig, RunningNode};
 use crate::server::start_error::{self, StartContext};
 use crate::server::{logging, supervisor};
@@ -46,9 +47,11 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
     let mut config = node_config(&settings)?;
     let mut env = real_env()?;
     if args.check {
-        let frontends = FrontendConfig::of(&settings, &env)?;
+        let tls = node_tls(&settings, &env)?;
         let of_tokens = oauth::check(&settings, &env).await?;
-        let warnings = frontends.tls_warnings().iter().chain(&of_tokens);
+        let of_user = first_user::check(&settings);
+        let of_tls = tls.iter().flat_map(|tls| &tls.warnings);
+        let warnings = of_tls.chain(&of_tokens).chain(&of_user);
         warnings.for_each(|warning| say(format_args!("warning: {warning}")));
         say("the configuration is valid");
         return Ok(());

@@ -58,14 +58,6 @@ impl FrontendConfig {
             first_user: first_user(settings, env)?,
         })
     }
-
-    /// The warnings about the certificates and their keys.
-    pub(crate) fn tls_warnings(&self) -> &[String] {
-        match &self.tls {
-            Some(tls) => &tls.warnings,
-            None => &[],
-        }
-    }
 }
 
 /// The host names that browsers may use for the console, in addition to IP addresses.

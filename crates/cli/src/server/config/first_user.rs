@@ -46,6 +46,16 @@ pub(crate) fn first_user(settings: &Settings, env: &Env) -> Result<Vec<AccessEdi
     }
 }
 
+/// The warning of `floe serve --check` about an unusable file. It is not an error, because a configuration is often
+/// checked before its secrets are installed, or by a user who may not read them.
+pub(crate) fn check(settings: &Settings) -> Option<String> {
+    let path = settings.optional(&keys::FIRST_USER_FILE)?;
+    let what = read(Path::new(&path)).err()?;
+    Some(format!(
+        "{what}; a new node does not start unless access.first_user_file contains NAME:PASSWORD"
+    ))
+}
+
 fn read(path: &Path) -> Result<(UserName, Secret), String> {
     let shown = path.display();
     let text = fs::read_to_string(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
