@@ -69,6 +69,32 @@ impl Coordinator {
     }
 }
 
+/// The coordinator that a request is for.
+#[derive(Clone, Copy)]
+enum CoordinatorOf<'a> {
+    Group(&'a Coordinator),
+    Transaction(&'a TransactionCoordinator),
+}
+
+impl<'a> CoordinatorOf<'a> {
+    fn cached_addr(self) -> &'a Mutex<Option<String>> {
+        match self {
+            Self::Group(group) => &group.addr,
+            Self::Transaction(transaction) => &transaction.addr,
+        }
+    }
+
+    /// Whether the node that returned `error` is still the coordinator.
+    fn is_confirmed_by(self, error: &Error) -> bool {
+        match error.code() {
+            Some(ErrorCode::CoordinatorLoading) => true,
+            // The previous transaction is still ending.
+            Some(ErrorCode::Busy) => matches!(self, Self::Transaction(_)),
+            _ => false,
+        }
+    }
+}
+
 /// Checks a topic's name.
 pub(crate) fn topic_name(name: impl Into<String>) -> Result<TopicName, Error> {
     let name = name.into();
@@ -268,21 +294,37 @@ impl Client {
         &self,
         coordinator: &Coordinator,
         timeout: Duration,
+        ask: impl FnMut(Call) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
+    {
+        self.follow_coordinator(CoordinatorOf::Group(coordinator), timeout, ask)
+            .await
+    }
+
+    /// Sends a request to a coordinator, and looks the coordinator up again after a failure.
+    async fn follow_coordinator<T, F>(
+        &self,
+        coordinator: CoordinatorOf<'_>,
+        timeout: Duration,
         mut ask: impl FnMut(Call) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
         let mut retry = RetryState::new(self, timeout);
-        let mut failed = None;
+        let mut failed: Option<String> = None;
         loop {
-            let known = coordinator.addr.lock().clone();
-            let addr = match known {
-                Some(addr) => addr,
-                None => {
-                    let failed = failed.as_deref();
-                    self.find_coordinator(coordinator, failed, retry.left())
+            let known = coordinator.cached_addr().lock().clone();
+            let addr = match (known, coordinator) {
+                (Some(addr), _) => addr,
+                (None, CoordinatorOf::Group(group)) => {
+                    self.find_coordinator(group, failed.as_deref(), retry.left())
                         .await?
+                }
+                (None, CoordinatorOf::Transaction(transaction)) => {
+                    Box::pin(self.find_transaction_coordinator(transaction, &mut retry)).await?
                 }
             };
             match self
@@ -290,8 +332,8 @@ impl Client {
                 .await
             {
                 Err(error) if !is_final(&error) || is_unreachable(&error) => {
-                    if error.code() != Some(ErrorCode::CoordinatorLoading) {
-                        *coordinator.addr.lock() = None;
+                    if !coordinator.is_confirmed_by(&error) {
+                        *coordinator.cached_addr().lock() = None;
                     }
                     failed = Some(addr);
                     retry.pause(error).await?;

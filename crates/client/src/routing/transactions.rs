@@ -13,7 +13,7 @@ use floe_rpc::{EndTransaction, Failure, InitTransactions, ProducerIdentity};
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 
-use super::{ATTEMPT_TIMEOUT, Call, RetryState, is_final, is_unreachable};
+use super::{ATTEMPT_TIMEOUT, Call, CoordinatorOf, RetryState, is_final, is_unreachable};
 use crate::error::Cause;
 use crate::{Client, Error};
 
@@ -21,7 +21,7 @@ use crate::{Client, Error};
 #[derive(Debug)]
 pub(crate) struct TransactionCoordinator {
     transactional_id: String,
-    addr: Mutex<Option<String>>,
+    pub(super) addr: Mutex<Option<String>>,
 }
 
 impl TransactionCoordinator {
@@ -93,37 +93,24 @@ impl Client {
         &self,
         coordinator: &TransactionCoordinator,
         timeout: Duration,
-        mut ask: impl FnMut(Call) -> F,
+        ask: impl FnMut(Call) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        let mut retry = RetryState::new(self, timeout);
+        self.follow_coordinator(CoordinatorOf::Transaction(coordinator), timeout, ask)
+            .await
+    }
+
+    /// Looks up the coordinator's address, and repeats the lookup within the deadline of the request.
+    pub(super) async fn find_transaction_coordinator(
+        &self,
+        coordinator: &TransactionCoordinator,
+        retry: &mut RetryState<'_>,
+    ) -> Result<String, Error> {
         loop {
-            let known = coordinator.addr.lock().clone();
-            let found = match known {
-                Some(addr) => Ok(addr),
-                None => Box::pin(self.find_transaction_coordinator(coordinator, &retry)).await,
-            };
-            let outcome = match found {
-                Ok(addr) => {
-                    self.attempt(&mut retry, &addr, ATTEMPT_TIMEOUT, &mut ask)
-                        .await
-                }
-                Err(error) if is_final(&error) => return Err(error),
-                Err(error) => Err(error),
-            };
-            match outcome {
-                Err(error) if !is_final(&error) || is_unreachable(&error) => {
-                    let is_coordinator = matches!(
-                        error.code(),
-                        Some(ErrorCode::CoordinatorLoading | ErrorCode::Busy)
-                    );
-                    if !is_coordinator {
-                        *coordinator.addr.lock() = None;
-                    }
-                    retry.pause(error).await?;
-                }
+            match self.lookup_round(coordinator, retry).await {
+                Err(error) if !is_final(&error) => retry.pause(error).await?,
                 outcome => return outcome,
             }
         }
@@ -131,7 +118,7 @@ impl Client {
 
     /// Asks each node once for the coordinator's address, until one of them knows it. The first node is a random one,
     /// so that a node that is cut off from the cluster cannot name an outdated coordinator in every attempt.
-    async fn find_transaction_coordinator(
+    async fn lookup_round(
         &self,
         coordinator: &TransactionCoordinator,
         retry: &RetryState<'_>,
