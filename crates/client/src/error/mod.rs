@@ -317,10 +317,13 @@ impl Error {
     /// Returns the authentication or authorization failure, if that caused the error.
     #[must_use]
     pub fn access(&self) -> Option<AccessFault> {
-        if matches!(&*self.cause, Cause::Refused { failure, .. } if failure.denial().is_some()) {
-            return Some(AccessFault::Denied);
+        match &*self.cause {
+            Cause::Refused { failure, .. } => failure.denial().map(|_| AccessFault::Denied),
+            Cause::Aborted(reason) | Cause::RefusedAfterUnknownOutcome { refusal: reason } => {
+                reason.access()
+            }
+            _ => self.attempts().iter().find_map(Attempt::access),
         }
-        self.attempts().iter().find_map(Attempt::access)
     }
 
     /// Returns the failed connection attempts, if no address could be reached.
@@ -509,6 +512,16 @@ mod tests {
             let text = error.to_string();
             assert_eq!(text.matches("outcome unknown").count(), 1, "{text}");
         }
+    }
+
+    #[test]
+    fn a_denial_is_recognizable_after_a_retry_and_in_an_aborted_transaction() {
+        let refusal = Error::refused(&Failure::denied("no ACL allows Write"), None);
+        assert_eq!(refusal.access(), Some(AccessFault::Denied));
+        let retried = Error::from(Cause::RefusedAfterUnknownOutcome { refusal });
+        assert_eq!(retried.access(), Some(AccessFault::Denied));
+        let aborted = retried.in_aborted_transaction();
+        assert_eq!(aborted.access(), Some(AccessFault::Denied));
     }
 
     #[test]

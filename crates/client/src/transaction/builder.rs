@@ -48,8 +48,8 @@ impl TransactionalProducerBuilder {
     ///
     /// # Errors
     /// `InvalidInput` if the id is invalid, the timeout exceeds the cluster's maximum, or the cluster's feature level
-    /// does not include transactions; `Incompatible` if a node's release does not support them; `Unavailable`,
-    /// `TimedOut`.
+    /// does not include transactions. As for every request, a denial by ACLs also has this kind, and [`Error::access`]
+    /// identifies it. `Incompatible` if a node's release does not support transactions; `Unavailable`, `TimedOut`.
     pub async fn build(self) -> Result<TransactionalProducer, Error> {
         let timeout = self.transaction_timeout;
         if timeout < Duration::from_millis(1) {
