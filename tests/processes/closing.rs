@@ -205,11 +205,8 @@ async fn a_running_cluster_is_closed_and_opened_while_people_write_and_read() {
     kept.push(("metrics".into(), metrics.into_bytes()));
     for password in &passwords.known {
         for (path, bytes) in &kept {
-            let mut windows = bytes.windows(password.len());
-            assert!(
-                !windows.any(|found| found == password.as_bytes()),
-                "{path:?}"
-            );
+            let found = memchr::memmem::find(bytes, password.as_bytes());
+            assert_eq!(found, None, "{path:?}");
         }
     }
 }
