@@ -13,5 +13,5 @@ pub use generate::{
     any_batch, any_compression, any_entry, any_entry_body, any_header, any_record, any_records,
 };
 pub use tokens::{UNVERIFIABLE_TOKEN, UnsignedTokens, unsigned_token};
-pub use values::{batch, batch_of, data_entry, record, value};
+pub use values::{batch, batch_of, data_entry, partition_key, record, value};
 pub use wait::{eventually, eventually_within};

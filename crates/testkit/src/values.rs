@@ -2,11 +2,20 @@
 //! read.
 
 use bytes::Bytes;
-use floe_model::{LogIndex, Offset, Term};
+use floe_model::{LogIndex, Offset, PartitionIndex, Term, TopicId, TopicIdPartition};
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
 
 /// The timestamp of record 0. Record `n` is `n` milliseconds later.
 const FIRST_TIMESTAMP_MS: i64 = 1_700_000_000_000;
+
+/// Returns the key of a partition of one fixed topic.
+#[must_use]
+pub fn partition_key(partition: u32) -> TopicIdPartition {
+    TopicIdPartition {
+        topic_id: TopicId([1; 16]),
+        partition: PartitionIndex(partition),
+    }
+}
 
 /// Returns `size_bytes` incompressible pseudo-random bytes that are determined by `number`.
 #[must_use]

@@ -257,17 +257,10 @@ fn unless_unavailable<T>(outcome: Result<T, Error>) -> Result<Option<T>, Error> 
 
 #[cfg(test)]
 mod tests {
-    use floe_model::{Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
-    use floe_rpc::PartitionKey;
+    use floe_model::{Offset, ProducerEpoch, ProducerId};
+    use floe_testkit::partition_key as key;
 
     use super::*;
-
-    fn key(partition: u32) -> PartitionKey {
-        PartitionKey {
-            topic_id: TopicId([1; 16]),
-            partition: PartitionIndex(partition),
-        }
-    }
 
     fn open(producer_id: i64, partition: u32) -> OpenTransaction {
         OpenTransaction {

@@ -156,16 +156,10 @@ fn state_name(phase: TransactionPhase) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use floe_client::{NodeId, Offset, PartitionIndex, ProducerEpoch};
+    use floe_client::{NodeId, Offset, ProducerEpoch};
+    use floe_testkit::partition_key as key;
 
     use super::*;
-
-    fn key(partition: u32) -> PartitionKey {
-        PartitionKey {
-            topic_id: TopicId([1; 16]),
-            partition: PartitionIndex(partition),
-        }
-    }
 
     fn open(producer_id: i64, partition: u32, first_offset: i64) -> OpenTransaction {
         OpenTransaction {

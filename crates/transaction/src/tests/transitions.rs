@@ -182,7 +182,7 @@ fn a_running_producer_gets_one_new_epoch_however_often_it_asks() {
 fn verification_checks_the_producer_before_the_participant() {
     let mut coordinator = Coordinator::open();
     let (inside, outside) = (Participant::Offsets(0), Participant::Offsets(1));
-    let stranger = ProducerIdentity {
+    let unknown = ProducerIdentity {
         producer_id: ProducerId(99),
         ..epoch(0)
     };
@@ -191,7 +191,7 @@ fn verification_checks_the_producer_before_the_participant() {
     let missing = Err(TransactionError::NotInTransaction);
     assert_eq!(record.verify(epoch(0), &outside), missing);
     assert_eq!(record.verify(epoch(1), &outside), Err(Fenced));
-    assert_eq!(record.verify(stranger, &inside), Err(UnknownProducer));
+    assert_eq!(record.verify(unknown, &inside), Err(UnknownProducer));
     coordinator.apply(end(epoch(0), Abort, V1)).unwrap();
     assert_eq!(coordinator.record().verify(epoch(0), &inside), missing);
 }

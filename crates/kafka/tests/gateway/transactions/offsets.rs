@@ -107,10 +107,10 @@ async fn a_commit_that_names_a_member_must_come_from_the_current_generation() {
             generation + 1,
             KafkaError::ILLEGAL_GENERATION,
         ),
-        ("stranger", None, generation, KafkaError::UNKNOWN_MEMBER_ID),
+        ("unknown", None, generation, KafkaError::UNKNOWN_MEMBER_ID),
         ("", None, generation, KafkaError::UNKNOWN_MEMBER_ID),
         (
-            "stranger",
+            "unknown",
             Some("static"),
             generation,
             KafkaError::FENCED_INSTANCE_ID,
