@@ -59,7 +59,8 @@ pub(super) fn lease(core: &Core, partition: &Partition) -> Option<(LeaderEpoch, 
     let (_, epoch) = leader_of(partition)?;
     let held = core.read_leases.held.lock();
     let leader_end = held.leader_end(partition.group(), epoch, core.env.clock.now())?;
-    Some((epoch, leader_end))
+    // A stopping node ends its long polls, and these responses are its last chance to send consumers to the leader.
+    (!core.draining.is_cancelled()).then_some((epoch, leader_end))
 }
 
 /// Converts a follower's failure to serve a fetch into the error that sends the consumer to the leader.

@@ -9,7 +9,7 @@
 //! last fetched epoch shows that the client's log has diverged from the leader's log (KIP-320).
 //!
 //! A leader redirects a consumer in another rack to a follower in that rack, with a response that has no records
-//! (KIP-392).
+//! (KIP-392). A follower that cannot serve the consumer redirects it back in the same way.
 
 mod locality;
 pub(crate) mod sessions;
@@ -71,6 +71,7 @@ pub(crate) async fn handle(
     let replies = read_while_allowed(cx, &request, &wanted).await;
     let mut hints = LeaderHints::new(cx);
     let read_committed = isolation_of(request.isolation_level) == Isolation::ReadCommitted;
+    let uses_racks = !request.rack_id.is_empty() && cx.broker().config().rack.is_some();
     let mut answer = TopicResponses::default();
     let mut outcomes = Vec::with_capacity(wanted.len());
     for (one, reply) in wanted.into_iter().zip(replies) {
@@ -78,6 +79,9 @@ pub(crate) async fn handle(
             Ok(reply) => answered(reply, &mut hints),
             Err(fault) => failed(&fault, &mut hints),
         };
+        if uses_racks {
+            locality::redirect_to_leader(&mut response, one.position.current_leader_epoch);
+        }
         response.partition_index = one.partition.1;
         let aborted = response.aborted_transactions.take();
         response.aborted_transactions = read_committed.then(|| aborted.unwrap_or_default());

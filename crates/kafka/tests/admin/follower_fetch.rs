@@ -45,6 +45,18 @@ async fn fetch(cluster: &Cluster, node: u32, request: &FetchRequest) -> FetchPar
     response.responses.remove(0).partitions.remove(0)
 }
 
+/// Waits until `node` redirects the request to `target`. The node may not know the leader at first.
+async fn await_redirect(cluster: &Cluster, node: u32, request: &FetchRequest, target: u32) {
+    eventually("a redirect", async || {
+        let response = fetch(cluster, node, request).await;
+        assert_ne!(response.error_code, KafkaError::OFFSET_OUT_OF_RANGE);
+        assert!(!has_records(&response));
+        response.error_code == KafkaError::NONE
+            && response.preferred_read_replica == target.cast_signed()
+    })
+    .await;
+}
+
 fn has_records(response: &FetchPartitionResponse) -> bool {
     response.records.as_ref().is_some_and(|all| !all.is_empty())
 }
@@ -64,7 +76,7 @@ async fn the_leader_redirects_a_consumer_and_the_follower_serves_it() {
     .await;
     eventually("all records from the follower", async || {
         let response = fetch(&cluster, follower, &nearby).await;
-        assert_eq!(response.preferred_read_replica, -1);
+        assert!(!has_records(&response) || response.preferred_read_replica == -1);
         has_records(&response) && response.high_watermark == 3
     })
     .await;
@@ -90,9 +102,26 @@ async fn consumers_without_a_follower_in_their_rack_read_from_the_leader() {
         let response = fetch(&cluster, leader, &request(rack, 0)).await;
         assert!(has_records(&response), "{rack}");
         assert_eq!(response.preferred_read_replica, -1);
-        let response = fetch(&cluster, follower, &request(rack, 0)).await;
-        assert_eq!(response.error_code, KafkaError::NOT_LEADER_OR_FOLLOWER);
     }
+    let response = fetch(&cluster, follower, &request("", 0)).await;
+    assert_eq!(response.error_code, KafkaError::NOT_LEADER_OR_FOLLOWER);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_redirects_to_the_leader_unless_the_metadata_is_outdated() {
+    let (cluster, leader, follower) = start().await;
+    let mut misplaced = request(&rack(leader), 0);
+    await_redirect(&cluster, follower, &misplaced, leader).await;
+    let (key, _) = cluster.leader(TOPIC, 0).await;
+    let epoch = cluster.broker(leader).log_ends(key).unwrap().serving_epoch;
+    misplaced.topics[0].partitions[0].current_leader_epoch = epoch.unwrap().0;
+    await_redirect(&cluster, follower, &misplaced, leader).await;
+
+    misplaced.topics[0].partitions[0].current_leader_epoch += 1;
+    let response = fetch(&cluster, follower, &misplaced).await;
+    assert_eq!(response.error_code, KafkaError::NOT_LEADER_OR_FOLLOWER);
+    assert_eq!(response.preferred_read_replica, -1);
     cluster.stop().await;
 }
 
@@ -101,8 +130,7 @@ async fn only_the_leader_reports_an_offset_as_out_of_range() {
     let (cluster, leader, follower) = start().await;
     for offset in [-5, 1_000] {
         let outside = request(&rack(follower), offset);
-        let response = fetch(&cluster, follower, &outside).await;
-        assert_eq!(response.error_code, KafkaError::NOT_LEADER_OR_FOLLOWER);
+        await_redirect(&cluster, follower, &outside, leader).await;
         let response = fetch(&cluster, leader, &outside).await;
         assert_eq!(response.error_code, KafkaError::OFFSET_OUT_OF_RANGE);
     }

@@ -5,6 +5,8 @@
 //! - A consumer is redirected only to a live node that has the listener through which the consumer connected.
 
 use floe_broker::api::PartitionKey;
+use floe_kafka_codec::KafkaError;
+use floe_kafka_codec::messages::FetchPartitionResponse;
 use floe_model::{NodeId, Offset};
 
 use crate::context::RequestContext;
@@ -54,5 +56,20 @@ impl Locality {
             Self::OtherRack(nearby) => cx.broker().preferred_read_replica(key, offset, nearby),
             Self::Unknown | Self::SameRack => None,
         }
+    }
+}
+
+/// Turns `NOT_LEADER_OR_FOLLOWER` into a redirect to the leader, unless `known_epoch`, the leader epoch in the request,
+/// shows that the consumer's metadata is outdated.
+///
+/// After the error, franz-go, KafkaJS and older Java clients only refresh their metadata. If the leader is unchanged,
+/// they keep asking their preferred replica for up to 30 minutes.
+pub(super) fn redirect_to_leader(response: &mut FetchPartitionResponse, known_epoch: i32) {
+    let leader = &response.current_leader;
+    let is_current = known_epoch < 0 || known_epoch == leader.leader_epoch;
+    let is_refused = response.error_code == KafkaError::NOT_LEADER_OR_FOLLOWER;
+    if is_refused && is_current && leader.leader_id >= 0 {
+        response.preferred_read_replica = std::mem::take(&mut response.current_leader).leader_id;
+        response.error_code = KafkaError::NONE;
     }
 }

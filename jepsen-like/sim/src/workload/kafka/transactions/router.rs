@@ -37,7 +37,7 @@ pub struct Router<'a> {
     nodes: BTreeMap<Target, u32>,
     /// Whether a write was given up or repeated while it could still take effect.
     pub has_stray_write: bool,
-    /// Whether a leader has redirected this client, and no fetch has failed since.
+    /// Whether this client was redirected to a node in its rack, and no fetch has failed since.
     pub is_redirected: bool,
     /// The rack that fetches name, or an empty string.
     pub rack: String,
@@ -56,10 +56,10 @@ impl<'a> Router<'a> {
         }
     }
 
-    /// Sends the fetches of a partition to the follower on `node`, until one of them fails.
+    /// Sends the fetches of a partition to the replica on `node`, until one of them fails.
     pub fn prefer(&mut self, place: Place, node: u32) {
         self.nodes.insert(Target::Leader(place), node);
-        self.is_redirected = true;
+        self.is_redirected = crate::cluster::rack_of(node) == self.rack;
     }
 
     /// Returns the first response that is a success or a definite refusal, or `None` if there was none. `error_of`
