@@ -36,9 +36,11 @@ pub struct GatewayLimits {
     /// The maximum number of unanswered requests per connection.
     pub pipeline_max: usize,
     /// The memory budget, in bytes, for requests in progress that are no larger than `first_frame_bytes_max`.
-    /// All connections share this budget. Requests larger than `first_frame_bytes_max` share a separate budget of
-    /// `frame_bytes_max` bytes.
+    /// All connections share this budget.
     pub in_progress_bytes_max: usize,
+    /// The separate memory budget, in bytes, for requests larger than `first_frame_bytes_max`. A request that exceeds
+    /// this budget takes all of it.
+    pub large_in_progress_bytes_max: usize,
     /// The separate memory budget, in bytes, for small requests other than Produce.
     pub small_in_progress_bytes_max: usize,
     /// How long a new connection may take for its first request.
@@ -66,7 +68,8 @@ impl GatewayLimits {
         let (defaults, bound) = (Self::default(), config.memory);
         let in_progress_bytes = bound.share_bytes(16, defaults.in_progress_bytes_max);
         Self {
-            frame_bytes_max: bound.share_bytes(16, defaults.frame_bytes_max),
+            large_in_progress_bytes_max: bound
+                .share_bytes(16, defaults.large_in_progress_bytes_max),
             // Produce requests need both budgets, so this one follows a higher `limits.produce_memory`.
             in_progress_bytes_max: config
                 .produce_bytes_max
@@ -88,6 +91,7 @@ impl Default for GatewayLimits {
             first_frame_bytes_max: 2 << 20,
             pipeline_max: 64,
             in_progress_bytes_max: 64 << 20,
+            large_in_progress_bytes_max: 100 << 20,
             small_in_progress_bytes_max: 64 << 20,
             first_request_limit: Duration::from_secs(30),
             idle_limit: Duration::from_secs(600),
@@ -111,7 +115,8 @@ mod tests {
         assert_eq!(GatewayLimits::for_node(&config), GatewayLimits::default());
         config.bound_memory(512 << 20);
         let limits = GatewayLimits::for_node(&config);
-        assert_eq!(limits.frame_bytes_max, 32 << 20);
+        assert_eq!(limits.frame_bytes_max, 100 << 20);
+        assert_eq!(limits.large_in_progress_bytes_max, 32 << 20);
         assert_eq!(limits.in_progress_bytes_max, 32 << 20);
         assert_eq!(limits.small_in_progress_bytes_max, 16 << 20);
         config.produce_bytes_max = 48 << 20;

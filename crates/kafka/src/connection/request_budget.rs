@@ -20,9 +20,10 @@ pub(crate) const SMALL_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct RequestBudget {
     small: Arc<Semaphore>,
     ordinary: Arc<Semaphore>,
-    /// The memory budget for large requests, which has room for one frame of the maximum size.
     large: Arc<Semaphore>,
     ordinary_bytes_max: usize,
+    /// The size of `large`. A larger request takes all of it.
+    large_bytes_max: usize,
 }
 
 impl RequestBudget {
@@ -30,8 +31,9 @@ impl RequestBudget {
         Self {
             small: Arc::new(Semaphore::new(limits.small_in_progress_bytes_max)),
             ordinary: Arc::new(Semaphore::new(limits.in_progress_bytes_max)),
-            large: Arc::new(Semaphore::new(limits.frame_bytes_max)),
+            large: Arc::new(Semaphore::new(limits.large_in_progress_bytes_max)),
             ordinary_bytes_max: limits.first_frame_bytes_max,
+            large_bytes_max: limits.large_in_progress_bytes_max,
         }
     }
 
@@ -43,6 +45,7 @@ impl RequestBudget {
             ordinary: Arc::clone(&all),
             large: all,
             ordinary_bytes_max: limits.login_frame_bytes_max,
+            large_bytes_max: limits.login_frame_bytes_max,
         }
     }
 
@@ -61,7 +64,7 @@ impl RequestBudget {
             _ if size <= self.ordinary_bytes_max => &self.ordinary,
             _ => &self.large,
         };
-        let permits = u32::try_from(size).unwrap_or(u32::MAX);
+        let permits = u32::try_from(size.min(self.large_bytes_max)).unwrap_or(u32::MAX);
         let acquired = Arc::clone(budget).acquire_many_owned(permits).await;
         acquired.expect("the budget's semaphore is never closed")
     }
@@ -93,5 +96,19 @@ mod tests {
         assert!(!is_free(100, &produce));
         assert!(!is_free(SMALL_BYTES_MAX + 1, &heartbeat));
         assert!(is_free(SMALL_BYTES_MAX, &heartbeat));
+    }
+
+    #[tokio::test]
+    async fn a_request_above_a_lowered_budget_is_processed_alone() {
+        let limits = GatewayLimits {
+            large_in_progress_bytes_max: 16 << 20,
+            ..GatewayLimits::default()
+        };
+        let budget = RequestBudget::new(&limits);
+        let produce = ApiKey::Produce.number().to_be_bytes();
+        let largest = budget.acquire(limits.frame_bytes_max, &produce).await;
+        assert!(budget.acquire(3 << 20, &produce).now_or_never().is_none());
+        drop(largest);
+        assert!(budget.acquire(3 << 20, &produce).now_or_never().is_some());
     }
 }
