@@ -46,7 +46,7 @@ impl Broker {
             .filter(|partition| is_wanted(partition.key.topic_id, &partition.topic))
             .map(|partition| ReplicaSize {
                 key: partition.key,
-                size_bytes: partition.log().size_bytes(),
+                size_bytes: partition.log().size_with_unwritten_bytes(),
             })
             .collect()
     }

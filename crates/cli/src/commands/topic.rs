@@ -34,8 +34,8 @@ pub(crate) enum TopicCommand {
     Create(CreateArgs),
     /// List topics with their sizes
     ///
-    /// SIZE counts each partition once, and DISK counts all replicas. Both can lag a few seconds behind new
-    /// records. A question mark means that a node did not report a size.
+    /// SIZE counts each partition once, and DISK counts all replicas. Deleted records count until their whole
+    /// segment is removed. A question mark means that a node did not report a size.
     #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Show the partitions, leaders, offsets, sizes and effective settings of a topic

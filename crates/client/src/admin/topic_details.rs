@@ -15,8 +15,8 @@ use crate::routing::Call;
 
 /// The sizes of the replicas that the nodes reported, returned by [`Admin::topic_sizes`].
 ///
-/// A size counts the segment files of a replica, in which batches keep their compression. New records reach these
-/// files within seconds. A size that is not known is `None`, never 0.
+/// A size counts the log of a replica as it is stored, so batches count with their compressed size. Deleted records
+/// count until their whole segment is removed. A size that is not known is `None`, never 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicSizes {
     replicas: BTreeMap<PartitionKey, Vec<(NodeId, u64)>>,

@@ -380,6 +380,14 @@ impl RaftGroupLog {
         in_log + self.core.compacted_bytes()
     }
 
+    /// Like [`Self::size_bytes`], but also counts the entries that have not been copied to a segment yet. It takes
+    /// time in proportion to their number.
+    #[must_use]
+    pub fn size_with_unwritten_bytes(&self) -> u64 {
+        let in_log = self.core.lock().size_with_unwritten_bytes();
+        in_log + self.core.compacted_bytes()
+    }
+
     /// The segments from which records are read, oldest first. The last one is the active segment. Compacted segments
     /// take the place of the part of the Raft log that they cover.
     #[must_use]

@@ -245,6 +245,15 @@ impl LogState {
         unwritten.map(|slot| slot.charge_bytes).sum()
     }
 
+    /// The size of the partition segments, plus the encoded size of the entries that are not in a segment yet.
+    pub(crate) fn size_with_unwritten_bytes(&self) -> u64 {
+        let segments = self.segments.list.iter();
+        let written: u64 = segments.map(|segment| segment.len_bytes).sum();
+        let unwritten = self.tail.from(self.written.next_index());
+        let unwritten: usize = unwritten.map(|slot| slot.entry.encoded_len()).sum();
+        written + unwritten as u64
+    }
+
     /// A value that changes whenever an in-progress segment write becomes obsolete. The background
     /// worker compares it before and after each write.
     pub(crate) fn writer_epoch(&self) -> (u64, u64) {

@@ -10,7 +10,7 @@ use super::PartitionKey;
 pub struct ReplicaSize {
     /// The partition.
     pub key: PartitionKey,
-    /// The size of the replica's segment files.
+    /// The size of the replica's segment files, including the entries that are about to be copied to them.
     pub size_bytes: u64,
 }
 
