@@ -62,8 +62,8 @@ impl ResetRow {
         vec![
             self.new.topic.clone(),
             self.new.partition.to_string(),
-            previous.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
             self.new.offset.to_string(),
+            previous.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
         ]
     }
 }
@@ -107,7 +107,7 @@ pub(super) async fn run(args: ResetArgs) -> Result<(), CommandError> {
         say("dry run: no offset was changed");
     }
     let rows = rows(&info, &offsets, before.as_ref());
-    let header = ["TOPIC", "PARTITION", "OLD OFFSET", "NEW OFFSET"];
+    let header = ["TOPIC", "PARTITION", "NEW OFFSET", "OLD OFFSET"];
     Stdout::new().rows(args.output.output, &rows, &header, ResetRow::cells)
 }
 
