@@ -44,7 +44,7 @@ impl Passwords {
     }
 }
 
-fn get(addr: &str, path: &str) -> String {
+pub(crate) fn get(addr: &str, path: &str) -> String {
     let mut browser = TcpStream::connect(addr).unwrap();
     write!(
         browser,

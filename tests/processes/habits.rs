@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::closing::get;
 use crate::cluster::Cluster;
 use crate::process::{floe, refused, stdout};
 
-/// How long new records may take to be counted in a size.
-const SIZE_LIMIT: Duration = Duration::from_secs(60);
+/// How long a figure may take to include all replicas or partitions.
+const FIGURE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs a command line whose words are separated by single spaces.
 fn run(cluster: &Cluster, line: &str, input: &str) -> Output {
@@ -112,13 +113,18 @@ fn sizes_count_each_partition_once_and_are_unknown_for_a_failed_node() {
     printed(&cluster, "topic create big --replication-factor 3");
     let megabyte = format!("{}\n", "x".repeat(10_000)).repeat(100);
     refused(&run(&cluster, "produce big", &megabyte), 0, &[]);
+    let at_once = document(&cluster, "topic describe big");
+    assert!(
+        at_once["size_bytes"].as_u64() >= Some(1_000_000),
+        "{at_once}"
+    );
     let began = Instant::now();
     let largest = loop {
         let topics = document(&cluster, "topic list --sort size");
         if topics[0]["disk_bytes"].as_u64() >= Some(3_000_000) {
             break topics[0].clone();
         }
-        assert!(began.elapsed() < SIZE_LIMIT, "{topics}");
+        assert!(began.elapsed() < FIGURE_LIMIT, "{topics}");
     };
     assert_eq!(largest["name"], "big");
     let one_replica = 1_000_000..1_200_000;
@@ -209,6 +215,43 @@ fn old_records_are_deleted_only_as_far_as_asked() {
     printed(&cluster, "topic create table -c cleanup.policy=compact");
     let compacted = run(&cluster, "topic delete-records table --before end", "");
     refused(&compacted, 1, &["cleanup.policy=compact", "--tombstone"]);
+}
+
+#[test]
+fn deleted_records_are_not_counted_by_a_node_without_a_replica() {
+    let cluster = Cluster::up(3);
+    printed(&cluster, "topic create t -r 1");
+    printed(&cluster, "group reset g --topic t --to earliest");
+    refused(&run(&cluster, "produce t", "a\nb\nc\nd\ne\n"), 0, &[]);
+    printed(&cluster, "topic delete-records t --before 3");
+    for (node, server) in cluster.nodes().zip(cluster.servers().split(',')) {
+        let described = floe(server, &["group", "describe", "g", "-o", "json"], b"");
+        let group: Value = serde_json::from_str(&stdout(&described)).unwrap();
+        assert_eq!(group["lag"], 2, "node {node}: {group}");
+        for (path, pointer) in [
+            ("/api/v1/topics", "/topics/0/records"),
+            ("/api/v1/topics/t", "/records"),
+            ("/api/v1/groups", "/groups/0/lag"),
+            ("/api/v1/group?name=g", "/group/lag"),
+        ] {
+            let figure = known_figure(&cluster.http_addr(node), path, pointer);
+            assert_eq!(figure, 2, "node {node}, {path}");
+        }
+    }
+}
+
+/// The number at `pointer` in a document of the console's API, as soon as that number is known.
+fn known_figure(addr: &str, path: &str, pointer: &str) -> i64 {
+    let began = Instant::now();
+    loop {
+        let response = get(addr, path);
+        let (_, body) = response.split_once("\r\n\r\n").unwrap();
+        let page: Value = serde_json::from_str(body).unwrap();
+        if let Some(figure) = page.pointer(pointer).and_then(Value::as_i64) {
+            return figure;
+        }
+        assert!(began.elapsed() < FIGURE_LIMIT, "{response}");
+    }
 }
 
 #[test]

@@ -101,14 +101,18 @@ const Partitions = ({ topic }) => html`
 const Groups = ({ groups }) => html`
   <section class="card"><${Table} id="readers" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} empty="No consumer group reads this topic." /></section>`;
 
-/** A setting's value in a readable unit, or null if it needs none. */
+const TIME_UNITS = [[864e5, "d"], [36e5, "h"], [6e4, "m"], [1e3, "s"]];
+const SIZE_UNITS = [[2 ** 40, " TiB"], [2 ** 30, " GiB"], [2 ** 20, " MiB"], [2 ** 10, " KiB"]];
+
+/** A setting's value in a readable unit, or null if it needs none. An exact value is written as the settings accept it. */
 function readable({ name, value }) {
   const number = Number(value);
   const [isTime, isSize] = [name.endsWith(".ms"), name.endsWith(".bytes")];
   if (!isTime && !isSize) return null;
   if (number >= 2 ** 62 || (number === -1 && name.includes("retention"))) return "unlimited";
   if (!(number >= 1000)) return null;
-  return `≈ ${isTime ? span(number) : bytes(number)}`;
+  const exact = (isTime ? TIME_UNITS : SIZE_UNITS).find(([unit]) => number % unit === 0);
+  return exact ? `${number / exact[0]}${exact[1]}` : `≈ ${isTime ? span(number) : bytes(number)}`;
 }
 
 const SETTING_COLUMNS = [

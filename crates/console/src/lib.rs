@@ -32,3 +32,4 @@ mod viewers;
 pub use offsets::{find_group_offsets, find_offsets};
 pub use position::LogPosition;
 pub use server::{Console, ConsoleOptions};
+pub use snapshot::complete_start_offsets;

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, watch};
 
 pub(crate) use self::offset_requests::ask_ends;
+pub use self::offset_requests::complete_start_offsets;
 use self::offset_requests::{Positions, ask_positions, sums};
 use crate::documents::{Diagnosis, NodeRow, Summary};
 use crate::history::History;
@@ -224,7 +225,8 @@ impl Poller {
         // Read committed offsets before end offsets. End offsets only grow, so the lag cannot be negative.
         let reading = async {
             let positions = ask_positions(&admin, &cluster, &alive).await;
-            let topics = admin.topics().await?;
+            let mut topics = admin.topics().await?;
+            complete_start_offsets(&admin, &alive, &mut topics).await;
             let ends = ask_ends(&admin, &alive, &topics).await;
             Ok::<_, Error>((positions, topics, ends))
         };

@@ -93,6 +93,18 @@ impl Admin {
             .await
     }
 
+    /// Like [`Admin::ends_led_by`], but returns the log start offsets.
+    ///
+    /// # Errors
+    /// `Unavailable`, `TimedOut`.
+    pub async fn starts_led_by(
+        &self,
+        addr: &str,
+        keys: &[PartitionKey],
+    ) -> Result<BTreeMap<PartitionKey, Offset>, Error> {
+        self.offsets_led_by(addr, keys, OffsetAt::Start).await
+    }
+
     /// Like [`Admin::ends_led_by`], but returns the last stable offsets.
     ///
     /// # Errors

@@ -91,7 +91,7 @@ impl Api {
 /// Measures the lag of a group that has just been described.
 ///
 /// The end offsets are requested from the leaders after the committed offsets were read. Those of the snapshot or of a
-/// follower are older, and can be lower than the committed offsets.
+/// follower are older, and can be lower than the committed offsets. They are used only if a leader does not respond.
 async fn measure(
     admin: &Admin,
     snapshot: &ClusterSnapshot,
@@ -107,7 +107,13 @@ async fn measure(
     for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         partition.high_watermark = None;
     }
-    let ends = ask_ends(admin, &alive(snapshot), &topics).await;
+    let mut ends = ask_ends(admin, &alive(snapshot), &topics).await;
+    for stored in &group.offsets {
+        let older = snapshot.ends.get(&stored.key).copied();
+        if let Some(end) = older.filter(|&end| end >= stored.offset.0) {
+            ends.entry(stored.key).or_insert(end);
+        }
+    }
     let mut document = GroupDocument::new(group, &topics, &ends);
     document.mark_offsets_beyond_end();
     let nodes = &snapshot.cluster.nodes;

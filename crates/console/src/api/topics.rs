@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use floe_client::{Admin, PartitionInfo, PartitionKey, Start, TopicInfo};
+use floe_client::{Admin, PartitionInfo, PartitionKey, TopicInfo};
 use floe_web::{Document, Request};
 use serde::Serialize;
 use serde_json::json;
@@ -11,9 +11,9 @@ use serde_json::json;
 use super::groups::GroupView;
 use super::list::{Page, contains};
 use super::{Api, alive};
-use crate::documents::{Offsets, PartitionRow, TopicDocument, TopicRow};
+use crate::documents::{PartitionRow, TopicDocument, TopicRow};
 use crate::error::ApiError;
-use crate::snapshot::{ClusterSnapshot, ask_ends};
+use crate::snapshot::{ClusterSnapshot, ask_ends, complete_start_offsets};
 
 /// The timeout for the details of a topic's page. The page shows a detail as unknown instead of waiting for a failed
 /// node.
@@ -52,10 +52,14 @@ impl Api {
 
     pub(super) async fn topic(&self, name: &str) -> Result<Document, ApiError> {
         let admin = self.admin().await?;
-        let info = admin.describe_topic(name).await?;
+        let mut info = admin.describe_topic(name).await?;
         let snapshot = self.snapshot().await?;
-        let ends = ask_ends(&admin, &alive(&snapshot), std::slice::from_ref(&info)).await;
-        let mut document = describe(admin.timeout(DETAIL_TIMEOUT), &info).await;
+        let (admin, alive) = (admin.timeout(DETAIL_TIMEOUT), alive(&snapshot));
+        complete_start_offsets(&admin, &alive, std::slice::from_mut(&mut info)).await;
+        let (ends, mut document) = futures::join!(
+            ask_ends(&admin, &alive, std::slice::from_ref(&info)),
+            describe(&admin, &info),
+        );
         for row in &mut document.partitions {
             let partition = floe_client::PartitionIndex(row.partition);
             let topic_id = info.topic_id;
@@ -88,27 +92,13 @@ impl Api {
     }
 }
 
-/// Builds a topic's document, with its sizes, its effective settings and the start offset of every partition.
-async fn describe(admin: Admin, info: &TopicInfo) -> TopicDocument {
-    // A node describes the start offsets of its own replicas only.
-    let mut partitions = info.partitions.iter();
-    let lacks_starts = partitions.any(|partition| partition.log_start_offset.is_none());
-    let starts = async {
-        match lacks_starts {
-            true => admin.offsets(info.name.as_str(), Start::Start).await.ok(),
-            false => None,
-        }
-    };
+/// Builds a topic's document, with its sizes and its effective settings.
+async fn describe(admin: &Admin, info: &TopicInfo) -> TopicDocument {
     let sizes = admin.topic_sizes(Some(info.topic_id));
-    let (starts, sizes, settings) = futures::join!(starts, sizes, admin.topic_settings(info));
-    let mut document = TopicDocument::new(info)
+    let (sizes, settings) = futures::join!(sizes, admin.topic_settings(info));
+    TopicDocument::new(info)
         .with_sizes(info, &sizes.unwrap_or_default())
-        .with_settings(settings.ok().flatten().as_deref());
-    let starts = starts.unwrap_or_default();
-    for row in &mut document.partitions {
-        row.set_offsets(&starts, &Offsets::new());
-    }
-    document
+        .with_settings(settings.ok().flatten().as_deref())
 }
 
 pub(super) fn rate(snapshot: &ClusterSnapshot, topic: &TopicInfo) -> f64 {
@@ -139,7 +129,7 @@ impl TopicView {
                 topic_id: topic.topic_id,
                 partition: info.partition,
             })?;
-            Some(end - info.log_start_offset.map_or(0, |start| start.0))
+            Some((end - info.log_start_offset?.0).max(0))
         };
         Self {
             row: TopicRow::new(topic).with_sizes(topic, &snapshot.sizes),

@@ -1,10 +1,10 @@
-//! Fetches committed offsets from the group coordinators and end offsets from the partition leaders.
+//! Fetches committed offsets from the group coordinators and log offsets from the partition leaders.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use floe_client::{
-    Admin, ClusterInfo, Error, ErrorKind, GroupListing, GroupPositions, NodeId, NodeInfo,
-    PartitionKey, PositionsRequest, TopicId, TopicInfo,
+    Admin, ClusterInfo, Error, ErrorKind, GroupListing, GroupPositions, NodeId, NodeInfo, Offset,
+    PartitionInfo, PartitionKey, PositionsRequest, TopicId, TopicInfo,
 };
 
 /// The committed offsets of the groups whose coordinators answered.
@@ -94,42 +94,63 @@ pub(super) fn leaders<'a>(
         let topic_id = topic.topic_id;
         topic.partitions.iter().map(move |info| (topic_id, info))
     });
-    let led = partitions.filter_map(|(topic_id, info)| {
-        let key = PartitionKey {
-            topic_id,
-            partition: info.partition,
-        };
-        Some((key, *addrs.get(&info.leader?)?))
-    });
+    let led = partitions
+        .filter_map(|(topic_id, info)| Some((key_of(topic_id, info), *addrs.get(&info.leader?)?)));
     led.collect()
 }
 
-/// Returns the end offset of each partition. If the node that described a topic hosts no replica of a partition, the
-/// end offset is requested from the partition's leader.
+/// Selects the partitions whose `offset` must be requested from the leader, and groups them by the leader's address.
+///
+/// A node describes a topic with the offsets of its own replicas. An offset is therefore missing if that node has no
+/// replica, and it may be far too low if a replica on a running node is out of sync. The other offsets are used as
+/// they are, because a leader confirms its leadership with a majority before it answers.
+fn doubtful<'a>(
+    alive: &'a [NodeInfo],
+    topics: &[TopicInfo],
+    offset: fn(&PartitionInfo) -> Option<Offset>,
+) -> BTreeMap<&'a str, Vec<PartitionKey>> {
+    let addrs: HashMap<NodeId, &str> = alive
+        .iter()
+        .map(|node| (node.node, node.client_addr.as_str()))
+        .collect();
+    let mut by_leader: BTreeMap<&str, Vec<PartitionKey>> = BTreeMap::new();
+    for topic in topics {
+        for info in &topic.partitions {
+            let lags =
+                |node: &NodeId| addrs.contains_key(node) && !info.alive_replicas.contains(node);
+            if (offset(info).is_none() || info.replicas.iter().any(lags))
+                && let Some(&addr) = info.leader.and_then(|leader| addrs.get(&leader))
+            {
+                let key = key_of(topic.topic_id, info);
+                by_leader.entry(addr).or_default().push(key);
+            }
+        }
+    }
+    by_leader
+}
+
+fn key_of(topic_id: TopicId, info: &PartitionInfo) -> PartitionKey {
+    PartitionKey {
+        topic_id,
+        partition: info.partition,
+    }
+}
+
+/// Returns the end offset of each partition for which it is known.
 pub(crate) async fn ask_ends(
     admin: &Admin,
     alive: &[NodeInfo],
     topics: &[TopicInfo],
 ) -> HashMap<PartitionKey, i64> {
     let mut ends = HashMap::new();
-    let mut unknown: BTreeMap<&str, Vec<PartitionKey>> = BTreeMap::new();
-    let mut leaders_known = None;
     for topic in topics {
         for info in &topic.partitions {
-            let key = PartitionKey {
-                topic_id: topic.topic_id,
-                partition: info.partition,
-            };
             if let Some(end) = info.high_watermark {
-                ends.insert(key, end.0);
-                continue;
-            }
-            let leaders = leaders_known.get_or_insert_with(|| leaders(alive, topics));
-            if let Some(addr) = leaders.get(&key) {
-                unknown.entry(addr).or_default().push(key);
+                ends.insert(key_of(topic.topic_id, info), end.0);
             }
         }
     }
+    let unknown = doubtful(alive, topics, |info| info.high_watermark);
     let asked = unknown.iter().map(|(addr, keys)| async move {
         let told = admin.ends_led_by(addr, keys).await;
         told.unwrap_or_default()
@@ -140,18 +161,34 @@ pub(crate) async fn ask_ends(
     ends
 }
 
+/// Completes the log start offsets in `topics` with those that the leaders on the `alive` nodes report. Without them,
+/// deleted records would count as stored and as lag. An offset stays as it is if its leader does not respond.
+pub async fn complete_start_offsets(admin: &Admin, alive: &[NodeInfo], topics: &mut [TopicInfo]) {
+    let unknown = doubtful(alive, topics, |info| info.log_start_offset);
+    let asked = unknown.iter().map(|(addr, keys)| async move {
+        let told = admin.starts_led_by(addr, keys).await;
+        told.unwrap_or_default()
+    });
+    let answers = futures::future::join_all(asked).await;
+    let starts: HashMap<PartitionKey, Offset> = answers.into_iter().flatten().collect();
+    for topic in topics {
+        let topic_id = topic.topic_id;
+        for info in &mut topic.partitions {
+            if let Some(&start) = starts.get(&key_of(topic_id, info)) {
+                info.log_start_offset = Some(start);
+            }
+        }
+    }
+}
+
 /// The sum of each topic's end offsets. A topic is omitted if any of its end offsets is unknown.
 pub(super) fn sums(
     topics: &[TopicInfo],
     ends: &HashMap<PartitionKey, i64>,
 ) -> HashMap<TopicId, i64> {
     let sum = |topic: &TopicInfo| {
-        let ends = topic.partitions.iter().map(|info| {
-            ends.get(&PartitionKey {
-                topic_id: topic.topic_id,
-                partition: info.partition,
-            })
-        });
+        let partitions = topic.partitions.iter();
+        let ends = partitions.map(|info| ends.get(&key_of(topic.topic_id, info)));
         let sum = ends.sum::<Option<i64>>()?;
         Some((topic.topic_id, sum))
     };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_client::{GroupDescription, PartitionKey, Start, TopicInfo};
+use floe_console::complete_start_offsets;
 use floe_console::documents::{GroupDocument, oldest_unread};
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
@@ -103,8 +104,11 @@ async fn ask(connection: &Connection, group: &str) -> Result<GroupDocument, Comm
         Err(error) => return Err(connection.explain_group(&error, group).await),
     };
     let asked = futures::try_join!(admin.topics(), admin.cluster());
-    let (topics, cluster) = asked.map_err(|error| connection.explain(&error))?;
-    let ends = ends(connection, &group, &topics).await?;
+    let (mut topics, mut cluster) = asked.map_err(|error| connection.explain(&error))?;
+    keep_consumed(&mut topics, &group);
+    cluster.nodes.retain(|node| node.alive);
+    let ends = ends(connection, &topics).await?;
+    Box::pin(complete_start_offsets(&admin, &cluster.nodes, &mut topics)).await;
     let mut document = GroupDocument::new(&group, &topics, &ends);
     document.mark_offsets_beyond_end();
     let now_ms = real_env()?.clock.wall_ms();
@@ -112,17 +116,21 @@ async fn ask(connection: &Connection, group: &str) -> Result<GroupDocument, Comm
     Ok(document)
 }
 
-/// The end offsets of the topics that the group is assigned or has committed offsets for.
-async fn ends(
-    connection: &Connection,
-    group: &GroupDescription,
-    topics: &[TopicInfo],
-) -> Result<HashMap<PartitionKey, i64>, CommandError> {
+/// Keeps the topics that the group is assigned or has committed offsets for.
+fn keep_consumed(topics: &mut Vec<TopicInfo>, group: &GroupDescription) {
     let owned = group.members.iter().flat_map(|member| &member.partitions);
     let committed = group.offsets.iter().map(|stored| &stored.key);
     let read: BTreeSet<_> = owned.chain(committed).map(|key| key.topic_id).collect();
+    topics.retain(|topic| read.contains(&topic.topic_id));
+}
+
+/// The end offsets of the partitions of `topics`.
+async fn ends(
+    connection: &Connection,
+    topics: &[TopicInfo],
+) -> Result<HashMap<PartitionKey, i64>, CommandError> {
     let mut ends = HashMap::new();
-    for topic in topics.iter().filter(|topic| read.contains(&topic.topic_id)) {
+    for topic in topics {
         let name = topic.name.as_str();
         let found = connection.admin().offsets(name, Start::End).await;
         let found = found.map_err(|error| connection.explain(&error))?;
