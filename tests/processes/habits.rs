@@ -207,6 +207,8 @@ fn old_records_are_deleted_only_as_far_as_asked() {
     assert_eq!(left(), "0:t1 0:t2 0:t3 1:t1");
     printed(&cluster, "topic trim t --before 3 -p 0");
     assert_eq!(left(), "0:t3 1:t1");
+    let deleted_range = run(&cluster, "consume t --offset 0:1", "");
+    refused(&deleted_range, 0, &["no stored record is in this range"]);
     let again = run(&cluster, "topic delete-records t --before 1", "");
     refused(&again, 0, &["no records before that position"]);
     printed(&cluster, "topic delete-records t --before latest");

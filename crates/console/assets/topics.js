@@ -65,7 +65,7 @@ export const topics = {
     if (!document) return null;
     const columns = [
       ...TOPIC_COLUMNS,
-      { title: "Records", number: true, wide: 1, cell: (row) => known(row.records) },
+      { title: "Records", number: true, wide: 1, cell: (row) => html`${row.compacted && row.records > 0 && html`<span class="quiet">at most </span>`}${known(row.records)}` },
       { title: "Partitions", number: true, wide: 1, cell: (row) => count(row.partitions) },
       { title: "Replicas", number: true, wide: 2, cell: (row) => row.replication },
     ];

@@ -177,6 +177,11 @@ pub(crate) async fn run(mut args: ConsumeArgs) -> Result<(), CommandError> {
         opened = opened => opened?,
         () = signals.next() => return interrupted(&args),
     };
+    if range.until.is_some_and(|until| until != LogPosition::End) && source.plan.is_empty() {
+        say(
+            "no stored record is in this range; 'floe topic describe' shows the start and end offsets",
+        );
+    }
     let finish = Finish::new(&source.plan, args.number, range.until.is_some());
     let printer = Printer::new(&args);
     let mut reading = ConsumeRun {

@@ -119,6 +119,8 @@ pub(super) struct TopicView {
     #[serde(flatten)]
     row: TopicRow,
     records: Option<i64>,
+    /// Whether `records` includes the records that compaction has removed.
+    compacted: bool,
     records_per_s: Option<f64>,
 }
 
@@ -131,7 +133,9 @@ impl TopicView {
             })?;
             Some((end - info.log_start_offset?.0).max(0))
         };
+        let policy = topic.configs.get("cleanup.policy");
         Self {
+            compacted: policy.is_some_and(|policy| policy.contains("compact")),
             row: TopicRow::new(topic).with_sizes(topic, &snapshot.sizes),
             records: topic.partitions.iter().map(kept).sum(),
             records_per_s: snapshot.rates.get(&topic.topic_id).copied(),

@@ -28,6 +28,12 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// Whether a standalone consumer stops in every partition before it has read anything.
+    pub(super) fn is_empty(&self) -> bool {
+        let mut stops = self.stops.iter();
+        stops.all(|(place, stop)| self.begins.get(place).is_some_and(|begin| begin >= stop))
+    }
+
     /// Adds the selected partitions of `topic`. The times in `range` must be absolute.
     pub(super) async fn add(
         &mut self,
