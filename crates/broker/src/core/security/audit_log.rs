@@ -25,6 +25,8 @@ const FIELD_BYTES_MAX: usize = 4096;
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
     pub(crate) principal: String,
+    /// Whether the principal's name comes from a token, and therefore does not identify a stored user.
+    has_token: bool,
     pub(crate) address: IpAddr,
     pub(crate) protocol: Protocol,
 }
@@ -33,6 +35,7 @@ impl From<&Principal> for Origin {
     fn from(principal: &Principal) -> Self {
         Self {
             principal: principal.to_string(),
+            has_token: principal.token.is_some(),
             address: principal.address,
             protocol: principal.protocol,
         }
@@ -56,6 +59,7 @@ macro_rules! write_line {
             target: "audit",
             event = $event,
             principal = field(&$line.origin.principal),
+            token = $line.origin.has_token.then_some(true),
             address = %$line.origin.address,
             protocol = $line.origin.protocol.name(),
             action = field($line.action),
