@@ -109,6 +109,9 @@ pub trait TokenVerifier: Debug + Send + Sync {
 
     /// Whether clients may send tokens over connections without TLS.
     fn allows_plaintext(&self) -> bool;
+
+    /// Whether the last attempt to load the keys failed, or found no usable key.
+    fn has_reload_failed(&self) -> bool;
 }
 
 #[cfg(test)]

@@ -42,8 +42,8 @@ pub use rng::Rng;
 pub use sim::{CrashPlan, Gate, SimVfs};
 pub use spawn::{IoThread, Spawn, yield_to_ready_tasks};
 pub use tls::{
-    AcceptedConnection, CertificateFault, CertificateState, Port, SecuredStream, Tls, TlsError,
-    node_uri,
+    AcceptedConnection, CertificateFault, CertificateState, Port, RevocationHealth, SecuredStream,
+    Tls, TlsError, node_uri,
 };
 pub use unauthenticated::{UnauthenticatedConnections, UnauthenticatedSlot};
 pub use vfs::{DirEntry, DirLock, OpenMode, RealVfs, Vfs, VfsFile};

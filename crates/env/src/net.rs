@@ -15,7 +15,7 @@ use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
-use crate::{CertificateState, Port, Tls, open_files_limit};
+use crate::{CertificateState, Port, RevocationHealth, Tls, open_files_limit};
 
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -66,6 +66,11 @@ pub trait Net: Send + Sync {
     /// The distinct certificates that the node's ports present.
     fn certificates(&self) -> Vec<CertificateState> {
         Vec::new()
+    }
+
+    /// The problems with the node's certificate revocation lists.
+    fn revocation_health(&self) -> RevocationHealth {
+        RevocationHealth::default()
     }
 }
 

@@ -111,6 +111,15 @@ pub struct CertificateState {
     pub fault: Option<String>,
 }
 
+/// The problems with a node's certificate revocation lists. A node without lists has none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RevocationHealth {
+    /// Whether the file on disk cannot be used, so that an earlier version of it is in force.
+    pub has_reload_failed: bool,
+    /// Whether a list that is in force is past its next update time.
+    pub is_outdated: bool,
+}
+
 /// The reason why a TLS connection could not be established.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {

@@ -41,4 +41,8 @@ impl TokenVerifier for UnsignedTokens {
     fn allows_plaintext(&self) -> bool {
         self.allows_plaintext
     }
+
+    fn has_reload_failed(&self) -> bool {
+        false
+    }
 }

@@ -66,6 +66,7 @@ fn around(env: &Env, config: ClientConfig) -> Env {
         inner: Arc::clone(&env.net),
         find: move |port| (port == Port::Client).then(|| Arc::clone(&tls)),
         certificates: Vec::new(),
+        revocations: None,
     };
     Env {
         net: Arc::new(net),

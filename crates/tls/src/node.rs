@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_env::{CertificateState, Connection, Env, Listener, Net, Port, Tls};
+use floe_env::{CertificateState, Connection, Env, Listener, Net, Port, RevocationHealth, Tls};
 use futures::future::BoxFuture;
 
 use crate::certificates::{Certificates, Holder};
@@ -156,6 +156,7 @@ impl NodeTls {
                 inner,
                 find,
                 certificates: self.certificates.clone(),
+                revocations: self.revocations.clone(),
             }),
             ..env.clone()
         }
@@ -220,6 +221,7 @@ pub(crate) struct TlsNet<F> {
     pub(crate) inner: Arc<dyn Net>,
     pub(crate) find: F,
     pub(crate) certificates: Vec<Arc<Certificates>>,
+    pub(crate) revocations: Option<Arc<Revocations>>,
 }
 
 impl<F: Fn(Port) -> Option<Arc<dyn Tls>> + Send + Sync> Net for TlsNet<F> {
@@ -260,5 +262,10 @@ impl<F: Fn(Port) -> Option<Arc<dyn Tls>> + Send + Sync> Net for TlsNet<F> {
             is_same
         });
         states
+    }
+
+    fn revocation_health(&self) -> RevocationHealth {
+        let health = self.revocations.as_ref().map(|lists| lists.health());
+        health.unwrap_or_default()
     }
 }

@@ -15,7 +15,7 @@ pub(crate) mod verifier;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use floe_env::{Clock, Env, Stream, TlsError, Vfs};
+use floe_env::{Clock, Env, RevocationHealth, Stream, TlsError, Vfs};
 use parking_lot::Mutex;
 use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
@@ -41,12 +41,21 @@ pub(crate) struct Revocations {
 #[derive(Default)]
 struct State {
     lists: RevocationLists,
-    /// The content of the file from which `lists` was parsed.
-    content: Vec<u8>,
+    /// The files from which `lists` was parsed.
+    files: Files,
+    /// Whether the last reload failed.
+    has_failed: bool,
     /// The chain of each connection, and the token that ends it. Each reload removes the closed connections.
     connections: Vec<(Vec<CertificateId>, CancellationToken)>,
     /// The last warning logged, so that it is not repeated on every reload.
     last_warning: Option<String>,
+}
+
+/// The content of the file of lists, and the certificates of the CAs that may sign a list.
+#[derive(Default, PartialEq)]
+struct Files {
+    content: Vec<u8>,
+    issuers: Vec<CertificateDer<'static>>,
 }
 
 impl Revocations {
@@ -62,22 +71,23 @@ impl Revocations {
             clock: Arc::clone(&env.clock),
             state: Mutex::default(),
         };
-        revocations.apply(files::read(&*env.vfs, path)?)?;
+        revocations.apply(revocations.read()?)?;
         let reported_at_start = revocations.outdated();
         revocations.state.lock().last_warning = reported_at_start;
         Ok(revocations)
     }
 
-    /// Reloads the file if its content has changed, and ends the connections that it revokes.
+    /// Reloads the lists if they or the CAs have changed, and ends the connections that they revoke.
     pub(crate) fn reload(&self) {
-        let applied = files::read(&*self.vfs, &self.path).and_then(|content| {
-            let is_same = content == self.state.lock().content;
+        let applied = self.read().and_then(|read| {
+            let is_same = read == self.state.lock().files;
             if !is_same {
-                self.apply(content)?;
+                self.apply(read)?;
                 tracing::info!(file = %self.path.display(), "loaded new certificate revocation lists");
             }
             Ok(())
         });
+        let has_failed = applied.is_err();
         let warning = match applied {
             Ok(()) => self.outdated(),
             Err(fault) => Some(format!(
@@ -91,15 +101,21 @@ impl Revocations {
         {
             tracing::warn!("{text}");
         }
-        state.last_warning = warning;
+        (state.last_warning, state.has_failed) = (warning, has_failed);
     }
 
-    fn apply(&self, content: Vec<u8>) -> Result<(), FileFault> {
+    fn read(&self) -> Result<Files, FileFault> {
         let issuers = self.issuer_files.iter();
         // A certificate file that cannot be read is reported when the certificates are loaded.
         let issuers = issuers.filter_map(|file| files::certificates(&*self.vfs, file).ok());
-        let issuers: Vec<_> = issuers.flatten().collect();
-        let lists = RevocationLists::parse(&content, &issuers);
+        Ok(Files {
+            content: files::read(&*self.vfs, &self.path)?,
+            issuers: issuers.flatten().collect(),
+        })
+    }
+
+    fn apply(&self, read: Files) -> Result<(), FileFault> {
+        let lists = RevocationLists::parse(&read.content, &read.issuers);
         let lists = lists.map_err(|fault| FileFault::Unusable {
             path: self.path.clone(),
             reason: fault.to_string(),
@@ -113,7 +129,7 @@ impl Revocations {
                 ended.cancel();
             }
         }
-        (state.lists, state.content) = (lists, content);
+        (state.lists, state.files) = (lists, read);
         Ok(())
     }
 
@@ -124,6 +140,15 @@ impl Revocations {
             let (file, on) = (self.path.display(), day_of(due_at_s));
             format!("a revocation list in {file} was due for an update on {on}, so it may lack recent revocations")
         })
+    }
+
+    /// The problems with the lists, for the metrics.
+    pub(crate) fn health(&self) -> RevocationHealth {
+        let has_reload_failed = self.state.lock().has_failed;
+        RevocationHealth {
+            has_reload_failed,
+            is_outdated: self.outdated().is_some(),
+        }
     }
 
     /// Whether any certificate of a chain is revoked.

@@ -201,6 +201,11 @@ impl TokenVerifier for Verifier {
     fn allows_plaintext(&self) -> bool {
         self.settings.allows_plaintext
     }
+
+    fn has_reload_failed(&self) -> bool {
+        let keys = self.keys.borrow();
+        keys.last_succeeded < keys.last_finished || (keys.last_finished > 0 && keys.set.is_empty())
+    }
 }
 
 impl fmt::Debug for Verifier {

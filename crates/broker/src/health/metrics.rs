@@ -6,6 +6,7 @@
 //!
 //! Invariant: every label has a bounded number of values. Series beyond a limit are omitted and counted.
 
+mod authentication;
 mod compaction;
 mod consumers;
 mod findings;
@@ -70,6 +71,7 @@ pub(crate) fn render(core: &Core) -> String {
     compaction::add(core, own);
     key_indexes::add(core, own);
     transactions::add(core, own);
+    authentication::add(core, own);
     add_limits(core, own);
     own.register(
         "metrics_omitted",

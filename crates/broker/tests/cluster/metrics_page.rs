@@ -33,7 +33,15 @@ const SECTIONS: [(&str, &[&str]); 8] = [
     ("Consumer groups", &["floe_group_"]),
     ("Transactions", &["floe_transaction"]),
     ("Storage", &["floe_storage_"]),
-    ("Access control", &["floe_access_", "floe_kafka_login_"]),
+    (
+        "Access control",
+        &[
+            "floe_access_",
+            "floe_kafka_login_",
+            "floe_oauth_",
+            "floe_tls_",
+        ],
+    ),
     (
         "Process",
         &[

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Faults;
 use crate::net::BoxFuture;
-use crate::{CertificateState, Connection, Listener, Net, Port, Stream, Tls};
+use crate::{CertificateState, Connection, Listener, Net, Port, RevocationHealth, Stream, Tls};
 
 pub(super) struct BreakableNet {
     inner: Arc<dyn Net>,
@@ -71,6 +71,10 @@ impl Net for BreakableNet {
 
     fn certificates(&self) -> Vec<CertificateState> {
         self.inner.certificates()
+    }
+
+    fn revocation_health(&self) -> RevocationHealth {
+        self.inner.revocation_health()
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - Every list is signed by a known CA, because lists are usually downloaded over plain HTTP.
 //! - A certificate is revoked if any list names it. A CA without a list has revoked nothing.
+//! - If a trusted CA is revoked, so are the certificates that it issued. A peer can omit such a CA from its chain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -61,6 +62,8 @@ pub(crate) enum ListFault {
 pub(crate) struct RevocationLists {
     /// The revoked serial numbers, by issuer.
     serials: BTreeMap<String, BTreeSet<Vec<u8>>>,
+    /// The names of the trusted CAs that are revoked.
+    revoked_issuers: BTreeSet<String>,
     /// The earliest time at which a list is due for an update, in seconds since the Unix epoch.
     pub(crate) next_update_s: Option<i64>,
 }
@@ -86,15 +89,40 @@ impl RevocationLists {
             let due_at_s = list.next_update().map(|at| at.timestamp());
             lists.next_update_s = lists.next_update_s.into_iter().chain(due_at_s).min();
         }
+        lists.find_revoked_issuers(issuers);
         Ok(lists)
+    }
+
+    /// Records which of the trusted CAs are revoked, directly or through their own issuers. A name counts only if all
+    /// CAs with that name are revoked, because a CA is often replaced by one with the same name.
+    fn find_revoked_issuers(&mut self, issuers: &[CertificateDer<'_>]) {
+        let mut remaining: BTreeMap<String, Vec<CertificateId>> = BTreeMap::new();
+        for der in issuers {
+            if let Ok((_, issuer)) = X509Certificate::from_der(der) {
+                let namesakes = remaining.entry(issuer.subject().to_string()).or_default();
+                namesakes.extend(CertificateId::of(der));
+            }
+        }
+        loop {
+            let mut cas = remaining.iter();
+            let found = cas.find(|(_, namesakes)| namesakes.iter().all(|id| self.is_revoked(id)));
+            let Some(name) = found.map(|(name, _)| name.clone()) else {
+                return;
+            };
+            remaining.remove(&name);
+            self.revoked_issuers.insert(name);
+        }
+    }
+
+    fn is_revoked(&self, id: &CertificateId) -> bool {
+        let serials = self.serials.get(&id.issuer);
+        serials.is_some_and(|serials| serials.contains(&id.serial))
+            || self.revoked_issuers.contains(&id.issuer)
     }
 
     /// The first certificate of a chain that is revoked.
     pub(crate) fn find<'a>(&self, chain: &'a [CertificateId]) -> Option<&'a CertificateId> {
-        chain.iter().find(|id| {
-            let serials = self.serials.get(&id.issuer);
-            serials.is_some_and(|serials| serials.contains(&id.serial))
-        })
+        chain.iter().find(|id| self.is_revoked(id))
     }
 }
 

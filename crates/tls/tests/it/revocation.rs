@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use floe_env::{AcceptedConnection, Env, Port, Stream, TlsError, node_uri};
+use floe_env::{AcceptedConnection, Env, Port, RevocationHealth, Stream, TlsError, node_uri};
 use floe_model::NodeId;
 use floe_tls::{
     Authority, ClientPorts, FileFault, IssueError, IssuedCertificate, Mode, NodeTls,
     NodeTlsSettings, PeerPort, PrincipalRules, TlsFiles, Validity, certified_env,
 };
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject as _;
 use tempfile::TempDir;
@@ -178,6 +179,8 @@ async fn a_damaged_or_foreign_file_prevents_a_start_and_leaves_a_running_node_it
     let (pki, namesake) = (Pki::new(), Pki::new());
     pki.revoke("ann");
     let node = pki.node(1).unwrap();
+    let net = node.around(&pki.env).net;
+    let intact = pki.read("ca.crl");
     let truncated = pki.read("ca.crl")[..100].to_owned();
     for (content, cause) in [
         (String::new(), "no certificate revocation list"),
@@ -190,7 +193,42 @@ async fn a_damaged_or_foreign_file_prevents_a_start_and_leaves_a_running_node_it
         node.reload(&pki.env).await;
         let [_, of_ann] = pki.connect("ann", &node).await;
         assert_revoked(of_ann);
+        assert!(net.revocation_health().has_reload_failed);
     }
+    std::fs::write(pki.path("ca.crl"), intact).unwrap();
+    node.reload(&pki.env).await;
+    assert_eq!(net.revocation_health(), RevocationHealth::default());
+}
+
+#[tokio::test]
+async fn a_revoked_intermediate_ca_is_not_bypassed_by_omitting_it_from_the_chain() {
+    let pki = Pki::new();
+    let root_key = KeyPair::from_pem(&pki.read("ca.key")).unwrap();
+    let root = Issuer::from_ca_cert_pem(&pki.read("ca.pem"), root_key).unwrap();
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "team");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let key = KeyPair::generate().unwrap();
+    let team = params.signed_by(&key, &root).unwrap().pem();
+    let (issuer, eve_key) = (Issuer::new(params, key), KeyPair::generate().unwrap());
+    let eve = CertificateParams::default().signed_by(&eve_key, &issuer);
+    for (name, content) in [
+        ("eve.pem", eve.unwrap().pem()),
+        ("eve.key", eve_key.serialize_pem()),
+        ("ca.pem", format!("{}{team}", pki.read("ca.pem"))),
+        ("team.pem", team),
+    ] {
+        std::fs::write(pki.path(name), content).unwrap();
+    }
+    let node = pki.node(1).unwrap();
+    let [_eve, mut of_eve] = pki.connect("eve", &node).await.map(Result::unwrap);
+    pki.revoke("team");
+    node.reload(&pki.env).await;
+    assert!(of_eve.write_u8(1).await.is_err());
+    let [_, of_eve] = pki.connect("eve", &node).await;
+    assert_revoked(of_eve);
+    let [_, of_ann] = pki.connect("ann", &node).await;
+    assert!(of_ann.is_ok());
 }
 
 #[tokio::test]

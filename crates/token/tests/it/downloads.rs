@@ -52,8 +52,11 @@ async fn during_an_outage_known_keys_work_and_a_token_with_a_new_key_may_retry()
     let unsure = verifier.try_user(&new.token()).await;
     assert_eq!(unsure, Err(TokenError::KeysUnavailable));
     assert!(verifier.try_user(&known.token()).await.is_ok());
+    let has_failed = async || verifier.has_reload_failed();
+    eventually("the failure to be reported", has_failed).await;
     server.publish(&[&known, &new]);
     assert!(verifier.user(&new.token()).await.is_ok());
+    assert!(!verifier.has_reload_failed());
 }
 
 #[tokio::test]

@@ -164,6 +164,10 @@ impl Running {
         }
     }
 
+    pub(crate) fn has_reload_failed(&self) -> bool {
+        self.verifier.has_reload_failed()
+    }
+
     /// Verifies a token once, and returns its user.
     pub(crate) async fn try_user(&self, token: &str) -> Result<String, TokenError> {
         let token = Secret::new(token);
