@@ -4,6 +4,7 @@
 //! - At most one connection attempt per address is in progress, and all callers wait for it.
 //! - After a failed attempt, requests for that address fail immediately until the backoff ends, so
 //!   that callers can try another node.
+//! - A connection whose token is about to expire gets no new requests. It stays open for those in progress.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -171,7 +172,9 @@ impl Connections {
         let now = self.dialler.env.clock.now();
         let mut slots = self.slots.lock();
         match slots.get(addr).map(|slot| &slot.state) {
-            Some(State::Up(connection)) if !connection.is_closed() => {
+            Some(State::Up(connection))
+                if !connection.is_closed() && !connection.needs_renewal(now) =>
+            {
                 return ConnectionLookup::Connection(connection.clone());
             }
             Some(State::Down { until, error }) if *until > now => {

@@ -21,6 +21,11 @@ use crate::{
     Context, PeerIdentity, Refusal,
 };
 
+/// A connection is renewed during the last fifth of its session, but at most this long before the session ends.
+const RENEWAL_LEAD_MAX: Duration = Duration::from_secs(30);
+/// A shorter session is not renewed. This bounds the number of connections that a client makes with one token.
+const RENEWED_SESSION_MIN: Duration = Duration::from_secs(1);
+
 /// The `ClientApi` methods of one connection, with a fixed timeout.
 pub type ClientCalls = ClientApiClient<CallStub<ClientApiRequest, ClientApiResponse>>;
 
@@ -29,6 +34,7 @@ pub type ClientCalls = ClientApiClient<CallStub<ClientApiRequest, ClientApiRespo
 pub struct ClientConnection {
     stub: CallStub<ClientApiRequest, ClientApiResponse>,
     server: PeerIdentity,
+    renew_at: Option<Duration>,
     /// The task that drives the connection. The handle is held only so that dropping the last clone aborts the
     /// task.
     _driver: Arc<AbortOnDropHandle<()>>,
@@ -39,6 +45,13 @@ impl ClientConnection {
     #[must_use]
     pub fn server(&self) -> &PeerIdentity {
         &self.server
+    }
+
+    /// Whether new calls should use a new connection, because the session of this one is about to end. Calls that
+    /// are in progress can still finish.
+    #[must_use]
+    pub fn needs_renewal(&self, now: Duration) -> bool {
+        self.renew_at.is_some_and(|at| now >= at)
     }
 
     /// Makes one call, such as `|api, context| async move { api.fetch(context, fetch).await }`.
@@ -131,8 +144,17 @@ pub async fn connect_client_with_token(
     let hello = Hello::Client {
         cluster_id: cluster,
     };
-    let (stream, server) = dial_with_token(env, addr, &hello, token).await?;
-    connected(env, stream, server, cluster)
+    let (stream, server, lifetime) = dial_with_token(env, addr, &hello, token).await?;
+    let mut connection = connected(env, stream, server, cluster)?;
+    let delay = lifetime.and_then(renewal_delay);
+    connection.renew_at = delay.map(|delay| env.clock.now().saturating_add(delay));
+    Ok(connection)
+}
+
+/// The time from the beginning of a session until its connection should be renewed.
+fn renewal_delay(lifetime: Duration) -> Option<Duration> {
+    let lead = (lifetime / 5).min(RENEWAL_LEAD_MAX);
+    (lifetime >= RENEWED_SESSION_MIN).then(|| lifetime.saturating_sub(lead))
 }
 
 fn connected(
@@ -154,6 +176,22 @@ fn connected(
     Ok(ClientConnection {
         stub,
         server,
+        renew_at: None,
         _driver: Arc::new(AbortOnDropHandle::new(env.spawn.task(driver))),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_that_is_never_replaced_causes_few_renewals() {
+        let (mut left, mut leads_ms) = (Duration::from_secs(3600), Vec::new());
+        while let Some(delay) = renewal_delay(left) {
+            left = left.saturating_sub(delay);
+            leads_ms.push(left.as_millis());
+        }
+        assert_eq!(leads_ms, [30_000, 6_000, 1_200, 240]);
+    }
 }

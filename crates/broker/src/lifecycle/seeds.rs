@@ -215,6 +215,7 @@ fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> 
         | Refusal::LoginRequired
         | Refusal::LoginFailed
         | Refusal::TokenRejected { .. }
+        | Refusal::KeysUnavailable
         | Refusal::Malformed
         | Refusal::TlsRequired
         | Refusal::Untrusted { .. }

@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use floe_access::{
-    Credential, FoundRecord, Mechanism, Phase, Protocol, ScramRecord, Secret, TokenError, UserName,
-    VerifiedToken,
+    Credential, FoundRecord, Mechanism, Phase, Principal, Protocol, ScramRecord, Secret,
+    TokenError, UserName, VerifiedToken,
 };
 use floe_env::{Tls, TlsError};
 use floe_model::NodeId;
@@ -165,6 +165,11 @@ impl ClientGate for ConnectionGate {
             let verified = self.broker.verify_token(&token, self.is_encrypted()).await;
             verified.inspect_err(|error| self.audit(None, &error.to_string()))
         })
+    }
+
+    fn session_lifetime(&self, token: &Arc<VerifiedToken>) -> Option<Duration> {
+        let principal = Principal::with_token(Arc::clone(token), self.address);
+        self.broker.session_lifetime_of(&principal)
     }
 
     fn nonce(&self) -> String {

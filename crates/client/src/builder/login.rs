@@ -1,6 +1,6 @@
 //! The credentials with which a client authenticates each new connection.
 //!
-//! A node closes a connection when its token expires, and the client then connects again.
+//! A node closes a connection when its token expires, so the client opens a new connection shortly before that.
 //!
 //! Invariant: a token is obtained anew for every connection, so a renewed token takes effect without a new client.
 

@@ -16,11 +16,13 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// Whether a retry may succeed soon, because the node is still starting or its DNS lookup is still in progress.
+    /// Whether a retry may succeed soon, because the node is still starting or loading keys, or its DNS lookup is still
+    /// in progress.
     pub(crate) fn may_succeed_soon(&self) -> bool {
         matches!(
             &*self.error,
-            ConnectError::Refused(Refusal::NotReady) | ConnectError::SlowLookup
+            ConnectError::Refused(Refusal::NotReady | Refusal::KeysUnavailable)
+                | ConnectError::SlowLookup
         )
     }
 
@@ -28,7 +30,9 @@ impl Attempt {
     /// failed.
     pub(super) fn is_incompatible(&self) -> bool {
         match &*self.error {
-            ConnectError::Refused(refusal) => *refusal != Refusal::NotReady,
+            ConnectError::Refused(refusal) => {
+                !matches!(refusal, Refusal::NotReady | Refusal::KeysUnavailable)
+            }
             // A node that is starting or stopping can also interrupt a TLS handshake.
             ConnectError::Tls(error) => !matches!(error, TlsError::Io(_) | TlsError::Timeout),
             ConnectError::Login(_) => true,

@@ -170,6 +170,27 @@ async fn a_waiting_reader_and_a_producer_outlive_their_first_tokens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_client_replaces_its_connection_before_the_token_expires() {
+    let served = closed(true).await;
+    let (clock, begun) = (Arc::clone(&served.env.clock), served.env.clock.now());
+    let last_issued_s = Arc::new(AtomicU32::new(0));
+    let issued_s = Arc::clone(&last_issued_s);
+    let provider = move || {
+        let elapsed = clock.now().saturating_sub(begun);
+        issued_s.store(u32::try_from(elapsed.as_secs()).unwrap(), Ordering::Relaxed);
+        std::future::ready(Ok::<_, std::io::Error>(token("ann", &["devs"], 10_000)))
+    };
+    let client = connect_with(&served, Client::builder().token_provider(provider)).await;
+    let admin = client.unwrap().admin();
+    let is_renewed = async || {
+        admin.describe_topic("orders").await.unwrap();
+        last_issued_s.load(Ordering::Relaxed) >= 7
+    };
+    eventually("the connection to be renewed", is_renewed).await;
+    assert!(last_issued_s.load(Ordering::Relaxed) < 10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_token_file_is_read_for_every_connection_and_may_exceed_a_handshake_message() {
     let served = closed(true).await;
     let dir = tempfile::tempdir().unwrap();

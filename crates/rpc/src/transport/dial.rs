@@ -7,6 +7,7 @@
 
 use std::future::Future;
 use std::io;
+use std::time::Duration;
 
 use floe_access::Secret;
 use floe_env::{Env, Port, SecuredStream, Stream, TlsError};
@@ -78,7 +79,6 @@ enum HelloExtra<'a> {
     /// The identity of the dialling node.
     Node(&'a PeerIdentity),
     Login(&'a ClientLogin),
-    Token(&'a Secret),
 }
 
 /// Connects and sends `hello`. Returns the stream and the identity of the other side.
@@ -114,14 +114,17 @@ pub(crate) async fn dial_with_login(
     greet(env, Port::Client, addr, hello, HelloExtra::Login(login)).await
 }
 
-/// Connects, sends `hello` and authenticates with a token.
+/// Connects, sends `hello` and authenticates with a token. Also returns how long the session lasts.
 pub(crate) async fn dial_with_token(
     env: &Env,
     addr: &str,
     hello: &Hello,
     token: &Secret,
-) -> Result<(Stream, PeerIdentity), ConnectError> {
-    greet(env, Port::Client, addr, hello, HelloExtra::Token(token)).await
+) -> Result<(Stream, PeerIdentity, Option<Duration>), ConnectError> {
+    let mut stream = tls::connect(env, Port::Client, addr).await?.stream;
+    let answered = token::dial(&mut stream, hello, token).await;
+    let (server, lifetime) = answered.map_err(|error| explain(env, Port::Client, error))?;
+    Ok((stream, server, lifetime))
 }
 
 /// Makes one connection.
@@ -139,19 +142,22 @@ async fn greet(
         HelloExtra::Nothing => handshake::dial(&mut stream, hello).await,
         HelloExtra::Node(me) => handshake::dial_with_fields(&mut stream, hello, me).await,
         HelloExtra::Login(login) => login::dial(env, &mut stream, hello, login).await,
-        HelloExtra::Token(token) => token::dial(&mut stream, hello, token).await,
     };
-    let server = answered.map_err(|error| match (error, env.net.tls(port)) {
+    let server = answered.map_err(|error| explain(env, port, error))?;
+    if let Hello::Peer { .. } = hello {
+        tls::check_node(uris.as_deref(), &server).map_err(ConnectError::Refused)?;
+    }
+    Ok((stream, server))
+}
+
+fn explain(env: &Env, port: Port, error: HandshakeError) -> ConnectError {
+    match (error, env.net.tls(port)) {
         // If the other side refuses our certificate, that shows up here as invalid data.
         (HandshakeError::Io(error), Some(tls)) if error.kind() == io::ErrorKind::InvalidData => {
             ConnectError::Tls(tls.explain(error))
         }
         (error, _) => ConnectError::from(error),
-    })?;
-    if let Hello::Peer { .. } = hello {
-        tls::check_node(uris.as_deref(), &server).map_err(ConnectError::Refused)?;
     }
-    Ok((stream, server))
 }
 
 /// Sets up RPC on a stream whose handshake is complete. Returns a stub for making calls, and the future that drives

@@ -7,6 +7,7 @@
 //! - An unknown user gets the same refusal as a wrong password.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_access::{
     FoundRecord, Mechanism, ScramClient, ScramError, ScramServer, Secret, TokenError, UserName,
@@ -30,6 +31,8 @@ pub(crate) const CLAIM: u16 = 4;
 const SCRAM: u16 = 5;
 /// The mechanism that the node chose.
 const MECHANISM: u16 = 6;
+/// How long the session of a token lasts, in milliseconds.
+pub(crate) const SESSION_MS: u16 = 7;
 
 const USER: &str = "user";
 const LOCAL: &str = "local";
@@ -151,6 +154,11 @@ pub trait ClientGate: Send + Sync {
     ) -> BoxFuture<'_, Result<Arc<VerifiedToken>, TokenError>> {
         Box::pin(std::future::ready(Err(TokenError::NotConfigured)))
     }
+
+    /// How long the node will serve the holder of a token that it has just verified.
+    fn session_lifetime(&self, _token: &Arc<VerifiedToken>) -> Option<Duration> {
+        None
+    }
 }
 
 /// Whether the client's hello requests authentication.
@@ -197,8 +205,7 @@ pub(crate) async fn serve(
         return Ok(Err(refusal));
     }
     if kind == LoginKind::Token {
-        let verdict = token::serve(stream, me, gate).await?;
-        return Ok(verdict.map(|caller| (caller, Fields::new())));
+        return token::serve(stream, me, gate).await;
     }
     let first = field(extensions, SCRAM).unwrap_or_default();
     let is_local = field(extensions, CLAIM) == Some(LOCAL);

@@ -109,4 +109,7 @@ pub enum Refusal {
         /// What is wrong with the token.
         reason: String,
     },
+    /// The node cannot verify the client's token at the moment. Only a client that sends a token receives this refusal.
+    #[error("the identity provider's keys are not available; the node's log has the cause")]
+    KeysUnavailable,
 }

@@ -1,28 +1,31 @@
 //! Authentication of native clients with a bearer token, inside the handshake.
 //!
 //! The hello only announces a token. If the node replies that it accepts one, the client sends the token's length
-//! (u32, big-endian) and its bytes, because a token can be larger than a handshake message.
+//! (u32, big-endian) and its bytes, because a token can be larger than a handshake message. The node's final
+//! reply states how long the session lasts, so that the client needs neither to parse the token nor a correct clock.
 //!
 //! Invariants:
 //! - A client sends its token only after the node has agreed to accept tokens on this connection.
 //! - A node allocates at most [`TOKEN_BYTES_MAX`] for a token.
+
+use std::time::Duration;
 
 use floe_access::{Secret, TOKEN_BYTES_MAX, TokenError};
 use floe_env::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::transport::handshake::{
-    HandshakeError, Hello, field, read_answer, send_hello, within_limit, write_answer,
+    Fields, HandshakeError, Hello, field, read_answer, send_hello, within_limit, write_answer,
 };
-use crate::transport::login::{CLAIM, TOKEN};
+use crate::transport::login::{CLAIM, SESSION_MS, TOKEN};
 use crate::{Caller, ClientGate, LoginFault, PeerIdentity, Refusal};
 
-/// Runs the server side. Returns the authenticated identity of the client.
+/// Runs the server side. Returns the authenticated identity of the client, and the fields of the final reply.
 pub(crate) async fn serve(
     stream: &mut Stream,
     me: &PeerIdentity,
     gate: &dyn ClientGate,
-) -> Result<Result<Caller, Refusal>, HandshakeError> {
+) -> Result<Result<(Caller, Fields), Refusal>, HandshakeError> {
     if let Err(error) = gate.check_token_login() {
         return Ok(Err(refusal(&error)));
     }
@@ -34,16 +37,24 @@ pub(crate) async fn serve(
     }
     let mut token = vec![0; length];
     stream.read_exact(&mut token).await?;
-    let verified = gate.verify_token(Secret::new(token)).await;
-    Ok(verified.map(Caller::Token).map_err(|error| refusal(&error)))
+    let verified = match gate.verify_token(Secret::new(token)).await {
+        Ok(verified) => verified,
+        Err(error) => return Ok(Err(refusal(&error))),
+    };
+    let lifetime = gate.session_lifetime(&verified);
+    let lifetime = lifetime.map(|lifetime| (SESSION_MS, lifetime.as_millis().to_string()));
+    Ok(Ok((
+        Caller::Token(verified),
+        lifetime.into_iter().collect(),
+    )))
 }
 
-/// Sends the hello and the token. Returns the node's identity.
+/// Sends the hello and the token. Returns the node's identity, and how long the session lasts.
 pub(crate) async fn dial(
     stream: &mut Stream,
     hello: &Hello,
     token: &Secret,
-) -> Result<PeerIdentity, HandshakeError> {
+) -> Result<(PeerIdentity, Option<Duration>), HandshakeError> {
     if token.len() > TOKEN_BYTES_MAX {
         return Err(refusal(&TokenError::TooLarge).into());
     }
@@ -64,15 +75,16 @@ pub(crate) async fn dial(
         stream.write_u32(token.len() as u32).await?;
         stream.write_all(token.expose()).await?;
         stream.flush().await?;
-        let (_, server) = read_answer(stream).await?;
-        Ok(server)
+        let (reply, server) = read_answer(stream).await?;
+        let lifetime_ms = field(&reply, SESSION_MS).and_then(|text| text.parse::<u64>().ok());
+        Ok((server, lifetime_ms.map(Duration::from_millis)))
     })
     .await
 }
 
 fn refusal(error: &TokenError) -> Refusal {
     match error.is_retriable() {
-        true => Refusal::NotReady,
+        true => Refusal::KeysUnavailable,
         false => Refusal::TokenRejected {
             reason: error.to_string(),
         },
