@@ -34,11 +34,9 @@ class Pod:
         self.template = cluster.stateful_set["spec"]["template"]
         [self.spec] = self.template["spec"]["containers"]
         self.name = f"{cluster.stateful_set['metadata']['name']}-{ordinal}"
-        self.labels = {
-            **self.template["metadata"]["labels"],
-            "statefulset.kubernetes.io/pod-name": self.name,
-            "topology.kubernetes.io/zone": f"zone-{ordinal % 3}",
-        }
+        self.labels = {**self.template["metadata"]["labels"], "statefulset.kubernetes.io/pod-name": self.name}
+        if cluster.has_zone_labels:
+            self.labels["topology.kubernetes.io/zone"] = f"zone-{ordinal % 3}"
         self.is_ready = self.is_terminating = False
         self._faults, self._ended = cluster.faults, threading.Event()
         self._kubelet = threading.Thread(target=self._probe)
@@ -85,7 +83,8 @@ class Pod:
                 value = re.sub(r"\$\((\w+)\)", lambda found: environment[found[1]], variable["value"])
             else:
                 fields = {f"metadata.labels['{key}']": text for key, text in self.labels.items()} | {"status.hostIP": HOST_ADDRESS}
-                value = fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+                # A label that the pod lacks gives an empty value.
+                value = fields.get(variable["valueFrom"]["fieldRef"]["fieldPath"], "")
             environment[variable["name"]] = value
         return environment
 
@@ -133,6 +132,7 @@ class Kubernetes:
         self.network = Network(directory)
         self.pods: dict[int, Pod] = {}
         self.faults: list[str] = []
+        self.has_zone_labels = True
         self.stateful_set: Any = None
         self._services: dict[str, Any] = {}
         self._forwarders: dict[str, ExitStack] = {}
@@ -164,9 +164,12 @@ class Kubernetes:
         for name in self._services.keys() - self._forwarders.keys():
             self._expose(name)
 
-    def replace(self, ordinal: int) -> tuple[float, float]:
+    def replace(self, ordinal: int, deletes_claim: bool = False) -> tuple[float, float]:
         """Deletes a pod, and creates it again at a new address. Returns the interval in which its node was down."""
+        name = self.pods[ordinal].name
         signalled_at = self._delete(ordinal)
+        if deletes_claim:
+            self.delete_claim(f"data-{name}")
         self._start(ordinal)
         return signalled_at, time.monotonic()
 
@@ -185,7 +188,10 @@ class Kubernetes:
         path.mkdir(exist_ok=True)
         os.chown(path, 0, group)
         path.chmod(0o2775)
-        if name not in [claim["metadata"]["name"] for claim in spec["volumeClaimTemplates"]]:
+        if name in [claim["metadata"]["name"] for claim in spec["volumeClaimTemplates"]]:
+            # A new ext4 volume is not empty.
+            (path / "lost+found").mkdir(mode=0o700, exist_ok=True)
+        else:
             [secret] = [volume["secret"] for volume in spec["template"]["spec"]["volumes"] if volume["name"] == name]
             for key, text in self._secrets[secret["secretName"]].items():
                 (path / key).write_text(text)

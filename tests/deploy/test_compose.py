@@ -3,6 +3,7 @@
 import json
 import os
 import urllib.request
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
@@ -11,7 +12,11 @@ from drills.cluster import until
 from .container import ENTRYPOINT, IMAGE_USER_ID, Container, Mount, Spec, build_image
 from .network import Address, Forwarder, Network
 from .tools import PACKAGING, DeployTest, floe_binary, run
-from .traffic import writing
+from .traffic import writing, writing_natively
+
+
+def native_addresses(*options: str, prefix: Sequence[str] = ()) -> set[str]:
+    return {node["client_addr"] for node in json.loads(run(*prefix, floe_binary(), "cluster", "nodes", "-o", "json", *options))}
 
 
 class Compose(DeployTest):
@@ -25,7 +30,9 @@ class Compose(DeployTest):
 
     def up(self, file: str) -> None:
         """Does what `docker compose up --wait` does."""
-        self.services = json.loads(run("docker-compose", "--file", PACKAGING / "compose" / file, "config", "--format", "json"))["services"]
+        # Compose only parses the file. It is kept away from any container engine that this machine has.
+        compose = ["env", f"DOCKER_HOST=unix://{self.directory}/no-engine", "docker-compose", "--file", PACKAGING / "compose" / file]
+        self.services = json.loads(run(*compose, "config", "--format", "json"))["services"]
         for name in self.services:
             self.create(name)
             self.start(name)
@@ -68,19 +75,23 @@ class Compose(DeployTest):
         """Uses the addresses of docs/deploy/compose.md, and restarts a node meanwhile."""
         first, count = min(self.services), len(self.services)
         run(floe_binary(), "topic", "create", "orders", "--partitions", "6", "--replication-factor", count)
-        run(floe_binary(), "topic", "create", "native", "--partitions", count)
         in_container = self.network.inside()
-        for partition in range(count):
-            run(floe_binary(), "produce", "native", "--partition", partition, text="host\n")
-        self.assertEqual(run(*in_container, floe_binary(), "consume", "native", "--until-end", "--server", f"{first}:9192"), "host\n" * count)
         with urllib.request.urlopen("http://127.0.0.1:9392/api/v1/cluster", timeout=30) as response:
             self.assertEqual(response.status, 200)
-        with writing("orders", {"bootstrap.servers": "127.0.0.1:9092"}) as host, writing("orders", {"bootstrap.servers": f"{first}:9092"}, in_container) as inside:
+        with (
+            writing("orders", {"bootstrap.servers": "127.0.0.1:9092"}) as host,
+            writing("orders", {"bootstrap.servers": f"{first}:9092"}, in_container) as inside,
+            writing_natively("orders", []),
+            writing_natively("orders", ["--server", f"{first}:9192"], in_container),
+        ):
             self.assertEqual(self.containers[first].stop(grace_s=30), 0)
             self.start(first)
             self.await_healthy()
         self.assertEqual(host, host_addresses)
         self.assertEqual(inside, {f"{name}:9092" for name in self.services})
+        self.assertEqual(native_addresses(), {address.replace(":90", ":91") for address in host_addresses})
+        self.assertEqual(native_addresses("--server", f"{first}:9192", prefix=in_container), {f"{name}:9192" for name in self.services})
+        self.containers[first].execute("floe", "doctor")
 
     def test_one_node(self) -> None:
         self.up("single.yaml")

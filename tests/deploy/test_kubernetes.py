@@ -2,7 +2,9 @@
 
 import json
 import os
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -14,13 +16,14 @@ from .container import build_image
 from .kubernetes import DOMAIN, Kubernetes, Pod
 from .network import HOST_ADDRESS
 from .tools import DeployTest, floe_binary, run
-from .traffic import writing
+from .traffic import writing, writing_natively
 
 # Small journals, because all nodes share one disk.
 SMALL = {"storage.journal_size": "64 MiB", "storage.journal_segment_size": "16 MiB", "storage.disk_reserve": "64 MiB"}
 OPEN: Values = {**VARIANTS["node-port"], "settings": SMALL}
 INSIDE = {"bootstrap.servers": f"floe.{DOMAIN}:9092"}
 OUTSIDE = {"bootstrap.servers": ",".join(f"{HOST_ADDRESS}:{30092 + ordinal}" for ordinal in range(3))}
+NATIVE_OUTSIDE = ",".join(f"{HOST_ADDRESS}:{30192 + ordinal}" for ordinal in range(3))
 PASSWORD = "first-password"
 
 
@@ -53,6 +56,26 @@ class Pods(DeployTest):
         self.cluster.apply(values)
         self.floe("topic", "create", "orders", "--partitions", "12")
 
+    @contextmanager
+    def clients(self, is_closed: bool = False) -> Iterator[tuple[set[str], set[str]]]:
+        """Writes with a Kafka client and a native client on each side. Yields the Kafka addresses inside and outside."""
+        login: dict[str, str] = {}
+        options: list[str] = []
+        if is_closed:
+            ca, password = str(self.certificates / "ca.pem"), self.directory / "password"
+            password.touch(0o600)
+            password.write_text(PASSWORD)
+            login = {"security.protocol": "SASL_SSL", "ssl.ca.location": ca, "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "admin", "sasl.password": PASSWORD}
+            options = ["--ca", ca, "--user", "admin", "--password-file", str(password)]
+        in_pod = self.cluster.network.inside()
+        with (
+            writing("orders", INSIDE | login, in_pod) as inside,
+            writing("orders", OUTSIDE | login) as outside,
+            writing_natively("orders", ["--server", f"floe.{DOMAIN}:9192", *options], in_pod),
+            writing_natively("orders", ["--server", NATIVE_OUTSIDE, *options]),
+        ):
+            yield inside, outside
+
     def test_the_settings_of_every_variant_pass_the_check(self) -> None:
         for name, values in VARIANTS.items():
             with self.subTest(name):
@@ -67,17 +90,15 @@ class Pods(DeployTest):
         self.install(OPEN)
         self.assertEqual({node: row["rack"] for node, row in self.nodes().items()}, {1: "zone-0", 2: "zone-1", 3: "zone-2"})
         self.assertEqual({pod.container.user_id() for pod in self.cluster.pods.values()}, {10001})
-        with writing("orders", INSIDE, self.cluster.network.inside()) as inside, writing("orders", OUTSIDE) as outside:
-            native = ["--server", f"{HOST_ADDRESS}:30192"]
-            self.floe("topic", "create", "native", "--partitions", "3")
-            for partition in range(3):
-                run(floe_binary(), "produce", "native", "--partition", partition, *native, text="outside\n")
-            self.assertEqual(self.floe("consume", "native", "--until-end"), "outside\n" * 3)
+        with self.clients() as (inside, outside):
+            self.floe("doctor")
         self.assertEqual(inside, {f"floe-{ordinal}.floe-headless.{DOMAIN}:9092" for ordinal in range(3)})
         self.assertEqual(outside, set(OUTSIDE["bootstrap.servers"].split(",")))
 
     def test_a_single_pod_restarts_without_waiting_for_a_turn(self) -> None:
+        self.cluster.has_zone_labels = False
         self.install({**VARIANTS["single"], "settings": SMALL, "stopTimeoutSeconds": 20})
+        self.assertIsNone(self.nodes()[1]["rack"])
         with writing("orders", INSIDE, self.cluster.network.inside()):
             self.cluster.replace(0)
             self.cluster.await_ready()
@@ -88,24 +109,32 @@ class Pods(DeployTest):
         ca = str(self.certificates / "ca.pem")
         with self.assertRaisesRegex(AssertionError, "requires authentication"):
             run(floe_binary(), "topic", "list", "--server", f"{HOST_ADDRESS}:30192", "--ca", ca)
-        login = {"security.protocol": "SASL_SSL", "ssl.ca.location": ca, "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "admin", "sasl.password": PASSWORD}
         before = {pod.container.address for pod in self.cluster.pods.values()}
-        with writing("orders", INSIDE | login, self.cluster.network.inside()), writing("orders", OUTSIDE | login):
+        with self.clients(is_closed=True):
             self.cluster.apply(values)
         self.assertFalse(before & {pod.container.address for pod in self.cluster.pods.values()})
 
     def test_pods_that_are_deleted_together_stop_one_at_a_time(self) -> None:
         self.install(OPEN)
-        with writing("orders", INSIDE, self.cluster.network.inside()), ThreadPoolExecutor(3) as pool:
+        with self.clients(), ThreadPoolExecutor(3) as pool:
             downtimes = sorted(pool.map(self.cluster.replace, range(3)))
             self.cluster.await_ready()
         for (_, restarted_at), (next_stopped_at, _) in pairwise(downtimes):
             self.assertLess(restarted_at, next_stopped_at)
 
+    def test_a_pod_with_a_new_volume_replaces_its_node(self) -> None:
+        self.install(OPEN)
+        with self.clients():
+            self.cluster.replace(1, deletes_claim=True)
+            self.cluster.await_ready()
+            # The stop hook waits for the new volume's replicas, which the partitions then depend on.
+            self.cluster.replace(0)
+            self.cluster.await_ready()
+
     def test_scaling_to_five_nodes_and_back_fails_no_write(self) -> None:
         self.install(OPEN)
         first_pods = dict(self.cluster.pods)
-        with writing("orders", INSIDE, self.cluster.network.inside()), writing("orders", OUTSIDE):
+        with self.clients():
             self.cluster.apply({**OPEN, "replicas": 5})
             self.floe("cluster", "balance")
             self.assertEqual([node for node, row in sorted(self.nodes().items()) if row["leaders"] > 0], [1, 2, 3, 4, 5])

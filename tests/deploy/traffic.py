@@ -1,6 +1,7 @@
-"""A librdkafka client that writes until its input ends, reads everything back, and prints a report.
+"""Clients that write while a test changes the cluster, and then read everything back in a consumer group.
 
-It is a program of its own, so that it can run inside or outside a container network."""
+They are separate programs, so that they can run inside or outside a container network. The native client is the `floe` command.
+The Kafka client is this module, which writes with librdkafka until its input ends, and prints a report."""
 
 # mypy: disable-error-code="import-not-found"
 
@@ -8,18 +9,22 @@ import json
 import select
 import subprocess
 import sys
+import threading
 import time
 import uuid
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
 
 from confluent_kafka import Consumer, Producer
 
-from .tools import LIMIT_S
+from .tools import LIMIT_S, floe_binary, run
 
 INTERVAL_S = 0.005
+# With this many records, every partition very probably gets one.
+FIRST_RECORDS = 200
 # A quarter of the default of Kafka's Java client.
 DELIVERY_TIMEOUT_MS = 30_000
 
@@ -39,7 +44,38 @@ def writing(topic: str, settings: dict[str, str], prefix: Sequence[str] = ()) ->
         finally:
             client.kill()
     assert report["acknowledged"] > 0 and not (report["failed"] or report["missing"] or report["duplicated"]), report
+    print(f"\n  {settings['bootstrap.servers']}: {report['acknowledged']} records, the slowest after {report['slowest_s']:.1f} s", file=sys.stderr)
     brokers.update(report["brokers"])
+
+
+@contextmanager
+def writing_natively(topic: str, options: Sequence[str], prefix: Sequence[str] = ()) -> Iterator[None]:
+    """Like `writing`, with `floe produce` and `floe consume`. `options` are their connection flags."""
+    floe, name, ended = [*prefix, str(floe_binary())], uuid.uuid4().hex, threading.Event()
+    produce = [*floe, "produce", topic, "--delivery-timeout", f"{DELIVERY_TIMEOUT_MS}ms", *options]
+    # The group's only member reads every partition, so it needs the addresses of the coordinator and of all leaders.
+    consume = [*floe, "consume", topic, "--group", name, "--until-end", "--grep", name, *options]
+    written: list[str] = []
+
+    def write(client: subprocess.Popen[bytes]) -> None:
+        assert client.stdin
+        while client.poll() is None and (len(written) < FIRST_RECORDS or not ended.wait(INTERVAL_S)):
+            written.append(f"{name}-{len(written)}")
+            client.stdin.write(f"{written[-1]}\n".encode())
+
+    with subprocess.Popen(produce, stdin=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as client, ThreadPoolExecutor(1) as pool:
+        try:
+            writer = pool.submit(write, client)
+            run(*floe, "consume", topic, "--grep", name, "--number", 1, *options)
+            yield
+            ended.set()
+            writer.exception(LIMIT_S)
+            errors = client.communicate(timeout=LIMIT_S)[1].decode()
+        finally:
+            client.kill()
+    assert client.returncode == 0, f"{produce} failed: {errors}"
+    found = run(*consume).split()
+    assert sorted(found) == sorted(written), f"wrote {len(written)} records, and read {len(found)}, of which {len(set(found))} differ"
 
 
 def _read(topic: str, settings: dict[str, str], expected: set[bytes]) -> Counter[bytes]:
@@ -61,19 +97,20 @@ def main(topic: str, settings: dict[str, str]) -> None:
     producer = Producer({**settings, "enable.idempotence": True, "delivery.timeout.ms": DELIVERY_TIMEOUT_MS, "sticky.partitioning.linger.ms": 0})
     acknowledged: set[bytes] = set()
     failed: Counter[str] = Counter()
+    latencies_s: list[float] = []
 
     def delivered(error: Any, message: Any) -> None:
         if error:
             failed[str(error)] += 1
         else:
             acknowledged.add(message.value())
+            latencies_s.append(message.latency())
 
     def write(count: int) -> None:
         for _ in range(count):
             producer.produce(topic, uuid.uuid4().hex.encode(), on_delivery=delivered)
 
-    # With this many records, every partition very probably gets one.
-    write(200)
+    write(FIRST_RECORDS)
     producer.flush()
     if failed:
         sys.exit(str(failed))
@@ -86,6 +123,7 @@ def main(topic: str, settings: dict[str, str]) -> None:
     brokers = producer.list_topics(topic, timeout=30).brokers.values()
     report = {
         "acknowledged": len(acknowledged),
+        "slowest_s": max(latencies_s),
         "failed": failed,
         "missing": len(acknowledged) - len(found),
         "duplicated": found.total() - len(found),
