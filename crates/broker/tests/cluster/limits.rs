@@ -223,6 +223,7 @@ async fn metrics_have_these_names() {
     for line in [
         r#"floe_partition_leader{topic="orders",partition="0"} 1"#,
         r#"floe_group_members{group="billing"} 0"#,
+        r#"floe_group_committed_offset{group="billing",topic="orders",partition="0"} 1"#,
         r#"floe_backpressure_total{reason="produce_in_progress"} 1"#,
         r#"floe_request_errors_total{api="fetch",code="3"} 1"#,
         r#"floe_metrics_omitted{of="groups"} 0"#,

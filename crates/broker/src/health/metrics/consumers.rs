@@ -6,7 +6,7 @@
 
 use floe_group::offsets::CommittedOffset;
 use floe_metadata::State;
-use floe_model::{GroupName, TopicIdPartition};
+use floe_model::{GroupName, TopicIdPartition, TopicName};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -17,8 +17,8 @@ use crate::core::{Coordinator, Core};
 
 /// The maximum number of consumer groups that get their own metric series.
 const GROUPS_MAX: usize = 2_000;
-/// The maximum number of committed offsets that get their own metric series.
-const POSITIONS_MAX: usize = 10_000;
+/// The maximum number of series of the committed offset metric, and of the lag metric.
+const SERIES_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct GroupLabel {
@@ -26,7 +26,7 @@ struct GroupLabel {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct LagLabels {
+struct PositionLabels {
     group: String,
     topic: String,
     partition: u32,
@@ -34,18 +34,45 @@ struct LagLabels {
 
 /// The position of a group in one partition.
 struct Position {
-    labels: LagLabels,
+    topic: TopicName,
+    partition: u32,
     committed_offset: i64,
     /// `None` if this node has no replica of the partition.
     lag_records: Option<i64>,
 }
 
+/// A metric with one series per position. Each metric has its own limit, so that positions without a lag do not
+/// displace lag series.
+#[derive(Default)]
+struct PositionGauge {
+    family: Family<PositionLabels, Gauge>,
+    /// The number of series, including the omitted ones.
+    count: usize,
+}
+
+impl PositionGauge {
+    fn add(&mut self, group: &GroupName, position: &Position, value: i64) {
+        self.count += 1;
+        if self.count <= SERIES_MAX {
+            let labels = PositionLabels {
+                group: group.to_string(),
+                topic: position.topic.to_string(),
+                partition: position.partition,
+            };
+            self.family.get_or_create(&labels).set(value);
+        }
+    }
+
+    fn omitted(&self) -> usize {
+        self.count.saturating_sub(SERIES_MAX)
+    }
+}
+
 /// Returns the number of omitted series.
 pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
     let members = Family::<GroupLabel, Gauge>::default();
-    let lag = Family::<LagLabels, Gauge>::default();
-    let offsets = Family::<LagLabels, Gauge>::default();
-    let (mut groups_left, mut positions_left, mut omitted) = (GROUPS_MAX, POSITIONS_MAX, 0);
+    let (mut offsets, mut lag) = (PositionGauge::default(), PositionGauge::default());
+    let (mut groups_left, mut omitted) = (GROUPS_MAX, 0);
     for coordinator in core.coordinators.all() {
         if coordinator.replica.serving_epoch().is_err() {
             continue;
@@ -59,18 +86,15 @@ pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
             };
             let count = state.group(group).map_or(0, |record| record.members.len());
             members.get_or_create(&label).set(value(count));
-            let positions = positions(core, state, &coordinator, group);
-            omitted += positions.len().saturating_sub(positions_left);
-            for position in positions.into_iter().take(positions_left) {
-                positions_left -= 1;
-                let labels = &position.labels;
-                offsets.get_or_create(labels).set(position.committed_offset);
+            for position in positions(core, state, &coordinator, group) {
+                offsets.add(group, &position, position.committed_offset);
                 if let Some(records) = position.lag_records {
-                    lag.get_or_create(labels).set(records);
+                    lag.add(group, &position, records);
                 }
             }
         }
     }
+    omitted += offsets.omitted() + lag.omitted();
     to.register(
         "group_members",
         "Members of a consumer group that this node coordinates",
@@ -79,13 +103,13 @@ pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
     to.register(
         "group_committed_offset",
         "Committed offset of a consumer group that this node coordinates",
-        offsets,
+        offsets.family,
     );
     to.register_with_unit(
         "group_lag",
         "Consumer lag: records between a group's committed offset and the high watermark. Reported by the group's coordinator, for partitions of which it has a replica",
         Unit::Other("records".to_owned()),
-        lag,
+        lag.family,
     );
     omitted
 }
@@ -99,20 +123,44 @@ fn positions(
 ) -> Vec<Position> {
     let committed = coordinator.state.lock();
     let position = |(id, stored): (&TopicIdPartition, &CommittedOffset)| {
-        let labels = LagLabels {
-            group: group.to_string(),
-            topic: state.topic(&id.topic_id)?.name.to_string(),
-            partition: id.partition.0,
-        };
+        let topic = state.topic(&id.topic_id)?.name.clone();
         let lag_records = core.partitions.get(id).map(|partition| {
             let next = stored.offset.max(partition.log_start_offset());
             (partition.log().high_watermark().0 - next.0).max(0)
         });
         Some(Position {
-            labels,
+            topic,
+            partition: id.partition.0,
             committed_offset: stored.offset.0,
             lag_records,
         })
     };
     committed.committed_by(group).filter_map(position).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use prometheus_client::encoding::text::encode;
+
+    use super::*;
+
+    #[test]
+    fn series_beyond_the_limit_are_counted_and_not_served() {
+        let group = GroupName::new("billing").unwrap();
+        let mut gauge = PositionGauge::default();
+        for partition in (0..).take(SERIES_MAX + 3) {
+            let position = Position {
+                topic: TopicName::new("orders").unwrap(),
+                partition,
+                committed_offset: 7,
+                lag_records: None,
+            };
+            gauge.add(&group, &position, position.committed_offset);
+        }
+        assert_eq!(gauge.omitted(), 3);
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        registry.register("offset", "Help", gauge.family);
+        encode(&mut text, &registry).unwrap();
+        assert_eq!(text.matches("} 7\n").count(), SERIES_MAX);
+    }
 }
