@@ -53,6 +53,16 @@ impl Cluster {
 
     /// The same with what is in `dir`: the data of each node under its id.
     pub(crate) async fn start_on(dir: TempDir, count: u32, tune: fn(&mut NodeConfig)) -> Self {
+        let mut cluster = Self::stopped_on(dir, count, tune);
+        for place in 1..=count as usize {
+            cluster.start_node(node_id(place)).await;
+        }
+        cluster.ready().await;
+        cluster
+    }
+
+    /// A cluster on the given directories, none of whose nodes is running yet.
+    pub(crate) fn stopped_on(dir: TempDir, count: u32, tune: fn(&mut NodeConfig)) -> Self {
         log();
         // Nodes must know each other's ports before they start.
         let ports: Vec<_> = (0..count).map(|_| ReservedPort::any().unwrap()).collect();
@@ -63,7 +73,7 @@ impl Cluster {
                 peer_addr: addr(place),
             })
             .collect();
-        let mut cluster = Self {
+        Self {
             dir,
             seeds,
             joined: Vec::new(),
@@ -71,12 +81,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             faults: BTreeMap::new(),
             tune,
-        };
-        for place in 1..=count as usize {
-            cluster.start_node(node_id(place)).await;
         }
-        cluster.ready().await;
-        cluster
     }
 
     /// Starts one more node, which joins.

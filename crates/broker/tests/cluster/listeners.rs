@@ -11,7 +11,11 @@ use floe_rpc::{
 };
 
 use crate::findings::{finding, found};
-use crate::harness::{Cluster, PATIENCE, eventually};
+use crate::harness::{Cluster, PATIENCE, eventually, key_of, read_all, topic_name};
+use crate::released::{unpacked, with_small_journal};
+
+/// Three stopped nodes of format 9 with the listener `outside` and a topic. The addresses are in a metadata snapshot.
+const FORMAT_9: &[u8] = include_bytes!("format-9.tar.zst");
 
 /// Adds the listener `outside`, whose Kafka address is `out-ID:9094`.
 fn with_outside(config: &mut NodeConfig) {
@@ -251,5 +255,25 @@ async fn a_listener_for_anonymous_clients_does_not_open_a_closed_cluster() {
     assert!(refused.to_string().contains("it accepts: anonymous"));
     alter(&cluster, vec![AccessEdit::SetClosed { is_closed: true }]).await;
     assert_eq!(refusal(anonymous(&outside).await), Refusal::LoginRequired);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_9_open_whole_with_the_addresses_of_a_node_that_stays_down() {
+    let tune = |config: &mut NodeConfig| {
+        with_small_journal(config);
+        with_outside(config);
+    };
+    let mut cluster = Cluster::stopped_on(unpacked(FORMAT_9), 3, tune);
+    cluster.start_node(NodeId(1)).await;
+    cluster.start_node(NodeId(2)).await;
+    cluster.ready().await;
+    let broker = cluster.broker(1);
+    let nodes = broker.nodes_on(ListenerId::Named(0), ClientListener::Kafka);
+    assert_eq!(nodes[2].advertised.as_deref(), Some("out-3:9094"));
+    let orders = broker.topic_named(&topic_name("orders")).unwrap();
+    let records = read_all(&cluster, key_of(&orders, 0)).await;
+    let values: Vec<_> = records.into_iter().map(|(_, value)| value).collect();
+    assert_eq!(values, ["a", "b"]);
     cluster.stop().await;
 }
