@@ -81,7 +81,11 @@ class Driver:
 
         for place in range(count):
             producer.produce(topic, str(place).encode(), None, place % partitions, report(place))
+            next_at = time.monotonic() + interval_ms / 1000
             producer.poll(interval_ms / 1000)
+            # poll returns as soon as it has served a delivery report.
+            while (left := next_at - time.monotonic()) > 0:
+                producer.poll(left)
         producer.flush(120)
 
     # --- consuming
