@@ -25,6 +25,7 @@ class Dev:
     def __init__(self, binary: str) -> None:
         port = free_ports()
         self.binary, self.server = binary, f"127.0.0.1:{port}"
+        self.kafka_ports = [port + 1, port + 11, port + 21]
         self.helpers: list[subprocess.Popen[bytes]] = []
         command = [binary, "dev", "--base-port", str(port)]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)

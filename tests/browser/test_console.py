@@ -7,6 +7,7 @@ from urllib.parse import quote
 from browser.browser import Scheme, Visitor, chromium
 from browser.dev import HOSTILE, LONG_NUMBER, Dev
 from browser.proxy import PREFIX, proxy
+from browser.transaction import open_transaction
 
 FLOE = os.environ["FLOE_BIN"]
 PAGES = [
@@ -153,6 +154,20 @@ class ConsoleTest(unittest.TestCase):
             self.assertIn("enforce", visitor.text("main .warning"))
             page.get_by_role("link", name="Quotas").click()
             page.get_by_text("2.0 MB/s").wait_for()
+            self.assertEqual(visitor.complaints, [])
+
+    def test_an_open_transaction_is_listed_until_it_ends(self) -> None:
+        open_transaction(self.dev.kafka_ports, HOSTILE, "orders")
+        with chromium() as browser:
+            visitor = Visitor(browser)
+            page = visitor.page
+            page.goto(self.dev.url)
+            page.get_by_role("link", name="Transactions").click()
+            row = page.locator("tbody tr", has_text=HOSTILE)
+            self.assertRegex(row.inner_text(), r"\sopen\s.*\s10 min\s.*\sorders 0$")
+            self.assertEqual(page.locator("main img").count(), 0)
+            self.dev.command("transaction", "abort", HOSTILE)
+            page.get_by_text("No transaction is open.").wait_for()
             self.assertEqual(visitor.complaints, [])
 
     def test_a_refresh_keeps_what_was_typed(self) -> None:
