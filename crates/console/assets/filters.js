@@ -17,6 +17,7 @@ export function parameters() {
   if (query.get("contains") && !query.get("match_case")) chosen.set("ignore_case", "1");
   const [key, type] = [query.get("key"), query.get("key_type")];
   if (!key) return chosen;
+  chosen.set("everywhere", "1");
   if (type === "hex") chosen.set("key_hex", key.replace(/^\s*0x|\s/gi, ""));
   else if (type === "integer") {
     const encodings = integerKeys(key.trim());

@@ -269,8 +269,9 @@ impl Api {
 
 /// Selects the partitions that a request reads.
 ///
-/// A key can be in any partition, because clients use different partitioners and topics gain partitions. A key search
-/// therefore reads all partitions, unless the topic has too many.
+/// A key search reads the partition that Floe's client and Kafka's Java client choose for the key. With `everywhere`,
+/// it reads all partitions, because other clients use other partitioners and topics gain partitions. If the topic has
+/// too many for that, it reads those that the common clients choose.
 fn partitions_to_read(
     request: &Request,
     topic: &str,
@@ -291,15 +292,19 @@ fn partitions_to_read(
             }
         };
     }
-    if partition_count as usize <= PARTITIONS_MAX {
+    let is_everywhere = filter.keys.is_empty() || request.parameter("everywhere").is_some();
+    if is_everywhere && partition_count as usize <= PARTITIONS_MAX {
         return Ok((0..partition_count).map(PartitionIndex).collect());
     }
-    let likely = filter.keys.iter();
-    let likely: BTreeSet<_> = likely
-        .flat_map(|key| default_partitions(key, partition_count))
-        .collect();
-    let wants_all = request.parameter("everywhere").is_some();
-    if wants_all || likely.is_empty() || likely.len() > PARTITIONS_MAX {
+    let mut likely = BTreeSet::new();
+    for key in &filter.keys {
+        let [java, others @ ..] = default_partitions(key, partition_count);
+        likely.insert(java);
+        if is_everywhere {
+            likely.extend(others);
+        }
+    }
+    if likely.is_empty() || likely.len() > PARTITIONS_MAX {
         return Err(ApiError::invalid(format!(
             "'{topic}' has {partition_count} partitions, which is too many to list at once; select one"
         )));

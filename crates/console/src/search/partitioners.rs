@@ -1,6 +1,6 @@
 //! The partitions that the default partitioners of common Kafka clients choose for a key.
 //!
-//! A key search normally reads every partition. It reads only these if the topic has too many partitions for that.
+//! A search for a key in every partition reads only these if the topic has too many partitions.
 
 use floe_client::{PartitionIndex, partition_for_key};
 

@@ -176,11 +176,17 @@ async fn a_key_is_found_in_whichever_partition_its_producer_chose() {
     }
     let long = Record::new("").key(42_i64.to_be_bytes().to_vec());
     producer.send(long.partition(1)).await.unwrap();
+    let hashed = u64::from(floe_client::partition_for_key(b"table", 3));
+    let page = served.get("/api/v1/topics/orders/records?key=table").await;
+    assert_eq!(page["partition"], hashed);
     let cases: [(&str, &[u64]); 6] = [
-        ("key=table", &[0, 1, 2]),
+        ("key=table", &[hashed]),
         ("key=table&everywhere=1", &[0, 1, 2]),
         ("key=table&partition=2", &[2]),
-        ("key_hex=0000002a&key_hex=000000000000002a", &[1]),
+        (
+            "key_hex=0000002a&key_hex=000000000000002a&everywhere=1",
+            &[1],
+        ),
         ("contains=ESPRESSO", &[]),
         ("contains=ESPRESSO&ignore_case=1", &[0, 1, 2]),
     ];
