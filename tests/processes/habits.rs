@@ -242,6 +242,26 @@ fn deleted_records_are_not_counted_by_a_node_without_a_replica() {
     }
 }
 
+#[test]
+fn a_partition_can_be_used_while_another_one_has_no_leader() {
+    let cluster = Cluster::up(3);
+    printed(&cluster, "topic create t -p 3 -r 1");
+    let topic = document(&cluster, "topic describe t");
+    let leader = |index: usize| topic["partitions"][index]["leader"].as_u64().unwrap();
+    let (kept, lost) = (leader(0), leader(1));
+    assert_ne!(kept, lost, "{topic}");
+    refused(&run(&cluster, "produce t -p 0", "a\nb\nc\n"), 0, &[]);
+    cluster.kill(u32::try_from(lost).unwrap());
+
+    printed(&cluster, "topic delete-records t -p 0 --before 1");
+    assert_eq!(printed(&cluster, "consume t -p 0 --until-end"), "b\nc\n");
+    let reset = document(&cluster, "group reset g --topic t -p 0 --to latest");
+    assert_eq!(reset[0]["offset"], 3);
+    let console = cluster.http_addr(u32::try_from(kept).unwrap());
+    let path = "/api/v1/topics/t/records?partition=0";
+    assert_eq!(known_figure(&console, path, "/records/0/offset"), 2);
+}
+
 /// The number at `pointer` in a document of the console's API, as soon as that number is known.
 fn known_figure(addr: &str, path: &str, pointer: &str) -> i64 {
     let began = Instant::now();

@@ -52,6 +52,8 @@ use crate::Client;
 pub struct Admin {
     client: Client,
     timeout: Duration,
+    /// The partitions whose offsets are looked up, or empty for all.
+    selected_partitions: Vec<u32>,
 }
 
 impl Admin {
@@ -59,6 +61,7 @@ impl Admin {
         Self {
             client,
             timeout: Duration::from_secs(30),
+            selected_partitions: Vec::new(),
         }
     }
 
@@ -67,5 +70,17 @@ impl Admin {
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
+    }
+
+    /// Limits [`Admin::offsets`] and [`Admin::last_stable_offsets`] to these partitions, so that they succeed even if
+    /// another partition has no leader. An empty list selects all partitions, which is the default.
+    #[must_use]
+    pub fn select_partitions(mut self, partitions: &[u32]) -> Self {
+        self.selected_partitions = partitions.to_vec();
+        self
+    }
+
+    fn is_selected(&self, partition: u32) -> bool {
+        self.selected_partitions.is_empty() || self.selected_partitions.contains(&partition)
     }
 }

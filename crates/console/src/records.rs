@@ -168,6 +168,8 @@ impl Api {
         };
         let record_query = self.record_query(request, topic).await?;
         let (admin, pieces) = (self.admin().await?, self.pieces().await?);
+        let searched = record_query.subset();
+        let admin = admin.select_partitions(searched.as_deref().unwrap_or_default());
         let [starts, ends] = bounds(&admin, topic, until).await?;
         let begins: BTreeMap<_, _> = match (after, direction) {
             (Some(Cursor(after)), _) => after,
@@ -196,7 +198,6 @@ impl Api {
         };
         let found = search.step(places).await?;
         let records: Vec<_> = found.messages.iter().map(shown).collect();
-        let searched = record_query.subset();
         let only = searched.as_ref().filter(|searched| searched.len() == 1);
         Ok(Document::json(
             StatusCode::OK,

@@ -205,6 +205,7 @@ impl Admin {
                     .await?;
                 return Ok(layout
                     .keys()
+                    .filter(|key| self.is_selected(key.partition.0))
                     .map(|key| (key.partition, Some(offset)))
                     .collect());
             }
@@ -234,7 +235,10 @@ impl Admin {
             .client
             .fresh_layout_of(topic, false, self.timeout)
             .await?;
-        let wanted: BTreeMap<_, _> = layout.keys().map(|key| (key, at)).collect();
+        let keys = layout
+            .keys()
+            .filter(|key| self.is_selected(key.partition.0));
+        let wanted: BTreeMap<_, _> = keys.map(|key| (key, at)).collect();
         let found = self
             .client
             .look_up_offsets(topic, wanted, self.timeout)

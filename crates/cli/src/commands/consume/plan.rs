@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use floe_client::{Error, Offset, TopicId, TopicInfo, TopicName, TopicPartition};
-use floe_console::LogPosition;
+use floe_client::{Admin, Error, Offset, TopicId, TopicInfo, TopicName, TopicPartition};
+use floe_console::{LogPosition, find_offsets};
 
 use super::ConsumeArgs;
 use super::last::start_of_last;
 use super::range::ReadRange;
-use crate::commands::group::find_offsets;
 use crate::connect::connection::Connection;
 
 /// An offset for each of some partitions.
@@ -42,21 +41,20 @@ impl Plan {
         topic: &str,
         range: ReadRange,
     ) -> Result<(), Error> {
-        let info = connection.admin().describe_topic(topic).await?;
-        let mut ends = offsets_at(connection, &info, LogPosition::End).await?;
-        let is_whole = args.partition.is_empty();
-        ends.retain(|place, _| is_whole || args.partition.contains(&place.partition.0));
+        let admin = connection.admin().select_partitions(&args.partition);
+        let info = admin.describe_topic(topic).await?;
+        let ends = offsets_at(&admin, &info, LogPosition::End).await?;
         let limits = match range.until {
             None | Some(LogPosition::End) => Offsets::new(),
-            Some(until) => offsets_at(connection, &info, until).await?,
+            Some(until) => offsets_at(&admin, &info, until).await?,
         };
         for (place, &end) in &ends {
             let stop = limits.get(place).map_or(end, |&limit| limit.min(end));
             self.stops.insert(place.clone(), stop);
         }
         if args.group.is_none() {
-            let starts = offsets_at(connection, &info, LogPosition::Start).await?;
-            let wanted = offsets_at(connection, &info, range.start).await?;
+            let starts = offsets_at(&admin, &info, LogPosition::Start).await?;
+            let wanted = offsets_at(&admin, &info, range.start).await?;
             for (place, &end) in &ends {
                 let start = starts.get(place).copied().unwrap_or(Offset::ZERO);
                 let begin = wanted.get(place).copied().unwrap_or(start);
@@ -85,11 +83,11 @@ fn enough_records(args: &ConsumeArgs, topic: &TopicInfo) -> Option<i64> {
 }
 
 async fn offsets_at(
-    connection: &Connection,
+    admin: &Admin,
     topic: &TopicInfo,
     position: LogPosition,
 ) -> Result<Offsets, Error> {
-    let found = find_offsets(connection, topic.name.as_str(), position).await?;
+    let found = find_offsets(admin, topic.name.as_str(), position).await?;
     let named = found.into_iter().map(|(partition, offset)| {
         let topic = topic.name.clone();
         (TopicPartition { topic, partition }, offset)

@@ -6,14 +6,13 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use floe_client::{
-    ErrorKind, GroupDescription, GroupPhase, Offset, PartitionIndex, PartitionKey, TopicInfo,
-    TopicPartition,
+    Admin, ErrorKind, GroupDescription, GroupPhase, Offset, PartitionIndex, PartitionKey,
+    TopicInfo, TopicPartition,
 };
 use floe_console::documents::SeekRow;
-use floe_console::{LogPosition, find_group_offsets};
+use floe_console::{LogPosition, find_group_offsets, find_offsets};
 use serde::Serialize;
 
-use super::find_offsets;
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::connection::{Connection, topic_name};
 use crate::process::real_env;
@@ -153,20 +152,15 @@ fn rows(topic: &TopicInfo, offsets: &Offsets, before: Option<&GroupDescription>)
 async fn new_offsets(connection: &Connection, args: &ResetArgs) -> Result<Offsets, CommandError> {
     let topic = args.topic.as_str();
     let place = args.to.at(real_env()?.clock.wall_ms());
-    let admin = connection.admin();
+    let selected = args.partition.as_slice();
+    connection.check_partitions(topic, selected).await?;
+    let admin = connection.admin().select_partitions(selected);
     let mut offsets = match find_group_offsets(&admin, topic, place).await {
         Ok(offsets) => offsets,
         Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
     };
-    if let Some(partition) = args.partition {
-        let partition_count = offsets.len();
-        offsets.retain(|index, _| index.0 == partition);
-        if offsets.is_empty() {
-            return Err(connection.no_such_partition(topic, partition_count));
-        }
-    }
     if let LogPosition::Offset(_) = place {
-        let kept = keep_in_log(connection, topic, &mut offsets).await;
+        let kept = keep_in_log(&admin, topic, &mut offsets).await;
         kept.map_err(|error| connection.explain(&error))?;
     }
     Ok(offsets)
@@ -175,12 +169,12 @@ async fn new_offsets(connection: &Connection, args: &ResetArgs) -> Result<Offset
 /// Clamps each offset to the range of its partition's log, and warns the user if an offset changes. A consumer would
 /// treat an out-of-range committed offset as if nothing were committed.
 async fn keep_in_log(
-    connection: &Connection,
+    admin: &Admin,
     topic: &str,
     offsets: &mut Offsets,
 ) -> Result<(), floe_client::Error> {
-    let starts = find_offsets(connection, topic, LogPosition::Start).await?;
-    let ends = find_group_offsets(&connection.admin(), topic, LogPosition::End).await?;
+    let starts = find_offsets(admin, topic, LogPosition::Start).await?;
+    let ends = find_group_offsets(admin, topic, LogPosition::End).await?;
     for (index, offset) in offsets {
         let start = starts.get(index).copied().unwrap_or(Offset::ZERO);
         let end = ends.get(index).copied().unwrap_or(start).max(start);

@@ -6,13 +6,12 @@
 
 use clap::Args;
 use floe_client::{Error, Offset, PartitionIndex, TopicInfo};
-use floe_console::{LogPosition, find_group_offsets};
+use floe_console::{LogPosition, find_group_offsets, find_offsets};
 use futures::StreamExt as _;
 use serde::Serialize;
 
 use super::counted;
 use crate::arguments::{ConnectArgs, OutputArgs};
-use crate::commands::group::find_offsets;
 use crate::connect::connection::{Connection, topic_name};
 use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus};
@@ -130,10 +129,9 @@ async fn plan(
 ) -> Result<Vec<StartRow>, Error> {
     let topic = args.topic.as_str();
     // As in Kafka, the end is the high watermark, even if a transaction is open.
-    let admin = connection.admin();
-    let mut wanted = find_group_offsets(&admin, topic, before).await?;
-    wanted.retain(|index, _| args.partition.is_empty() || args.partition.contains(&index.0));
-    let starts = find_offsets(connection, topic, LogPosition::Start).await?;
+    let admin = connection.admin().select_partitions(&args.partition);
+    let wanted = find_group_offsets(&admin, topic, before).await?;
+    let starts = find_offsets(&admin, topic, LogPosition::Start).await?;
     // The ends are looked up last, so that no offset that was found above can be beyond them.
     let ends = find_group_offsets(&admin, topic, LogPosition::End).await?;
     let rows = wanted.into_iter().map(|(index, wanted)| {
