@@ -230,6 +230,7 @@ fn deleted_records_are_not_counted_by_a_node_without_a_replica() {
         let described = floe(server, &["group", "describe", "g", "-o", "json"], b"");
         let group: Value = serde_json::from_str(&stdout(&described)).unwrap();
         assert_eq!(group["lag"], 2, "node {node}: {group}");
+        assert_eq!(group["partitions"][0]["deleted_before"], 3);
         for (path, pointer) in [
             ("/api/v1/topics", "/topics/0/records"),
             ("/api/v1/topics/t", "/records"),

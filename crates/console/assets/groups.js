@@ -28,12 +28,14 @@ export const groups = {
 const late = (row) => (row.lag === 0 ? "–" : row.lag_ms === null ? known(null) : span(row.lag_ms));
 const heldBack = (row) =>
   row.held_back_at === undefined ? "" : html` <span class="quiet">(open transaction at offset ${count(row.held_back_at)})</span>`;
+const deleted = (row) =>
+  row.deleted_before === undefined ? "" : html`<br /><small class="quiet">deleted before ${count(row.deleted_before)}</small>`;
 
 const COLUMNS = [
   { title: "Partition", cell: (row) => html`<a href=${topicLink(row.topic)}>${row.topic}</a> ${row.partition}` },
   { title: "Time lag", number: true, cell: late },
   { title: "Lag", number: true, cell: (row) => (row.beyond_end ? html`<span class="bad">beyond the end</span>` : html`${known(row.lag)}${heldBack(row)}`) },
-  { title: "Committed offset", number: true, wide: 1, cell: (row) => (row.committed_offset === null ? html`<span class="quiet">none yet</span>` : count(row.committed_offset)) },
+  { title: "Committed offset", number: true, wide: 1, cell: (row) => html`${row.committed_offset === null ? html`<span class="quiet">none yet</span>` : count(row.committed_offset)}${deleted(row)}` },
   { title: "End offset", number: true, wide: 1, cell: (row) => known(row.end_offset) },
   { title: "Assigned to", wide: 2, cell: (row) => (row.member_id ? html`<span class="member">${marks(row.member_id)}</span>` : html`<span class="quiet">unassigned</span>`) },
 ];

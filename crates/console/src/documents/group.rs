@@ -70,6 +70,9 @@ pub struct PartitionLag {
     pub committed_offset: Option<i64>,
     /// The high watermark, if known.
     pub end_offset: Option<i64>,
+    /// The log start offset, if records were deleted before the group read them. The lag counts from there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_before: Option<i64>,
     /// The last stable offset, if an open transaction keeps `read_committed` consumers from a part of the lag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_back_at: Option<i64>,
@@ -198,6 +201,7 @@ fn partition_lags(
                 partition: key.partition.0,
                 committed_offset: offset,
                 end_offset: end,
+                deleted_before: (position > offset.unwrap_or(0)).then_some(position),
                 held_back_at: None,
                 lag,
                 lag_ms: lag.filter(|&lag| lag == 0),
@@ -286,6 +290,7 @@ mod tests {
             partition: 0,
             committed_offset,
             end_offset,
+            deleted_before: None,
             held_back_at: None,
             lag: Some(0),
             lag_ms: Some(0),

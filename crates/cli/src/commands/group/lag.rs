@@ -181,8 +181,14 @@ fn print(document: &GroupDocument, out: &mut Stdout) -> Result<(), CommandError>
     ];
     out.table(&header, rows)?;
     for row in &document.partitions {
+        let (topic, partition) = (&row.topic, row.partition);
+        if let Some(offset) = row.deleted_before {
+            out.line(&format!(
+                "note: the records of {topic}-{partition} before offset {offset} were deleted, so its lag counts \
+                 from there"
+            ))?;
+        }
         if let Some(offset) = row.held_back_at {
-            let (topic, partition) = (&row.topic, row.partition);
             out.line(&format!(
                 "note: an open transaction holds back read_committed consumers of {topic}-{partition} at offset \
                  {offset}; show it:  floe transaction list"
