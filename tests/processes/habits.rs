@@ -71,7 +71,7 @@ fn kafkas_spellings_are_accepted_and_effective_settings_are_shown() {
         &cluster,
         "topic create t -p 2 -r 1 --config retention.ms=2d",
     );
-    printed(&cluster, "topic alter t --config retention.bytes=1GiB");
+    printed(&cluster, "topic alter t --add-config retention.bytes=1GiB");
     let topic = document(&cluster, "topic describe t");
     let own = json!({ "retention.ms": "172800000", "retention.bytes": "1073741824" });
     assert_eq!(topic["configs"], own);
@@ -102,6 +102,7 @@ fn kafkas_spellings_are_accepted_and_effective_settings_are_shown() {
         printed(&cluster, "consume t --offset latest --until-end"),
         ""
     );
+    assert_eq!(printed(&cluster, "consume t --max-messages 1"), "all\n");
     let elsewhere = ["topic", "list", "--bootstrap-server", &cluster.servers()];
     refused(&floe("not an address", &elsewhere, b""), 0, &[]);
 }

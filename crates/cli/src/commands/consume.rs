@@ -70,7 +70,12 @@ pub(crate) struct ConsumeArgs {
     group: Option<String>,
     /// Stop after this many records. If a signal interrupts the command earlier, the exit code is 5, as with
     /// --until-end
-    #[arg(short = 'n', long = "number", value_name = "N")]
+    #[arg(
+        short = 'n',
+        long = "number",
+        visible_alias = "max-messages",
+        value_name = "N"
+    )]
     number: Option<u64>,
     /// Stop at the end offsets that the partitions had when the command started
     #[arg(long)]

@@ -140,7 +140,7 @@ pub(crate) struct AlterArgs {
     #[arg(
         short = 'c',
         long = "set",
-        visible_alias = "config",
+        visible_aliases = ["config", "add-config"],
         value_name = "KEY=VALUE"
     )]
     set: Vec<String>,

@@ -3,6 +3,7 @@
 use floe_console::documents::SettingRow;
 use floe_metadata::Effect;
 use floe_model::units::{setting_value, show_bytes, show_ms};
+use indicatif::HumanBytes;
 
 use crate::ui::failure::CommandError;
 use crate::ui::nearest::nearest;
@@ -65,7 +66,7 @@ pub(super) fn line(setting: &SettingRow) -> String {
     }
 }
 
-/// A time or a size in a larger unit, if one divides it evenly.
+/// A time or a size in a larger unit. Only a size of several MiB is rounded.
 fn with_unit(name: &str, value: &str) -> Option<String> {
     let number: i64 = value.parse().ok()?;
     if number == i64::MAX || (number == -1 && name.starts_with("retention.")) {
@@ -74,6 +75,9 @@ fn with_unit(name: &str, value: &str) -> Option<String> {
     let number = u64::try_from(number).ok().filter(|&number| number > 0)?;
     match name.rsplit('.').next()? {
         "ms" if number.is_multiple_of(1000) => Some(show_ms(number)),
+        "bytes" if number > 2 << 20 && !number.is_multiple_of(1 << 20) => {
+            Some(format!("about {}", HumanBytes(number)))
+        }
         "bytes" if number.is_multiple_of(1024) => Some(show_bytes(number)),
         _ => None,
     }
@@ -122,6 +126,10 @@ mod tests {
         assert_eq!(
             shown("segment.index.bytes", "2097152", false, false),
             "segment.index.bytes=2097152  (2 MiB, no effect)"
+        );
+        assert_eq!(
+            shown("retention.bytes", "10000000000", false, true),
+            "retention.bytes=10000000000  (about 9.31 GiB)"
         );
         assert_eq!(shown("segment.ms", "1500", false, true), "segment.ms=1500");
     }
