@@ -4,10 +4,11 @@ import { ask, count, html, url } from "./ui.js";
 import { go, redraw, refresh, state } from "./state.js";
 import { Refusal, known, marks, name, topicLink } from "./parts.js";
 import { exportDialog } from "./export.js";
+import { field, oneLine } from "./formats.js";
 
 const topicPath = (topic) => `/api/v1/topics/${encodeURIComponent(topic)}`;
 const numberOf = (text) => (text ? Number(text) : undefined);
-const sum = (rows, field) => (rows.some((row) => row[field] === null) ? null : rows.reduce((all, row) => all + row[field], 0));
+const sum = (rows, column) => (rows.some((row) => row[column] === null) ? null : rows.reduce((all, row) => all + row[column], 0));
 
 const Partition = ({ topic }) => html`
   <label>Partition
@@ -33,6 +34,13 @@ const headersOf = (text) => text.split(/\r?\n/).filter((line) => line.trim()).ma
   if (at < 1) throw new Error(`A header must have the form name=value: ${line}`);
   return { key: line.slice(0, at), value: line.slice(at + 1) };
 });
+
+function keyOf(row) {
+  const key = field(row, "key");
+  if (key === null) return "";
+  const { text, note } = oneLine(key, "auto", 40);
+  return `, key ${marks(text)}${note && ` (${note})`}`;
+}
 
 /** Offers the topics whose names contain what the user has typed. */
 async function suggestTopics(event) {
@@ -88,7 +96,10 @@ const DIALOGS = {
       const deleted = sum(partitions, "deleted");
       return deleted ? html`<b>${count(deleted)} records</b> will be permanently deleted from ${count(partitions.length)} partitions.` : "There are no records before this position.";
     },
-    view: ({ topic }) => html`<p>All records before this position are deleted for all consumers.</p><${Place} /><${Partition} topic=${topic} />`,
+    view: ({ topic, isCompacted }) => html`
+      <p>All records before this position are deleted for all consumers.</p>
+      ${isCompacted && html`<p class="warning">This topic is compacted, so its old records can be the current values of their keys.</p>`}
+      <${Place} /><${Partition} topic=${topic} />`,
     send: (fields, { topic }, preview) => {
       const body = { to: placeOf(fields), partition: numberOf(fields.partition), preview };
       return ask(`${topicPath(topic.name)}/trim`, { method: "POST", body });
@@ -131,7 +142,7 @@ const DIALOGS = {
     button: "Send again",
     view: ({ row }) => html`
       <p>A copy with the same key, value and headers is appended to the topic below. All consumers of that topic will receive it.</p>
-      <p class="quiet">From ${row.topic}, partition ${row.partition}, offset ${count(row.offset)}${row.key ? `, key ${marks(row.key)}` : ""}</p>
+      <p class="quiet">From ${row.topic}, partition ${row.partition}, offset ${count(row.offset)}${keyOf(row)}</p>
       <label>Destination topic <input name="topic" list="topics-found" required defaultValue=${row.topic} autocomplete="off" onInput=${suggestTopics} /></label>
       <datalist id="topics-found">${(state.dialog.suggestions ?? []).map((topic) => html`<option value=${topic.name} />`)}</datalist>
       <label>Partition <input name="partition" type="number" min="0" placeholder="choose by key, like Kafka’s Java client" /></label>`,

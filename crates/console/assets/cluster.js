@@ -51,6 +51,13 @@ export const GROUP_COLUMNS = [
   { title: "Lag", number: true, wide: 1, cell: (row) => known(row.lag) },
 ];
 
+/** Above this size, a topic without records still holds deleted ones. Below it, it may hold only bookkeeping. */
+const EMPTY_BYTES_MAX = 100_000;
+
+/** A topic's size. Deleted records count until their segment is removed. */
+export const topicSize = ({ size_bytes }, records) =>
+  html`${size(size_bytes)}${records === 0 && size_bytes > EMPTY_BYTES_MAX && html` <span class="quiet">(deleted)</span>`}`;
+
 /** The columns of topics. */
 export const TOPIC_COLUMNS = [
   {
@@ -58,7 +65,7 @@ export const TOPIC_COLUMNS = [
     cell: (row) => html`<a href=${topicLink(row.name)}>${name(row.name)}</a>${row.without_leader > 0 && html` <span class="bad">${row.without_leader} without leader</span>`}`,
   },
   { title: "Produce rate", number: true, cell: (row) => rate(row.records_per_s) },
-  { title: "Size", number: true, cell: (row) => size(row.size_bytes) },
+  { title: "Size", number: true, cell: (row) => topicSize(row, row.records) },
 ];
 
 const HOSTED_COLUMNS = [
@@ -119,7 +126,7 @@ export const node = {
         ${!node.alive ? html`<p class="quiet">The node is already unreachable.</p>`
           : node.stopped_without === 0 ? html`<p>All partitions stay available. The other nodes take over leadership within a second.</p>`
           : html`
-            <p>${count(node.stopped_without)} of its partitions lose their quorum, and cannot be written or read until the node returns.</p>
+            <p>${count(node.stopped_without)} of its partitions ${node.stopped_without === 1 ? "loses its" : "lose their"} quorum, and cannot be written or read until the node returns.</p>
             <ul class="names">${stopped.map((one) => html`<li><a href=${topicLink(one.topic)}>${one.topic}</a> ${one.partition}</li>`)}</ul>
             ${node.stopped_without > stopped.length && html`<p class="quiet">and ${count(node.stopped_without - stopped.length)} more</p>`}`}
       </section>

@@ -42,7 +42,7 @@ export const users = listPage({
   columns: [
     { title: "User", cell: (row) => html`<a href=${url(`/acls?search=${encodeURIComponent(row.user)}`)} title="Search the ACLs for this name">${marks(row.user)}</a>` },
     { title: "Superuser", cell: (row) => (row.superuser ? "yes" : "no") },
-    { title: "Password mechanisms", cell: (row) => row.mechanisms.join(", ") || html`<span class="quiet">no password</span>` },
+    { title: "Password mechanisms", wide: 1, cell: (row) => row.mechanisms.join(", ") || html`<span class="quiet">no password</span>` },
   ],
 });
 
@@ -55,10 +55,8 @@ export const acls = listPage({
   kind: "acls", title: "ACLs", noun: "ACLs", command: "floe acl --help",
   columns: [
     { title: "Principal", cell: (row) => marks(row.user) },
-    { title: "Permission", cell: (row) => html`<span class=${row.permission === "deny" ? "bad" : ""}>${row.permission}</span>` },
-    { title: "Operation", cell: (row) => row.operation },
-    { title: "Resource", cell: resource },
-    { title: "Host", cell: (row) => row.from },
+    { title: "Permission", cell: (row) => html`<span class="words ${row.permission === "deny" ? "bad" : ""}">${row.permission} ${row.operation}</span>` },
+    { title: "Resource", cell: (row) => html`${resource(row)}${row.from !== "*" && html` <span class="quiet">from host</span> ${row.from}`}` },
   ],
 });
 

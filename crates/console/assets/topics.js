@@ -4,7 +4,7 @@ import { ask, count, html } from "./ui.js";
 import { go, redraw, state } from "./state.js";
 import { Facts, Table, bytes, known, marks, name, nodeLink, rate, size, span, topicLink } from "./parts.js";
 import { Chart } from "./chart.js";
-import { GROUP_COLUMNS, TOPIC_COLUMNS } from "./cluster.js";
+import { GROUP_COLUMNS, TOPIC_COLUMNS, topicSize } from "./cluster.js";
 import { open } from "./changes.js";
 import { Records, closeRecords, openRecords, showRecords } from "./records.js";
 import { Latest, closeLatest, openLatest, showLatest } from "./latest.js";
@@ -43,10 +43,11 @@ export function List({ kind, noun = kind, sorts = [], columns, rowKey, empty, ch
   const sorted = state.query.get("sort") ?? sorts[0]?.[0];
   return html`
     <div class="tools">
-      <input type="search" aria-label=${`Search ${noun}`} placeholder=${`Search ${count(document.total)} ${noun}`} value=${state.query.get("search") ?? ""} onInput=${search} />
-      <div class="choices" role="group" aria-label="Order">
-        ${sorts.map(([sort, title]) => html`<a href=${withQuery({ sort: sort === sorts[0][0] ? "" : sort })} aria-current=${sort === sorted ? "true" : null}>${title}</a>`)}
-      </div>
+      <input type="search" aria-label=${`Search ${noun}`} placeholder=${document.total > 1 ? `Search ${count(document.total)} ${noun}` : `Search ${noun}`} value=${state.query.get("search") ?? ""} onInput=${search} />
+      ${sorts.length > 0 && html`
+        <div class="choices" role="group" aria-label="Order">
+          ${sorts.map(([sort, title]) => html`<a href=${withQuery({ sort: sort === sorts[0][0] ? "" : sort })} aria-current=${sort === sorted ? "true" : null}>${title}</a>`)}
+        </div>`}
       ${children}
     </div>
     <section class="card"><${Table} id=${kind} columns=${columns} rows=${unique} rowKey=${rowKey} empty=${empty} /></section>
@@ -111,12 +112,15 @@ function readable({ name, value }) {
   if (!isTime && !isSize) return null;
   if (number >= 2 ** 62 || (number === -1 && name.includes("retention"))) return "unlimited";
   if (!(number >= 1000)) return null;
-  const exact = (isTime ? TIME_UNITS : SIZE_UNITS).find(([unit]) => number % unit === 0);
+  const exact = (isTime ? TIME_UNITS : SIZE_UNITS).find(([unit]) => number % unit === 0 && number / unit < 10_000);
   return exact ? `${number / exact[0]}${exact[1]}` : `≈ ${isTime ? span(number) : bytes(number)}`;
 }
 
+/** Shows the parts of a text that are in backticks as code. */
+const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+
 const SETTING_COLUMNS = [
-  { title: "Setting", cell: (row) => html`${row.name}${row.description && html`<br /><small class="quiet wide-1">${row.description}</small>`}` },
+  { title: "Setting", cell: (row) => html`${row.name}${row.description && html`<br /><small class="quiet wide-1">${withCode(row.description)}</small>`}` },
   { title: "Value", cell: (row) => html`${marks(row.value)}${readable(row) && html` <span class="quiet">(${readable(row)})</span>`}` },
   { title: "Source", cell: (row) => html`${row.is_default ? html`<span class="quiet">default</span>` : html`<b>topic</b>`}${row.has_effect === false && html`<span class="quiet">, no effect</span>`}` },
 ];
@@ -131,7 +135,7 @@ function Settings({ topic, allows }) {
         <p class="buttons">
           <button onClick=${() => open("settings", { topic })}>Change a setting …</button>
           <button onClick=${() => open("partitions", { topic })}>Add partitions …</button>
-          <button onClick=${() => open("trim", { topic })}>Delete old records …</button>
+          <button onClick=${() => open("trim", { topic, isCompacted: isCompacted(topic) })}>Delete old records …</button>
           <button class="danger" onClick=${() => open("deleteTopic", { topic, document: state.document })}>Delete the topic …</button>
         </p>`}
       ${!topic.settings && html`<p class="warning">The effective settings are not available. Reading them requires the DescribeConfigs permission on the topic, and nodes of the current release.</p>`}
@@ -176,7 +180,7 @@ export const topic = {
       <div class=${tab === "" || tab === "latest" ? "overview secondary" : "overview"}>
         <${Facts} of=${[
           [isCompacted(topic) ? "Records before compaction" : "Records", known(document.records)],
-          ["Size", size(topic.size_bytes)],
+          ["Size", topicSize(topic, document.records)],
           topic.replication > 1 && ["Size of all replicas", size(topic.disk_bytes)],
           ["Partitions", count(topic.partitions.length)],
           ["Replication factor", topic.replication],
