@@ -123,6 +123,10 @@ impl Broker {
         let reason = match own_password_change(principal, edits) {
             _ if has_ended => SESSION_ENDED.to_owned(),
             Some(own) => return Ok(Some(own)),
+            None if principal.token.is_some() => {
+                let reason = denial_reason(access, principal, denied);
+                format!("{reason}; the holder of a token is never a superuser")
+            }
             None => denial_reason(access, principal, denied),
         };
         let (action, resource) = action_and_resource(access, denied);
@@ -138,11 +142,7 @@ impl Broker {
         for acl in edits.iter().filter_map(AccessChange::added_acl) {
             let checked = acl.check_wildcard();
             checked.map_err(|error| refused(error.to_string()))?;
-            if acl.user.is_some_and(|user| user.as_str() == "Group:*") {
-                return Err(refused(
-                    "'Group:*' is not a wildcard; use '*' for every user",
-                ));
-            }
+            check_group_name(acl.user.as_ref())?;
         }
         let rng = &self.core.env.rng;
         let mut seed = [0; 32];
@@ -179,6 +179,17 @@ impl Broker {
             // After a timeout, the proposal reports that the level is too low.
             drop(tokio::time::timeout(FIRST_LEVEL_LIMIT, has_risen).await);
         }
+    }
+}
+
+/// Refuses an ACL for a group that looks like a mistake, because such an ACL would silently match nobody.
+fn check_group_name(user: Option<&UserName>) -> Result<(), Error> {
+    match user.map(UserName::as_str) {
+        Some("Group:*") => Err(refused(
+            "'Group:*' is not a wildcard; use '*' for every user",
+        )),
+        Some("Group:") => Err(refused("'Group:' must be followed by the name of a group")),
+        _ => Ok(()),
     }
 }
 

@@ -1,11 +1,16 @@
-//! Suggests the ACLs that `floe produce`, `floe consume` and `floe transaction abort` need.
+//! The advice for authentication and authorization failures.
 //!
-//! A denial names only the first missing permission. These commands know all the permissions that they need, so they
-//! suggest one `floe acl add` command that grants them all.
+//! A denial names only the first missing permission. `floe produce`, `floe consume` and `floe transaction abort` know
+//! all the permissions that they need, so they suggest one `floe acl add` command that grants them all.
 
 use floe_client::{AccessFault, Error};
 
+use crate::arguments::here;
+use crate::commands::security::acl;
 use crate::ui::program::quoted;
+
+const TOKEN_ADVICE: &str = "connect over TLS with a current token:  --ca FILE --token-file FILE,  or check the \
+                            node's oauth settings:  floe config show";
 
 /// The options of `floe acl add` that grant everything a command needs.
 #[derive(Clone)]
@@ -36,8 +41,11 @@ impl NeededAcls {
         })
     }
 
-    /// The advice for `error`, if it reports that a user lacks a permission.
+    /// The advice for `error`, if it reports that a user lacks a permission or that the user's token was rejected.
     pub(crate) fn advice(&self, error: &Error) -> Option<String> {
+        if error.is_token_rejected() {
+            return Some(TOKEN_ADVICE.to_owned());
+        }
         if error.access() != Some(AccessFault::Denied) {
             return None;
         }
@@ -50,8 +58,38 @@ impl NeededAcls {
     }
 }
 
+/// The advice for an authentication or authorization failure.
+pub(super) fn access_advice(fault: AccessFault, error: &Error, server: &str) -> Option<String> {
+    match fault {
+        AccessFault::LoginRequired => Some(format!(
+            "authenticate:  --user NAME --password-file FILE{},  or with single sign-on:  --token-file FILE",
+            here(server)
+        )),
+        AccessFault::LoginFailed if error.is_token_rejected() => Some(TOKEN_ADVICE.to_owned()),
+        AccessFault::LoginFailed => Some(
+            "a superuser can reset the password:  floe user passwd NAME,  and so can a node's \
+             local administrator:  --local DATA_DIR"
+                .to_owned(),
+        ),
+        AccessFault::Denied => rule_advice(&error.detail()?.to_string()),
+        _ => None,
+    }
+}
+
+/// Builds the `floe acl add` command that would allow the operation named in a denial message.
+fn rule_advice(denial: &str) -> Option<String> {
+    let (user, need) = parse_denial(denial)?;
+    let (operation, resource) = need.split_once(" on ")?;
+    // Suggest no ACL if the denial message was truncated, or if a single ACL would not be enough.
+    let is_whole = matches!(resource, "the cluster" | "any topic") || resource.ends_with('\'');
+    is_whole.then(|| {
+        let resource = acl::flag_of(resource);
+        allow(user, &format!("--operation {operation} {resource}"))
+    })
+}
+
 /// Splits a denial message into the user and the permission that the user lacks.
-pub(super) fn parse_denial(denial: &str) -> Option<(&str, &str)> {
+fn parse_denial(denial: &str) -> Option<(&str, &str)> {
     denial
         .split_once("User:")?
         .1
@@ -59,7 +97,7 @@ pub(super) fn parse_denial(denial: &str) -> Option<(&str, &str)> {
 }
 
 /// The advice to run `floe acl add` with `options` for `user`.
-pub(super) fn allow(user: &str, options: &str) -> String {
+fn allow(user: &str, options: &str) -> String {
     format!(
         "unless a deny ACL matches, a superuser can allow it:  floe acl add --allow {} {options}",
         quoted(user)

@@ -4,16 +4,15 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use floe_client::{
-    AccessFault, Admin, CertificateFault, Client, ClientBuilder, Error, ErrorCode, ErrorKind,
-    TlsError, TopicName,
+    Admin, CertificateFault, Client, ClientBuilder, Error, ErrorCode, ErrorKind, TlsError,
+    TopicName,
 };
 use floe_console::documents::{Diagnosis, FindingRow};
 use floe_env::Env;
 use futures::future::select_ok;
 
 use crate::arguments::{ConnectArgs, DEFAULT_SERVER, OutputForm, here};
-use crate::commands::security::acl;
-use crate::connect::acl_advice::{NeededAcls, allow, parse_denial};
+use crate::connect::acl_advice::{NeededAcls, access_advice};
 use crate::connect::identity::Identity;
 use crate::connect::target::{self, Login, Target, Trust};
 use crate::process::real_env;
@@ -406,40 +405,6 @@ fn see_status(server: &str) -> String {
 
 fn all_topics(server: &str) -> String {
     format!("list the topics:  floe topic list{}", here(server))
-}
-
-/// The advice for an authentication or authorization failure.
-fn access_advice(fault: AccessFault, error: &Error, server: &str) -> Option<String> {
-    match fault {
-        AccessFault::LoginRequired => Some(format!(
-            "authenticate:  --user NAME --password-file FILE{}",
-            here(server)
-        )),
-        AccessFault::LoginFailed if error.is_token_rejected() => Some(
-            "connect over TLS with a current token:  --ca FILE --token-file FILE,  or check the \
-             node's oauth settings:  floe config show"
-                .to_owned(),
-        ),
-        AccessFault::LoginFailed => Some(
-            "a superuser can reset the password:  floe user passwd NAME,  and so can a node's \
-             local administrator:  --local DATA_DIR"
-                .to_owned(),
-        ),
-        AccessFault::Denied => rule_advice(&error.detail()?.to_string()),
-        _ => None,
-    }
-}
-
-/// Builds the `floe acl add` command that would allow the operation named in a denial message.
-fn rule_advice(denial: &str) -> Option<String> {
-    let (user, need) = parse_denial(denial)?;
-    let (operation, resource) = need.split_once(" on ")?;
-    // Suggest no ACL if the denial message was truncated, or if a single ACL would not be enough.
-    let is_whole = matches!(resource, "the cluster" | "any topic") || resource.ends_with('\'');
-    is_whole.then(|| {
-        let resource = acl::flag_of(resource);
-        allow(user, &format!("--operation {operation} {resource}"))
-    })
 }
 
 /// The advice for a failed TLS connection.

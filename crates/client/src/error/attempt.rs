@@ -16,13 +16,11 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// Whether a retry may succeed soon, because the node is still starting or loading keys, or its DNS lookup is still
-    /// in progress.
+    /// Whether a retry may succeed soon, because the node is still starting or its DNS lookup is still in progress.
     pub(crate) fn may_succeed_soon(&self) -> bool {
         matches!(
             &*self.error,
-            ConnectError::Refused(Refusal::NotReady | Refusal::KeysUnavailable)
-                | ConnectError::SlowLookup
+            ConnectError::Refused(Refusal::NotReady) | ConnectError::SlowLookup
         )
     }
 
@@ -54,6 +52,15 @@ impl Attempt {
         )
     }
 
+    /// Whether the listener does not accept the client's authentication method. A node has no other reason to send
+    /// this refusal to a client.
+    fn is_method_refused(&self) -> bool {
+        matches!(
+            &*self.error,
+            ConnectError::Refused(Refusal::Untrusted { .. })
+        )
+    }
+
     pub(super) fn tls(&self) -> Option<&TlsError> {
         match &*self.error {
             ConnectError::Tls(error) => Some(error),
@@ -63,7 +70,9 @@ impl Attempt {
 
     pub(super) fn access(&self) -> Option<AccessFault> {
         match &*self.error {
-            ConnectError::Refused(Refusal::LoginRequired) => Some(AccessFault::LoginRequired),
+            ConnectError::Refused(Refusal::LoginRequired | Refusal::Untrusted { .. }) => {
+                Some(AccessFault::LoginRequired)
+            }
             ConnectError::Refused(Refusal::LoginFailed | Refusal::TokenRejected { .. }) => {
                 Some(AccessFault::LoginFailed)
             }
@@ -108,6 +117,8 @@ impl fmt::Display for Attempts<'_> {
             "the token was rejected"
         } else if has(AccessFault::LoginFailed) {
             "authentication failed (the password may have changed, or the user was deleted)"
+        } else if self.0.iter().any(Attempt::is_method_refused) {
+            "the listener requires another authentication method"
         } else if has(AccessFault::LoginRequired) {
             "the cluster requires authentication"
         } else if self.0.iter().any(Attempt::is_tls_required) {

@@ -55,7 +55,8 @@ pub enum ErrorKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum AccessFault {
-    /// The cluster requires authentication, and the client sent no credentials.
+    /// The cluster requires authentication, and the client sent no credentials, or none of a kind that the listener
+    /// accepts.
     LoginRequired,
     /// The user does not exist, the password is wrong, or the token was rejected.
     LoginFailed,
@@ -522,6 +523,24 @@ mod tests {
         assert_eq!(retried.access(), Some(AccessFault::Denied));
         let aborted = retried.in_aborted_transaction();
         assert_eq!(aborted.access(), Some(AccessFault::Denied));
+    }
+
+    #[test]
+    fn a_refused_method_is_an_access_fault_and_missing_keys_are_retriable() {
+        let error_of = |refusal| {
+            let (addr, error) = (
+                "db1:9192".to_owned(),
+                Arc::new(ConnectError::Refused(refusal)),
+            );
+            let attempts = vec![Attempt { addr, error }];
+            Error::from(Cause::Unreachable { attempts })
+        };
+        let reason = "it accepts: oauthbearer".to_owned();
+        let refused = error_of(Refusal::Untrusted { reason });
+        assert_eq!(refused.access(), Some(AccessFault::LoginRequired));
+        assert!(refused.to_string().starts_with("the listener requires"));
+        let unsure = error_of(Refusal::KeysUnavailable);
+        assert!(unsure.is_retriable() && unsure.to_string().contains("keys are not available"));
     }
 
     #[test]

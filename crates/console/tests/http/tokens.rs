@@ -212,3 +212,20 @@ async fn no_user_can_be_created_with_the_name_of_a_group() {
     let refused = served.node.broker().alter_access(&owner(), edits).await;
     assert!(refused.unwrap_err().to_string().contains("names a group"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acl_for_a_wildcard_group_or_an_unnamed_one_is_refused() {
+    let served = closed(true).await;
+    for (name, cause) in [("Group:*", "not a wildcard"), ("Group:", "name of a group")] {
+        let acl = AclEdit::Add(Acl {
+            kind: ResourceKind::Topic,
+            name: NamePattern::Any,
+            user: UserName::new(name).ok(),
+            permission: Permission::Deny,
+            operation: None,
+            host: AclHost::Any,
+        });
+        let refused = served.node.broker().alter_acls(&owner(), vec![acl]).await;
+        assert!(refused.unwrap_err().to_string().contains(cause), "{name}");
+    }
+}

@@ -64,7 +64,7 @@ pub(crate) fn node_tls(
     let mut warnings = open_keys(files.into_iter().flatten());
     let crl = crl.as_deref().map(Path::new);
     let tls = NodeTls::load_with_crl(&NodeTlsSettings { clients, peers }, crl, env);
-    let tls = tls.map_err(|fault| explain(&fault))?;
+    let tls = tls.map_err(|fault| explain(&fault, crl))?;
     warnings.extend(tls.warnings());
     Ok(Some(ConfiguredTls { tls, warnings }))
 }
@@ -220,9 +220,11 @@ fn open_keys<'a>(files: impl Iterator<Item = &'a TlsFiles>) -> Vec<String> {
     .collect()
 }
 
-fn explain(fault: &FileFault) -> CommandError {
+fn explain(fault: &FileFault, crl: Option<&Path>) -> CommandError {
     let failed = CommandError::failed(fault.to_string());
     match fault {
+        FileFault::Unreadable { path, .. } | FileFault::Unusable { path, .. } if Some(path.as_path()) == crl => failed
+            .next("correct tls.crl:  floe config show,  or create a revocation list:  floe cert revoke --help"),
         FileFault::NotOfNode { .. } => failed
             .at("with tls.peer = 'required', the other nodes would reject this certificate")
             .next("issue a certificate for this node:  floe cert node --config FILE"),
