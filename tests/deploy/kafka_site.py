@@ -6,7 +6,7 @@ import time
 from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AclBindingFilter, AclOperation, AclPermissionType, AdminClient, ConfigResource, ResourcePatternType, ResourceType
+from confluent_kafka.admin import AclBindingFilter, AclOperation, AclPermissionType, AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourcePatternType, ResourceType
 
 LIMIT_S = 60
 # The partition, key, value, headers and timestamp. Offsets differ between the clusters.
@@ -33,6 +33,16 @@ class Site:
         [answer] = self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)]).values()
         return {one.partition: one.offset for one in answer.result(LIMIT_S).topic_partitions}
 
+    def commit(self, group: str, topic: str, offset: int) -> None:
+        offsets = [TopicPartition(topic, partition, offset) for partition in self.topics()[topic].partitions]
+        [answer] = self.admin.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(group, offsets)]).values()
+        assert not any(one.error for one in answer.result(LIMIT_S).topic_partitions)
+
+    def set_config(self, topic: str, name: str, value: str) -> None:
+        entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET)
+        [answer] = self.admin.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[entry])]).values()
+        answer.result(LIMIT_S)
+
     def end_offsets(self, topic: str) -> dict[int, int]:
         consumer = Consumer({**self.settings, "group.id": "inspector"})
         ends = {partition: consumer.get_watermark_offsets(TopicPartition(topic, partition), LIMIT_S)[1] for partition in self.topics()[topic].partitions}
@@ -41,7 +51,7 @@ class Site:
 
     def write(self, topic: str, values: list[bytes | None], outcome: str | None = None) -> None:
         """Spreads the values over the partitions. With the outcome "commit" or "abort", they form a transaction."""
-        producer = Producer({**self.settings, "enable.idempotence": True, **({"transactional.id": "till"} if outcome else {})})
+        producer = Producer({**self.settings, "enable.idempotence": True, "message.max.bytes": 8 << 20, **({"transactional.id": "till"} if outcome else {})})
         partitions = len(self.topics()[topic].partitions)
         errors: list[Any] = []
         if outcome:

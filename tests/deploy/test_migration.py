@@ -1,24 +1,26 @@
-"""The procedure of docs/deploy/migration.md, from three Kafka brokers to a closed Floe cluster and back.
+"""The procedure of docs/deploy/migration.md, from three Kafka brokers to a secured Floe cluster and back.
 
-MirrorMaker runs with the files in packaging/migration. Only the addresses and credentials are added."""
+The test runs every command of the page. MirrorMaker uses the files in packaging/migration, with the page's additions."""
 
 # mypy: disable-error-code="import-not-found"
 
 import json
 import os
+import re
+import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
 from confluent_kafka import KafkaException
-from confluent_kafka.admin import AclBinding, NewTopic
-from drills.cluster import Cluster, until
+from confluent_kafka.admin import AclBinding, AclBindingFilter, NewTopic
+from drills.cluster import until
 
 from .kafka_site import LIMIT_S, Site
-from .tools import PACKAGING, DeployTest, floe_binary, run
+from .page import PASSWORD, Page, secured_cluster, start
+from .tools import PACKAGING, DeployTest, run
 
 NODES = (1, 2, 3)
-PASSWORD = "migration-password"
 KAFKA_BOOTSTRAP = ",".join(f"127.0.0.1:{21000 + node}" for node in NODES)
 BROKER = """
 process.roles=broker,controller
@@ -27,6 +29,7 @@ controller.quorum.voters=1@127.0.0.1:22001,2@127.0.0.1:22002,3@127.0.0.1:22003
 listeners=PLAINTEXT://127.0.0.1:2100{node},CONTROLLER://127.0.0.1:2200{node}
 controller.listener.names=CONTROLLER
 log.dirs={data}
+log.retention.hours=1000
 auto.create.topics.enable=false
 offsets.topic.num.partitions=3
 transaction.state.log.num.partitions=3
@@ -35,22 +38,38 @@ log.cleaner.dedupe.buffer.size=8388608
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS
 """
-TOPICS = {
-    "orders": (3, {"retention.ms": "2592000000", "max.message.bytes": "500000"}),
-    "customers": (2, {"cleanup.policy": "compact", "min.compaction.lag.ms": "3600000"}),
+JAVA_OPTIONS = "-Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
+# Maven has Kafka's jars, but not the scripts that start these classes.
+SCRIPTS = {
+    "connect-mirror-maker": "org.apache.kafka.connect.mirror.MirrorMaker",
+    "kafka-configs": "kafka.admin.ConfigCommand",
+    "kafka-console-consumer": "org.apache.kafka.tools.consumer.ConsoleConsumer",
+    "kafka-consumer-groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+    "kafka-get-offsets": "org.apache.kafka.tools.GetOffsetShell",
 }
+# The partition count and the settings of the topics that are copied in both directions.
+TOPICS = {
+    "orders": (3, {"max.message.bytes": "500000"}),
+    "customers.replica": (2, {"cleanup.policy": "compact", "min.compaction.lag.ms": "3600000"}),
+    "events": (1, {"max.message.bytes": "4000000"}),
+}
+# Floe would reject the topic `events` or its old records, or change their timestamps.
+NOT_COPIED = {"min.insync.replicas": "3", "message.timestamp.before.max.ms": "1", "message.timestamp.type": "LogAppendTime"}
+RENAMED = "device-heartbeats"
+GROUPS = ("billing", "connect-audit")
 # MirrorMaker would copy only the first and the last of these.
 ACLS = [
     ("TOPIC", "orders", "LITERAL", "User:billing", "*", "READ", "ALLOW"),
     ("TOPIC", "orders", "LITERAL", "User:billing", "*", "WRITE", "ALLOW"),
     ("GROUP", "bill", "PREFIXED", "User:billing", "*", "READ", "ALLOW"),
     ("TRANSACTIONAL_ID", "till", "LITERAL", "User:billing", "*", "WRITE", "ALLOW"),
-    ("TOPIC", "customers", "LITERAL", "User:billing", "*", "ALL", "DENY"),
+    ("TOPIC", "customers.replica", "LITERAL", "User:billing", "*", "ALL", "DENY"),
 ]
+REJECTED_ACL = ("TOPIC", "orders", "LITERAL", "User:ANONYMOUS", "*", "READ", "DENY")
 
 
 def java(*arguments: object) -> list[object]:
-    return ["java", "-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", os.environ["FLOE_KAFKA_JARS"] + "/*", *arguments]
+    return ["java", *JAVA_OPTIONS.split(), "-cp", os.environ["FLOE_KAFKA_JARS"] + "/*", *arguments]
 
 
 def values(label: str, count: int = 30) -> list[bytes | None]:
@@ -69,11 +88,23 @@ def eventually(condition: Callable[[], bool], what: str) -> None:
     until(holds, what, limit_s=240, pause_s=1)
 
 
+def printed_ends(output: str) -> dict[tuple[str, int], int]:
+    """Parses the output of kafka-get-offsets."""
+    return {(topic, int(partition)): int(end) for topic, partition, end in (line.split(":") for line in output.split()) if topic in TOPICS}
+
+
+def copied_ends(lines: list[str]) -> dict[tuple[str, int], int]:
+    """Returns the offset after the last copied one, from the keys and values of MirrorMaker's offsets topic."""
+    stored = [(json.loads(key)[1], json.loads(value)) for key, value in map(str.split, lines)]
+    return {(key["topic"], key["partition"]): value["offset"] + 1 for key, value in stored if key["topic"] in TOPICS}
+
+
 class Migration(DeployTest):
     def setUp(self) -> None:
         super().setUp()
         self.start_kafka()
         self.start_floe()
+        self.open_page()
 
     def start_kafka(self) -> None:
         for node in NODES:
@@ -85,39 +116,74 @@ class Migration(DeployTest):
         eventually(lambda: len(self.kafka.admin.list_topics(timeout=5).brokers) == len(NODES), "Kafka has started")
 
     def start_floe(self) -> None:
-        password, first_user = self.directory / "password", self.directory / "first-user"
-        password.write_text(PASSWORD)
-        first_user.write_text(f"admin:{PASSWORD}")
-        self.cluster = Cluster(str(floe_binary()), self.directory, 20000)
-        self.cluster.settings += ["storage.journal_size=256 MiB", "access.closed=true", f"access.first_user_file={first_user}", "topics.auto_create=false"]
-        self.cluster.client_options = ["--user", "admin", "--password-file", str(password)]
+        self.cluster = secured_cluster(self.directory, NODES, "topics.auto_create=false")
         self.addCleanup(self.cluster.end)
-        self.cluster.start(*NODES)
-        until(lambda: self.cluster.try_ask("user", "list") is not None, "the first user exists")
-        self.cluster.run("user", "create", "billing", "--new-password-file", password)
+        start(self.cluster, NODES)
+        self.cluster.run("user", "create", "billing", "--new-password-file", self.directory / "password")
         self.floe, self.floe_as_billing = self.floe_site("admin"), self.floe_site("billing")
 
     def floe_site(self, user: str) -> Site:
-        login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": user, "sasl.password": PASSWORD}
-        return Site({"bootstrap.servers": ",".join(self.cluster.address(node, "kafka") for node in NODES), **login})
+        tls = {"security.protocol": "SASL_SSL", "ssl.ca.location": str(self.directory / "ca.pem")}
+        login = {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": user, "sasl.password": PASSWORD}
+        return Site({"bootstrap.servers": ",".join(self.cluster.address(node, "kafka") for node in NODES), **tls, **login})
 
-    def properties(self, name: str) -> Path:
-        additions = {
-            "kafka.bootstrap.servers": KAFKA_BOOTSTRAP,
-            "floe.bootstrap.servers": self.floe.settings["bootstrap.servers"],
-            "floe.security.protocol": "SASL_PLAINTEXT",
-            "floe.sasl.mechanism": "SCRAM-SHA-512",
-            "floe.sasl.jaas.config": f'org.apache.kafka.common.security.scram.ScramLoginModule required username="admin" password="{PASSWORD}";',
-        }
-        file = self.directory / name
-        file.write_text((PACKAGING / "migration" / name).read_text() + "".join(f"{key} = {value}\n" for key, value in additions.items()))
-        return file
+    def kafka_home(self) -> Path:
+        home = self.directory / "kafka"
+        (home / "bin").mkdir(parents=True)
+        (home / "libs").symlink_to(os.environ["FLOE_KAFKA_JARS"])
+        for name, main in SCRIPTS.items():
+            script = home / "bin" / f"{name}.sh"
+            script.write_text(f'#!/bin/sh\nexec java -cp "$KAFKA_HOME/libs/*" {main} "$@"\n')
+            script.chmod(0o755)
+        return home
 
-    def mirror(self, name: str, source: str, target: str) -> subprocess.Popen[bytes]:
-        """Copies the ACLs, and starts MirrorMaker."""
-        file = self.properties(name)
-        run(*java(PACKAGING / "migration" / "CopyAcls.java", file, source, target))
-        return self.spawn(name, *java("org.apache.kafka.connect.mirror.MirrorMaker", file))
+    def open_page(self) -> None:
+        """Creates the files that the page's commands read."""
+        addresses = {"kafka1:9092": KAFKA_BOOTSTRAP, "db1:9092": self.floe.settings["bootstrap.servers"]}
+        environment = {"KAFKA_HOME": str(self.kafka_home()), "JAVA_TOOL_OPTIONS": JAVA_OPTIONS}
+        self.page = Page("migration.md", self.cluster, {**addresses, 'password="..."': f'password="{PASSWORD}"'}, environment)
+        login, producer = self.page.blocks("properties")
+        shutil.copy(PACKAGING / "migration" / "CopyAcls.java", self.directory)
+        (self.directory / "floe.properties").write_text(re.sub(r"(?m)^floe\.", "", login))
+        for target in ("floe", "kafka"):
+            text = (PACKAGING / "migration" / f"to-{target}.properties").read_text()
+            for example, actual in addresses.items():
+                text = text.replace(example, actual)
+            (self.directory / f"to-{target}.properties").write_text("\n".join([text, login, producer.replace("floe.", f"{target}.")]))
+
+    def fill_kafka(self) -> None:
+        topics = [NewTopic(topic, count, 3, config={**configs, **(NOT_COPIED if topic == "events" else {})}) for topic, (count, configs) in TOPICS.items()]
+        acls = [AclBinding(*acl) for acl in [*ACLS, REJECTED_ACL]]
+        for done in [*self.kafka.admin.create_topics([*topics, NewTopic(RENAMED, 1, 3)]).values(), *self.kafka.admin.create_acls(acls).values()]:
+            done.result(LIMIT_S)
+        self.page.run("kafka-configs.sh")
+        eventually(lambda: TOPICS.keys() <= self.kafka.topics().keys() and len(self.kafka.acls()) == len(acls), "Kafka lists the topics and ACLs")
+        # The aborted records and the markers make the offsets of the two clusters differ.
+        self.kafka.write("orders", values("aborted"), "abort")
+        self.kafka.write("orders", values("committed"), "commit")
+        self.kafka.write("customers.replica", [*values("customer"), None])
+        self.kafka.write("events", [*values("event"), os.urandom(2 << 20)])
+        for group in GROUPS:
+            self.assertEqual(len(self.kafka.read("orders", group)), 30)
+        # Each partition has ten aborted records and a marker, so this group has read half of the committed records.
+        self.kafka.commit("lagging", "orders", 16)
+
+    def check_rejected_acl(self) -> None:
+        done = subprocess.run(self.page.command("CopyAcls.java to-floe"), capture_output=True, text=True, timeout=300)
+        self.assertEqual(done.returncode, 1, done.stderr)
+        self.assertRegex(done.stderr, "NOT copied .*User:ANONYMOUS")
+        self.assertEqual(["DENY" in acl for acl in self.floe.acls()], [True])
+        [deleted] = self.kafka.admin.delete_acls([AclBindingFilter(*REJECTED_ACL)]).values()
+        self.assertEqual(len(deleted.result(LIMIT_S)), 1)
+
+    def mirror(self, source: Site, target: Site, name: str) -> subprocess.Popen[bytes]:
+        """Copies the ACLs, starts MirrorMaker, and changes a setting once the existing records are copied."""
+        self.page.run(f"CopyAcls.java {name}")
+        eventually(lambda: target.acls() == source.acls(), "the ACLs are equal")
+        mirror = self.spawn(name, *self.page.command(f"connect-mirror-maker.sh {name}"))
+        self.await_copies(source, target)
+        source.set_config("orders", "retention.bytes", str(int(target.configs("orders")["retention.bytes"]) + (1 << 30)))
+        return mirror
 
     def await_copies(self, source: Site, target: Site) -> None:
         for topic, (partitions, configs) in TOPICS.items():
@@ -126,58 +192,73 @@ class Migration(DeployTest):
             eventually(lambda: target.read(topic) == records, f"{topic} is copied")
             self.assertEqual([len(one.replicas) for one in target.topics()[topic].partitions.values()], [3] * partitions)
             self.assertLessEqual(configs.items(), target.configs(topic).items())
-        eventually(lambda: target.acls() == source.acls(), "the ACLs are equal")
+        self.assertEqual(target.configs("orders")["retention.ms"], "2592000000")
 
-    def cut_over(self, source: Site, alias: str, target: Site, mirror: subprocess.Popen[bytes]) -> None:
-        """The producers have stopped. The group `billing` reads the rest, and MirrorMaker stops when it has copied everything."""
+    def drain(self, source: Site, alias: str, target: Site) -> dict[tuple[str, int], int]:
+        """The producers have stopped. The group `billing` reads the rest, and MirrorMaker copies it. Returns the source's end offsets."""
         source.read("orders", "billing")
         self.await_copies(source, target)
+        ends = {(topic, partition): end for topic in TOPICS for partition, end in source.end_offsets(topic).items()}
 
-        def mirrored() -> dict[int, int]:
-            stored = [(json.loads(key)[1], json.loads(value or "{}")) for _, key, value, _, _ in target.read(f"mm2-offsets.{alias}.internal")]
-            return {key["partition"]: value["offset"] + 1 for key, value in stored if key.get("topic") == "orders" and "group" not in key}
+        def stored() -> list[str]:
+            records = target.read(f"mm2-offsets.{alias}.internal")
+            return [f"{key.decode()} {value.decode()}" for _, key, value, _, _ in records if value and b"MirrorSourceConnector" in key]
 
-        eventually(lambda: mirrored() == source.end_offsets("orders"), "MirrorMaker has stored the last offsets")
+        eventually(lambda: copied_ends(stored()) == ends, "MirrorMaker has stored the last offsets")
         eventually(lambda: target.committed("billing") == target.end_offsets("orders"), "the group has no lag in the target cluster")
+        eventually(lambda: target.configs("orders")["retention.bytes"] == source.configs("orders")["retention.bytes"], "the changed setting is copied")
+        return ends
+
+    def move_to_floe(self) -> None:
+        mirror = self.mirror(self.kafka, self.floe, "to-floe")
+        for group in GROUPS:
+            eventually(lambda: self.floe.committed(group) == self.floe.end_offsets("orders"), f"the offsets of {group} are translated")
+        self.kafka.write("orders", values("live"))
+        ends = self.drain(self.kafka, "kafka", self.floe)
+        self.assertEqual(printed_ends(self.page.run("kafka-get-offsets.sh --bootstrap-server")), ends)
+        self.assertEqual(copied_ends(self.page.run("floe consume").splitlines()), ends)
+        self.assertRegex(self.page.run("floe group describe"), r"(?m)^lag +0$")
         mirror.terminate()
         mirror.wait(120)
-
-    def fill_kafka(self) -> None:
-        topics = [NewTopic(topic, partitions, 3, config=configs) for topic, (partitions, configs) in TOPICS.items()]
-        for done in [*self.kafka.admin.create_topics(topics).values(), *self.kafka.admin.create_acls([AclBinding(*acl) for acl in ACLS]).values()]:
-            done.result(LIMIT_S)
-        eventually(lambda: TOPICS.keys() <= self.kafka.topics().keys() and len(self.kafka.acls()) == len(ACLS), "Kafka lists the topics and ACLs")
-        # The aborted records and the markers make the offsets of the two clusters differ.
-        self.kafka.write("orders", values("aborted"), "abort")
-        self.kafka.write("orders", values("committed"), "commit")
-        self.kafka.write("customers", [*values("customer"), None])
-        for group in ("billing", "audit"):
-            self.assertEqual(len(self.kafka.read("orders", group)), 30)
-
-    def test_to_floe_and_back(self) -> None:
-        self.fill_kafka()
-        mirror = self.mirror("to-floe.properties", "kafka", "floe")
-        self.await_copies(self.kafka, self.floe)
-        self.kafka.write("orders", values("live"))
-        self.cut_over(self.kafka, "kafka", self.floe, mirror)
         self.assertNotEqual(self.floe.end_offsets("orders"), self.kafka.end_offsets("orders"))
+        self.assertEqual([topic for topic in self.floe.topics() if RENAMED in topic], [f"kafka.{RENAMED}"])
+        self.assertEqual(self.floe.configs("events")["retention.ms"], "604800000")
+        self.assertFalse(NOT_COPIED.items() & self.floe.configs("events").items())
+        self.page.run("floe topic alter")
+        self.assertEqual(self.floe.configs("events")["message.timestamp.type"], "LogAppendTime")
 
+    def run_on_floe(self) -> None:
         # The application continues with its own user, and neither repeats nor skips a record.
         self.floe_as_billing.write("orders", values("on-floe"), "commit")
         self.assertCountEqual([record[2] for record in self.floe_as_billing.read("orders", "billing")], values("on-floe"))
-        self.assertNotIn("customers", self.floe_as_billing.topics())
+        self.assertNotIn("customers.replica", self.floe_as_billing.topics())
         # A group that had lag may repeat records, but skips none.
-        self.assertLessEqual({*values("live"), *values("on-floe")}, {record[2] for record in self.floe.read("orders", "audit")})
+        newer = {*values("live"), *values("on-floe")}
+        self.assertEqual({record[2] for record in self.floe.read("orders", "connect-audit")}, newer)
+        self.assertLessEqual({*values("committed")[15:], *newer}, {record[2] for record in self.floe.read("orders", "lagging")})
+        # Kafka would reject a topic with a setting that only Floe has.
+        self.cluster.run("topic", "alter", "customers.replica", "--set", "key.index.enable=true")
+        self.cluster.run("acl", "add", "--allow", "billing", "--operation", "describe", "--cluster")
 
-        # The way back. Kafka rejects a topic with a setting that only Floe has.
-        self.cluster.run("topic", "alter", "customers", "--set", "key.index.enable=true")
-        for deleted in self.kafka.admin.delete_topics(list(TOPICS)).values():
+    def return_to_kafka(self) -> None:
+        for deleted in self.kafka.admin.delete_topics([*TOPICS, RENAMED]).values():
             deleted.result(LIMIT_S)
         eventually(lambda: not TOPICS.keys() & self.kafka.topics().keys() and not self.kafka.committed("billing"), "Kafka has deleted the topics")
-        self.cluster.run("acl", "add", "--allow", "billing", "--operation", "describe", "--cluster")
-        mirror = self.mirror("to-kafka.properties", "floe", "kafka")
+        mirror = self.mirror(self.floe, self.kafka, "to-kafka")
         self.floe.write("orders", values("last-on-floe"))
-        self.cut_over(self.floe, "floe", self.kafka, mirror)
+        ends = self.drain(self.floe, "floe", self.kafka)
+        self.assertEqual(printed_ends(self.page.run("kafka-get-offsets.sh --command-config")), ends)
+        self.assertEqual(copied_ends(self.page.run("kafka-console-consumer.sh").splitlines()), ends)
+        self.assertEqual(re.findall(r"(?m)^billing +orders +\d+ +\d+ +\d+ +(\S+)", self.page.run("kafka-consumer-groups.sh")), ["0"] * 3)
+        mirror.terminate()
+        mirror.wait(120)
+        self.assertFalse([topic for topic in self.kafka.topics() if RENAMED in topic])
         self.kafka.write("orders", values("back"))
         self.assertCountEqual([record[2] for record in self.kafka.read("orders", "billing")], values("back"))
         self.assertEqual(len(self.kafka.read("orders")), 5 * 30)
+
+    def test_to_floe_and_back(self) -> None:
+        for step in (self.fill_kafka, self.check_rejected_acl, self.move_to_floe, self.run_on_floe, self.return_to_kafka):
+            print(step.__name__, end=" ", flush=True)
+            step()
+        self.assertEqual(self.page.unused, [])
