@@ -9,6 +9,7 @@ import json
 import select
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 import uuid
@@ -18,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, KafkaError, Producer
 
 from .tools import LIMIT_S, floe_binary, run
 
@@ -27,6 +28,8 @@ INTERVAL_S = 0.005
 FIRST_RECORDS = 200
 # A quarter of the default of Kafka's Java client.
 DELIVERY_TIMEOUT_MS = 30_000
+# How much of librdkafka's log a failed test shows.
+LOG_LINES = 20
 
 
 @contextmanager
@@ -36,14 +39,18 @@ def writing(topic: str, settings: dict[str, str], prefix: Sequence[str] = ()) ->
     Afterwards, the yielded set contains the broker addresses that the client was given."""
     command = [*prefix, sys.executable, "-m", "deploy.traffic", topic, json.dumps(settings)]
     brokers: set[str] = set()
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as client:
+    with tempfile.TemporaryFile("w+") as log, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True) as client:
         try:
             assert client.stdout and client.stdout.readline() == "writing\n", f"the first write with {settings} failed"
             yield brokers
             report = json.loads(client.communicate(timeout=LIMIT_S)[0])
+            assert report["acknowledged"] > 0 and not (report["failed"] or report["missing"] or report["duplicated"]), report
+        except BaseException:
+            log.seek(0)
+            sys.stderr.writelines(log.readlines()[-LOG_LINES:])
+            raise
         finally:
             client.kill()
-    assert report["acknowledged"] > 0 and not (report["failed"] or report["missing"] or report["duplicated"]), report
     print(f"\n  {settings['bootstrap.servers']}: {report['acknowledged']} records, the slowest after {report['slowest_s']:.1f} s", file=sys.stderr)
     brokers.update(report["brokers"])
 
@@ -79,16 +86,18 @@ def writing_natively(topic: str, options: Sequence[str], prefix: Sequence[str] =
 
 
 def _read(topic: str, settings: dict[str, str], expected: set[bytes]) -> Counter[bytes]:
-    """Reads in a consumer group until every expected value has arrived, or a minute has passed."""
-    consumer = Consumer({**settings, "group.id": f"traffic-{uuid.uuid4()}", "auto.offset.reset": "earliest"})
+    """Reads in a consumer group until it has reached the end of every partition once, or a minute has passed."""
+    consumer = Consumer({**settings, "group.id": f"traffic-{uuid.uuid4()}", "auto.offset.reset": "earliest", "enable.partition.eof": True})
+    unfinished = set(consumer.list_topics(topic, timeout=30).topics[topic].partitions)
     consumer.subscribe([topic])
     found: Counter[bytes] = Counter()
     deadline = time.monotonic() + 60
-    while time.monotonic() < deadline:
-        messages = consumer.consume(10_000, 0.5)
-        found.update(message.value() for message in messages if not message.error() and message.value() in expected)
-        if not messages and len(found) == len(expected):
-            break
+    while unfinished and time.monotonic() < deadline:
+        for message in consumer.consume(10_000, 0.2):
+            if not message.error():
+                found.update({message.value()} & expected)
+            elif message.error().code() == KafkaError._PARTITION_EOF:
+                unfinished.discard(message.partition())
     consumer.close()
     return found
 
