@@ -21,7 +21,8 @@ from .traffic import writing, writing_natively
 # Small journals, because all nodes share one disk.
 SMALL = {"storage.journal_size": "64 MiB", "storage.journal_segment_size": "16 MiB", "storage.disk_reserve": "64 MiB"}
 OPEN: Values = {**VARIANTS["node-port"], "settings": SMALL}
-INSIDE = {"bootstrap.servers": f"floe.{DOMAIN}:9092"}
+# Nothing answers at the address of a deleted pod. This is the timeout of Kafka's Java client; librdkafka's is 30 seconds.
+INSIDE = {"bootstrap.servers": f"floe.{DOMAIN}:9092", "socket.connection.setup.timeout.ms": "10000"}
 OUTSIDE = {"bootstrap.servers": ",".join(f"{HOST_ADDRESS}:{30092 + ordinal}" for ordinal in range(3))}
 NATIVE_OUTSIDE = ",".join(f"{HOST_ADDRESS}:{30192 + ordinal}" for ordinal in range(3))
 PASSWORD = "first-password"
@@ -91,7 +92,7 @@ class Pods(DeployTest):
         self.assertEqual({node: row["rack"] for node, row in self.nodes().items()}, {1: "zone-0", 2: "zone-1", 3: "zone-2"})
         self.assertEqual({pod.container.user_id() for pod in self.cluster.pods.values()}, {10001})
         with self.clients() as (inside, outside):
-            self.floe("doctor")
+            self.cluster.pods[0].container.execute("floe", "doctor")
         self.assertEqual(inside, {f"floe-{ordinal}.floe-headless.{DOMAIN}:9092" for ordinal in range(3)})
         self.assertEqual(outside, set(OUTSIDE["bootstrap.servers"].split(",")))
 
@@ -113,6 +114,8 @@ class Pods(DeployTest):
         with self.clients(is_closed=True):
             self.cluster.apply(values)
         self.assertFalse(before & {pod.container.address for pod in self.cluster.pods.values()})
+        login = ["--server", f"floe.{DOMAIN}:9192", "--ca", "/etc/floe/tls/ca.crt", "--user", "admin", "--password-file", "-"]
+        self.cluster.pods[0].container.execute("floe", "doctor", *login, text=PASSWORD)
 
     def test_pods_that_are_deleted_together_stop_one_at_a_time(self) -> None:
         self.install(OPEN)

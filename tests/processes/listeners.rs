@@ -107,6 +107,15 @@ fn the_stop_hook_lets_one_node_stop_at_a_time() {
 }
 
 #[test]
+fn doctor_explains_that_the_local_key_reaches_one_node() {
+    let cluster = Cluster::up(3);
+    let mut doctor = Command::new(binary());
+    doctor.args(["doctor", "--local"]).arg(cluster.data_dir(1));
+    let output = doctor.env_remove("FLOE_SERVER").output().unwrap();
+    refused(&output, 5, &["only its own node accepts --local"]);
+}
+
+#[test]
 fn the_check_only_warns_about_a_missing_first_user_file() {
     let home = TempDir::new().unwrap();
     let missing = home.path().join("first-user");

@@ -10,6 +10,7 @@ use crate::connect::connection::{Connection, Unconnected};
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::program::typeable;
+use crate::ui::stderr::say;
 
 /// How long `floe doctor` tries to connect to a cluster before it asks the nodes whether they are still waiting to
 /// form a new cluster.
@@ -41,6 +42,11 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
         }
     }
     out.flush()?;
+    if args.connect.local.is_some() && !diagnosis.unknown.is_empty() {
+        say(
+            "only its own node accepts --local; to check all nodes, omit it, and pass --user if the cluster is closed",
+        );
+    }
     // The cluster's problems have already been printed, so the returned error has no message and only sets the exit
     // code.
     match (diagnosis.errors, diagnosis.unknown.len()) {
