@@ -86,6 +86,21 @@ groups:
         annotations:
           summary: The lag of group {{ $labels.group }} in topic {{ $labels.topic }} keeps growing.
 
+  - name: floe-authentication
+    rules:
+      - alert: FloeTokenKeysStale
+        expr: floe_oauth_jwks_reload_failed == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot load the identity provider's keys, and would reject tokens with a new key."
+      - alert: FloeRevocationListStale
+        expr: floe_tls_crl_reload_failed == 1 or floe_tls_crl_outdated == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate revocation list of {{ $labels.instance }} is unusable or outdated.
+
   - name: floe-disks
     rules:
       - alert: FloeStorageUnhealthy

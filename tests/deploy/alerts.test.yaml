@@ -96,6 +96,27 @@ tests:
         exp_samples:
           - {labels: '{alertname="FloeConsumerLagGrowing", group="stalled"}', value: 1}
 
+  - name: token keys and revocation lists
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x20}
+      - {series: 'floe_oauth_jwks_reload_failed{job="floe", instance="a"}', values: 1x20}
+      - {series: 'floe_tls_crl_reload_failed{job="floe", instance="a"}', values: 1x20}
+      - {series: 'floe_tls_crl_outdated{job="floe", instance="a"}', values: 1x20}
+      - {series: 'floe_tls_crl_reload_failed{job="floe", instance="b"}', values: 0x20}
+      - {series: 'floe_tls_crl_outdated{job="floe", instance="b"}', values: 1x20}
+      # A short outage of the identity provider.
+      - {series: 'floe_oauth_jwks_reload_failed{job="floe", instance="c"}', values: 0x12 1x7}
+      - {series: 'floe_tls_crl_reload_failed{job="floe", instance="c"}', values: 0x20}
+      - {series: 'floe_tls_crl_outdated{job="floe", instance="c"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="FloeTokenKeysStale", instance="a"}', value: 1}
+          - {labels: '{alertname="FloeRevocationListStale", instance="a"}', value: 1}
+          - {labels: '{alertname="FloeRevocationListStale", instance="b"}', value: 1}
+
   - name: disks
     interval: 1m
     input_series:

@@ -16,7 +16,8 @@ Record = tuple[int, bytes, bytes | None, Any, int]
 class Site:
     def __init__(self, settings: dict[str, str]) -> None:
         self.settings = settings
-        self.admin = AdminClient(settings)
+        # The client would log every connection attempt while the brokers start.
+        self.admin = AdminClient({**settings, "log_level": 2})
 
     def topics(self) -> dict[str, Any]:
         return dict(self.admin.list_topics(timeout=LIMIT_S).topics)
