@@ -73,7 +73,7 @@ def all_clients(layout, floe_binary):
         Client("aiokafka", "aiokafka", ("python",), python("aiokafka"), **classic_only),
         Client("kafkajs", "KafkaJS", ("kafkajs",), node("kafkajs"), **classic_only),
         Client("confluent-javascript", "@confluentinc/kafka-javascript", ("javascript", "librdkafka"), node("confluent")),
-        Client("java", "Java client", ("java",), java("Driver")),
+        Client("java", "Java client", ("java", "java-logging"), java("Driver")),
         Client("console", "Kafka tools", ("java",), python("console", sys.executable), classpath),
         Client("franz-go", "franz-go", ("go",), (layout.cached("go", "franz-go"),), no_consumer_protocol="has only experimental support for the consumer protocol"),
         Client("rdkafka", "rust-rdkafka", ("rust", "librdkafka"), rust("rdkafka-driver")),

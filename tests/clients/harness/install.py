@@ -26,6 +26,7 @@ SYSTEM = {
     "javascript": [("g++", "g++"), ("make", "make")],
     "librdkafka": [("g++", "g++"), ("make", "make"), ("pkg-config", "pkg-config"), ("zstd.h", "libzstd-dev"), ("zlib.h", "zlib1g-dev")],
     "java": [("javac", "default-jdk-headless"), ("mvn", "maven")],
+    "java-logging": [("mvn", "maven")],
     "flink": [("javac", "default-jdk-headless"), ("mvn", "maven")],
     "go": [("go", "golang-go")],
     "rust": [("cargo", "cargo")],
@@ -34,7 +35,11 @@ SYSTEM = {
 TRIES, RETRY_S = 3, 20
 # Of one command, where two others use the machine.
 LIMIT_S = 2700
-AFTER = {"flink": ("java",), "librdkafka": ("javascript-packages",), "rust": ("librdkafka",), "kafkajs": ("javascript-packages",), "javascript": ("kafkajs", "librdkafka")}
+JAVA_LOGGER = "org.slf4j:slf4j-simple:1.7.36"
+AFTER = {
+    "java-logging": ("java",), "flink": ("java", "java-logging"),
+    "librdkafka": ("javascript-packages",), "rust": ("librdkafka",), "kafkajs": ("javascript-packages",), "javascript": ("kafkajs", "librdkafka"),
+}
 
 
 def provide(layout, clients, may_install, more_parts=frozenset()):
@@ -123,7 +128,7 @@ class Installation:
         sources = {
             "python": ["python/requirements.txt"], "javascript-packages": ["javascript/package.json", "javascript/package-lock.json"],
             "librdkafka": ["javascript/package.json"], "kafkajs": ["javascript/*.js*"], "javascript": ["javascript/*.json"],
-            "java": ["java/*"], "flink": ["flink/*", "java/Protocol.java"], "go": ["go/*"],
+            "java": ["java/*"], "java-logging": ["java/pom.xml"], "flink": ["flink/*", "java/Protocol.java"], "go": ["go/*"],
             "rust": ["rust/Cargo.*", "rust/src/*.rs", "rust/examples/*.rs", "javascript/package.json"],
         }[part]
         digest = hashlib.sha256()
@@ -198,6 +203,13 @@ class Installation:
 
     def _java(self):
         self._maven_project("java")
+
+    def _java_logging(self):
+        """Kafka's jars include no logger. It is stored apart from them, so that only chosen programs log."""
+        self.command(
+            "mvn", "-q", "-B", "-f", self.layout.source("java", "pom.xml"), f"-Dmaven.repo.local={self.layout.cached('m2')}",
+            "dependency:copy", f"-Dartifact={JAVA_LOGGER}", f"-DoutputDirectory={self.layout.cached('java-logging')}",
+        )
 
     def _flink(self):
         self._maven_project("flink", self.layout.source("java", "Protocol.java"))

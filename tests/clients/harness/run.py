@@ -24,6 +24,7 @@ from .wire import Wire
 
 BASE_PORTS = range(21000, 24000, 100)
 AT_ONCE = 3
+FAILED_RUNS_KEPT = 10
 OVER_TLS = ("kcat", "confluent-kafka", "kafka-python", "aiokafka", "kafkajs", "java", "franz-go")
 
 
@@ -106,12 +107,28 @@ def wanted(only, cell):
 
 
 def free_base_port():
-    """The first base of ports on which nothing listens, so that runs do not meet."""
+    """The first base port that no other run uses. All nodes are probed, because that run may have killed one."""
     for base in BASE_PORTS:
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.1", base + 1)) != 0:
-                return base
+        if not any(is_listening(base + 10 * node + 1) for node in range(3)):
+            return base
     sys.exit("scripts/test-clients: all base ports are in use")
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def keep_logs(run):
+    """Copies the logs of the clients and the nodes to a folder that the next run does not erase."""
+    kept = run.layout.cached("failed")
+    folder = os.path.join(kept, f"{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}")
+    if run.cluster.native:
+        run.cluster.keep_logs(run.logs)
+    shutil.copytree(run.logs, folder, dirs_exist_ok=True)
+    for old in sorted(os.listdir(kept))[:-FAILED_RUNS_KEPT]:
+        shutil.rmtree(os.path.join(kept, old), ignore_errors=True)
+    print(f"the logs of this run are kept in {folder}", flush=True)
 
 
 def parse(arguments):
@@ -201,8 +218,9 @@ def one_pass(options, layout, binary, clients, native, results):
                 failover.run(run)
         finally:
             run.close()
-            if cluster.native and results.count(FAIL):
-                cluster.keep_logs(run.logs)
+            is_interrupted = sys.exc_info()[0] is not None
+            if is_interrupted or results.count(FAIL):
+                keep_logs(run)
     finally:
         cluster.down()
         if issuer:

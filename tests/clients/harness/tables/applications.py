@@ -14,12 +14,15 @@ if TYPE_CHECKING:
 LIMIT_S = 60
 # With these settings, a topic is compacted completely a few seconds after its last write.
 EAGER_COMPACTION = {"max.compaction.lag.ms": "1000", "delete.retention.ms": "500"}
+LOG_FORMAT = ("-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS")
 
 
 @contextmanager
 def program(run: "Run", java: Client, main: str) -> Iterator[Driver]:
-    """Runs another main class of the Java driver."""
-    driver = run.open(Client(main.lower(), main, java.needs, (*java.command[:-1], main)))
+    """Runs another main class of the Java driver, which writes Kafka's log to its log file."""
+    *jvm, classpath, _ = java.command
+    logger = run.layout.cached("java-logging", "*")
+    driver = run.open(Client(main.lower(), main, java.needs, (*jvm, f"{classpath}:{logger}", *LOG_FORMAT, main)))
     try:
         yield driver
     finally:
