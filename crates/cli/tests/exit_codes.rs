@@ -248,7 +248,7 @@ fn seeds_that_no_node_starts_with_are_refused_with_their_place() {
 #[test]
 fn a_suggested_command_means_the_cluster_that_was_asked() {
     let change = ["topic", "alter", "t"];
-    let suggestion = "floe topic alter t --set retention.ms=3600000";
+    let suggestion = "floe topic alter t --set retention.ms=7d";
     let said = |server: &[&str], variable: Option<&str>| {
         let mut command = floe(&[&change, server].concat());
         if let Some(variable) = variable {

@@ -49,10 +49,10 @@ mod tests {
     use super::*;
     use crate::wire::append;
 
-    fn encoded(value: &impl Serialize) -> Vec<u8> {
+    fn encoded(value: &impl Serialize) -> BytesMut {
         let mut out = BytesMut::new();
         append(value, &mut out, 1 << 10).unwrap();
-        out.to_vec()
+        out
     }
 
     #[test]
