@@ -150,6 +150,15 @@ pub enum TlsError {
 }
 
 impl TlsError {
+    /// The reason in [`Self::Refused`] if the peer reports that this side's certificate is revoked.
+    pub const REVOKED: &'static str = "it reports that the certificate has been revoked";
+
+    /// Whether the peer reports that this side's certificate is revoked.
+    #[must_use]
+    pub fn is_own_certificate_revoked(&self) -> bool {
+        matches!(self, Self::Refused { reason } if reason == Self::REVOKED)
+    }
+
     /// Whether this error suggests that the peer does not support TLS: the peer sent non-TLS data or closed the
     /// connection.
     #[must_use]

@@ -119,7 +119,7 @@ fn reason_of(alert: AlertDescription) -> String {
             "it does not trust the CA that issued the certificate"
         }
         AlertDescription::CertificateExpired => "it reports that the certificate has expired",
-        AlertDescription::CertificateRevoked => "it reports that the certificate has been revoked",
+        AlertDescription::CertificateRevoked => TlsError::REVOKED,
         AlertDescription::BadCertificate
         | AlertDescription::CertificateUnknown
         | AlertDescription::UnsupportedCertificate => "it does not accept the certificate",

@@ -1,14 +1,15 @@
-//! The advice for authentication and authorization failures.
+//! The advice for TLS, authentication and authorization failures.
 //!
 //! A denial names only the first missing permission. `floe produce`, `floe consume` and `floe transaction abort` know
 //! all the permissions that they need, so they suggest one `floe acl add` command that grants them all.
 
-use floe_client::{AccessFault, Error};
+use floe_client::{AccessFault, CertificateFault, Error, TlsError};
 
 use crate::arguments::here;
 use crate::commands::security::acl;
 use crate::ui::program::quoted;
 
+const REVOKED_ADVICE: &str = "issue a new client certificate:  floe cert client --help";
 const TOKEN_ADVICE: &str = "connect over TLS with a current token:  --ca FILE --token-file FILE,  or check the \
                             node's oauth settings:  floe config show";
 
@@ -41,10 +42,16 @@ impl NeededAcls {
         })
     }
 
-    /// The advice for `error`, if it reports that a user lacks a permission or that the user's token was rejected.
+    /// The advice for `error`, if it reports that a user lacks a permission or that a token or certificate was rejected.
     pub(crate) fn advice(&self, error: &Error) -> Option<String> {
         if error.is_token_rejected() {
             return Some(TOKEN_ADVICE.to_owned());
+        }
+        if error
+            .tls()
+            .is_some_and(TlsError::is_own_certificate_revoked)
+        {
+            return Some(REVOKED_ADVICE.to_owned());
         }
         if error.access() != Some(AccessFault::Denied) {
             return None;
@@ -86,6 +93,35 @@ fn rule_advice(denial: &str) -> Option<String> {
         let resource = acl::flag_of(resource);
         allow(user, &format!("--operation {operation} {resource}"))
     })
+}
+
+/// The advice for a failed TLS connection.
+pub(super) fn tls_advice(error: &TlsError) -> &'static str {
+    match error {
+        _ if error.is_own_certificate_revoked() => REVOKED_ADVICE,
+        TlsError::NotTls | TlsError::Io(_) => {
+            "this port may not use TLS; enable it on the node (tls.client), or omit --ca"
+        }
+        TlsError::Certificate(CertificateFault::Expired { .. }) => {
+            "renew the certificate on the machine that has the CA:  floe cert node --help"
+        }
+        TlsError::Certificate(CertificateFault::NotYetValid { .. }) => {
+            "a clock may be wrong; check this machine's:  timedatectl"
+        }
+        TlsError::Certificate(CertificateFault::UnknownAuthority) => {
+            "pass the CA that issued the certificate:  --ca FILE"
+        }
+        TlsError::Certificate(CertificateFault::WrongName { .. }) => {
+            "connect with a name in the certificate:  --server NAME:PORT,  or issue a \
+             certificate for this name:  floe cert node --help"
+        }
+        TlsError::Certificate(CertificateFault::Other { .. }) => {
+            "issue a new certificate for the node:  floe cert node --help"
+        }
+        TlsError::Timeout | TlsError::Refused { .. } | TlsError::Protocol { .. } => {
+            "check the node's log, and that this is its client port (listeners.client, 9192 by default)"
+        }
+    }
 }
 
 /// Splits a denial message into the user and the permission that the user lacks.

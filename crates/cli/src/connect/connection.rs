@@ -3,16 +3,13 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use floe_client::{
-    Admin, CertificateFault, Client, ClientBuilder, Error, ErrorCode, ErrorKind, TlsError,
-    TopicName,
-};
+use floe_client::{Admin, Client, ClientBuilder, Error, ErrorCode, ErrorKind, TopicName};
 use floe_console::documents::{Diagnosis, FindingRow};
 use floe_env::Env;
 use futures::future::select_ok;
 
 use crate::arguments::{ConnectArgs, DEFAULT_SERVER, OutputForm, here};
-use crate::connect::acl_advice::{NeededAcls, access_advice};
+use crate::connect::acl_advice::{NeededAcls, access_advice, tls_advice};
 use crate::connect::identity::Identity;
 use crate::connect::target::{self, Login, Target, Trust};
 use crate::process::real_env;
@@ -405,34 +402,6 @@ fn see_status(server: &str) -> String {
 
 fn all_topics(server: &str) -> String {
     format!("list the topics:  floe topic list{}", here(server))
-}
-
-/// The advice for a failed TLS connection.
-fn tls_advice(error: &TlsError) -> &'static str {
-    match error {
-        TlsError::NotTls | TlsError::Io(_) => {
-            "this port may not use TLS; enable it on the node (tls.client), or omit --ca"
-        }
-        TlsError::Certificate(CertificateFault::Expired { .. }) => {
-            "renew the certificate on the machine that has the CA:  floe cert node --help"
-        }
-        TlsError::Certificate(CertificateFault::NotYetValid { .. }) => {
-            "a clock may be wrong; check this machine's:  timedatectl"
-        }
-        TlsError::Certificate(CertificateFault::UnknownAuthority) => {
-            "pass the CA that issued the certificate:  --ca FILE"
-        }
-        TlsError::Certificate(CertificateFault::WrongName { .. }) => {
-            "connect with a name in the certificate:  --server NAME:PORT,  or issue a \
-             certificate for this name:  floe cert node --help"
-        }
-        TlsError::Certificate(CertificateFault::Other { .. }) => {
-            "issue a new certificate for the node:  floe cert node --help"
-        }
-        TlsError::Timeout | TlsError::Refused { .. } | TlsError::Protocol { .. } => {
-            "check the node's log, and that this is its client port (listeners.client, 9192 by default)"
-        }
-    }
 }
 
 /// Explains why the connection to the cluster failed.

@@ -339,9 +339,11 @@ impl Error {
         }
     }
 
-    /// Whether a node rejected the client's password or token. Retrying cannot help, so a producer or consumer reports it.
+    /// Whether a node rejected the client's password or token, or found its certificate revoked. Retrying cannot help,
+    /// so a producer or consumer reports it.
     pub(crate) fn is_login_rejected(&self) -> bool {
         self.access() == Some(AccessFault::LoginFailed)
+            || self.tls().is_some_and(TlsError::is_own_certificate_revoked)
     }
 
     /// Like `is_outcome_unknown`, but also true for an internal error or a malformed response.
@@ -541,6 +543,21 @@ mod tests {
         assert!(refused.to_string().starts_with("the listener requires"));
         let unsure = error_of(Refusal::KeysUnavailable);
         assert!(unsure.is_retriable() && unsure.to_string().contains("keys are not available"));
+    }
+
+    #[test]
+    fn a_revoked_certificate_is_reported_but_other_tls_refusals_are_retried() {
+        for (reason, is_rejected) in [
+            (TlsError::REVOKED, true),
+            ("it does not trust the CA", false),
+        ] {
+            let reason = reason.to_owned();
+            let error = Arc::new(ConnectError::Tls(TlsError::Refused { reason }));
+            let addr = "db1:9192".to_owned();
+            let attempts = vec![Attempt { addr, error }];
+            let error = Error::from(Cause::Unreachable { attempts });
+            assert_eq!(error.is_login_rejected(), is_rejected);
+        }
     }
 
     #[test]
