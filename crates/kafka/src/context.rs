@@ -12,6 +12,7 @@ use floe_broker::{AuditedChange, Broker, NodeConfig, OpenSession, WarningLimit};
 use floe_env::{Env, Port, UnauthenticatedConnections};
 use tokio_util::sync::CancellationToken;
 
+use crate::api::fetch::redirects::Redirects;
 use crate::api::fetch::sessions::FetchSessions;
 use crate::api::offset_commit::standalone::StandaloneCommits;
 use crate::connection::addresses::Addresses;
@@ -93,6 +94,7 @@ pub(crate) struct ConnectionMemory {
     /// The quota throttle of the connection.
     pub(crate) pause: Pause,
     pub(crate) pattern: PatternSubscription,
+    pub(crate) redirects: Redirects,
     /// Cancelled when the connection's user is deleted, or its token expires.
     pub(crate) session_ended: CancellationToken,
     pub(crate) standalone_commits: StandaloneCommits,

@@ -12,6 +12,7 @@
 //! (KIP-392). A follower that cannot serve the consumer redirects it back in the same way.
 
 mod locality;
+pub(crate) mod redirects;
 pub(crate) mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};

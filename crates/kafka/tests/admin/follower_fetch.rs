@@ -126,6 +126,21 @@ async fn a_follower_redirects_to_the_leader_unless_the_metadata_is_outdated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_that_returns_without_progress_is_served_by_the_leader() {
+    let (cluster, leader, follower) = start().await;
+    let nearby = rack(follower);
+    await_redirect(&cluster, leader, &request(&nearby, 3), follower).await;
+    let mut client = cluster.connect(leader).await;
+    for (offset, is_redirected) in [(0, true), (1, true), (1, false), (2, false)] {
+        let response = client.call(12, &request(&nearby, offset)).await;
+        let partition = &response.responses[0].partitions[0];
+        assert_eq!(partition.preferred_read_replica >= 0, is_redirected);
+        assert_eq!(has_records(partition), !is_redirected);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_leader_reports_an_offset_as_out_of_range() {
     let (cluster, leader, follower) = start().await;
     for offset in [-5, 1_000] {

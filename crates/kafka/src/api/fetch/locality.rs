@@ -52,10 +52,12 @@ impl Locality {
         key: PartitionKey,
         offset: Offset,
     ) -> Option<NodeId> {
-        match self {
-            Self::OtherRack(nearby) => cx.broker().preferred_read_replica(key, offset, nearby),
-            Self::Unknown | Self::SameRack => None,
-        }
+        let Self::OtherRack(nearby) = self else {
+            return None;
+        };
+        let select = || cx.broker().preferred_read_replica(key, offset, nearby);
+        let now = cx.env().clock.now();
+        cx.connection.redirects.decide(key, offset, now, select)
     }
 }
 
