@@ -12,9 +12,16 @@ use floe_model::{LeaderEpoch, NodeId, Offset};
 use floe_raft::RoleState;
 
 use super::leases::LEASE_TIMEOUT;
+use super::read_pass::failed;
+use super::{FetchPart, PartitionRead};
+use crate::Broker;
+use crate::broker::Location;
 use crate::core::Core;
 use crate::error::{Error, not_leader};
 use crate::partition::Partition;
+
+/// The time that the leaders get to learn that this node is stopping.
+const STOP_NOTICE: Duration = Duration::from_millis(250);
 
 /// The leader and its epoch, if this replica is a follower that knows its leader.
 pub(super) fn leader_of(partition: &Partition) -> Option<(NodeId, LeaderEpoch)> {
@@ -70,4 +77,37 @@ pub(super) fn refer_to_leader(core: &Core, partition: &Partition, failure: &Erro
     }
     let role = partition.role();
     not_leader(role.other_leader(), role.epoch)
+}
+
+/// Responds for a node that no longer serves. Partitions that another node leads name that leader instead of `failure`.
+pub(super) fn refuse_all(
+    broker: &Broker,
+    parts: &[FetchPart],
+    failure: &Error,
+) -> Vec<PartitionRead> {
+    let refuse = |part: &FetchPart| {
+        let referral = match broker.locate(part.key) {
+            Location::Here(partition) => {
+                let role = partition.role();
+                Some(not_leader(role.other_leader(), role.epoch))
+            }
+            Location::Elsewhere(error) => Some(error),
+            Location::Unknown => None,
+        };
+        let referral = referral.filter(|error| error.leader().is_some());
+        failed(part, referral.unwrap_or_else(|| failure.clone()))
+    };
+    parts.iter().map(refuse).collect()
+}
+
+/// Delays a stopping node's referrals, because the leader would otherwise redirect the consumers straight back. Some
+/// clients do not leave a preferred replica that they cannot reach.
+pub(super) async fn delay_if_stopping(core: &Core, replies: &[PartitionRead]) {
+    if core.draining.is_cancelled() && replies.iter().any(names_leader) {
+        tokio::time::sleep(STOP_NOTICE).await;
+    }
+}
+
+fn names_leader(reply: &PartitionRead) -> bool {
+    matches!(reply.outcome, Err(Error::NotLeader(Some(_))))
 }

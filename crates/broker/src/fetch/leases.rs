@@ -14,6 +14,7 @@ use futures::future::join_all;
 
 use super::follower::leader_of;
 use super::redirect::{GROUPS_MAX, supports_leases};
+use crate::cluster::node_facts;
 use crate::core::{Core, HighWatermarks, READ_LEASE};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,14 +24,14 @@ pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A partition, and the leader epoch for which it needs a lease.
 type Wanted = (RaftGroupId, LeaderEpoch);
 
-/// Runs until the node begins to stop. The leaders then stop redirecting consumers to it.
+/// Runs until the node begins to stop, and then tells the leaders, so that they stop redirecting consumers to it.
 pub(crate) async fn run(core: Arc<Core>) {
     let leases = &core.read_leases;
     loop {
         let is_idle = leases.held.lock().is_empty();
         tokio::select! {
             biased;
-            () = core.draining.cancelled() => return,
+            () = core.draining.cancelled() => break,
             () = leases.wanted.notified() => {}
             () = tokio::time::sleep(RENEW_INTERVAL), if !is_idle => {}
         }
@@ -42,6 +43,10 @@ pub(crate) async fn run(core: Arc<Core>) {
             }
         }
         join_all(requests).await;
+    }
+    let has_readers = !leases.held.lock().is_empty();
+    if has_readers {
+        node_facts::broadcast(&core).await;
     }
 }
 

@@ -121,12 +121,17 @@ impl Broker {
     }
 
     /// Like [`fetch`](Self::fetch), but followers that are in sync serve their partitions too. A follower that lags or
-    /// cannot reach its leader reports `NotLeader`.
+    /// cannot reach its leader reports `NotLeader`, and so do the followers of a node that is stopping or has failed.
     ///
     /// # Errors
-    /// The node is stopping or has failed.
+    /// The node began to stop or failed just as the request arrived.
     pub async fn fetch_from_replicas(&self, request: Fetch) -> Result<Vec<PartitionRead>, Error> {
-        self.fetch_from(request, Source::LeaderOrFollower).await
+        let replies = match self.check_serving() {
+            Ok(()) => self.fetch_from(request, Source::LeaderOrFollower).await?,
+            Err(failure) => follower::refuse_all(self, &request.parts, &failure),
+        };
+        Box::pin(follower::delay_if_stopping(&self.core, &replies)).await;
+        Ok(replies)
     }
 
     async fn fetch_from(

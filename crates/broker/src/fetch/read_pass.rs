@@ -279,7 +279,7 @@ async fn read(
     }
 }
 
-fn failed(part: &FetchPart, error: Error) -> PartitionRead {
+pub(super) fn failed(part: &FetchPart, error: Error) -> PartitionRead {
     let unknown = Offset(-1);
     PartitionRead {
         key: part.key,

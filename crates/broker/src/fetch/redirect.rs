@@ -38,7 +38,7 @@ impl Broker {
         followers.retain(|member| {
             let node = member.replica.node_id;
             let is_nearby = member.votes && nearby.contains(&node);
-            is_nearby && core.is_alive(node) && supports_leases(core, node)
+            is_nearby && can_serve(core, node) && supports_leases(core, node)
         });
         // Spread the partitions over the followers in the rack.
         let first = (key.partition.0 as usize).checked_rem(followers.len())?;
@@ -77,6 +77,12 @@ pub(crate) fn grant_leases(
         })
     };
     groups.iter().take(GROUPS_MAX).filter_map(grant).collect()
+}
+
+/// Whether `node` is alive, is not stopping, and has a working disk. It may be full, or the node may be drained.
+fn can_serve(core: &Core, node: NodeId) -> bool {
+    let known = core.cluster.peer_facts.get(node);
+    core.is_alive(node) && known.is_none_or(|it| it.facts.is_fit || it.facts.is_fallback_controller)
 }
 
 /// Whether the build that runs on `node` knows read leases.
