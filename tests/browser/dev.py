@@ -22,12 +22,12 @@ COURIERS = 60
 class Dev:
     """Three nodes in one process, whose console is at `url`."""
 
-    def __init__(self, binary: str) -> None:
+    def __init__(self, binary: str, *options: str) -> None:
         port = free_ports()
         self.binary, self.server = binary, f"127.0.0.1:{port}"
         self.kafka_ports = [port + 1, port + 11, port + 21]
         self.helpers: list[subprocess.Popen[bytes]] = []
-        command = [binary, "dev", "--base-port", str(port)]
+        command = [binary, "dev", "--base-port", str(port), *options]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         assert self.process.stdout
         said = []

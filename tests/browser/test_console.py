@@ -1,6 +1,7 @@
 """The web console, as somebody sees and uses it."""
 
 import os
+import tempfile
 import unittest
 from urllib.parse import quote
 
@@ -141,10 +142,14 @@ class ConsoleTest(unittest.TestCase):
             self.assertEqual(visitor.complaints, [])
 
     def test_acls_and_quotas_are_listed(self) -> None:
-        with Dev(FLOE) as dev, chromium() as browser:
-            dev.command("user", "create", "billing")
-            dev.command("acl", "add", "--allow", "billing", "--producer", "--topic-prefix", "invoices.")
-            dev.command("quota", "set", "--for-user", "billing", "producer_byte_rate=2000000")
+        with tempfile.TemporaryDirectory() as data, Dev(FLOE, "--dir", data) as dev, chromium() as browser:
+            for change in (
+                "user create admin --superuser",
+                "user create billing",
+                "acl add --allow billing --producer --topic-prefix invoices.",
+                "quota set --for-user billing producer_byte_rate=2000000",
+            ):
+                dev.command(*change.split(), "--local", f"{data}/node-1")
             visitor = Visitor(browser)
             page = visitor.page
             page.goto(dev.url)

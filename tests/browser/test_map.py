@@ -10,6 +10,7 @@ from browser.demo import Demo
 FLOE = os.environ["FLOE_BIN"]
 ALL_HEARD = "document.querySelector('#heard')?.innerText.includes('500 of 500 couriers')"
 PICTURE = "document.querySelector('#couriers').toDataURL()"
+SIZE = "(({ width, height }) => [width, height])(document.querySelector('#couriers').getBoundingClientRect())"
 SECOND = 'node="2"'
 
 FAILOVER = "The watch has continued after a leader change."
@@ -101,7 +102,7 @@ class MapTest(unittest.TestCase):
             page.on("request", lambda request: streams.append(request.url) if "/api/couriers/" in request.url else None)
             page.goto(demo.url)
             visitor.wait_for(ALL_HEARD)
-            size = page.locator("#couriers").bounding_box()
+            size = page.evaluate(SIZE)
             self.assertIsNone(page.evaluate(RING))
             page.locator("#couriers").click(position={"x": 200, "y": 300})
             self.assertLess(math.dist(page.evaluate(RING), (200, 300)), 60, "the ring is around a courier near the click")
@@ -113,7 +114,7 @@ class MapTest(unittest.TestCase):
             await_next_position(visitor)
             self.assertEqual(visitor.text("#follow code"), courier)
             self.assertEqual(len(streams), 1, "the stream stayed open")
-            self.assertEqual(page.locator("#couriers").bounding_box(), size, "the text below the map does not resize it")
+            self.assertEqual(page.evaluate(SIZE), size, "the text below the map does not resize it")
 
             page.get_by_role("button", name="Stop following").click()
             self.assertIsNone(page.evaluate(RING))

@@ -103,7 +103,7 @@ function ConsoleLink({ state, isLost, report }) {
   if (!node || isLost || report) return null;
   const isLocal = /^(localhost|127\.[\d.]+|\[::1\])$/.test(location.hostname);
   if (!isLocal) return html`<p class="quiet">The web console is at ${node.http_addr}, on the machine that runs the demo.</p>`;
-  return html`<p><a href="http://${node.http_addr}/" target="_blank" rel="noopener">Open the web console</a> to inspect the records and groups.</p>`;
+  return html`<p><a href="http://${node.http_addr}/" target="_blank" rel="noopener">Open the web console</a></p>`;
 }
 
 /** The text that screen readers announce. It covers only infrequent changes. */
@@ -155,7 +155,7 @@ function Legend({ counts, heard, story }) {
 }
 
 function Price({ recent, longest, givenUp, price }) {
-  const what = price ? html`<b class="price">${price}</b>. No send failed.` : "A node failure causes a short peak, but loses no records.";
+  const what = price ? html`<b class="price">${price}</b>. No send failed.` : "A node failure causes only a short peak.";
   return html`<p class="quiet">
     Highest latency: <b class="now">${count(recent)} ms</b> now, <b class="longest">${count(longest)} ms</b> in the last minute.${" "}
     ${givenUp ? `${count(givenUp)} sends failed.` : what}
