@@ -124,6 +124,26 @@ impl ClosedNode {
 }
 
 #[test]
+fn deleting_records_requires_the_permission_to_check_for_compaction() {
+    let closed = ClosedNode::start(&[]);
+    let file = closed.secrets.path().join("password");
+    let (ca, file) = (ca(closed.secrets.path()), file.to_str().unwrap());
+    closed.as_root(&format!("user create ann --new-password-file {file}"), b"");
+    closed.as_root("produce ledger", b"a\n");
+    let delete_with = |operation: &str| {
+        let grant = format!("acl add --allow ann --operation {operation} --topic ledger");
+        closed.as_root(&grant, b"");
+        let mut arguments = vec!["topic", "delete-records", "ledger", "--before", "end"];
+        arguments.extend(["--ca", &ca, "--user", "ann", "--password-file", file]);
+        closed.node.floe(&arguments, b"")
+    };
+    let words = ["nothing was deleted", "DescribeConfigs"];
+    refused(&delete_with("Delete"), 1, &words);
+    let words = ["deleted records from 1 partition"];
+    refused(&delete_with("DescribeConfigs"), 0, &words);
+}
+
+#[test]
 fn revoking_superuser_status_without_a_flag_prints_a_warning() {
     let closed = ClosedNode::start(&[]);
     closed.as_root("user create bob", b"");

@@ -5,7 +5,7 @@
 //! - An offset beyond the end of a log is refused instead of rounded, so that a typo cannot empty a partition.
 
 use clap::Args;
-use floe_client::{Error, Offset, PartitionIndex, TopicInfo};
+use floe_client::{Error, ErrorKind, Offset, PartitionIndex, TopicInfo};
 use floe_console::{LogPosition, find_group_offsets, find_offsets};
 use futures::StreamExt as _;
 use serde::Serialize;
@@ -79,6 +79,7 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), CommandError> {
         Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
     };
     refuse_compacted(&info, &connection.here())?;
+    Box::pin(refuse_hidden_settings(&connection, &info)).await?;
     connection.check_partitions(topic, &args.partition).await?;
     let planned = Box::pin(plan(&connection, &args, before)).await;
     let mut rows = planned.map_err(|error| connection.explain(&error))?;
@@ -119,6 +120,27 @@ fn refuse_compacted(info: &TopicInfo, here: &str) -> Result<(), CommandError> {
         .next(format!(
             "delete a key instead:  floe produce {topic} --key KEY --tombstone{here}"
         )))
+}
+
+/// Refuses a topic whose settings the user may not read, because it could be compacted. A node of an older release
+/// does not report whether it hides them.
+async fn refuse_hidden_settings(
+    connection: &Connection,
+    info: &TopicInfo,
+) -> Result<(), CommandError> {
+    match connection.admin().topic_settings(info).await {
+        Ok(Some(_)) => Ok(()),
+        Err(error) if error.kind() == ErrorKind::Incompatible => Ok(()),
+        Err(error) => Err(connection.explain(&error)),
+        Ok(None) => {
+            let topic = &info.name;
+            let what =
+                format!("cannot check whether topic '{topic}' is compacted; nothing was deleted");
+            Err(CommandError::failed(what).next(format!(
+                "a superuser can allow the check:  floe acl add --allow USER --operation DescribeConfigs --topic {topic}"
+            )))
+        }
+    }
 }
 
 /// The new start offset of each selected partition. A start offset never moves backward.
