@@ -56,7 +56,7 @@ const EMPTY_BYTES_MAX = 100_000;
 
 /** A topic's size. Deleted records count until their segment is removed. */
 export const topicSize = ({ size_bytes }, records) =>
-  html`${size(size_bytes)}${records === 0 && size_bytes > EMPTY_BYTES_MAX && html` <span class="quiet">(deleted)</span>`}`;
+  html`${size(size_bytes)}${records === 0 && size_bytes > EMPTY_BYTES_MAX && html`<br /><small class="quiet">of deleted records</small>`}`;
 
 /** The columns of topics. */
 export const TOPIC_COLUMNS = [
