@@ -224,10 +224,7 @@ impl Access {
         if self.is_superuser(principal) {
             return true;
         }
-        // A certificate with the name of a group must not get the ACLs of that group. A stored user with such a name
-        // was created before the prefix was reserved, and keeps its ACLs.
-        let is_user = |name: &UserName| !name.is_group() || self.users.get(name).is_some();
-        principal.user.as_ref().is_some_and(is_user)
+        principal.user.is_some()
             && match verdict() {
                 Verdict::Allowed => true,
                 Verdict::Denied => false,

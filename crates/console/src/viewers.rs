@@ -120,7 +120,7 @@ impl Viewers {
         if !self.is_closed().await {
             return Ok((principal_of(request, None), Arc::clone(&self.anonymous_api)));
         }
-        let (principal, api) = match (bearer(request), certified_user(request)) {
+        let (principal, api) = match (bearer(request), certified_user(&self.broker, request)) {
             (Some(token), _) => {
                 let principal = self.verify_token(request, &token).await?;
                 let api = self.api_of_token(&principal, token);
@@ -156,7 +156,7 @@ impl Viewers {
         request: &Request,
         operation: Operation,
     ) -> Result<Principal, Document> {
-        let principal = match (bearer(request), certified_user(request)) {
+        let principal = match (bearer(request), certified_user(&self.broker, request)) {
             _ if !self.is_closed().await => principal_of(request, None),
             (_, Some(user)) => principal_of(request, Some(user)),
             (Some(token), None) => self.verify_token(request, &token).await?,
@@ -328,8 +328,9 @@ pub(crate) fn has_credentials(request: &Request) -> bool {
     request.peer().user.is_some() || request.header("authorization").is_some()
 }
 
-fn certified_user(request: &Request) -> Option<UserName> {
-    UserName::new(request.peer().user.as_deref()?).ok()
+fn certified_user(broker: &Broker, request: &Request) -> Option<UserName> {
+    let user = UserName::new(request.peer().user.as_deref()?).ok()?;
+    (!broker.is_reserved_for_group(&user)).then_some(user)
 }
 
 fn principal_of(request: &Request, user: Option<UserName>) -> Principal {

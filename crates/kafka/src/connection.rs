@@ -89,6 +89,7 @@ pub(crate) async fn serve(
     // If the client presented a TLS certificate, the certificate's user is the connection's principal until the
     // client authenticates with SASL.
     let user = secured.user.and_then(|name| UserName::new(name).ok());
+    let user = user.filter(|user| !shared.broker.is_reserved_for_group(user));
     if let Some(user) = user.filter(|_| listener.allows(AuthenticationMethod::Certificate)) {
         cx.open_session(user, None, None);
     }

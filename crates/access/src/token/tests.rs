@@ -98,15 +98,3 @@ fn a_group_is_listed_with_kafkas_principal_syntax() {
     assert_eq!(UserName::new("devs").unwrap().principal(), "User:devs");
     assert!(UserName::group("").is_err());
 }
-
-#[test]
-fn a_certificate_with_the_name_of_a_group_gets_nothing_unless_such_a_user_is_stored() {
-    let acls = vec![acl(Permission::Allow, "Group:devs", "*")];
-    let access = Access::default().edited(acls, [0; 32]).unwrap();
-    let user = UserName::group("devs").unwrap();
-    let certified = Principal::user(user.clone(), IpAddr::from(ADDRESS));
-    assert!(!may_write(&access, &certified));
-    let edits = crate::password_edits(&user, &crate::Secret::new("x"), [[1; 16], [2; 16]]);
-    let access = access.edited(edits, [0; 32]).unwrap();
-    assert!(may_write(&access, &certified));
-}

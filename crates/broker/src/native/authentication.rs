@@ -151,6 +151,10 @@ impl ClientGate for ConnectionGate {
         Err(Refusal::Untrusted { reason })
     }
 
+    fn accepts_certificate_of(&self, user: &UserName) -> bool {
+        !self.broker.is_reserved_for_group(user)
+    }
+
     fn note_plaintext(&self) {
         self.is_plaintext.store(true, Ordering::Relaxed);
     }

@@ -75,7 +75,7 @@ impl Broker {
         if edits.is_empty() {
             return Ok(());
         }
-        check_new_user_names(&access, &edits)?;
+        check_new_user_names(self, &edits)?;
         edits.extend(access.implied_edits(&edits));
         let changes = edits
             .iter()
@@ -142,7 +142,9 @@ impl Broker {
         for acl in edits.iter().filter_map(AccessChange::added_acl) {
             let checked = acl.check_wildcard();
             checked.map_err(|error| refused(error.to_string()))?;
-            check_group_name(acl.user.as_ref())?;
+            if self.core.config.tokens.is_some() {
+                check_group_name(acl.user.as_ref())?;
+            }
         }
         let rng = &self.core.env.rng;
         let mut seed = [0; 32];
@@ -194,12 +196,12 @@ fn check_group_name(user: Option<&UserName>) -> Result<(), Error> {
 }
 
 /// Refuses to create a user with the name of a group, who would get the ACLs of that group.
-fn check_new_user_names(access: &Access, edits: &[AccessChange]) -> Result<(), Error> {
+fn check_new_user_names(broker: &Broker, edits: &[AccessChange]) -> Result<(), Error> {
     let mut named = edits.iter().filter_map(|edit| match edit.plain()? {
         AccessEdit::SetPassword { user, .. } | AccessEdit::SetSuperuser { user, .. } => Some(user),
         _ => None,
     });
-    match named.find(|user| user.is_group() && access.user(user).is_none()) {
+    match named.find(|user| broker.is_reserved_for_group(user)) {
         Some(name) => Err(refused(format!(
             "'{name}' names a group in ACLs, and cannot be the name of a user"
         ))),

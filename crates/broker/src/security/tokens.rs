@@ -5,11 +5,12 @@
 //! Invariants:
 //! - A token is accepted only over TLS, unless the node's configuration allows plaintext.
 //! - A session never outlasts its token.
+//! - The names of groups are reserved only on nodes with an identity provider.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Principal, Secret, TokenError, VerifiedToken};
+use floe_access::{Principal, Secret, TokenError, UserName, VerifiedToken};
 
 use crate::Broker;
 
@@ -28,6 +29,13 @@ impl Broker {
             Some(verifier) if is_encrypted || verifier.allows_plaintext() => Ok(()),
             Some(_) => Err(TokenError::TlsRequired),
         }
+    }
+
+    /// Whether a name is reserved for a group, so that neither a new user nor a certificate may have it. Either would get
+    /// the ACLs of that group. A user who already exists keeps the name.
+    #[must_use]
+    pub fn is_reserved_for_group(&self, name: &UserName) -> bool {
+        name.is_group() && self.core.config.tokens.is_some() && self.access().user(name).is_none()
     }
 
     /// Verifies a token that arrived on a connection with or without TLS.

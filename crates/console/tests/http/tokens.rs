@@ -214,6 +214,16 @@ async fn no_user_can_be_created_with_the_name_of_a_group() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_names_of_groups_are_not_reserved_without_an_identity_provider() {
+    let served = serve().await;
+    served.become_ready().await;
+    let (broker, user) = (served.node.broker(), UserName::group("devs").unwrap());
+    let edits = with_password(&user);
+    broker.alter_access(&owner(), edits).await.unwrap();
+    assert!(broker.access().user(&user).is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_acl_for_a_wildcard_group_or_an_unnamed_one_is_refused() {
     let served = closed(true).await;
     for (name, cause) in [("Group:*", "not a wildcard"), ("Group:", "name of a group")] {

@@ -121,6 +121,11 @@ pub trait ClientGate: Send + Sync {
         Ok(())
     }
 
+    /// Whether a certificate may identify this user. If not, the certificate is ignored.
+    fn accepts_certificate_of(&self, _user: &UserName) -> bool {
+        true
+    }
+
     /// Called before the handshake if the connection does not use TLS.
     fn note_plaintext(&self) {}
 
@@ -180,6 +185,7 @@ pub(crate) async fn without_login(
     certified: Option<String>,
 ) -> Result<Caller, Refusal> {
     if let Some(user) = certified.and_then(|name| UserName::new(name).ok())
+        && gate.accepts_certificate_of(&user)
         && gate.check_kind(LoginKind::Certificate).is_ok()
     {
         return Ok(Caller::Certified(user));
