@@ -123,6 +123,9 @@ impl fmt::Display for Attempts<'_> {
             "the cluster requires authentication"
         } else if self.0.iter().any(Attempt::is_tls_required) {
             "the cluster requires TLS"
+        } else if self.0.len() == 1 {
+            // The request may have needed this one node, such as a partition's leader, while the others are up.
+            "a node could not be reached"
         } else {
             "no node of the cluster could be reached"
         })?;

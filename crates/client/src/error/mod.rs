@@ -561,6 +561,19 @@ mod tests {
     }
 
     #[test]
+    fn one_unreachable_node_is_not_taken_for_the_whole_cluster() {
+        let attempts = vec![Attempt {
+            addr: "db1:9192".to_owned(),
+            error: Arc::new(ConnectError::Timeout),
+        }];
+        let text = Error::from(Cause::Unreachable { attempts }).to_string();
+        assert!(
+            text.starts_with("a node could not be reached: db1"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn a_node_that_requires_authentication_is_not_called_unreachable() {
         let attempts = vec![Attempt {
             addr: "db1:9192".to_owned(),
