@@ -2,9 +2,11 @@
 
 use std::future::{Future, poll_fn};
 use std::io;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
 use crate::{Gate, IoMachine, IoWake, Rng, SimVfs, Step};
@@ -27,6 +29,21 @@ pub fn yield_to_ready_tasks() -> impl Future<Output = ()> {
 #[derive(Clone, Debug)]
 pub struct Spawn {
     mode: Mode,
+    /// The threads for blocking work, unless it runs on those of the current runtime.
+    pool: Option<Arc<BlockingPool>>,
+}
+
+/// A runtime of which only the blocking threads are used. The option lets `drop` take it.
+#[derive(Debug)]
+struct BlockingPool(Option<Runtime>);
+
+impl Drop for BlockingPool {
+    fn drop(&mut self) {
+        // Dropping a runtime waits for its threads, which is not allowed in a task.
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -58,7 +75,10 @@ impl Spawn {
     /// Real threads and tasks.
     #[must_use]
     pub fn real() -> Self {
-        Self { mode: Mode::Real }
+        Self {
+            mode: Mode::Real,
+            pool: None,
+        }
     }
 
     /// Every I/O step takes a random virtual time of up to twice `io_latency`.
@@ -71,7 +91,22 @@ impl Spawn {
                 disk: None,
                 gate: Gate::default(),
             },
+            pool: None,
         }
+    }
+
+    /// Runs blocking work on at most `threads` threads of its own, which start on demand and end when they are idle.
+    /// Has no effect in the simulator.
+    #[must_use]
+    pub fn with_blocking_threads(mut self, name: &str, threads: usize) -> Self {
+        if matches!(self.mode, Mode::Real) {
+            let mut builder = Builder::new_current_thread();
+            builder.thread_name(name).max_blocking_threads(threads);
+            // Only the I/O driver can fail to start, and this runtime has none.
+            let runtime = builder.build().ok();
+            self.pool = Some(Arc::new(BlockingPool(runtime)));
+        }
+        self
     }
 
     /// Attaches the simulated disk, so that each step of an [`IoMachine`] first completes the writes of the earlier
@@ -116,9 +151,13 @@ impl Spawn {
         T: Send + 'static,
     {
         match &self.mode {
-            Mode::Real => tokio::task::spawn_blocking(work)
-                .await
-                .map_err(io::Error::other),
+            Mode::Real => {
+                let task = match self.pool.as_ref().and_then(|pool| pool.0.as_ref()) {
+                    Some(runtime) => runtime.spawn_blocking(work),
+                    None => tokio::task::spawn_blocking(work),
+                };
+                task.await.map_err(io::Error::other)
+            }
             Mode::Sim {
                 rng,
                 io_latency,
@@ -230,5 +269,15 @@ mod tests {
             let thread = spawn.io_thread("count", IoWake::default(), Countdown(5));
             thread.expect("threads can be started").join().await;
         }
+    }
+
+    #[tokio::test]
+    async fn blocking_work_stays_on_the_threads_of_its_own_pool() {
+        let spawn = Spawn::real().with_blocking_threads("own", 1);
+        let run = || spawn.blocking(std::thread::current);
+        let (first, second) = tokio::join!(run(), run());
+        let (first, second) = (first.unwrap(), second.unwrap());
+        assert_eq!(first.name(), Some("own"));
+        assert_eq!(first.id(), second.id());
     }
 }

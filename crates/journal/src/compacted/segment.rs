@@ -105,7 +105,7 @@ impl Segment {
             let _turn = turn;
             read(&*segment.open(&blocking, &owner)?)
         };
-        let outcome = node.spawn.blocking(work).await.map_err(|_| stopped())?;
+        let outcome = node.cold_reads.run(work).await.map_err(|_| stopped())?;
         match outcome {
             // The files of a deleted group are removed regardless of leases, and a new group may reuse their names.
             _ if group.lock().deleted => Err(stopped()),

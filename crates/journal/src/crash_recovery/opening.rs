@@ -94,7 +94,7 @@ impl Journal {
             cache: SegmentCache::new(config.segment_files_open),
             compacted: OpenSegments::default(),
             counters: Counters::new(),
-            cold_reads: ColdReads::new(),
+            cold_reads: ColdReads::new(env.spawn.clone()),
             write_mode: WriteMode::default(),
             groups: Mutex::new(RaftGroupTable::default()),
             renewals: tokio::sync::RwLock::default(),

@@ -275,7 +275,7 @@ impl RaftGroupCore {
                 }
             }
         };
-        match node.spawn.blocking(read).await.map_err(|_| stopped())? {
+        match node.cold_reads.run(read).await.map_err(|_| stopped())? {
             Ok(out) => Ok(Some(out)),
             // The segment's file is gone. If the segment was purged, return `None`, which makes the caller retry.
             // If the whole Raft group was deleted, return an error, because the caller would retry forever.

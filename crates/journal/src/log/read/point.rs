@@ -80,7 +80,7 @@ impl RaftGroupCore {
                 window.find_entry(cold.position.unwrap_or_else(in_sealed), offset)?;
             window.find_batch(position, &entry, offset)
         };
-        node.spawn.blocking(read).await.ok()?
+        node.cold_reads.run(read).await.ok()?
     }
 }
 
