@@ -92,8 +92,11 @@ impl fmt::Display for Attempt {
         let port = match &**error {
             ConnectError::Refused(Refusal::WrongListener) => "; this is the peer port",
             ConnectError::Refused(Refusal::Http) => "; this is the HTTP port",
-            // The Kafka listener closes the connection on a native handshake, without a response.
-            ConnectError::Io(error) if is_hang_up(error) => "; is this the Kafka port?",
+            // The Kafka listener closes the connection on a native handshake, without a response. So does a proxy
+            // or load balancer that cannot reach its node.
+            ConnectError::Io(error) if is_hang_up(error) => {
+                "; is this the Kafka port, or a proxy whose node is down?"
+            }
             _ => "",
         };
         write!(f, "{addr} ({error}{port})")
