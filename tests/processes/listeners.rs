@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, binary};
+use crate::cluster::{Cluster, binary, next_base_port};
 use crate::process::{Node, floe, refused, stdout};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -104,6 +104,19 @@ fn the_stop_hook_lets_one_node_stop_at_a_time() {
     until_ready(&cluster.data_dir(1));
     refused(&prestop(2, "30s"), 0, &["may stop"]);
     refused(&cluster.floe(&["node", "prestop"]), 2, &["one node"]);
+}
+
+#[test]
+fn the_health_check_reports_the_reasons_of_a_node_that_has_no_metadata() {
+    let (home, port) = (TempDir::new().unwrap(), next_base_port());
+    let seeds = [1, 2, 3].map(|id: u16| format!("{id}@127.0.0.1:{}", port + id));
+    let set = [
+        format!("cluster.seeds={}", seeds.join(",")),
+        format!("listeners.peer=127.0.0.1:{}", port + 1),
+    ];
+    let node = Node::start_set(home.path(), &set);
+    let checked = node.floe(&["node", "ready"], b"");
+    refused(&checked, 4, &["the node is not ready", "not registered"]);
 }
 
 #[test]

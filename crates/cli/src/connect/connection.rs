@@ -172,6 +172,19 @@ impl Connection {
         })
     }
 
+    /// Like [`Self::connect`], but connects only on the first request and needs no metadata from the node.
+    pub(crate) fn lazy(args: &ConnectArgs, unconnected: Unconnected) -> Result<Self, CommandError> {
+        let server = unconnected.server;
+        let client = unconnected.client.connect_lazily(&server);
+        Ok(Self {
+            client: client.map_err(|error| not_connected(&error, &server))?,
+            server,
+            identity: unconnected.identity,
+            timeout: args.timeout,
+            needed_acls: None,
+        })
+    }
+
     /// Sets the ACLs to suggest if a request is denied.
     pub(crate) fn needing(mut self, acls: NeededAcls) -> Self {
         self.needed_acls = Some(acls);
@@ -405,7 +418,7 @@ fn all_topics(server: &str) -> String {
 }
 
 /// Explains why the connection to the cluster failed.
-fn not_connected(error: &Error, server: &str) -> CommandError {
+pub(crate) fn not_connected(error: &Error, server: &str) -> CommandError {
     if error.is_tls_required() {
         return describe(error, server, ExitStatus::Failed)
             .next("pass the CA that issued the nodes' certificates:  --ca FILE");

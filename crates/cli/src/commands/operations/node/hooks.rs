@@ -8,7 +8,7 @@ use clap::Args;
 use floe_client::{Admin, Error, ErrorKind, NodeId, StopVerdict};
 
 use crate::arguments::ConnectArgs;
-use crate::connect::connection::Connection;
+use crate::connect::connection::{Connection, not_connected};
 use crate::server::config::value::parse_duration;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::stderr::say;
@@ -35,7 +35,7 @@ pub(crate) struct ReadyArgs {
 
 /// Runs `floe node prestop`.
 pub(super) async fn prestop(args: PrestopArgs) -> Result<(), CommandError> {
-    let connection = connect_to_one(&args.connect).await?;
+    let connection = connect_to_one(&args.connect)?;
     let (admin, clock) = (connection.admin(), crate::process::real_env()?.clock);
     let deadline = clock.now().saturating_add(args.wait);
     let mut reported = String::new();
@@ -47,7 +47,7 @@ pub(super) async fn prestop(args: PrestopArgs) -> Result<(), CommandError> {
             }
             Ok(verdict) => obstacles(&verdict),
             Err(error) if is_temporary(&error) => error.to_string(),
-            Err(error) => return Err(connection.explain(&error)),
+            Err(error) => return Err(not_connected(&error, &connection.server)),
         };
         if clock.now() >= deadline {
             let what = format!("the node may not stop yet: {obstacle}");
@@ -65,9 +65,9 @@ pub(super) async fn prestop(args: PrestopArgs) -> Result<(), CommandError> {
 
 /// Runs `floe node ready`.
 pub(super) async fn ready(args: ReadyArgs) -> Result<(), CommandError> {
-    let connection = connect_to_one(&args.connect).await?;
+    let connection = connect_to_one(&args.connect)?;
     let reasons = connection.admin().readiness(&connection.server).await;
-    let reasons = reasons.map_err(|error| connection.explain(&error))?;
+    let reasons = reasons.map_err(|error| not_connected(&error, &connection.server))?;
     if reasons.is_empty() {
         say("the node is ready");
         return Ok(());
@@ -76,7 +76,8 @@ pub(super) async fn ready(args: ReadyArgs) -> Result<(), CommandError> {
     Err(CommandError::new(ExitStatus::Unavailable, what).next(connection.see_status()))
 }
 
-async fn connect_to_one(args: &ConnectArgs) -> Result<Connection, CommandError> {
+/// Does not request the cluster's metadata, which a node refuses while its disk hangs or its cluster has not formed.
+fn connect_to_one(args: &ConnectArgs) -> Result<Connection, CommandError> {
     let unconnected = Connection::prepare(args)?;
     if unconnected.server.contains(',') {
         let what = format!(
@@ -87,7 +88,7 @@ async fn connect_to_one(args: &ConnectArgs) -> Result<Connection, CommandError> 
             CommandError::usage(what).next("select the node:  --local DIR  or  --server HOST:PORT")
         );
     }
-    Connection::connect(args, unconnected, Duration::MAX).await
+    Connection::lazy(args, unconnected)
 }
 
 /// Claims the turn only when it is available, because every claim is written to the audit log.
