@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use floe_client::{Client, Consumer, ErrorKind, Record};
+use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::ledger::connect;
+use crate::process::{refused, stdout};
 
 pub(crate) const TOPIC: &str = "work";
 const PARTITIONS: u32 = 6;
@@ -151,4 +153,38 @@ async fn an_offset_from_outside_is_refused_while_the_group_has_members() {
     assert_eq!(deleted.kind(), ErrorKind::GroupNotEmpty);
     consumer.close().await.unwrap();
     client.admin().delete_group("busy").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_name_an_offline_partition_and_show_the_lag_of_the_others() {
+    let cluster = Cluster::up(3);
+    let client = connect(&cluster.servers()).await;
+    let create = ["topic", "create", TOPIC, "-p", "6", "-r", "1"];
+    refused(&cluster.floe(&create), 0, &[]);
+    fill(&client, 0..600).await;
+    let consume = ["consume", TOPIC, "--group", "g", "--until-end"];
+    refused(&cluster.floe(&consume), 0, &[]);
+    let topic = client.admin().describe_topic(TOPIC).await.unwrap();
+    let lost = topic.partitions[0].replicas[0];
+    cluster.kill(lost.0);
+
+    // The other nodes need a moment to detect the failure.
+    let began = Instant::now();
+    let described = loop {
+        let output = cluster.floe(&["group", "describe", "g", "-o", "json"]);
+        if output.status.code() != Some(4) || began.elapsed() > Duration::from_secs(60) {
+            break output;
+        }
+    };
+    refused(&described, 5, &["without a leader: work-0"]);
+    let document: Value = serde_json::from_str(&stdout(&described)).unwrap();
+    assert!(document["lag"].is_null());
+    for (at, info) in topic.partitions.iter().enumerate() {
+        let row = &document["partitions"][at];
+        let lag = (info.replicas[0] != lost).then_some(0);
+        assert_eq!(row["lag"].as_i64(), lag, "{row}");
+        assert!(row["committed_offset"].is_i64(), "{row}");
+    }
+    let read = cluster.floe(&["consume", TOPIC, "--until-end", "--timeout", "3s"]);
+    refused(&read, 4, &["without a leader: work-0", "--partition"]);
 }

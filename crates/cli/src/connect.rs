@@ -3,5 +3,6 @@
 pub(crate) mod acl_advice;
 pub(crate) mod connection;
 pub(crate) mod identity;
+pub(crate) mod offline;
 pub(crate) mod target;
 mod token;

@@ -11,6 +11,7 @@ use super::ConsumeArgs;
 use super::plan::{Offsets, Plan};
 use super::range::ReadRange;
 use crate::connect::connection::Connection;
+use crate::connect::offline::name_offline;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
@@ -246,8 +247,11 @@ async fn explain(connection: &Connection, error: &Error, topic: Option<&str>) ->
         Some(topic) => connection.explain_topic(error, topic).await,
         None => connection.explain(error),
     };
-    match error.kind() {
-        ErrorKind::InvalidInput => shown.or_next("see the options:  floe consume --help"),
+    match (error.kind(), topic) {
+        (ErrorKind::InvalidInput, _) => shown.or_next("see the options:  floe consume --help"),
+        (ErrorKind::Unavailable | ErrorKind::TimedOut, Some(topic)) => {
+            Box::pin(name_offline(connection, topic, shown)).await
+        }
         _ => shown,
     }
 }

@@ -5,12 +5,13 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use clap::Args;
-use floe_client::{GroupDescription, PartitionKey, Start, TopicInfo};
+use floe_client::{GroupDescription, NodeInfo, PartitionKey, Start, TopicInfo};
 use floe_console::complete_start_offsets;
 use floe_console::documents::{GroupDocument, oldest_unread};
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
+use crate::connect::offline::{describe_offline, offline_partitions};
 use crate::process::{Signals, real_env};
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::{Stdout, reader_gone};
@@ -46,13 +47,14 @@ pub(super) async fn describe(args: DescribeArgs) -> Result<(), CommandError> {
             gone = reader_gone() => Err(CommandError::unwritten(&gone)),
         };
     }
-    let document = ask(&connection, &args.group).await?;
+    let (document, incomplete) = ask(&connection, &args.group).await?;
     let mut out = Stdout::new();
     match args.output.output {
         OutputForm::Json => out.json(&document)?,
         OutputForm::Table => print(&document, &mut out)?,
     }
-    out.flush()
+    out.flush()?;
+    incomplete.map_or(Ok(()), Err)
 }
 
 /// Shows the group repeatedly. If the cluster becomes unavailable, prints the error and keeps trying.
@@ -63,8 +65,8 @@ async fn watch(connection: &Connection, args: &DescribeArgs) -> Result<(), Comma
     let (mut lag_before, mut is_first) = (None, true);
     loop {
         ticks.tick().await;
-        let document = match ask(connection, &args.group).await {
-            Ok(document) => document,
+        let (document, incomplete) = match ask(connection, &args.group).await {
+            Ok(answer) => answer,
             Err(error) if !is_first && error.status() == ExitStatus::Unavailable => {
                 error.message().into_iter().for_each(say);
                 continue;
@@ -94,10 +96,17 @@ async fn watch(connection: &Connection, args: &DescribeArgs) -> Result<(), Comma
         lag_before = document.lag.or(lag_before);
         is_first = false;
         out.flush()?;
+        if let Some(message) = incomplete.and_then(|error| error.message()) {
+            say(message);
+        }
     }
 }
 
-async fn ask(connection: &Connection, group: &str) -> Result<GroupDocument, CommandError> {
+/// Describes the group. If partitions are offline, also returns the error to report after the description.
+async fn ask(
+    connection: &Connection,
+    group: &str,
+) -> Result<(GroupDocument, Option<CommandError>), CommandError> {
     let admin = connection.admin();
     let group = match admin.describe_group(group).await {
         Ok(group) => group,
@@ -107,13 +116,23 @@ async fn ask(connection: &Connection, group: &str) -> Result<GroupDocument, Comm
     let (mut topics, mut cluster) = asked.map_err(|error| connection.explain(&error))?;
     keep_consumed(&mut topics, &group);
     cluster.nodes.retain(|node| node.alive);
-    let ends = ends(connection, &topics).await?;
+    let ends = ends(connection, &topics, &cluster.nodes).await?;
     Box::pin(complete_start_offsets(&admin, &cluster.nodes, &mut topics)).await;
     let mut document = GroupDocument::new(&group, &topics, &ends);
     document.mark_offsets_beyond_end();
     let now_ms = real_env()?.clock.wall_ms();
     oldest_unread(&admin, &cluster.nodes, &topics, &mut document, now_ms).await;
-    Ok(document)
+    let rows = document.partitions.iter();
+    let offline: Vec<String> = rows
+        .filter(|row| row.end_offset.is_none())
+        .map(|row| format!("{}-{}", row.topic, row.partition))
+        .collect();
+    let incomplete = (!offline.is_empty()).then(|| {
+        CommandError::new(ExitStatus::Partial, "the lag is incomplete".to_owned())
+            .at(describe_offline(&offline))
+            .next(format!("find the cause:  floe doctor{}", connection.here()))
+    });
+    Ok((document, incomplete))
 }
 
 /// Keeps the topics that the group is assigned or has committed offsets for.
@@ -124,15 +143,22 @@ fn keep_consumed(topics: &mut Vec<TopicInfo>, group: &GroupDescription) {
     topics.retain(|topic| read.contains(&topic.topic_id));
 }
 
-/// The end offsets of the partitions of `topics`.
+/// The end offsets of the partitions of `topics`, except those that are offline.
 async fn ends(
     connection: &Connection,
     topics: &[TopicInfo],
+    nodes: &[NodeInfo],
 ) -> Result<HashMap<PartitionKey, i64>, CommandError> {
     let mut ends = HashMap::new();
     for topic in topics {
-        let name = topic.name.as_str();
-        let found = connection.admin().offsets(name, Start::End).await;
+        let offline = offline_partitions(topic, nodes);
+        let all = topic.partitions.iter().map(|info| info.partition.0);
+        let online: Vec<u32> = all.filter(|at| !offline.contains(at)).collect();
+        if online.is_empty() {
+            continue;
+        }
+        let admin = connection.admin().select_partitions(&online);
+        let found = admin.offsets(topic.name.as_str(), Start::End).await;
         let found = found.map_err(|error| connection.explain(&error))?;
         ends.extend(found.into_iter().filter_map(|(partition, end)| {
             let topic_id = topic.topic_id;
