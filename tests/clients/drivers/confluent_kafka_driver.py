@@ -13,7 +13,7 @@ from confluent_kafka.admin import (
     NewPartitions,
     NewTopic,
 )
-from protocol import CA, PASSWORD, TOKEN_URL, USER, Record, Refused, event, row, seen, serve
+from protocol import CA, PASSWORD, RACK, TOKEN_URL, USER, Record, Refused, event, row, seen, serve
 
 ADMIN_LIMIT_S = 30
 TRANSACTION_LIMIT_S = 60
@@ -96,7 +96,8 @@ class Driver:
             "group.id": group,
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
-            "topic.metadata.refresh.interval.ms": 2000,
+            # Frequent refreshes would hide a consumer that stays with a failed follower.
+            **({"client.rack": RACK} if RACK else {"topic.metadata.refresh.interval.ms": 2000}),
             **settings,
         })
 

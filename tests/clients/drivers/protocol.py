@@ -19,6 +19,8 @@ CA = os.environ.get("FLOE_CLIENT_CA")
 USER, PASSWORD = os.environ.get("FLOE_CLIENT_USER"), os.environ.get("FLOE_CLIENT_PASSWORD")
 # The token endpoint of an identity provider. If it is set, USER and PASSWORD are the client's credentials there.
 TOKEN_URL = os.environ.get("FLOE_CLIENT_TOKEN_URL")
+# The consumer's `client.rack`.
+RACK = os.environ.get("FLOE_CLIENT_RACK")
 
 
 class Lacks(Exception):

@@ -87,6 +87,9 @@ func (d *driver) options(more ...kgo.Opt) ([]kgo.Opt, error) {
 		login := scram.Auth{User: user, Pass: os.Getenv("FLOE_CLIENT_PASSWORD")}
 		base = append(base, kgo.SASL(login.AsSha512Mechanism()))
 	}
+	if rack := os.Getenv("FLOE_CLIENT_RACK"); rack != "" {
+		base = append(base, kgo.Rack(rack))
+	}
 	return append(base, more...), nil
 }
 

@@ -34,7 +34,8 @@ class FloeCluster:
         # The script keeps the settings of the caller's shell away from the nodes.
         settings = " ".join(f"--set {key}={value}" for key, value in (self.TIMING | self._tls() | self.settings).items())
         with open(self.program, "w") as program:
-            program.write(f'#!/bin/sh\nexec "{self.binary}" "$@" {settings}\n')
+            racks = "".join(f"*/node-{node}/*) rack={self.rack(node)};; " for node in (1, 2, 3))
+            program.write(f'#!/bin/sh\ncase "$*" in {racks}esac\nexec "{self.binary}" "$@" {settings} ${{rack:+--set node.rack=$rack}}\n')
         os.chmod(self.program, 0o755)
         self._cluster("up", "--nodes", 3, "--base-port", self.base_port)
 
@@ -55,6 +56,19 @@ class FloeCluster:
 
     def kill(self, node):
         self._cluster("kill", node)
+
+    def stop(self, node: int) -> None:
+        self._cluster("stop", node)
+
+    def pause(self, node: int) -> None:
+        self._cluster("pause", node)
+
+    def resume(self, node: int) -> None:
+        self._cluster("resume", node)
+
+    @staticmethod
+    def rack(node: int) -> str:
+        return f"zone-{node}"
 
     def start(self, node):
         self._cluster("start", node)

@@ -11,7 +11,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from . import access, delivery, failover, install, matrix, older, pairwise, snippets, sso, tables, transactions
+from . import access, delivery, failover, followers, install, matrix, older, pairwise, snippets, sso, tables, transactions
 from .clients import Layout, all_clients
 from .driver import Driver, Failed, Lacks, Silent
 from .floe import FloeCluster
@@ -214,6 +214,7 @@ def one_pass(options, layout, binary, clients, native, results):
             delivery.run(run, lambda cell: wanted(options.only, cell))
             tables.run(run, lambda cell: wanted(options.only, cell))
             transactions.run(run, lambda cell: wanted(options.only, cell))
+            followers.run(run, lambda cell: wanted(options.only, cell))
             if wanted(options.only, "leader kill"):
                 failover.run(run)
         finally:

@@ -150,7 +150,9 @@ public final class Driver {
     settings.putAll(where(bootstrap));
     settings.put("auto.offset.reset", "earliest");
     settings.put("enable.auto.commit", "false");
-    settings.put("metadata.max.age.ms", "2000");
+    // The preferred replica expires with the metadata, which would hide a consumer that stays with a failed follower.
+    String rack = System.getenv("FLOE_CLIENT_RACK");
+    settings.putAll(rack == null ? Map.of("metadata.max.age.ms", "2000") : Map.of("client.rack", rack));
     settings.putAll(more);
     return new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
   }
