@@ -29,7 +29,7 @@ def latency(cluster: Cluster) -> None:
     with closing(Connection(cluster.address(leader, "kafka"))) as connection:
         until(lambda: fetch(connection, 0, follower).preferred_replica == follower, "the leader redirects")
     with closing(Connection(cluster.address(follower, "kafka"))) as connection:
-        until(lambda: fetch(connection, 0, follower).error == 0, "the follower serves")
+        until(lambda: fetch(connection, 0, follower).is_served, "the follower serves")
 
     goals, first = figures.Goals(), 0
     for rate in RATES_PER_S:
@@ -80,7 +80,7 @@ def consume(cluster: Cluster, node: int, offsets: range) -> list[float]:
     with closing(Connection(cluster.address(node, "kafka"))) as connection:
         while (position := offsets.start + len(arrived)) < offsets.stop:
             response = fetch(connection, position, node)
-            check(response.error == 0, f"node {node} answered a fetch with error {response.error}")
+            check(response.is_served, f"node {node} did not serve a fetch: {response}")
             check(time.monotonic() < deadline, f"node {node} did not return record {position}")
             arrived += [time.monotonic()] * ((response.next_offset or position) - position)
     return arrived

@@ -77,6 +77,10 @@ class Fetched:
     # The offset after the last batch, or None if there are no records.
     next_offset: int | None
 
+    @property
+    def is_served(self) -> bool:
+        return self.error == 0 and self.preferred_replica < 0
+
 
 def fetched(response: Response) -> list[Fetched]:
     response.take(4)

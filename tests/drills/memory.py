@@ -4,6 +4,7 @@ import asyncio
 import os
 import resource
 import struct
+import time
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -21,6 +22,7 @@ BACKLOG_RECORDS, NATIVE_RECORDS = 600_000, 200_000
 REQUESTS_PER_CONNECTION, BATCH_BYTES = 3, 256 << 10
 CONSUMER_PAUSE_S, FLOOD_LIMIT_S = 0.2, 900
 API_VERSIONS = 18
+ESTABLISHED = "01"
 
 
 def bound(cluster: Cluster) -> None:
@@ -28,18 +30,29 @@ def bound(cluster: Cluster) -> None:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     check(files_max >= 2 * CONNECTIONS, f"this drill needs a hard limit of {2 * CONNECTIONS} open files")
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    cluster.settings.append(f"limits.memory={BOUND_MIB}MiB")
+    # If the nodes share a few cores, the flood can delay their heartbeats. An election would then end the load early,
+    # because these producers do not follow the leader.
+    cluster.settings += [f"limits.memory={BOUND_MIB}MiB", "raft.suspect_after=10s", "raft.fence_after=12s"]
     cluster.start(1, 2, 3)
     cluster.fill(TOPIC, PARTITIONS, BACKLOG_RECORDS)
     rows = cluster.ask("topic", "describe", TOPIC)["partitions"]
     led = [index for index, row in enumerate(rows) if row["leader"] == NODE]
+    check(len(rows) == PARTITIONS <= cluster.count(NODE, "copies"), f"node {NODE} lacks replicas")
+    figures.say(f"peak resident memory of node {NODE} before the flood: {peak_mib(cluster.nodes[NODE].pid):.0f} MiB")
+    begun = time.monotonic()
     try:
-        errors, fetched_bytes = asyncio.run(asyncio.wait_for(flood(cluster, led), FLOOD_LIMIT_S))
+        with figures.sampling(lambda: sockets(cluster), 1) as samples:
+            errors, fetched_bytes = asyncio.run(asyncio.wait_for(flood(cluster, led), FLOOD_LIMIT_S))
     except (OSError, EOFError) as error:
         raise DrillFailure(f"the flood did not complete: {error!r}") from error
-    figures.say(f"produce requests by error code: {dict(errors)}; {fetched_bytes / figures.MB:,.0f} MB fetched")
+    connections_max, queued_bytes_max = map(max, zip(*samples, strict=True))
+    figures.say(f"{connections_max:,} connections; their sockets held up to {queued_bytes_max >> 20} MiB in the kernel")
+    figures.say(f"produce requests by error code, after {time.monotonic() - begun:.0f} s: {dict(errors)}")
+    figures.say(f"each consumer fetched {min(fetched_bytes) >> 20} to {max(fetched_bytes) >> 20} MiB")
+    check(connections_max >= CONNECTIONS + CONSUMERS, "the connections were not open at the same time")
     check(errors[0] >= 0.9 * errors.total(), "more than a tenth of the produce requests failed")
-    check(fetched_bytes > 0, "the consumers read nothing")
+    check(min(fetched_bytes) > 0, "a consumer read nothing")
+    check(max(fetched_bytes) < errors[0] * BATCH_BYTES, "a consumer did not lag")
     goals = figures.Goals()
     for node, process in cluster.nodes.items():
         check(process.poll() is None, f"node {node} has exited")
@@ -50,6 +63,14 @@ def bound(cluster: Cluster) -> None:
 def peak_mib(pid: int) -> float:
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) / 1024
+
+
+def sockets(cluster: Cluster) -> tuple[int, int]:
+    """The node's open Kafka connections, and the bytes in their send and receive queues."""
+    port = int(cluster.address(NODE, "kafka").split(":")[1])
+    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
+    queues = {row[2]: row[4] for row in rows if row[1].endswith(f":{port:04X}") and row[3] == ESTABLISHED}
+    return len(queues), sum(int(size, 16) for both in queues.values() for size in both.split(":"))
 
 
 class Client:
@@ -81,8 +102,8 @@ async def connections(address: str, count: int) -> AsyncIterator[list[Client]]:
             client.writer.close()
 
 
-async def flood(cluster: Cluster, led: list[int]) -> tuple[Counter[int], int]:
-    """Returns the error codes of the produce requests, and the bytes that the consumers have read."""
+async def flood(cluster: Cluster, led: list[int]) -> tuple[Counter[int], list[int]]:
+    """Returns the error codes of the produce requests, and the bytes that each consumer has read."""
     batch = kafka_records.batch(os.urandom(BATCH_BYTES))
     errors: Counter[int] = Counter()
     is_over = asyncio.Event()
@@ -101,19 +122,25 @@ async def flood(cluster: Cluster, led: list[int]) -> tuple[Counter[int], int]:
         is_over.set()
 
     address = cluster.address(NODE, "kafka")
-    async with connections(address, CONNECTIONS) as producers, connections(address, CONSUMERS) as consumers:
-        reading = asyncio.gather(*(consume(client, led, is_over) for client in consumers))
+    async with connections(address, CONNECTIONS) as producers:
+        reading = asyncio.gather(*(consume(address, led, is_over) for _ in range(CONSUMERS)))
         _, fetched_bytes = await asyncio.gather(produce_all(producers), reading)
-    return errors, sum(fetched_bytes)
+    return errors, fetched_bytes
 
 
-async def consume(client: Client, partitions: list[int], is_over: asyncio.Event) -> int:
+async def consume(address: str, partitions: list[int], is_over: asyncio.Event) -> int:
     """Reads from the start, and leaves each response in the socket for a moment. Returns the bytes read."""
     offsets, total_bytes = dict.fromkeys(partitions, 0), 0
     while not is_over.is_set():
-        await client.send(FETCH, FETCH_VERSION, kafka_records.fetch_body(TOPIC, offsets))
-        await asyncio.sleep(CONSUMER_PAUSE_S)
-        for part in kafka_records.fetched(await client.receive()):
-            total_bytes += part.size_bytes
-            offsets[part.partition] = part.next_offset or offsets[part.partition]
+        async with connections(address, 1) as (client,):
+            try:
+                while not is_over.is_set():
+                    await client.send(FETCH, FETCH_VERSION, kafka_records.fetch_body(TOPIC, offsets))
+                    await asyncio.sleep(CONSUMER_PAUSE_S)
+                    for part in kafka_records.fetched(await client.receive()):
+                        total_bytes += part.size_bytes
+                        offsets[part.partition] = part.next_offset or offsets[part.partition]
+            except (ConnectionError, EOFError):
+                # A node disconnects a consumer whose unread response holds memory that others are waiting for.
+                figures.say("a consumer was disconnected, and connects again")
     return total_bytes
