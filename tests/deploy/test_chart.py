@@ -21,6 +21,14 @@ WRONG: list[tuple[Values, str]] = [
     ({"external": {**NODE_PORT, "type": "LoadBalancer", "host": "floe.example.com"}}, "must contain {ordinal}"),
     ({"external": {**NODE_PORT, "clientNodePort": 30094}}, "must differ by at least"),
     ({**SECURED, "external": NODE_PORT}, "external.host is required"),
+    ({"external": {**NODE_PORT, "loadBalancerSourceRanges": ["192.0.2.0/24"]}}, "requires the type LoadBalancer"),
+    ({"external": {**NODE_PORT, "host": "0.0.0.0"}}, "that clients can reach"),
+    ({"external": {**NODE_PORT, "host": "32505"}}, "that clients can reach"),
+    ({"external": {**NODE_PORT, "authentication": ["scram", "plain"]}}, "plain in external.authentication requires tls.secretName"),
+    ({"external": {**NODE_PORT, "authentication": ["certificate"]}}, "certificate in external.authentication requires tls.secretName"),
+    ({"external": {**NODE_PORT, "authentication": ["oauthbearer"]}}, "requires oauth.issuer"),
+    ({**SECURED, "external": {**NODE_PORT, "host": "example.com", "authentication": ["anonymous"]}}, "another method than anonymous"),
+    ({"resources": {"limit": {"memory": "8Gi"}}}, "limit"),
     ({"settings": {"node.id": 1}}, "the chart sets it"),
     ({"settings": {"listeners.kafka": "0.0.0.0:1"}}, "the chart sets it"),
     ({"settings": {"topics": {"auto_create": False}}}, "is not a whole key"),
@@ -60,6 +68,14 @@ class Chart(unittest.TestCase):
         self.assertEqual(environment["FLOE_LIMITS__CONNECTIONS_PER_ADDRESS"], "1000000")
         self.assertEqual(environment["FLOE_HTTP__HOSTS"], "a.example.com,b.example.com")
         self.assertEqual(container["readinessProbe"]["httpGet"]["scheme"], "HTTPS")
+
+    def test_a_null_setting_is_left_out(self) -> None:
+        self.assertEqual(render({"settings": {"topics.auto_create": None}}), render({}))
+
+    def test_authentication_methods_are_accepted_with_their_requirements(self) -> None:
+        external = {"enabled": True, "host": "192.0.2.1", "authentication": ["certificate", "plain", "oauthbearer"]}
+        objects = render({**SECURED, "external": external, "settings": {"oauth.issuer": "https://example.com"}})
+        self.assertIn("certificate,plain,oauthbearer", json.dumps(objects))
 
     def test_each_load_balancer_is_annotated_with_its_own_host(self) -> None:
         services = [one for one in of_kind(render(VARIANTS["load-balancer"]), "Service") if one["spec"].get("type") == "LoadBalancer"]

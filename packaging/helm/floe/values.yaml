@@ -53,6 +53,7 @@ external:
   authentication: []
   # The annotations of each Service, in which {ordinal} stands for the pod's ordinal.
   annotations: {}
+  # The address ranges of the accepted clients. It requires the type LoadBalancer.
   loadBalancerSourceRanges: []
 
 spread:

@@ -27,11 +27,18 @@
 {{- if not (or .Values.access.closed $external.authentication) -}}
 {{- fail "external.enabled would expose a cluster that accepts any client: set access.closed, or list the accepted methods in external.authentication" -}}
 {{- end -}}
+{{- include "floe.methodChecks" . -}}
+{{- if or (eq $external.host "0.0.0.0") (regexMatch "^[0-9]+$" $external.host) -}}
+{{- fail (printf "external.host is %s, but it must be a host name or IP address that clients can reach" $external.host) -}}
+{{- end -}}
 {{- if eq $external.type "LoadBalancer" -}}
 {{- if not (contains "{ordinal}" $external.host) -}}
 {{- fail "external.host must contain {ordinal} with the type LoadBalancer, because each node needs its own address" -}}
 {{- end -}}
 {{- else -}}
+{{- if $external.loadBalancerSourceRanges -}}
+{{- fail "external.loadBalancerSourceRanges requires the type LoadBalancer, because a node port accepts clients from any address" -}}
+{{- end -}}
 {{- if and .Values.tls.secretName (not $external.host) -}}
 {{- fail "external.host is required with tls.secretName, because the certificate must cover the advertised host" -}}
 {{- end -}}
@@ -39,5 +46,20 @@
 {{- if lt $distance (int64 .Values.replicas) -}}
 {{- fail "external.kafkaNodePort and external.clientNodePort must differ by at least the number of replicas, because each pod adds its ordinal" -}}
 {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* A node refuses to start with an authentication method that it cannot offer. */}}
+{{- define "floe.methodChecks" -}}
+{{- range $method := .Values.external.authentication -}}
+{{- if and (has $method (list "plain" "certificate")) (not (or $.Values.tls.secretName (get $.Values.settings "tls.cert"))) -}}
+{{- fail (printf "the method %s in external.authentication requires tls.secretName" $method) -}}
+{{- end -}}
+{{- if and (eq $method "oauthbearer") (not (get $.Values.settings "oauth.issuer")) -}}
+{{- fail "the method oauthbearer in external.authentication requires oauth.issuer in settings" -}}
+{{- end -}}
+{{- end -}}
+{{- if and .Values.access.closed (eq (uniq .Values.external.authentication | join ",") "anonymous") -}}
+{{- fail "external.authentication needs another method than anonymous, because access.closed refuses anonymous clients" -}}
 {{- end -}}
 {{- end -}}

@@ -64,7 +64,10 @@ http.hosts: "{{ $name }},{{ $name }}.{{ .Release.Namespace }},{{ $name }}.{{ .Re
 {{- if or (kindIs "map" $value) (not (regexMatch "^[a-z0-9_]+(\\.[a-z0-9_]+)+$" $key)) -}}
 {{- fail (printf "settings.%s is not a whole key: write `topics.auto_create: false` on one line, and escape the dot for --set" $key) -}}
 {{- end -}}
+{{- /* In Helm, null removes a value that an earlier values file has set. */ -}}
+{{- if not (kindIs "invalid" $value) -}}
 {{- $_ := set $settings $key $value -}}
+{{- end -}}
 {{- end -}}
 {{- range $key, $value := $managed -}}
 {{- $_ := set $settings $key $value -}}
