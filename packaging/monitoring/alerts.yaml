@@ -16,8 +16,8 @@ groups:
         annotations:
           summary: One more failure could cause an outage. Run floe doctor.
       - alert: FloeMetricsAbsent
-        # The first part also covers a cluster that has no scrape targets.
-        expr: absent(floe_finding) or max by (job) (up{job=~".*floe.*"}) == 0
+        # The second part covers a cluster that has no scrape targets. `on ()` prevents two alerts for one outage.
+        expr: max by (job) (up{job=~".*floe.*"}) == 0 or on () absent(floe_finding)
         for: 2m
         labels: {severity: critical}
         annotations:

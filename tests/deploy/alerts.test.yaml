@@ -40,6 +40,16 @@ tests:
           - {labels: '{alertname="FloeNodeDown", job="kafka/floe", instance="c"}', value: 1}
           - {labels: '{alertname="FloeMetricsAbsent", job="kafka/floe"}', value: 1}
 
+  - name: the only cluster is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="floe", instance="a"}', values: 0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="FloeMetricsAbsent", alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{job="floe"}', value: 1}
+
   - name: no scrape targets
     interval: 1m
     input_series:
