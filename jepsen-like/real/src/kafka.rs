@@ -16,6 +16,7 @@ use floe_jepsen::{Action, Key, Stage};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio_util::sync::CancellationToken;
 
 use crate::doctor::Ability;
 use crate::failure::Failure;
@@ -31,8 +32,10 @@ const FILES: [(&str, &str); 3] = [
 ];
 /// The input topic and the output topic of the transactional clients.
 pub(crate) const TRANSACTIONAL_TOPICS: [&str; 2] = ["txn-in", "txn-out"];
+/// The event that the pipeline reports when it has committed its outputs together with its offsets.
+const PIPELINE_EVENT: &str = "transaction-offsets";
 /// The events that the transactional clients must report for a round to count.
-pub(crate) const TRANSACTIONAL_EVENTS: [&str; 2] = ["transaction-commit", "transaction-offsets"];
+pub(crate) const TRANSACTIONAL_EVENTS: [&str; 2] = ["transaction-commit", PIPELINE_EVENT];
 /// Names the Python that has the clients.
 const VARIABLE: &str = "FLOE_PYTHON";
 /// Where `scripts/test-clients` puts one.
@@ -147,8 +150,9 @@ impl KafkaClients {
         })
     }
 
-    /// Records the clients' operations until they have stopped after the end of the workload.
-    pub(crate) async fn run(self) {
+    /// Records the clients' operations until they have stopped after the end of the workload. Cancels `pipeline_runs`
+    /// when the transactional pipeline has committed for the first time.
+    pub(crate) async fn run(self, pipeline_runs: CancellationToken) {
         let Self {
             mut process,
             stdin,
@@ -158,6 +162,7 @@ impl KafkaClients {
         let stop = workload.stop.clone();
         let mut recorder = DriverRecorder {
             workload: &workload,
+            pipeline_runs,
             stdin: Some(stdin),
             processes: BTreeMap::new(),
             open: BTreeMap::new(),
@@ -194,6 +199,7 @@ impl KafkaClients {
 /// Turns lines into operations.
 struct DriverRecorder<'a> {
     workload: &'a Workload,
+    pipeline_runs: CancellationToken,
     /// Dropped to tell the driver to start no more operations.
     stdin: Option<ChildStdin>,
     /// Processes of the history, by the names the program gives them.
@@ -261,6 +267,7 @@ impl DriverRecorder<'_> {
                     }
                 }
             }
+            Action::Seen { what, .. } if what == PIPELINE_EVENT => self.pipeline_runs.cancel(),
             _ => {}
         }
     }

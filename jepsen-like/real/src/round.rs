@@ -209,7 +209,12 @@ impl Round<'_> {
                 workload.clone(),
                 &self.transactional,
             )?;
-            clients.spawn(kafka.run());
+            let pipeline_runs = CancellationToken::new();
+            clients.spawn(kafka.run(pipeline_runs.clone()));
+            // The pipeline's group needs several seconds to form, which can be longer than the faults of a short round.
+            let limit = PROGRESS_LIMIT;
+            let waited = tokio::time::timeout(limit, pipeline_runs.cancelled()).await;
+            waited.map_err(|_| Failure::NeverServed { limit })?;
         }
         let pulses: Vec<&Pulse> = self.workloads().map(|workload| &workload.pulse).collect();
         let has_begun = all_acknowledge(&pulses, Duration::ZERO, PROGRESS_LIMIT).await;
