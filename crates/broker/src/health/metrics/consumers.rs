@@ -159,7 +159,7 @@ mod tests {
         }
         assert_eq!(gauge.omitted(), 3);
         let (mut registry, mut text) = (Registry::default(), String::new());
-        registry.register("offset", "Help", gauge.family);
+        registry.register("group_committed_offset", "Help", gauge.family);
         encode(&mut text, &registry).unwrap();
         assert_eq!(text.matches("} 7\n").count(), SERIES_MAX);
     }
