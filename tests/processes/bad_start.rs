@@ -125,13 +125,13 @@ fn a_data_directory_of_a_newer_format_is_left_as_it_is() {
     let file = data.join("node.meta");
     let mut bytes = fs::read(&file).unwrap();
     // The version stands behind the magic, the checksum at the end; see docs/storage-layout.md.
-    bytes[4] = 9;
+    bytes[4] = 99;
     let crc = crc32c::crc32c(&bytes[..60]);
     bytes[60..64].copy_from_slice(&crc.to_le_bytes());
     fs::write(&file, &bytes).unwrap();
     let before = listing(&data);
     let output = serve(dir.path(), &config(&data, "127.0.0.1:0"));
-    refused(&output, 1, &["9", "newer", "floe --version"]);
+    refused(&output, 1, &["99", "newer", "floe --version"]);
     assert_eq!(listing(&data), before);
 }
 

@@ -172,11 +172,11 @@ async fn commands_name_an_offline_partition_and_show_the_lag_of_the_others() {
     let began = Instant::now();
     let described = loop {
         let output = cluster.floe(&["group", "describe", "g", "-o", "json"]);
-        if output.status.code() != Some(4) || began.elapsed() > Duration::from_secs(60) {
+        if !output.stdout.is_empty() || began.elapsed() > Duration::from_secs(60) {
             break output;
         }
     };
-    refused(&described, 5, &["without a leader: work-0"]);
+    refused(&described, 4, &["without a leader: work-0"]);
     let document: Value = serde_json::from_str(&stdout(&described)).unwrap();
     assert!(document["lag"].is_null());
     for (at, info) in topic.partitions.iter().enumerate() {

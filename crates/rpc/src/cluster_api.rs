@@ -321,10 +321,10 @@ mod tests {
 
     use super::*;
 
-    fn encoded(value: &impl Serialize) -> Vec<u8> {
+    fn encoded(value: &impl Serialize) -> BytesMut {
         let mut out = BytesMut::new();
         crate::wire::append(value, &mut out, 1 << 10).unwrap();
-        out.to_vec()
+        out
     }
 
     #[test]

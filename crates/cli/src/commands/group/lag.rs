@@ -128,7 +128,7 @@ async fn ask(
         .map(|row| format!("{}-{}", row.topic, row.partition))
         .collect();
     let incomplete = (!offline.is_empty()).then(|| {
-        CommandError::new(ExitStatus::Partial, "the lag is incomplete".to_owned())
+        CommandError::new(ExitStatus::Unavailable, "the lag is incomplete".to_owned())
             .at(describe_offline(&offline))
             .next(format!("find the cause:  floe doctor{}", connection.here()))
     });
