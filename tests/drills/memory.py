@@ -132,15 +132,15 @@ async def consume(address: str, partitions: list[int], is_over: asyncio.Event) -
     """Reads from the start, and leaves each response in the socket for a moment. Returns the bytes read."""
     offsets, total_bytes = dict.fromkeys(partitions, 0), 0
     while not is_over.is_set():
-        async with connections(address, 1) as (client,):
-            try:
+        try:
+            async with connections(address, 1) as (client,):
                 while not is_over.is_set():
                     await client.send(FETCH, FETCH_VERSION, kafka_records.fetch_body(TOPIC, offsets))
                     await asyncio.sleep(CONSUMER_PAUSE_S)
                     for part in kafka_records.fetched(await client.receive()):
                         total_bytes += part.size_bytes
                         offsets[part.partition] = part.next_offset or offsets[part.partition]
-            except (ConnectionError, EOFError):
-                # A node disconnects a consumer whose unread response holds memory that others are waiting for.
-                figures.say("a consumer was disconnected, and connects again")
+        except (ConnectionResetError, BrokenPipeError, EOFError):
+            # A node disconnects a consumer whose unread response holds memory that others are waiting for.
+            figures.say("a consumer was disconnected, and connects again")
     return total_bytes
