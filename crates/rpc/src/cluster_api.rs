@@ -331,12 +331,15 @@ mod tests {
     fn read_leases_have_fixed_bytes() {
         let group = RaftGroupId(7);
         let groups = vec![group];
-        assert_eq!(encoded(&ClusterRequest::ReadLeases { groups }), [14, 1, 7]);
+        assert_eq!(
+            encoded(&ClusterRequest::ReadLeases { groups })[..],
+            [14, 1, 7]
+        );
         let reply = ClusterReply::ReadLeases(vec![ReadLease {
             group,
             epoch: LeaderEpoch(3),
             high_watermark: Offset(40),
         }]);
-        assert_eq!(encoded(&reply), [13, 1, 7, 6, 80]);
+        assert_eq!(encoded(&reply)[..], [13, 1, 7, 6, 80]);
     }
 }
