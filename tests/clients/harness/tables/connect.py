@@ -38,8 +38,8 @@ SETTINGS = {
 class Connect:
     """A Connect cluster of one worker, and the file that its connector `lines` copies to a topic."""
 
-    def __init__(self, run: "Run", java: Client, home: Path, settings: dict[str, str] | None = None) -> None:
-        self.run, self.java, self.home = run, java, home
+    def __init__(self, run: "Run", java: Client, home: Path, settings: dict[str, str] | None = None, limit_s: int = LIMIT_S) -> None:
+        self.run, self.java, self.home, self.limit_s = run, java, home, limit_s
         self.settings = SETTINGS | (settings or {})
         self.group = run.topics.fresh("connect")
         self.topics = {storage: f"{self.group}-{storage}" for storage in STORAGES}
@@ -66,19 +66,19 @@ class Connect:
             data = None if body is None else json.dumps(body).encode()
             request = urllib.request.Request(f"{self.url}/connectors{path}", data, {"Content-Type": "application/json"}, method=method)
             try:
-                with urllib.request.urlopen(request, timeout=LIMIT_S) as response:
+                with urllib.request.urlopen(request, timeout=self.limit_s) as response:
                     return json.loads(response.read() or "null")
             except OSError as error:
                 raise AssertionError(f"{method} {path}: {error}") from error
 
-        return eventually(answer, LIMIT_S)
+        return eventually(answer, self.limit_s)
 
     def expect(self, path: str, part: Callable[[Any], object], expected: object) -> None:
         def matches() -> None:
             answer = self.ask("GET", path)
             check(part(answer) == expected, f"GET {path} returned {answer}, and not {expected}")
 
-        eventually(matches, LIMIT_S)
+        eventually(matches, self.limit_s)
 
     def await_state(self, name: str, state: str) -> None:
         self.expect(f"/{name}/status", lambda status: [one["state"] for one in (status["connector"], *status["tasks"])], [state] * 2)

@@ -18,12 +18,14 @@ if TYPE_CHECKING:
 CELL = "transactions: connect exactly-once source, nodes and workers killed"
 # Each batch of lines is one transaction.
 LINES, BATCH_LINES = 2000, 10
+# If a worker is killed after it has sent a source offset, the next worker waits for that transaction's timeout of 60 s
+# before it answers any request.
 LIMIT_S = 180
 
 
 def run(run: "Run", java: Client) -> None:
     with tempfile.TemporaryDirectory(prefix="floe-connect-") as home:
-        connect = Connect(run, java, Path(home), {"exactly.once.source.support": "enabled"})
+        connect = Connect(run, java, Path(home), {"exactly.once.source.support": "enabled"}, LIMIT_S)
         for turn in range(committed.NODES):
             with connect.worker() as driver:
                 if turn == 0:
