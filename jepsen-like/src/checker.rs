@@ -8,24 +8,19 @@ use std::collections::BTreeMap;
 
 use self::final_reading::final_readings;
 use self::lives::Lives;
-use crate::version_order::{KeyLog, key_logs};
+use crate::version_order::key_logs;
 use crate::{
-    Action, Anomaly, AnomalyKind, Doubt, Findings, History, Key, Observations, Operation,
+    Action, Anomaly, AnomalyKind, Doubt, Findings, History, Observations, Operation,
     OperationIndex, Report, Verdict,
 };
 
-mod assignments;
-mod attempts;
 mod batches;
-mod commits;
+mod consumers;
 mod coverage;
 mod cycles;
 mod ends;
 mod final_reading;
-mod generations;
 mod graph;
-mod groups;
-mod lag;
 mod linear;
 mod liveness;
 mod lives;
@@ -36,11 +31,9 @@ mod placement;
 mod producers;
 mod registers;
 mod replay;
-mod starts;
 mod times;
 mod torn_batches;
 mod transactions;
-mod turns;
 mod watermarks;
 
 /// The number of findings per kind that a report lists in detail. The rest are only counted.
@@ -64,7 +57,7 @@ pub fn check(history: &History) -> Report {
     order::check_sends(operations, &logs, &mut found);
     cycles::check(operations, &logs, &mut found);
     let is_whole = plan.whole_logs;
-    check_groups(
+    consumers::check(
         operations,
         &completions,
         &logs,
@@ -96,7 +89,7 @@ pub fn check(history: &History) -> Report {
     registers::check(operations, &mut found);
     check_troubles(operations, &mut found);
     let downtime = liveness::check(history, &mut found);
-    lag::observe(operations, &logs, &mut found.observations);
+    consumers::lag::observe(operations, &logs, &mut found.observations);
 
     let mut report = coverage::count(history);
     found.doubts.append(&mut report.doubts);
@@ -111,23 +104,6 @@ pub fn check(history: &History) -> Report {
     report.lost = lost;
     report.downtime = downtime;
     report
-}
-
-/// Runs the checks of consumer groups and their offsets.
-fn check_groups(
-    operations: &[Operation],
-    completions: &[usize],
-    logs: &BTreeMap<Key, KeyLog>,
-    lives: &Lives<'_>,
-    is_whole: bool,
-    found: &mut FindingCollector,
-) {
-    let attempts = attempts::attempts(operations, completions);
-    commits::check(operations, &attempts, completions, lives, is_whole, found);
-    groups::check_coverage(operations, logs, lives, found);
-    starts::check(operations, &attempts, completions, logs, lives, found);
-    assignments::check(operations, found);
-    turns::check(operations, completions, found);
 }
 
 /// Reports the violations that clients or the harness recorded as text.

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::Offset;
 
-use super::FindingCollector;
 use super::attempts::{self, Attempts};
 use super::groups::Membership;
-use super::lives::Lives;
+use crate::checker::FindingCollector;
+use crate::checker::lives::Lives;
 use crate::history::behind;
 use crate::version_order::KeyLog;
 use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage};

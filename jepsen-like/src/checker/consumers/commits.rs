@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use floe_model::Offset;
 
-use super::FindingCollector;
 use super::attempts::{self, Attempts};
 use super::generations::Generations;
-use super::lives::Lives;
-use super::replay::replay;
+use crate::checker::FindingCollector;
+use crate::checker::lives::Lives;
+use crate::checker::replay::replay;
 use crate::{Action, Anomaly, Key, Operation, OperationIndex, Positions, Stage};
 
 /// Stands for no position.

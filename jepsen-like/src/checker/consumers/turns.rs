@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use super::FindingCollector;
-use super::replay::replay;
+use crate::checker::FindingCollector;
+use crate::checker::replay::replay;
 use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage};
 
 /// An acknowledged commit.

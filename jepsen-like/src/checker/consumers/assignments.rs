@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::FindingCollector;
+use crate::checker::FindingCollector;
 use crate::{Action, Anomaly, Join, Key, Operation, OperationIndex, Protocol, Stage};
 
 /// All assignments so far.

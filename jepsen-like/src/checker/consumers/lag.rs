@@ -8,7 +8,7 @@ use crate::{Action, Key, Observations, Operation, Stage};
 const NS_PER_MS: u64 = 1_000_000;
 
 /// Observes both.
-pub(super) fn observe(
+pub(in crate::checker) fn observe(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
     observations: &mut Observations,

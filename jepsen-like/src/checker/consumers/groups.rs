@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::Offset;
 
-use super::FindingCollector;
-use super::lives::Lives;
+use crate::checker::FindingCollector;
+use crate::checker::lives::Lives;
 use crate::version_order::KeyLog;
 use crate::{Action, Anomaly, Key, Operation};
 

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use floe_model::Offset;
 
 use super::generations::Generations;
-use super::replay::replay;
+use crate::checker::replay::replay;
 use crate::{Action, Key, Operation, OperationIndex, Positions, Stage};
 
 /// A reset that happened.
