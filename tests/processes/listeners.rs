@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
+use floe_env::ReservedPort;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -87,6 +88,41 @@ fn a_node_takes_its_id_from_the_host_name_and_serves_named_listeners() {
         0,
         &["may stop"],
     );
+}
+
+#[test]
+fn commands_name_a_leader_that_lacks_their_listener() {
+    let cluster = Cluster::up(2);
+    let port = ReservedPort::any().unwrap();
+    let out = port.addr().to_string();
+    cluster.stop(1);
+    let config = cluster.home(1).join("node.toml");
+    let text = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(
+        &config,
+        format!("{text}\n[listeners.out]\nclient = \"{out}\"\n"),
+    )
+    .unwrap();
+    cluster.start(1);
+    until_ready(&cluster.data_dir(1));
+    // Each node has the only replica of one partition.
+    let created = cluster.floe(&["topic", "create", "t", "-p", "2", "-r", "1"]);
+    refused(&created, 0, &[]);
+    let cause = "node 2, does not have the listener";
+    let produce = |partition: &str| {
+        let arguments = ["produce", "t", "-p", partition, "--delivery-timeout", "3s"];
+        floe(&out, &arguments, b"x\n")
+    };
+    let mut outputs = [produce("0"), produce("1")];
+    outputs.sort_by_key(|output| output.status.code());
+    refused(&outputs[0], 0, &[]);
+    refused(&outputs[1], 4, &[cause]);
+    let read = floe(
+        &out,
+        &["consume", "t", "--until-end", "--timeout", "3s"],
+        b"",
+    );
+    refused(&read, 4, &[cause]);
 }
 
 #[test]

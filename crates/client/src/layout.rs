@@ -95,6 +95,8 @@ pub(crate) struct Layouts {
 #[derive(Default)]
 struct KnownLayouts {
     nodes: BTreeMap<NodeId, String>,
+    /// The nodes that have no address, because they lack the listener that this client uses.
+    without_listener: BTreeSet<NodeId>,
     topics: BTreeMap<TopicName, Arc<Layout>>,
     names: BTreeMap<TopicId, TopicName>,
     /// The highest metadata version seen in any response.
@@ -148,6 +150,22 @@ impl Layouts {
         let Leadership { leader, epoch } = layout.leadership(key.partition);
         let node = leader?;
         Some((node, epoch, known.nodes.get(&node)?.clone()))
+    }
+
+    /// Explains why [`Self::leader`] returned nothing for a partition.
+    pub(crate) fn missing_leader(&self, key: PartitionKey) -> Error {
+        let known = self.known.lock();
+        let name = known.names.get(&key.topic_id);
+        let layout = name.and_then(|name| known.topics.get(name));
+        let leader = layout.and_then(|layout| layout.leadership(key.partition).leader);
+        match leader.filter(|node| known.without_listener.contains(node)) {
+            Some(node) => Cause::LeaderLacksListener { node }.into(),
+            None => Cause::NoLeader.into(),
+        }
+    }
+
+    pub(crate) fn lacks_listener(&self, node: NodeId) -> bool {
+        self.known.lock().without_listener.contains(&node)
     }
 
     pub(crate) fn addr(&self, node: NodeId) -> Option<String> {
@@ -237,7 +255,8 @@ impl KnownLayouts {
         }
         self.metadata_version = metadata_version;
         if !nodes.is_empty() {
-            // A node that lacks this client's listener has no address.
+            let unlisted = nodes.iter().filter(|info| info.client_addr.is_empty());
+            self.without_listener = unlisted.map(|info| info.node).collect();
             let addrs = nodes
                 .iter()
                 .filter(|info| !info.client_addr.is_empty())

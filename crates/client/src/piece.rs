@@ -80,7 +80,7 @@ impl PieceReader {
                 }],
             };
             let error = match self.client.core.layouts.leader(key) {
-                None => Error::from(Cause::NoLeader),
+                None => self.client.core.layouts.missing_leader(key),
                 Some((_, _, addr)) => {
                     let ask = |call: Call| async move { call.api.fetch(call.context, fetch).await };
                     let timeout = retry.left().min(ATTEMPT_TIMEOUT);

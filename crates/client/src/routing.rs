@@ -269,7 +269,7 @@ impl Client {
         let mut retry = RetryState::new(self, timeout);
         loop {
             let error = match self.core.layouts.leader(key) {
-                None => Error::from(Cause::NoLeader),
+                None => self.core.layouts.missing_leader(key),
                 Some((_, _, addr)) => {
                     let outcome = self
                         .attempt(&mut retry, &addr, ATTEMPT_TIMEOUT, &mut ask)

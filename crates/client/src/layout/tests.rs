@@ -160,6 +160,10 @@ fn a_node_without_the_listener_of_the_client_is_not_contacted() {
     layouts.merge(&partial);
     assert_eq!(layouts.addrs(), ["node-1:9192", "node-3:9192"]);
     assert_eq!(leader(&layouts, ORDERS, 0), None);
+    let key = layouts.topic(&orders()).unwrap().keys().next().unwrap();
+    let reason = layouts.missing_leader(key).to_string();
+    assert!(reason.contains("node 2, does not have the listener"));
     layouts.merge(&answer(2, ORDERS, &[(Some(2), 1)]));
+    assert!(!layouts.lacks_listener(NodeId(2)));
     assert_eq!(leader(&layouts, ORDERS, 0), Some((2, 1)));
 }

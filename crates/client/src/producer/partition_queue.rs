@@ -144,6 +144,11 @@ impl PartitionQueue {
         self.last_error.as_ref()
     }
 
+    /// Records why no attempt can be made, so that batches that time out can report the cause.
+    pub(super) fn note_obstacle(&mut self, error: Error) {
+        self.last_error = Some(error);
+    }
+
     /// The leader epoch that the last request was sent to.
     pub(super) fn asked_epoch(&self) -> LeaderEpoch {
         self.asked_epoch

@@ -112,7 +112,7 @@ impl Client {
                     by_addr.entry(addr).or_default().push(part);
                 }
                 None => {
-                    let error = Error::from(Cause::NoLeader);
+                    let error = self.core.layouts.missing_leader(*key);
                     last = Some(error.in_partition(topic, key.partition));
                 }
             }

@@ -65,7 +65,7 @@ impl Table {
             let leader = client.core.layouts.leader(request.key);
             let attempted = match &leader {
                 Some((_, _, addr)) => self.attempt(addr, request, timeout).await,
-                None => Err(Cause::NoLeader.into()),
+                None => Err(client.core.layouts.missing_leader(request.key)),
             };
             let error = match attempted {
                 // Whether the topic is gone is decided below, from the cluster's metadata.

@@ -7,6 +7,7 @@ use floe_model::{NodeId, PartitionIndex, limits};
 use floe_rpc::{PartitionKey, ProducePart};
 
 use super::Sender;
+use crate::error::Cause;
 use crate::producer::buffers::ReadyPartition;
 use crate::producer::partition_queue::PartitionQueue;
 
@@ -138,7 +139,11 @@ impl Sender {
                 Readiness::At(now)
             };
         }
-        let Some(addr) = self.shared.client.core.layouts.addr(node) else {
+        let layouts = &self.shared.client.core.layouts;
+        let Some(addr) = layouts.addr(node) else {
+            if layouts.lacks_listener(node) {
+                queue.note_obstacle(Cause::LeaderLacksListener { node }.into());
+            }
             self.wants_layout = true;
             return Readiness::Later;
         };
