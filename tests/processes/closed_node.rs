@@ -2,6 +2,7 @@
 //! unauthenticated connections.
 
 mod audit;
+mod group_names;
 mod sessions;
 
 use std::fs;
