@@ -135,7 +135,7 @@ async fn clean(core: &Core, partition: &Partition, mut job: Job) -> Result<(), C
         progress.read_bytes += step.read_bytes;
         progress.grown_bytes = log.applied_bytes().saturating_sub(job.applied_bytes);
         core.cleaner.report(log.id(), progress.state());
-        pass.set_hurried(progress.is_urgent());
+        pass.set_urgent(progress.is_urgent());
         if progress.is_urgent() && !std::mem::replace(&mut has_checkpoint, true) {
             // Only synced segments can be purged. Sync them now, so that each commit frees space at once.
             log.request_checkpoint();

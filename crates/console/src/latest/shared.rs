@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use super::stream::{INTERVAL, ended, event_of, open_patiently};
+use super::stream::{INTERVAL, ended, event_of, open_with_retries};
 use crate::snapshot::Poller;
 
 /// The maximum number of distinct keys that the streams of one user watch.
@@ -138,7 +138,7 @@ impl SharedWatches {
     }
 
     async fn follow(&self, poller: &Poller, topic: &str) -> Result<(), Error> {
-        let table = open_patiently(poller, topic).await?;
+        let table = open_with_retries(poller, topic).await?;
         let (mut groups, mut ticks) = (Vec::new(), 0_u64);
         let mut timer = tokio::time::interval(INTERVAL);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);

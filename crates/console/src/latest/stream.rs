@@ -137,7 +137,7 @@ impl Api {
         let permit = permit.map_err(|_| busy("too many prefixes are being watched"))?;
         let (poller, topic) = (Arc::clone(&self.poller), topic.to_owned());
         let opening = Box::pin(async move {
-            let table = match open_patiently(&poller, &topic).await {
+            let table = match open_with_retries(&poller, &topic).await {
                 Ok(table) => table,
                 Err(error) => return stream::iter([ended(&error.into())]).boxed(),
             };
@@ -198,7 +198,7 @@ pub(super) fn event_of(change: &Change) -> Event {
 }
 
 /// Opens a table, and retries for as long as the cluster is unavailable.
-pub(super) async fn open_patiently(poller: &Poller, topic: &str) -> Result<Table, Error> {
+pub(super) async fn open_with_retries(poller: &Poller, topic: &str) -> Result<Table, Error> {
     loop {
         match open(poller, topic).await {
             Err(error) if error.is_retriable() => tokio::time::sleep(REOPEN_PAUSE).await,

@@ -24,7 +24,7 @@ use crate::log::read::first_offset;
 /// How many bytes one step reads.
 const STEP_BYTES: usize = 512 << 10;
 /// How many bytes one step reads in a hurry. Each step waits for threads and for a sync, which is slow on a busy node.
-const HURRIED_STEP_BYTES: usize = 4 << 20;
+const URGENT_STEP_BYTES: usize = 4 << 20;
 
 /// What the cleaner may remove. The offsets must come from committed entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,9 +122,9 @@ impl CleanerPass {
     }
 
     /// Selects large steps, which finish the pass sooner, or small ones, which delay the journal's writes less.
-    pub fn set_hurried(&mut self, is_hurried: bool) {
-        self.step_bytes = match is_hurried {
-            true => HURRIED_STEP_BYTES,
+    pub fn set_urgent(&mut self, is_urgent: bool) {
+        self.step_bytes = match is_urgent {
+            true => URGENT_STEP_BYTES,
             false => STEP_BYTES,
         };
     }

@@ -83,7 +83,7 @@ pub(super) async fn clean(
     let mut passes = 0;
     while log.needs_cleaning(&request) {
         let mut pass = log.clean(request);
-        pass.set_hurried(passes % 2 == 1);
+        pass.set_urgent(passes % 2 == 1);
         while pass.step(5000).await?.is_some() {}
         passes += 1;
         assert!(passes < 500, "the passes make no progress");
