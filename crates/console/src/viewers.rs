@@ -12,7 +12,7 @@ mod tokens;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -32,7 +32,8 @@ use crate::api::Api;
 /// The maximum number of users for whom the console caches a client. At this limit, the client of the least recently
 /// active user is dropped.
 const USERS_MAX: usize = 32;
-/// How long an HTTP request waits for this node to learn whether the cluster requires authentication.
+/// How long HTTP requests wait for this node to learn whether the cluster requires authentication, counted from the
+/// first request that had to wait.
 const PHASE_LIMIT: Duration = Duration::from_secs(5);
 /// An HTTP Basic header holds `name:password`, and both parts may contain colons. At most this many colons are tried
 /// as the separator.
@@ -51,6 +52,8 @@ pub(crate) struct Viewers {
     users: Mutex<BTreeMap<(UserName, bool), KnownUser>>,
     /// The bearer tokens in use. The lock is held only for a single lookup or update.
     tokens: Mutex<Vec<KnownToken>>,
+    /// When a request first found that this node does not know whether the cluster requires authentication.
+    phase_awaited_since: OnceLock<Duration>,
 }
 
 /// An authenticated user.
@@ -111,6 +114,7 @@ impl Viewers {
             anonymous_api: Arc::new(anonymous_api),
             users: Mutex::default(),
             tokens: Mutex::default(),
+            phase_awaited_since: OnceLock::new(),
         }
     }
 
@@ -172,9 +176,18 @@ impl Viewers {
 
     /// Whether the cluster requires authentication, so that console users must log in. If it does not, the console
     /// ignores any password in a request, because the password may be meant for a proxy.
+    ///
+    /// A restarted node cannot tell until it has reached the controller. All requests share one deadline for that, so
+    /// that a node without a majority does not delay every scrape of its metrics. After the deadline, its stored users
+    /// and ACLs apply, and allow only describe operations.
     async fn is_closed(&self) -> bool {
-        let phase = tokio::time::timeout(PHASE_LIMIT, self.broker.known_access_phase());
-        match phase.await {
+        if let Some(phase) = self.broker.access_phase() {
+            return phase == Phase::Closed;
+        }
+        let now = self.env.clock.now();
+        let since = *self.phase_awaited_since.get_or_init(|| now);
+        let left = PHASE_LIMIT.saturating_sub(now.saturating_sub(since));
+        match tokio::time::timeout(left, self.broker.known_access_phase()).await {
             Ok(phase) => phase == Phase::Closed,
             Err(_) => !self.broker.allows_anonymous_describe(),
         }
