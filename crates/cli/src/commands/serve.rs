@@ -7,7 +7,9 @@ use floe_env::{Faults, Supervisor, end_with_parent};
 
 use crate::process::{Signals, real_env};
 use crate::server::config::tls::node_tls;
-use crate::server::config::{SettingArgs, first_user, keys, load, node::node_config, oauth};
+use crate::server::config::{
+    SettingArgs, first_user, keys, load, memory, node::node_config, oauth,
+};
 use crate::server::node::{FrontendConfig, RunningNode};
 use crate::server::start_error::{self, StartContext};
 use crate::server::{logging, supervisor};
@@ -45,6 +47,9 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
         settings.warnings().for_each(say);
     }
     let mut config = node_config(&settings)?;
+    if let (Some(warning), None) = (memory::warning(&config), args.supervised_by) {
+        say(format_args!("warning: {warning}"));
+    }
     let mut env = real_env()?;
     if args.check {
         let tls = node_tls(&settings, &env)?;

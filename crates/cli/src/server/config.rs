@@ -11,7 +11,7 @@ mod host_name;
 pub(crate) mod keys;
 mod layers;
 pub(crate) mod listeners;
-mod memory;
+pub(crate) mod memory;
 mod misspelt;
 pub(crate) mod node;
 pub(crate) mod oauth;

@@ -54,6 +54,18 @@ fn bound_within(
     Ok(())
 }
 
+/// The warning for a cgroup limit below the lowest bound. It is not an error, because a lightly loaded node fits.
+pub(crate) fn warning(config: &NodeConfig) -> Option<String> {
+    let total_bytes = config.memory.total_bytes()?;
+    (total_bytes < MemoryBound::TOTAL_BYTES_MIN).then(|| {
+        format!(
+            "the memory limit of this container or cgroup is {}, but a node needs at least {}; the kernel can kill it under load",
+            show_bytes(total_bytes),
+            show_bytes(MemoryBound::TOTAL_BYTES_MIN),
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use floe_model::NodeId;
@@ -88,6 +100,15 @@ mod tests {
         let config = config(&["limits.tail_memory=256MiB"], Some(512 * MIB)).unwrap();
         assert_eq!(config.journal.tail_bytes, 256 * MIB);
         assert_eq!(config.produce_bytes_max, 32 << 20);
+    }
+
+    #[test]
+    fn a_cgroup_limit_that_is_too_low_causes_a_warning() {
+        let warning_for = |cgroup| warning(&config(&[], cgroup).unwrap());
+        let message = warning_for(Some(128 * MIB)).unwrap();
+        assert!(message.contains("is 128 MiB, but"), "{message}");
+        assert_eq!(warning_for(Some(256 * MIB)), None);
+        assert_eq!(warning_for(None), None);
     }
 
     #[test]
