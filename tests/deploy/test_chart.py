@@ -1,10 +1,11 @@
 """The rendered chart, and the errors for wrong values. These tests start no server."""
 
 import json
+import re
 import unittest
 
 from .chart import CHART, IMAGE, SECURED, VARIANTS, Values, of_kind, render
-from .tools import run
+from .tools import ROOT, run
 
 NODE_PORT = {"enabled": True, "authentication": ["scram"]}
 WRONG: list[tuple[Values, str]] = [
@@ -29,10 +30,18 @@ WRONG: list[tuple[Values, str]] = [
     ({"external": {**NODE_PORT, "authentication": ["oauthbearer"]}}, "requires oauth.issuer"),
     ({**SECURED, "external": {**NODE_PORT, "host": "example.com", "authentication": ["anonymous"]}}, "another method than anonymous"),
     ({"resources": {"limit": {"memory": "8Gi"}}}, "limit"),
+    ({"resources": {"limits": {"memory": "512m"}}}, "use the unit Mi or Gi"),
+    ({"resources": {"limits": {"memory": 2048}}}, "use the unit Mi or Gi"),
     ({"settings": {"node.id": 1}}, "the chart sets it"),
     ({"settings": {"listeners.kafka": "0.0.0.0:1"}}, "the chart sets it"),
     ({"settings": {"topics": {"auto_create": False}}}, "is not a whole key"),
 ]
+
+
+def warnings(values: Values) -> list[str]:
+    """Returns the warnings that Helm prints after an installation."""
+    output = run("helm", "install", "floe", CHART, "--dry-run=client", "--values", "-", text=json.dumps(IMAGE | values))
+    return re.findall(r"WARNING: .*\n.*", output)
 
 
 class Chart(unittest.TestCase):
@@ -46,6 +55,21 @@ class Chart(unittest.TestCase):
             with self.subTest(values), self.assertRaises(AssertionError) as refused:
                 render(values)
             self.assertIn(cause, str(refused.exception).partition("exited with code")[2])
+
+    def test_a_small_memory_limit_or_volume_causes_a_warning_with_the_sizes_of_the_node(self) -> None:
+        # This page is generated from the node's settings.
+        page = (ROOT / "docs" / "configuration.md").read_text()
+        [lowest] = re.findall(r"\| `memory` .* at least (\d+) MiB", page)
+        [journal], [reserve] = (re.findall(rf"\| `{key}` \|[^|]*\| `(.*?)`", page) for key in ("journal_size", "disk_reserve"))
+        for memory in (f"{int(lowest) - 1}Mi", "128M", "0.1Gi", 1 << 27):
+            [warning] = warnings({"resources": {"limits": {"memory": memory}}})
+            self.assertIn(f"needs at least {lowest} MiB", warning)
+        [warning] = warnings({"storage": {"size": "1Gi"}})
+        self.assertRegex(warning, rf"grow to {journal},.*\sless than {reserve} is free")
+        enough: list[Values] = [{"resources": {"limits": {"memory": memory}}} for memory in (f"{lowest}Mi", "1e9", 0, None)]
+        enough += [{}, {"resources": {"limits": None}}, {"storage": {"size": "2G"}}, {"storage": {"size": "1Gi"}, "settings": {"storage.journal_size": "256 MiB"}}]
+        for values in enough:
+            self.assertEqual(warnings(values), [], values)
 
     def test_scaling_does_not_change_the_pods(self) -> None:
         [small], [large] = (of_kind(render({**VARIANTS["node-port"], "replicas": count}), "StatefulSet") for count in (3, 5))
