@@ -274,6 +274,9 @@ async fn read_requests<R: AsyncRead + Unpin>(
             Err(end) => return end,
             Ok(frame) => frame,
         };
+        if !frame.throttled.is_zero() {
+            cx.broker().note_produce_wait(frame.throttled);
+        }
         // A client that exceeds its quota is throttled by not reading from its connection.
         let pause = cx.connection.pause.left(cx.env().clock.now());
         if !pause.is_zero() {

@@ -147,7 +147,7 @@ impl Broker {
         let begun = self.core.env.clock.now();
         let memory = Box::pin(tokio::time::timeout(limit, taking)).await;
         let waited = self.core.env.clock.now().saturating_sub(begun);
-        self.core.metrics.throttled.inc_by(waited.as_secs_f64());
+        self.note_produce_wait(waited);
         ProduceAdmission {
             memory: memory.map_err(|_| Error::ProduceBudgetExhausted {
                 in_use_bytes: budget.bytes_in_use(),
@@ -155,6 +155,11 @@ impl Broker {
             }),
             waited,
         }
+    }
+
+    /// Counts the time that a produce request has waited for memory, in the node's budget or in the caller's own.
+    pub fn note_produce_wait(&self, waited: Duration) {
+        self.core.metrics.throttled.inc_by(waited.as_secs_f64());
     }
 
     /// Appends record batches. Each part succeeds or fails on its own, and the replies are in request order.

@@ -7,18 +7,19 @@
 //! - The sender must then keep up a minimum transfer rate.
 //! - The buffer of a large frame grows only as its bytes arrive.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use floe_env::timer_deadline;
+use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, BufReader};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Sleep;
 
 use crate::GatewayLimits;
 use crate::connection::limits::within;
-use crate::connection::request_budget::{RequestBudget, SMALL_BYTES_MAX};
+use crate::connection::request_budget::{RequestBudget, SMALL_BYTES_MAX, is_produce};
 
 /// How many bytes of a request frame are read before memory for the frame is acquired from the shared request
 /// budget. A small frame fits entirely within this size.
@@ -59,6 +60,8 @@ pub(crate) enum ReadEnd {
 pub(crate) struct RequestFrame {
     pub(crate) bytes: Bytes,
     pub(crate) budget: OwnedSemaphorePermit,
+    /// How long a Produce request waited for the permit. It is zero for other requests.
+    pub(crate) throttled: Duration,
 }
 
 /// Reads the requests of one connection.
@@ -142,7 +145,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let mut frame = BytesMut::with_capacity(size.min(TRUSTED_BYTES));
         self.fill(&mut frame, size.min(TRUSTED_BYTES), size).await?;
         let budget = self.own_budget.as_ref().unwrap_or(&self.budget);
-        let budget = budget.acquire(size, &frame).await;
+        let (budget, throttled) = acquire_timed(budget, size, &frame).await;
         // The memory budget has already been charged for this frame, so allocate the buffer now. Growing the
         // buffer by doubling would cost extra copies.
         let ordinary = size.min(self.limits.first_frame_bytes_max);
@@ -151,6 +154,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Ok(RequestFrame {
             bytes: frame.freeze(),
             budget,
+            throttled,
         })
     }
 
@@ -194,6 +198,24 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
+/// Acquires a frame's share of the budget, and measures the wait if the frame is a Produce request.
+async fn acquire_timed(
+    budget: &RequestBudget,
+    size: usize,
+    begun: &[u8],
+) -> (OwnedSemaphorePermit, Duration) {
+    let mut acquiring = pin!(budget.acquire(size, begun));
+    if let Some(permit) = acquiring.as_mut().now_or_never() {
+        return (permit, Duration::ZERO);
+    }
+    let since = timer_deadline(Duration::ZERO);
+    let permit = acquiring.await;
+    match is_produce(begun) {
+        true => (permit, since.elapsed()),
+        false => (permit, Duration::ZERO),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -231,6 +253,25 @@ mod tests {
         let (written, frame) = tokio::join!(write, read);
         written.unwrap();
         assert_eq!(frame.bytes, body);
+    }
+
+    #[tokio::test]
+    async fn a_produce_request_reports_how_long_it_waited_for_memory() {
+        const HELD: Duration = Duration::from_millis(20);
+        let limits = GatewayLimits {
+            in_progress_bytes_max: 100,
+            ..GatewayLimits::default()
+        };
+        // The API key of Produce is 0.
+        let mut reader = reader(&[0; 200], limits);
+        let first = reader.body(100).await.unwrap();
+        assert_eq!(first.throttled, Duration::ZERO);
+        let release = async {
+            tokio::time::sleep(HELD).await;
+            drop(first);
+        };
+        let (second, ()) = tokio::join!(reader.body(100), release);
+        assert!(second.unwrap().throttled >= HELD);
     }
 
     #[tokio::test]

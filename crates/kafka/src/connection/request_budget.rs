@@ -58,9 +58,8 @@ impl RequestBudget {
     /// Waits until `size` bytes of the memory budget are free, and reserves them for a request frame. `begun`
     /// holds the first bytes of the frame, which identify the request's API.
     pub(crate) async fn acquire(&self, size: usize, begun: &[u8]) -> OwnedSemaphorePermit {
-        let has_records = begun.starts_with(&ApiKey::Produce.number().to_be_bytes());
         let budget = match size {
-            ..=SMALL_BYTES_MAX if !has_records => &self.small,
+            ..=SMALL_BYTES_MAX if !is_produce(begun) => &self.small,
             _ if size <= self.ordinary_bytes_max => &self.ordinary,
             _ => &self.large,
         };
@@ -68,6 +67,11 @@ impl RequestBudget {
         let acquired = Arc::clone(budget).acquire_many_owned(permits).await;
         acquired.expect("the budget's semaphore is never closed")
     }
+}
+
+/// Whether a frame that starts with these bytes is a Produce request.
+pub(crate) fn is_produce(begun: &[u8]) -> bool {
+    begun.starts_with(&ApiKey::Produce.number().to_be_bytes())
 }
 
 #[cfg(test)]
