@@ -176,28 +176,34 @@ impl Cluster {
     /// SIGKILL and, as soon as its ports allow it, the same node again. Returns how long there
     /// was no process.
     pub(crate) fn kill_and_start_at_once(&self, node: u32) -> Duration {
-        let (pid, home) = (self.pid(node), self.home(node));
+        let pid = self.pid(node);
         signal::send("KILL", &pid);
         let began = Instant::now();
         while holds_sockets(&pid) {
             assert!(began.elapsed() < END_LIMIT, "process {pid} does not end");
             std::thread::yield_now();
         }
+        self.start_with(node, &[]);
+        began.elapsed()
+    }
+
+    /// Starts a stopped node with more arguments for `floe serve`, and does not wait until it is ready.
+    pub(crate) fn start_with(&self, node: u32, arguments: &[&str]) {
+        let home = self.home(node);
         let log = std::fs::File::options().append(true).open(home.join("log"));
         let mut child = Command::new(binary())
             .args(["serve", "--config"])
             .arg(home.join("node.toml"))
+            .args(arguments)
             .current_dir(&home)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log.unwrap())
             .spawn()
             .unwrap();
-        let away = began.elapsed();
         std::fs::write(home.join("pid"), format!("{}\n", child.id())).unwrap();
         // Takes note of its end, or it would stay as a process that is dead and there.
         std::thread::spawn(move || child.wait());
-        away
     }
 
     /// Runs the cluster script; a failure fails the test with what the script said.

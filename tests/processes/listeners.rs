@@ -96,14 +96,7 @@ fn commands_name_a_leader_that_lacks_their_listener() {
     let port = ReservedPort::any().unwrap();
     let out = port.addr().to_string();
     cluster.stop(1);
-    let config = cluster.home(1).join("node.toml");
-    let text = std::fs::read_to_string(&config).unwrap();
-    std::fs::write(
-        &config,
-        format!("{text}\n[listeners.out]\nclient = \"{out}\"\n"),
-    )
-    .unwrap();
-    cluster.start(1);
+    cluster.start_with(1, &["--set", &format!("listeners.out.client={out}")]);
     until_ready(&cluster.data_dir(1));
     // Each node has the only replica of one partition.
     let created = cluster.floe(&["topic", "create", "t", "-p", "2", "-r", "1"]);

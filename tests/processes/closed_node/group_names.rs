@@ -12,7 +12,7 @@ use super::{ClosedNode, METADATA, PATIENCE, over_tls, read_to_end, sized};
 
 /// Whether a certificate for `Group:devs` can see that group's topic on the Kafka, HTTP and native ports.
 async fn has_group_acls(settings: &[&str]) -> [bool; 3] {
-    let closed = ClosedNode::start(settings);
+    let closed = ClosedNode::start(&[&["tls.principal=CN"], settings].concat());
     closed.as_root("acl add --allow Group:devs --producer --topic ledger", b"");
     let (env, dir) = (Env::real().unwrap(), closed.secrets.path());
     let text = |name: &str| fs::read_to_string(dir.join(name)).unwrap();
