@@ -1,4 +1,4 @@
-// The map: streets drawn once, couriers drawn for every frame.
+// The map: streets drawn when the view changes, couriers drawn for every frame, and street names above them.
 //
 // Positions come once a second. The page plays them a little later, so that it always knows where a
 // courier goes next and can let it glide there.
@@ -46,10 +46,14 @@ export function fit(canvas) {
 }
 
 export class City {
-  constructor(ground, couriers) {
+  constructor(ground, couriers, names) {
     this.ground = ground;
     this.canvas = couriers;
+    this.names = names;
     this.streets = null;
+    /** The magnification, and the position at the middle of the view, in decimetres. */
+    this.zoom = 1;
+    this.center = [0, 0];
     this.restart({ couriers: 0, speed: 1 });
   }
 
@@ -94,28 +98,64 @@ export class City {
   layout() {
     if (!this.streets) return;
     const { width, height } = fit(this.ground);
+    fit(this.names);
     this.size = fit(this.canvas);
     const [east, south] = this.streets.size;
-    this.scale = Math.min((width - 2 * MARGIN) / east, (height - 2 * MARGIN) / south);
-    this.left = (width - east * this.scale) / 2;
-    this.top = (height - south * this.scale) / 2;
+    this.scale = this.zoom * Math.min((width - 2 * MARGIN) / east, (height - 2 * MARGIN) / south);
+    // A position is limited so that the view stays on the map, and is centered if the whole map fits.
+    const limited = (position, length, view) => {
+      const half = Math.min(length, (view - 2 * MARGIN) / this.scale) / 2;
+      return Math.min(length - half, Math.max(half, position));
+    };
+    this.center = [limited(this.center[0], east, width), limited(this.center[1], south, height)];
+    this.left = width / 2 - this.center[0] * this.scale;
+    this.top = height / 2 - this.center[1] * this.scale;
+    this.drawAreas(this.ground.getContext("2d"));
     this.drawStreets(this.ground.getContext("2d"));
+    this.drawNames(this.names.getContext("2d"));
     this.sprites = PHASES.map((phase, index) => this.sprite(index, color(phase.color)));
     this.colors = PHASES.map((phase) => color(phase.color));
     this.ink = color("--ink");
+  }
+
+  /** Zooms around the followed courier, or else around the middle of the view. */
+  zoomTo(zoom) {
+    const followed = this.couriers.get(this.followed)?.at(-1);
+    if (followed) this.center = [followed.x, followed.y];
+    this.zoom = zoom;
+    this.pan(0, 0);
+  }
+
+  /** Moves the map by a number of pixels. */
+  pan(right, down) {
+    if (!this.scale) return;
+    this.center = [this.center[0] - right / this.scale, this.center[1] - down / this.scale];
+    this.layout();
+    this.draw();
   }
 
   point(x, y) {
     return [this.left + x * this.scale, this.top + y * this.scale];
   }
 
+  path(points) {
+    const path = new Path2D();
+    for (let i = 0; i < points.length; i += 2) path.lineTo(...this.point(points[i], points[i + 1]));
+    return path;
+  }
+
+  drawAreas(context) {
+    for (const [name, outlines] of [["--park", this.streets.parks], ["--water", this.streets.water]]) {
+      const area = new Path2D();
+      for (const points of outlines) area.addPath(this.path(points));
+      context.fillStyle = color(name);
+      context.fill(area, "evenodd");
+    }
+  }
+
   drawStreets(context) {
     context.lineCap = context.lineJoin = "round";
-    const paths = this.streets.ways.map(([kind, , points]) => {
-      const path = new Path2D();
-      for (let i = 0; i < points.length; i += 2) path.lineTo(...this.point(points[i], points[i + 1]));
-      return [WIDTHS[kind] ?? 2.5, path];
-    });
+    const paths = this.streets.ways.map(([kind, , points]) => [WIDTHS[kind] ?? 2.5, this.path(points)]);
     // Metres wide on paper, and never so thin that they vanish.
     const widthOf = (metres) => Math.max(metres * 10 * this.scale * 1.5, metres * 0.28);
     for (const [name, extra] of [["--street-edge", 1.4], ["--street", 0]]) {
@@ -126,11 +166,11 @@ export class City {
       }
     }
     context.fillStyle = color("--eatery");
+    const side = 1.8 * Math.sqrt(this.zoom);
     for (const [x, y] of this.streets.eateries) {
       const [left, top] = this.point(x, y);
-      context.fillRect(left - 0.9, top - 0.9, 1.8, 1.8);
+      context.fillRect(left - side / 2, top - side / 2, side, side);
     }
-    this.drawNames(context);
   }
 
   /** The longest straight piece of a street carries its name, where there is room. */
@@ -152,7 +192,7 @@ export class City {
       const width = context.measureText(name).width;
       const isFree = drawn.every((other) => other.name !== name && Math.hypot(other.x - x, other.y - y) > (other.width + width) / 2 + 6);
       const across = (Math.abs(Math.cos(angle)) * width) / 2 + 4;
-      const isInside = x > across && x < this.size.width - across;
+      const isInside = x > across && x < this.size.width - across && y > 0 && y < this.size.height;
       if (width > length * 1.25 || !isFree || !isInside) continue;
       drawn.push({ name, x, y, width });
       context.save();

@@ -5,9 +5,11 @@ import { Groups, Nodes } from "./cards.js";
 import { Follow } from "./follow.js";
 import { Strip } from "./strip.js";
 import { ask, count, html, render, url } from "./ui.js";
+import { attachZoom } from "./zoom.js";
 
 const element = (id) => document.getElementById(id);
-const city = new City(element("streets"), element("couriers"));
+const city = new City(element("streets"), element("couriers"), element("names"));
+attachZoom(city, element("view"));
 const strip = new Strip(element("strip"));
 const follow = new Follow(city, element("follow"));
 const calm = matchMedia("(prefers-reduced-motion: reduce)");

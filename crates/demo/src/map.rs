@@ -38,6 +38,7 @@ const PAGE: &[(&str, &[u8])] = assets![
     "strip.js",
     "cards.js",
     "follow.js",
+    "zoom.js",
     "icon.svg",
 ];
 /// How many events a browser may fall behind before it is disconnected and must reconnect.

@@ -1,4 +1,4 @@
-//! Converts the streets to map coordinates, which are decimetres from the north-west corner.
+//! Converts the streets, parks and water to map coordinates, which are decimetres from the north-west corner.
 
 use serde::Deserialize;
 use serde_json::json;
@@ -44,6 +44,9 @@ struct Extract {
     bbox: [f64; 4],
     ways: Vec<(String, Option<String>, Vec<[f64; 2]>)>,
     eateries: Vec<(String, f64, f64)>,
+    /// Closed outlines. An outline inside another one is a hole.
+    parks: Vec<Vec<[f64; 2]>>,
+    water: Vec<Vec<[f64; 2]>>,
 }
 
 impl Streets {
@@ -56,13 +59,15 @@ impl Streets {
         };
         let frame = Frame { corner };
         let place = |lon, lat| frame.place(Point { lon, lat });
-        let ways = extract.ways.iter().map(|(class, name, points)| {
+        let line = |points: &Vec<[f64; 2]>| -> Vec<i32> {
             let points = points.iter().flat_map(|&[lon, lat]| {
                 let (x, y) = place(lon, lat);
                 [x, y]
             });
-            json!([class, name, points.collect::<Vec<_>>()])
-        });
+            points.collect()
+        };
+        let ways = extract.ways.iter();
+        let ways = ways.map(|(class, name, points)| json!([class, name, line(points)]));
         let eateries = extract.eateries.iter();
         let eateries = eateries.map(|(_, lon, lat)| place(*lon, *lat));
         let document = json!({
@@ -70,6 +75,8 @@ impl Streets {
             "size": place(east, south),
             "ways": ways.collect::<Vec<_>>(),
             "eateries": eateries.collect::<Vec<_>>(),
+            "parks": extract.parks.iter().map(line).collect::<Vec<_>>(),
+            "water": extract.water.iter().map(line).collect::<Vec<_>>(),
         });
         Ok(Self {
             frame,
@@ -96,8 +103,10 @@ mod tests {
         let document: serde_json::Value = serde_json::from_str(&streets.json).unwrap();
         let size = |axis: usize| document["size"][axis].as_i64().unwrap();
         assert!((9_000..11_000).contains(&size(0)) && (16_000..17_000).contains(&size(1)));
-        for way in document["ways"].as_array().unwrap() {
-            for (place, value) in way[2].as_array().unwrap().iter().enumerate() {
+        let list = |name: &str| document[name].as_array().unwrap().iter();
+        let ways = list("ways").map(|way| &way[2]);
+        for way in ways.chain(list("parks")).chain(list("water")) {
+            for (place, value) in way.as_array().unwrap().iter().enumerate() {
                 let value = value.as_i64().unwrap();
                 assert!((-20..=size(place % 2) + 20).contains(&value), "{way}");
             }
