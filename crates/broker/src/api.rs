@@ -14,9 +14,9 @@ pub use floe_metadata::{
 };
 pub use floe_rpc::{
     AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, LeaderHint, ListTransactions,
-    MetadataGroup, MetadataReplica, PartitionInfo, PartitionKey, ProducerIdentity, StopVerdict,
-    TopicInfo, Topics, TopicsRequest, TransactionInfo, TransactionPhase, TransactionsPage, Trim,
-    WaitTarget,
+    MetadataGroup, MetadataReplica, NodeSetting, PartitionInfo, PartitionKey, ProducerIdentity,
+    StopVerdict, TopicInfo, Topics, TopicsRequest, TransactionInfo, TransactionPhase,
+    TransactionsPage, Trim, WaitTarget,
 };
 
 pub use crate::cluster::hosted::HostedReplica;

@@ -8,6 +8,7 @@ mod access;
 mod chaos;
 mod findings;
 mod groups;
+mod node_details;
 mod nodes;
 mod positions;
 mod probes;

@@ -1,18 +1,19 @@
-// The cluster overview and the page of one node.
+// The cluster overview.
 
 import { count, html, url } from "./ui.js";
-import { Command, Facts, Pace, Table, bytes, groupLink, known, marks, name, nodeLink, rate, size, span, topicLink } from "./parts.js";
+import { Command, Pace, Table, groupLink, known, marks, name, nodeLink, rate, size, span, topicLink } from "./parts.js";
+import { Traffic } from "./chart.js";
 import { open } from "./changes.js";
 
-const diskUse = (node) => (node.disk_size_bytes ? 1 - node.disk_free_bytes / node.disk_size_bytes : null);
+export const diskUse = (node) => (node.disk_size_bytes ? 1 - node.disk_free_bytes / node.disk_size_bytes : null);
 
-function Meter({ part, label }) {
+export function Meter({ part, label }) {
   if (part === null) return html`<span class="quiet">unknown</span>`;
   const full = Math.round(part * 100);
   return html`<span class="meter ${part > 0.8 ? "warning" : ""}"><i aria-hidden="true"><b style=${{ width: `${full}%` }} /></i> ${full} % ${label}</span>`;
 }
 
-const state_of = (node) => {
+export const stateOf = (node) => {
   if (!node.alive) return html`<span class="bad"><i aria-hidden="true">■</i> ${node.silent_ms ? `unreachable for ${span(node.silent_ms)}` : "unreachable"}</span>`;
   if (node.store === "full") return html`<span class="bad"><i aria-hidden="true">■</i> disk full</span>`;
   if (node.store === "failed") return html`<span class="bad"><i aria-hidden="true">■</i> disk failed</span>`;
@@ -28,7 +29,7 @@ const loss = (node) => {
 
 const NodeCard = ({ node }) => html`
   <li class="card node">
-    <h3><a href=${nodeLink(node.id)}>Node ${node.id}</a> ${state_of(node)}</h3>
+    <h3><a href=${nodeLink(node.id)}>Node ${node.id}</a> ${stateOf(node)}</h3>
     <p>leads ${count(node.leaders)} of ${count(node.replicas)} partitions${node.rack ? `, rack ${marks(node.rack)}` : ""}</p>
     <p>${html`<${Meter} part=${diskUse(node)} label="of disk used" />`}</p>
     <p>${loss(node)}</p>
@@ -68,16 +69,10 @@ export const TOPIC_COLUMNS = [
   { title: "Size", number: true, cell: (row) => topicSize(row, row.records) },
 ];
 
-const HOSTED_COLUMNS = [
-  { title: "Topic", cell: (row) => html`<a href=${topicLink(row.name)}>${row.name}</a>` },
-  { title: "Replicas", number: true, cell: (row) => count(row.replicas) },
-  { title: "Leader of", number: true, wide: 1, cell: (row) => count(row.leaders) },
-  { title: "Size on this node", number: true, cell: (row) => size(row.size_bytes) },
-];
-
 export const cluster = {
   title: () => "Cluster",
-  view({ cluster, error }) {
+  source: () => "/api/v1/traffic",
+  view({ cluster, document, error }) {
     if (!cluster) return error ? null : html`<p class="quiet">…</p>`;
     const isUneven = cluster.allows.changes && cluster.nodes.length > 1;
     return html`
@@ -98,42 +93,7 @@ export const cluster = {
           <${Table} id="first-topics" columns=${TOPIC_COLUMNS} rows=${cluster.topics} rowKey=${(row) => row.topic_id}
             empty=${html`There are no topics yet. Try this: <${Command} text="echo hello | floe produce greetings" />`} />
         </section>
-      </div>`;
-  },
-};
-
-export const node = {
-  title: ([id]) => `Node ${id}`,
-  source: ([id]) => `/api/v1/nodes/${encodeURIComponent(id)}`,
-  view({ document }) {
-    if (!document) return null;
-    const { node, stopped, topics, topics_total } = document;
-    return html`
-      <h1>Node ${node.id} <small>${state_of(node)}</small></h1>
-      <${Facts} of=${[
-        ["Leader of", `${count(node.leaders)} partitions`],
-        ["Replica of", `${count(node.replicas)} partitions`],
-        ["Disk", html`<${Meter} part=${diskUse(node)} label=${node.disk_size_bytes ? `of ${bytes(node.disk_size_bytes)}` : ""} />`],
-        ["Memory", bytes(node.rss_bytes)],
-        ["Written since startup", bytes(node.bytes_written)],
-        ["Native listener", node.client_addr],
-        node.kafka_addr && ["Kafka listener", node.kafka_addr],
-        node.rack && ["Rack", marks(node.rack)],
-        node.build && ["Build", marks(node.build)],
-      ]} />
-      <section class="card">
-        <h2>If this node fails now</h2>
-        ${!node.alive ? html`<p class="quiet">The node is already unreachable.</p>`
-          : node.stopped_without === 0 ? html`<p>All partitions stay available. The other nodes take over leadership within a second.</p>`
-          : html`
-            <p>${count(node.stopped_without)} of its partitions ${node.stopped_without === 1 ? "loses its" : "lose their"} quorum, and cannot be written or read until the node returns.</p>
-            <ul class="names">${stopped.map((one) => html`<li><a href=${topicLink(one.topic)}>${one.topic}</a> ${one.partition}</li>`)}</ul>
-            ${node.stopped_without > stopped.length && html`<p class="quiet">and ${count(node.stopped_without - stopped.length)} more</p>`}`}
-      </section>
-      <section class="card">
-        <h2>Topics on this node</h2>
-        <${Table} id="hosted" columns=${HOSTED_COLUMNS} rows=${topics} rowKey=${(row) => row.name} empty="This node has no replicas of a topic." />
-        ${topics_total > topics.length && html`<p class="quiet">These are the ${count(topics.length)} largest of ${count(topics_total)} topics.</p>`}
-      </section>`;
+      </div>
+      ${document && html`<${Traffic} traffic=${document.traffic} />`}`;
   },
 };

@@ -3,7 +3,7 @@
 import { count, html } from "./ui.js";
 import { state } from "./state.js";
 import { Facts, Pace, Table, known, marks, name, nodeLink, span, topicLink } from "./parts.js";
-import { Chart } from "./chart.js";
+import { Chart, Ranges } from "./chart.js";
 import { GROUP_COLUMNS } from "./cluster.js";
 import { List } from "./topics.js";
 import { open } from "./changes.js";
@@ -64,7 +64,7 @@ export const group = {
           ["Members", `${count(group.members.length)} (${group.phase})`],
           ["Coordinator", html`<a href=${nodeLink(group.coordinator)}>node ${group.coordinator}</a>`],
         ]} />
-        <${Chart} points=${document.history} value=${known(group.lag)} label="Lag in records" />
+        <${Chart} points=${document.history} value=${known(group.lag)} label="Lag in records"><${Ranges} /><//>
       </div>
       <section class="card">
         <h2>Partitions</h2>

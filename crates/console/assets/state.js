@@ -22,6 +22,8 @@ export const state = {
   dialog: null,
   /** What the search field found. */
   found: null,
+  /** The time range of all charts. */
+  rangeMinutes: 5,
   /** What a page keeps for itself while it is open. */
   own: {},
 };

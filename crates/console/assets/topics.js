@@ -3,7 +3,7 @@
 import { ask, count, html } from "./ui.js";
 import { go, redraw, state } from "./state.js";
 import { Facts, Table, bytes, known, marks, name, nodeLink, rate, size, span, topicLink } from "./parts.js";
-import { Chart } from "./chart.js";
+import { Chart, Ranges } from "./chart.js";
 import { GROUP_COLUMNS, TOPIC_COLUMNS, topicSize } from "./cluster.js";
 import { open } from "./changes.js";
 import { Records, closeRecords, openRecords, showRecords } from "./records.js";
@@ -21,7 +21,7 @@ export function withQuery(changes) {
 }
 
 /** A list that the node searches, sorts and cuts into pages. */
-export function List({ kind, noun = kind, sorts = [], columns, rowKey, empty, children }) {
+export function List({ kind, noun = kind, path = kind, sorts = [], columns, rowKey, empty, children }) {
   const { document, own } = state;
   const rows = [...document[kind], ...(own.more ?? [])];
   const seen = new Set();
@@ -34,7 +34,7 @@ export function List({ kind, noun = kind, sorts = [], columns, rowKey, empty, ch
   const more = async () => {
     const query = new URLSearchParams(state.query);
     query.set("after", next);
-    const page = await ask(`/api/v1/${kind}?${query}`).catch(() => null);
+    const page = await ask(`/api/v1/${path}?${query}`).catch(() => null);
     if (!page) return;
     own.more = [...(own.more ?? []), ...page[kind]];
     own.next = page.next;
@@ -81,7 +81,7 @@ export const topics = {
 
 const TABS = [["", "Records"], ["latest", "Latest values"], ["partitions", "Partitions"], ["groups", "Groups"], ["settings", "Settings"]];
 
-const PARTITION_COLUMNS = [
+export const PARTITION_COLUMNS = [
   { title: "Partition", cell: (row) => row.partition },
   { title: "Leader", cell: (row) => (row.leader === null ? html`<span class="bad"><i aria-hidden="true">■</i> none</span>` : html`<a href=${nodeLink(row.leader)}>node ${row.leader}</a>`) },
   {
@@ -116,8 +116,8 @@ function readable({ name, value }) {
   return exact ? `${number / exact[0]}${exact[1]}` : `≈ ${isTime ? span(number) : bytes(number)}`;
 }
 
-/** Shows the parts of a text that are in backticks as code. */
-const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+/** Shows the parts of a Markdown text that are in backticks as code, and its links as plain text. */
+export const withCode = (text) => text.replace(/\[([^\]]+)\]\([^)]+\)/g, "$1").split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
 
 const SETTING_COLUMNS = [
   { title: "Setting", cell: (row) => html`${row.name}${row.description && html`<br /><small class="quiet wide-1">${withCode(row.description)}</small>`}` },
@@ -186,7 +186,7 @@ export const topic = {
           ["Replication factor", topic.replication],
           ["Groups", count(groups.length)],
         ]} />
-        <${Chart} points=${document.history} value=${rate(document.records_per_s)} label="Produced records per second" />
+        <${Chart} points=${document.history} value=${rate(document.records_per_s)} label="Produced records per second"><${Ranges} /><//>
       </div>
       <nav class="tabs" aria-label="About this topic">
         ${tabs.map(([key, title]) => html`<a href=${topicLink(params[0]) + (key ? `?tab=${key}` : "")} aria-current=${key === tab ? "page" : null}>${title}</a>`)}

@@ -4,6 +4,7 @@ mod access;
 mod cluster;
 mod groups;
 mod list;
+mod nodes;
 mod topics;
 mod transactions;
 
@@ -31,9 +32,12 @@ use crate::{ConsoleOptions, search};
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
-const PATHS: [&str; 25] = [
+const PATHS: [&str; 28] = [
     "GET /api/v1/cluster",
+    "GET /api/v1/traffic",
     "GET /api/v1/nodes/N",
+    "GET /api/v1/nodes/N/partitions",
+    "GET /api/v1/nodes/N/settings",
     "GET /api/v1/topics",
     "GET /api/v1/topics/T",
     "GET /api/v1/topics/T/records",
@@ -155,7 +159,10 @@ impl Api {
         let document = match path {
             [] | [""] => Document::json(StatusCode::OK, &json!({ "paths": PATHS })),
             ["cluster"] => self.cluster().await?,
+            ["traffic"] => self.traffic().await?,
             ["nodes", node] => self.node(node).await?,
+            ["nodes", node, "partitions"] => self.node_partitions(request, node).await?,
+            ["nodes", node, "settings"] => Box::pin(self.node_settings(node)).await?,
             ["topics"] => self.topics(request).await?,
             ["topics", topic] => Box::pin(self.topic(topic)).await?,
             ["groups"] => self.groups(request).await?,

@@ -1,4 +1,4 @@
-//! Keeps fifteen minutes of history from past snapshots, to compute rates, lag trends and stalled groups.
+//! Keeps an hour of history from past snapshots, to compute rates, lag trends and stalled groups.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
@@ -8,10 +8,12 @@ use floe_client::{GroupName, Offset, PartitionKey, TopicId};
 use crate::lag::{Point, STALLED_AFTER};
 use crate::snapshot::GroupSnapshot;
 
-/// The period that charts cover.
-const HISTORY: Duration = Duration::from_secs(15 * 60);
-/// Between two points of a chart.
-const STEP: Duration = Duration::from_secs(10);
+/// The longest period that a chart covers.
+pub(crate) const HISTORY: Duration = Duration::from_secs(60 * 60);
+/// The points of a chart are `STEP` apart for this period, and `COARSE_STEP` apart before it.
+pub(crate) const FINE: Duration = Duration::from_secs(15 * 60);
+pub(crate) const STEP: Duration = Duration::from_secs(10);
+pub(crate) const COARSE_STEP: Duration = Duration::from_secs(60);
 /// Samples younger than this are all kept, to compute rates and trends. Older samples are thinned out to one per
 /// `STEP`.
 const RECENT: Duration = Duration::from_secs(35);
@@ -111,7 +113,7 @@ impl History {
     pub(crate) fn note_ends(&mut self, now: Duration, ends: HashMap<TopicId, i64>) {
         self.topics.push(now, ends);
         self.groups
-            .retain(|_, past| now.saturating_sub(past.seen_at) < HISTORY);
+            .retain(|_, past| now.saturating_sub(past.seen_at) < FINE);
     }
 
     /// Records a second, now.
@@ -178,10 +180,23 @@ impl<T: Clone> Timeline<T> {
         let is_step = |last: &(Duration, T)| now.saturating_sub(last.0) >= STEP;
         if self.history.back().is_none_or(is_step) {
             self.history.push_back((now, seen.clone()));
+            self.thin_out(now);
         }
         self.recent.push_back((now, seen));
         drop_older(&mut self.recent, now, RECENT);
         drop_older(&mut self.history, now, HISTORY);
+    }
+
+    /// Of the samples older than `FINE`, keeps one per `COARSE_STEP`.
+    fn thin_out(&mut self, now: Duration) {
+        let mut next = Duration::ZERO;
+        self.history.retain(|&(at, _)| {
+            let is_kept = at >= next || now.saturating_sub(at) <= FINE;
+            if is_kept {
+                next = at + COARSE_STEP;
+            }
+            is_kept
+        });
     }
 }
 
@@ -220,6 +235,16 @@ mod tests {
         assert_eq!(memory.rates(&TOPIC), [(second(10), 50.0)]);
         memory.note_ends(second(20), HashMap::new());
         assert_eq!(memory.rate(&TOPIC), None);
+    }
+
+    #[test]
+    fn the_history_covers_an_hour_with_fewer_samples_for_its_older_part() {
+        let mut timeline = Timeline::default();
+        for at in (0..=7200).step_by(2) {
+            timeline.push(second(at), ());
+        }
+        assert_eq!(timeline.history[0].0, second(3600));
+        assert_eq!(timeline.history.len(), 45 + 91);
     }
 
     #[test]

@@ -27,6 +27,7 @@ mod records;
 mod search;
 mod server;
 mod snapshot;
+mod traffic;
 mod viewers;
 
 pub use offsets::{find_group_offsets, find_offsets};

@@ -59,6 +59,7 @@ impl Console {
             "state.js",
             "parts.js",
             "cluster.js",
+            "node.js",
             "topics.js",
             "records.js",
             "latest.js",

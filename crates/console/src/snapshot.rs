@@ -27,6 +27,7 @@ use self::offset_requests::{Positions, ask_positions, sums};
 use crate::documents::{Diagnosis, NodeRow, Summary};
 use crate::history::History;
 use crate::lag::{GroupLag, Point};
+use crate::traffic::Traffic;
 
 /// The lower and upper bound of the poll interval. Within these bounds, the interval is one millisecond for each
 /// partition and each committed offset in the cluster.
@@ -62,6 +63,8 @@ pub(crate) struct ClusterSnapshot {
     pub(crate) ends: HashMap<PartitionKey, i64>,
     /// The sizes of the replicas on the nodes that answered.
     pub(crate) sizes: TopicSizes,
+    /// `None` if the user lacks the Describe permission on the cluster.
+    pub(crate) traffic: Option<Traffic>,
     /// Records per second, for the topics whose rate is known.
     pub(crate) rates: HashMap<TopicId, f64>,
     /// By name.
@@ -233,6 +236,11 @@ impl Poller {
         let health = self.node_health(&admin, &cluster, &alive);
         let ((nodes, states, diagnosis), reading, sizes) =
             futures::join!(health, reading, admin.topic_sizes(None));
+        // A node of an older release closes the connection on this request, so it must not overlap the one for sizes.
+        let traffic = match self.may_describe_cluster(&admin).await {
+            true => Some(Traffic::ask(&admin, &alive, self.env.clock.wall_ms()).await),
+            false => None,
+        };
         let (positions, topics, ends) = reading?;
         self.ask_times(&admin, &alive, &topics, &ends, &positions)
             .await;
@@ -263,6 +271,7 @@ impl Poller {
             topics,
             ends,
             sizes: sizes.unwrap_or_default(),
+            traffic,
             rates,
             groups,
             groups_missing,

@@ -13,6 +13,7 @@ mod detail;
 mod findings;
 mod group;
 mod latest;
+mod node_details;
 mod nodes;
 mod positions;
 mod records;
@@ -37,6 +38,7 @@ pub use group::{
     JoinGroupReply, LeaveGroup,
 };
 pub use latest::{KeySelection, Latest, LatestPage, LatestRecord};
+pub use node_details::{NodeSetting, TrafficSample};
 pub use nodes::{
     CopyOf, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
 };
@@ -260,4 +262,8 @@ pub trait ClientApi {
     async fn stop_turn(takes_turn: bool) -> Result<StopVerdict, Failure>;
     /// The reasons why this node is not ready, as text for people. The list is empty if the node is ready.
     async fn readiness() -> Result<Vec<String>, Failure>;
+    /// The effective settings of this node.
+    async fn node_settings() -> Result<Vec<NodeSetting>, Failure>;
+    /// This node's traffic counters over the last hour, oldest first. The last sample has the current values.
+    async fn node_traffic() -> Result<Vec<TrafficSample>, Failure>;
 }

@@ -277,6 +277,8 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         },
         R::StopTurn { takes_turn: true },
         R::Readiness {},
+        R::NodeSettings {},
+        R::NodeTraffic {},
     ]
 }
 

@@ -3,12 +3,12 @@
 //! Background tasks write here; findings, metrics, readiness and metadata responses read. Each lock is held for
 //! one read or one replacement.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use floe_model::{GroupName, NodeId};
-use floe_rpc::HealthReport;
+use floe_rpc::{HealthReport, TrafficSample};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
@@ -36,6 +36,8 @@ pub(crate) struct Health {
     pub(crate) missing_seeds: Mutex<BTreeMap<NodeId, MissingSeed>>,
     /// Disconnected peers whose host name does not resolve.
     pub(crate) unresolved_peers: Mutex<BTreeMap<NodeId, UnresolvedName>>,
+    /// The traffic counters of the last hour, oldest first.
+    pub(crate) traffic: Mutex<VecDeque<TrafficSample>>,
 }
 
 /// A peer address whose lookup failed.

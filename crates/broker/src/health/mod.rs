@@ -21,6 +21,7 @@ mod peer_names;
 pub(crate) mod process_usage;
 mod replica_lag;
 pub(crate) mod status;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,6 +62,7 @@ async fn sample(core: Arc<Core>) {
     let mut disconnected_samples: BTreeMap<NodeId, u64> = BTreeMap::new();
     let samples_max = LINK_DOWN_SAMPLES + core.config.raft.suspect_after.as_secs();
     loop {
+        traffic::sample(&core);
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let peers = core.peers().into_iter();
         disconnected_samples = peers

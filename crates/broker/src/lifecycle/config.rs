@@ -13,7 +13,7 @@ use floe_access::{AccessEdit, TokenVerifier};
 use floe_env::Faults;
 use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
-use floe_rpc::PeerGuard;
+use floe_rpc::{NodeSetting, PeerGuard};
 
 use self::listeners::{AuthenticationMethods, NamedListener};
 use crate::MemoryBound;
@@ -112,6 +112,9 @@ pub struct NodeConfig {
     pub session_lifetime: Option<Duration>,
     /// The fault injector that clients may control. `None` if fault injection is disabled.
     pub faults: Option<Faults>,
+    /// The settings from which this configuration was made, as the node reports them to clients. They must not contain
+    /// secrets.
+    pub settings: Vec<NodeSetting>,
 }
 
 /// One of the nodes that form a new cluster.
@@ -238,6 +241,7 @@ impl NodeConfig {
             tokens: None,
             session_lifetime: None,
             faults: None,
+            settings: Vec::new(),
         }
     }
 }

@@ -192,6 +192,8 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::TopicSettings(answer) => answer.as_ref().err(),
         R::StopTurn(answer) => answer.as_ref().err(),
         R::Readiness(answer) => answer.as_ref().err(),
+        R::NodeSettings(answer) => answer.as_ref().err(),
+        R::NodeTraffic(answer) => answer.as_ref().err(),
         R::Trim(answer)
         | R::StageOffsets(answer)
         | R::AlterAcls(answer)

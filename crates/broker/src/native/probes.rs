@@ -1,9 +1,11 @@
-//! Serves the native protocol's counterparts of `/stopz` and `/readyz`, with the same permissions.
+//! Serves the native protocol's counterparts of `/stopz` and `/readyz`, with the same permissions, and the node's
+//! settings.
 //!
-//! A container's hooks use them, because the `floe` command can authenticate with the key in the data directory.
+//! A container's hooks use the probes, because the `floe` command can authenticate with the key in the data
+//! directory.
 
 use floe_access::{Operation, Resource};
-use floe_rpc::StopVerdict;
+use floe_rpc::{NodeSetting, StopVerdict};
 
 use crate::error::Error;
 use crate::native::authorization::ClientService;
@@ -27,5 +29,10 @@ impl ClientService {
     pub(super) async fn not_ready_reasons(&self) -> Result<Vec<String>, Error> {
         let broker = self.with(Operation::Describe, Resource::Cluster).await?;
         Ok(broker.readiness().iter().map(ToString::to_string).collect())
+    }
+
+    pub(super) async fn effective_settings(&self) -> Result<Vec<NodeSetting>, Error> {
+        let broker = self.with(Operation::DescribeConfigs, Resource::Cluster);
+        Ok(broker.await?.config().settings.clone())
     }
 }

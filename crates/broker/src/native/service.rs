@@ -13,11 +13,11 @@ use floe_rpc::{
     CreateTopic, ElectLeaders, EndTransaction, Failure, Fetch, FetchOffsets, FetchPartReply,
     GroupDescription, GroupHeartbeat, GroupHeartbeatReply, GroupListing, InitTransactions,
     JoinGroup, JoinGroupReply, Latest, LatestPage, LeaveGroup, ListOffsets, ListTransactions,
-    ListedOffset, MoveOrder, MovePlan, NodeFindings, NodeOrder, NodeState, NodeStats,
+    ListedOffset, MoveOrder, MovePlan, NodeFindings, NodeOrder, NodeSetting, NodeState, NodeStats,
     OpenTransaction, OrderMoves, PositionsPage, PositionsRequest, Produce, ProducePartReply,
     ProducerIdentity, RecordTime, RecordTimes, ReplicaSize, SetReplication, StageOffsets,
     StopVerdict, TopicInfo, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest,
-    TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UpgradeCluster,
+    TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -488,5 +488,13 @@ impl ClientApi for ClientService {
 
     async fn readiness(self, _: Context) -> Result<Vec<String>, Failure> {
         Ok(self.not_ready_reasons().await?)
+    }
+
+    async fn node_settings(self, _: Context) -> Result<Vec<NodeSetting>, Failure> {
+        Ok(self.effective_settings().await?)
+    }
+
+    async fn node_traffic(self, _: Context) -> Result<Vec<TrafficSample>, Failure> {
+        Ok(self.with(Operation::Describe, CLUSTER).await?.traffic())
     }
 }

@@ -3,12 +3,13 @@
 use std::cmp::Reverse;
 
 use floe_client::{NodeId, PartitionInfo, PartitionKey, TopicInfo};
-use floe_web::{Document, StatusCode};
+use floe_web::Document;
 use serde::Serialize;
 use serde_json::json;
 
 use super::Api;
 use super::groups::{GroupView, rank};
+use super::nodes::find_node;
 use super::topics::{TopicView, rate};
 use crate::documents::{NodeRow, StatusDocument, stopped_without};
 use crate::error::ApiError;
@@ -56,17 +57,18 @@ impl Api {
         ))
     }
 
-    pub(super) async fn node(&self, id: &str) -> Result<Document, ApiError> {
-        let id: u32 = id
-            .parse()
-            .map_err(|_| ApiError::invalid("the node id must be a number"))?;
+    pub(super) async fn traffic(&self) -> Result<Document, ApiError> {
         let snapshot = self.snapshot().await?;
-        let node = snapshot.nodes.iter().find(|node| node.id == id);
-        let missing = || {
-            let error = format!("no such node: {id}");
-            ApiError::new(StatusCode::NOT_FOUND, "not_found", error).next("floe cluster nodes")
-        };
-        let node = NodeView::new(&snapshot, node.ok_or_else(missing)?);
+        let nodes = snapshot.nodes.iter().map(|node| NodeId(node.id));
+        let charts = snapshot.traffic.as_ref().map(|all| all.charts(nodes));
+        Ok(self.document(&snapshot, json!({ "traffic": charts })))
+    }
+
+    pub(super) async fn node(&self, id: &str) -> Result<Document, ApiError> {
+        let snapshot = self.snapshot().await?;
+        let node = NodeView::new(&snapshot, find_node(&snapshot, id)?);
+        let id = node.row.id;
+        let traffic = snapshot.traffic.as_ref();
         let stopped = stopped_without(&snapshot.topics, NodeId(id)).take(STOPPED_NAMED);
         let stopped = stopped
             .map(|(topic, partition)| json!({ "topic": topic.name, "partition": partition.0 }));
@@ -81,6 +83,7 @@ impl Api {
             "stopped": stopped.collect::<Vec<_>>(),
             "topics": hosted,
             "topics_total": topics_total,
+            "traffic": traffic.map(|traffic| traffic.charts([NodeId(id)])),
         });
         Ok(self.document(&snapshot, document))
     }

@@ -7,6 +7,7 @@ mod closed;
 mod guards;
 mod latest;
 mod latest_access;
+mod nodes;
 mod records;
 mod security;
 mod tokens;
@@ -15,6 +16,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use floe_broker::api::NodeSetting;
 use floe_broker::{Node, NodeConfig, start_node};
 use floe_client::{Client, Record};
 use floe_console::{Console, ConsoleOptions};
@@ -46,6 +48,13 @@ async fn serve_in(env: Env, records: bool, changes: bool) -> TestServer {
     config.journal.journal_bytes = 8 << 20;
     config.journal.journal_segment_bytes = 2 << 20;
     config.journal.prewrite = false;
+    config.settings = vec![NodeSetting {
+        name: "node.id".to_owned(),
+        value: "1".to_owned(),
+        is_default: true,
+        source: "default".to_owned(),
+        description: "The id.".to_owned(),
+    }];
     let node = start_node(config, env.clone()).await.unwrap();
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let options = ConsoleOptions {

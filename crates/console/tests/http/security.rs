@@ -12,7 +12,7 @@ use super::closed::{ask_as, machines};
 use super::*;
 
 /// Creates the superuser `admin` and the user `ann`, who may read three topic prefixes and has a quota.
-async fn set_up(served: &TestServer, is_closed: bool) {
+pub(super) async fn set_up(served: &TestServer, is_closed: bool) {
     let owner = Principal {
         is_local_administrator: true,
         ..Principal::anonymous(Ipv4Addr::LOCALHOST.into())

@@ -88,6 +88,8 @@ fn expected(request: &Request) -> Answer {
         | Request::TopicSettings { .. }
         | Request::StopTurn { .. }
         | Request::Readiness { .. }
+        | Request::NodeSettings { .. }
+        | Request::NodeTraffic { .. }
         | Request::AlterAcls { .. }
         | Request::AlterAccess { .. } => Answer::Refusal,
     }
@@ -281,6 +283,8 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         Request::StopTurn { takes_turn: false },
         Request::StopTurn { takes_turn: true },
         Request::Readiness {},
+        Request::NodeSettings {},
+        Request::NodeTraffic {},
         Request::ReplicaSizes { topic: None },
         Request::TopicSettings {
             request: floe_rpc::TopicSettingsRequest {

@@ -10,7 +10,7 @@ use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
 
 use super::keys::{self, Key};
-use super::{Settings, combinations, listeners, memory, tls};
+use super::{Settings, combinations, effective, listeners, memory, tls};
 use crate::commands::version;
 use crate::ui::failure::CommandError;
 
@@ -77,8 +77,10 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         session_lifetime: Some(time(settings, &keys::SESSION_LIFETIME))
             .filter(|lifetime| !lifetime.is_zero()),
         faults: None,
+        settings: Vec::new(),
     };
     memory::bound(settings, &mut config)?;
+    config.settings = effective::settings(settings, &config);
     Ok(config)
 }
 
