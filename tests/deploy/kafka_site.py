@@ -52,7 +52,7 @@ class Site:
 
     def write(self, topic: str, values: list[bytes | None], outcome: str | None = None) -> None:
         """Spreads the values over the partitions. With the outcome "commit" or "abort", they form a transaction."""
-        producer = Producer({**self.settings, "enable.idempotence": True, "message.max.bytes": 8 << 20, **({"transactional.id": "till"} if outcome else {})})
+        producer = Producer({**self.settings, "enable.idempotence": True, "message.max.bytes": 8 << 20, "queue.buffering.max.messages": 0, **({"transactional.id": "till"} if outcome else {})})
         partitions = len(self.topics()[topic].partitions)
         errors: list[Any] = []
         if outcome:

@@ -41,10 +41,7 @@ class Pod:
         self._faults, self._ended = cluster.faults, threading.Event()
         self._kubelet = threading.Thread(target=self._probe)
         security = self.template["spec"]["securityContext"]
-        mounts = [
-            Mount(cluster.volume(self.name, mount["name"]), mount["mountPath"], mount.get("readOnly", False))
-            for mount in self.spec["volumeMounts"]
-        ]
+        mounts = [Mount(cluster.volume(self.name, mount["name"]), mount["mountPath"], mount.get("readOnly", False)) for mount in self.spec["volumeMounts"]]
         image, user = cluster.images[self.spec["image"]], f"{security['runAsUser']}:{security['runAsGroup']}"
         is_read_only = self.spec["securityContext"]["readOnlyRootFilesystem"]
         spec = Spec(image, self.name, user, self._environment(), mounts, is_read_only)

@@ -32,6 +32,13 @@ def start(cluster: Cluster, nodes: Sequence[int]) -> None:
     until(lambda: cluster.try_ask("user", "list") is not None, "the first user exists", pause_s=0.5)
 
 
+def client_settings(cluster: Cluster, user: str) -> dict[str, str]:
+    """Returns librdkafka's settings for a secured cluster."""
+    tls = {"security.protocol": "SASL_SSL", "ssl.ca.location": str(cluster.directory / "ca.pem")}
+    login = {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": user, "sasl.password": PASSWORD}
+    return {"bootstrap.servers": ",".join(cluster.address(node, "kafka") for node in cluster.nodes), **tls, **login}
+
+
 class Page:
     """A page whose commands run in the cluster's directory, where `floe` is connected as `admin`."""
 

@@ -1,23 +1,21 @@
 """The procedure of docs/deploy/migration.md, from three Kafka brokers to a secured Floe cluster and back.
 
-The test runs every command of the page. MirrorMaker uses the files in packaging/migration, with the page's additions."""
+One test runs every command of the page, and the other injects faults. MirrorMaker uses the files in packaging/migration, with the page's additions."""
 
 # mypy: disable-error-code="import-not-found"
 
-import json
 import os
-import re
 import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
-from confluent_kafka import KafkaException
+from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AclBinding, AclBindingFilter, NewTopic
 from drills.cluster import until
 
 from .kafka_site import LIMIT_S, Site
-from .page import PASSWORD, Page, secured_cluster, start
+from .page import PASSWORD, Page, client_settings, secured_cluster, start
 from .tools import PACKAGING, DeployTest, run
 
 NODES = (1, 2, 3)
@@ -43,9 +41,6 @@ JAVA_OPTIONS = "-Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
 SCRIPTS = {
     "connect-mirror-maker": "org.apache.kafka.connect.mirror.MirrorMaker",
     "kafka-configs": "kafka.admin.ConfigCommand",
-    "kafka-console-consumer": "org.apache.kafka.tools.consumer.ConsoleConsumer",
-    "kafka-consumer-groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
-    "kafka-get-offsets": "org.apache.kafka.tools.GetOffsetShell",
 }
 # The partition count and the settings of the topics that are copied in both directions.
 TOPICS = {
@@ -88,17 +83,6 @@ def eventually(condition: Callable[[], bool], what: str) -> None:
     until(holds, what, limit_s=240, pause_s=1)
 
 
-def printed_ends(output: str) -> dict[tuple[str, int], int]:
-    """Parses the output of kafka-get-offsets."""
-    return {(topic, int(partition)): int(end) for topic, partition, end in (line.split(":") for line in output.split()) if topic in TOPICS}
-
-
-def copied_ends(lines: list[str]) -> dict[tuple[str, int], int]:
-    """Returns the offset after the last copied one, from the keys and values of MirrorMaker's offsets topic."""
-    stored = [(json.loads(key)[1], json.loads(value)) for key, value in map(str.split, lines)]
-    return {(key["topic"], key["partition"]): value["offset"] + 1 for key, value in stored if key["topic"] in TOPICS}
-
-
 class Migration(DeployTest):
     def setUp(self) -> None:
         super().setUp()
@@ -118,14 +102,10 @@ class Migration(DeployTest):
     def start_floe(self) -> None:
         self.cluster = secured_cluster(self.directory, NODES, "topics.auto_create=false")
         self.addCleanup(self.cluster.end)
+        self.cluster.give_own_disk(2)
         start(self.cluster, NODES)
         self.cluster.run("user", "create", "billing", "--new-password-file", self.directory / "password")
-        self.floe, self.floe_as_billing = self.floe_site("admin"), self.floe_site("billing")
-
-    def floe_site(self, user: str) -> Site:
-        tls = {"security.protocol": "SASL_SSL", "ssl.ca.location": str(self.directory / "ca.pem")}
-        login = {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": user, "sasl.password": PASSWORD}
-        return Site({"bootstrap.servers": ",".join(self.cluster.address(node, "kafka") for node in NODES), **tls, **login})
+        self.floe, self.floe_as_billing = (Site(client_settings(self.cluster, user)) for user in ("admin", "billing"))
 
     def kafka_home(self) -> Path:
         home = self.directory / "kafka"
@@ -141,10 +121,10 @@ class Migration(DeployTest):
         """Creates the files that the page's commands read."""
         addresses = {"kafka1:9092": KAFKA_BOOTSTRAP, "db1:9092": self.floe.settings["bootstrap.servers"]}
         environment = {"KAFKA_HOME": str(self.kafka_home()), "JAVA_TOOL_OPTIONS": JAVA_OPTIONS}
-        self.page = Page("migration.md", self.cluster, {**addresses, 'password="..."': f'password="{PASSWORD}"'}, environment)
+        self.page = Page("migration.md", self.cluster, {"kafka1:9092": KAFKA_BOOTSTRAP, 'password="..."': f'password="{PASSWORD}"'}, environment)
         login, producer = self.page.blocks("properties")
-        shutil.copy(PACKAGING / "migration" / "CopyAcls.java", self.directory)
-        (self.directory / "floe.properties").write_text(re.sub(r"(?m)^floe\.", "", login))
+        for program in (PACKAGING / "migration").glob("*.java"):
+            shutil.copy(program, self.directory)
         for target in ("floe", "kafka"):
             text = (PACKAGING / "migration" / f"to-{target}.properties").read_text()
             for example, actual in addresses.items():
@@ -194,30 +174,26 @@ class Migration(DeployTest):
             self.assertLessEqual(configs.items(), target.configs(topic).items())
         self.assertEqual(target.configs("orders")["retention.ms"], "2592000000")
 
-    def drain(self, source: Site, alias: str, target: Site) -> dict[tuple[str, int], int]:
-        """The producers have stopped. The group `billing` reads the rest, and MirrorMaker copies it. Returns the source's end offsets."""
+    def check_copy(self, name: str) -> subprocess.CompletedProcess[str]:
+        done = subprocess.run(self.page.command(f"CheckCopy.java {name}"), capture_output=True, text=True, timeout=300)
+        self.assertRegex(done.stdout, "INCOMPLETE" if done.returncode else "the copy is complete", done.stderr)
+        return done
+
+    def drain(self, source: Site, target: Site, name: str) -> None:
+        """The producers have stopped. The group `billing` reads the rest, and MirrorMaker copies it."""
         source.read("orders", "billing")
-        self.await_copies(source, target)
-        ends = {(topic, partition): end for topic in TOPICS for partition, end in source.end_offsets(topic).items()}
-
-        def stored() -> list[str]:
-            records = target.read(f"mm2-offsets.{alias}.internal")
-            return [f"{key.decode()} {value.decode()}" for _, key, value, _, _ in records if value and b"MirrorSourceConnector" in key]
-
-        eventually(lambda: copied_ends(stored()) == ends, "MirrorMaker has stored the last offsets")
-        eventually(lambda: target.committed("billing") == target.end_offsets("orders"), "the group has no lag in the target cluster")
         eventually(lambda: target.configs("orders")["retention.bytes"] == source.configs("orders")["retention.bytes"], "the changed setting is copied")
-        return ends
+        eventually(lambda: self.check_copy(name).returncode == 0, "the copy is complete")
+        for topic in TOPICS:
+            self.assertEqual(target.read(topic), source.read(topic))
+        self.assertEqual(target.committed("billing"), target.end_offsets("orders"))
 
     def move_to_floe(self) -> None:
         mirror = self.mirror(self.kafka, self.floe, "to-floe")
         for group in GROUPS:
             eventually(lambda: self.floe.committed(group) == self.floe.end_offsets("orders"), f"the offsets of {group} are translated")
         self.kafka.write("orders", values("live"))
-        ends = self.drain(self.kafka, "kafka", self.floe)
-        self.assertEqual(printed_ends(self.page.run("kafka-get-offsets.sh --bootstrap-server")), ends)
-        self.assertEqual(copied_ends(self.page.run("floe consume").splitlines()), ends)
-        self.assertRegex(self.page.run("floe group describe"), r"(?m)^lag +0$")
+        self.drain(self.kafka, self.floe, "to-floe")
         mirror.terminate()
         mirror.wait(120)
         self.assertNotEqual(self.floe.end_offsets("orders"), self.kafka.end_offsets("orders"))
@@ -246,10 +222,7 @@ class Migration(DeployTest):
         eventually(lambda: not TOPICS.keys() & self.kafka.topics().keys() and not self.kafka.committed("billing"), "Kafka has deleted the topics")
         mirror = self.mirror(self.floe, self.kafka, "to-kafka")
         self.floe.write("orders", values("last-on-floe"))
-        ends = self.drain(self.floe, "floe", self.kafka)
-        self.assertEqual(printed_ends(self.page.run("kafka-get-offsets.sh --command-config")), ends)
-        self.assertEqual(copied_ends(self.page.run("kafka-console-consumer.sh").splitlines()), ends)
-        self.assertEqual(re.findall(r"(?m)^billing +orders +\d+ +\d+ +\d+ +(\S+)", self.page.run("kafka-consumer-groups.sh")), ["0"] * 3)
+        self.drain(self.floe, self.kafka, "to-kafka")
         mirror.terminate()
         mirror.wait(120)
         self.assertFalse([topic for topic in self.kafka.topics() if RENAMED in topic])
@@ -262,3 +235,63 @@ class Migration(DeployTest):
             print(step.__name__, end=" ", flush=True)
             step()
         self.assertEqual(self.page.unused, [])
+
+    def write_transactions(self, label: str, count: int) -> None:
+        """The partitions end with aborted records."""
+        self.kafka.write("orders", values(label, count), "commit")
+        self.kafka.write("orders", values("aborted", count // 4), "abort")
+
+    def copy_despite_faults(self) -> subprocess.Popen[bytes]:
+        """A node is down from the start, another one's disk fills up, and MirrorMaker is killed."""
+        self.cluster.kill(3)
+        mirror = self.spawn("killed", *self.page.command("connect-mirror-maker.sh to-floe"))
+        eventually(lambda: sum(self.floe.end_offsets("orders").values()) > 0, "the copy has begun")
+        mirror.kill()
+        mirror.wait()
+        mirror = self.spawn("restarted", *self.page.command("connect-mirror-maker.sh to-floe"))
+        with self.cluster.full_disk(2):
+            self.write_transactions("during", 30_000)
+            eventually(lambda: "disk is full" in subprocess.run(self.cluster.command("doctor"), capture_output=True, text=True).stdout, "the disk is full")
+            eventually(lambda: sum(self.floe.end_offsets("orders").values()) > 120_000, "the copy continues")
+        self.cluster.start(3)
+        return mirror
+
+    def test_a_large_copy_survives_faults_and_a_failed_task_is_noticed(self) -> None:
+        topics = [NewTopic("orders", 3, 3), NewTopic("customers", 2, 3, config={"cleanup.policy": "compact"}), NewTopic("keyless", 1, 3)]
+        for done in self.kafka.admin.create_topics(topics).values():
+            done.result(LIMIT_S)
+        eventually(lambda: len(self.kafka.topics()) == len(topics), "Kafka lists the topics")
+        self.write_transactions("before", 120_000)
+        self.kafka.write("customers", values("customer", 10_000))
+        self.kafka.write("customers", [None] * 2_500)
+        orders = self.kafka.read("orders", "billing")
+        mirror = self.copy_despite_faults()
+        orders = sorted(orders + self.kafka.read("orders", "billing"), key=lambda record: record[0])
+        eventually(lambda: self.check_copy("to-floe").returncode == 0, "the copy is complete")
+        first_copies = {record[2]: record for record in self.floe.read("orders")}
+        self.assertTrue(list(first_copies.values()) == orders and len(orders) == 150_000, "records are missing or reordered")
+        tables = [{record[1]: record[2] for record in site.read("customers")} for site in (self.kafka, self.floe)]
+        self.assertTrue(tables[0] == tables[1] and list(tables[1].values()).count(None) == 2_500, "the newest values differ")
+        self.assertEqual(self.floe.read("orders", "billing"), [])
+
+        # Kafka keeps the keyless records of a topic that becomes compacted, but they cannot be written to such a topic.
+        mirror.terminate()
+        mirror.wait(120)
+        producer = Producer(self.kafka.settings)
+        producer.produce("keyless", b"espresso")
+        producer.flush(LIMIT_S)
+        self.kafka.set_config("keyless", "cleanup.policy", "compact")
+        self.cluster.run("topic", "alter", "keyless", "--set", "cleanup.policy=compact")
+        mirror = self.spawn("failing", *self.page.command("connect-mirror-maker.sh to-floe"))
+        eventually(lambda: "Task is being killed" in (self.logs / "failing.log").read_text(), "a task has failed")
+        self.assertIsNone(mirror.poll())
+        mirror.kill()
+        self.kafka.commit("late", "orders", max(self.kafka.end_offsets("orders").values()))
+        # MirrorMaker's stored offsets outlive a topic, as in a repeated migration.
+        self.cluster.run("topic", "delete", "customers")
+        self.cluster.run("topic", "create", "customers")
+        problems = self.check_copy("to-floe").stdout
+        self.assertIn("INCOMPLETE: customers-0 is not copied", problems)
+        self.assertIn("INCOMPLETE: customers-1 does not exist in floe", problems)
+        self.assertIn("INCOMPLETE: keyless-0 is not copied from offset 0", problems)
+        self.assertIn("INCOMPLETE: the offset of group late in orders-0 is not translated", problems)
