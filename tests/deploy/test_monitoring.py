@@ -2,20 +2,26 @@
 
 The user and the scrape job are those of docs/deploy/monitoring.md."""
 
+# mypy: disable-error-code="import-not-found"
+
 import json
 import math
 import re
-import shutil
+import signal
+import time
 import unittest
 import urllib.parse
 import urllib.request
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from drills.cluster import until
+from confluent_kafka import Producer
+from drills.cluster import Cluster, until
 
-from .page import Page, secured_cluster, start
-from .tools import PACKAGING, ROOT, DeployTest, run
+from .kafka_site import Site
+from .page import Page, client_settings, secured_cluster, start
+from .tools import PACKAGING, ROOT, DeployTest, floe_binary, run
 
 ALERTS = PACKAGING / "monitoring" / "alerts.yaml"
 RULE_TESTS = Path(__file__).with_name("alerts.test.yaml")
@@ -25,6 +31,8 @@ NODES = (1, 2, 3, 4, 5)
 PARTITIONS, READ, UNREAD = 10, 3, 7
 # The queries of these panels may be zero in a healthy cluster without running consumers. All others must be positive.
 MAY_BE_ZERO = {"Errors", "Warnings", "Offline partitions", "Under-replicated", "Partitions with problems", "Produce requests waiting for memory", "Members", "Client connections"}
+# The public key of an identity provider that issues no token.
+KEY_SET = {"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "1", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}
 
 
 def dashboard_queries() -> list[tuple[str, str]]:
@@ -45,18 +53,19 @@ class Rules(unittest.TestCase):
         self.assertEqual(alerts, set(re.findall(r"`(Floe\w+)`", (ROOT / "docs/deploy/monitoring.md").read_text())))
 
 
-class Prometheus(DeployTest):
-    def setUp(self) -> None:
-        super().setUp()
-        self.cluster = secured_cluster(self.directory, NODES, "limits.memory=512 MiB")
-        self.addCleanup(self.cluster.end)
-        start(self.cluster, NODES)
-        targets = json.dumps([self.cluster.address(node, "http") for node in NODES])
-        page = Page("monitoring.md", self.cluster, {'["db1:9392", "db2:9392", "db3:9392"]': targets, "scrape_interval: 15s": "scrape_interval: 2s"}, {})
+class Monitored(DeployTest):
+    """A secured cluster, and a Prometheus with the page's user and job."""
+
+    def monitor(self, cluster: Cluster, nodes: Sequence[int], rules: str) -> None:
+        self.cluster = cluster
+        self.addCleanup(cluster.end)
+        start(cluster, nodes)
+        targets = json.dumps([cluster.address(node, "http") for node in nodes])
+        page = Page("monitoring.md", cluster, {'["db1:9392", "db2:9392", "db3:9392"]': targets, "scrape_interval: 15s": "scrape_interval: 2s"}, {})
         [password] = re.findall(r"(?m)^password +(\S+)$", page.run("floe user create"))
         (self.directory / "floe-password").write_text(password)
         page.run("floe acl add")
-        shutil.copy(ALERTS, self.directory)
+        (self.directory / ALERTS.name).write_text(rules)
         file = self.directory / "prometheus.yml"
         file.write_text("\n".join(["global: {evaluation_interval: 2s}", *page.blocks("yaml")]))
         self.spawn("prometheus", "prometheus", f"--config.file={file}", f"--storage.tsdb.path={self.directory / 'tsdb'}", f"--web.listen-address={PROMETHEUS}")
@@ -73,9 +82,18 @@ class Prometheus(DeployTest):
 
     def is_scraping(self) -> bool:
         try:
-            return self.values("sum(up)") == [len(NODES)]
+            return self.values("sum(up)") == [len(self.cluster.nodes)]
         except OSError:
             return False
+
+    def await_value(self, query: str, expected: float) -> None:
+        until(lambda: self.values(query) == [expected], f"{query} is {expected}", limit_s=60, pause_s=0.5)
+
+
+class Healthy(Monitored):
+    def setUp(self) -> None:
+        super().setUp()
+        self.monitor(secured_cluster(self.directory, NODES, "limits.memory=512 MiB"), NODES, ALERTS.read_text())
 
     def write_to_each_partition(self, count: int) -> None:
         lines = [json.dumps({"partition": partition, "value": "espresso"}) + "\n" for partition in range(PARTITIONS)] * count
@@ -83,7 +101,7 @@ class Prometheus(DeployTest):
 
     def await_panel(self, title: str, expected: float) -> None:
         [query] = [query for panel, query in dashboard_queries() if panel == title]
-        until(lambda: self.values(query) == [expected], f"the panel '{title}' shows {expected}", pause_s=0.5)
+        self.await_value(query, expected)
 
     def test_every_query_returns_data_and_follows_the_cluster(self) -> None:
         self.cluster.run("topic", "create", "orders", "--partitions", PARTITIONS)
@@ -115,3 +133,93 @@ class Prometheus(DeployTest):
         self.await_panel("Consumer lag", PARTITIONS * (UNREAD + 1))
         expected = {"FloeNodeDown", "FloeUnderReplicatedPartitions", "FloeWarning"}
         until(lambda: expected <= {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"]}, f"{expected} are pending")
+
+
+class Degraded(Monitored):
+    """Alerts must fire for real faults. Each minute in the rules is shortened to two seconds."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.keys, self.revoked = self.directory / "keys.json", self.directory / "certificates" / "ca.crl"
+        tokens = ["oauth.issuer=https://example.com", "oauth.audience=floe", "oauth.principal_claim=sub", f"oauth.jwks_file={self.keys}"]
+        # A paused node must remain a member of its groups.
+        cluster = secured_cluster(self.directory, NODES[:3], "limits.memory=256 MiB", "raft.suspect_after=3s", "raft.fence_after=3s", f"tls.crl={self.revoked}", *tokens)
+        self.keys.write_text(json.dumps(KEY_SET))
+        run(floe_binary(), "cert", "revoke", "--dir", self.revoked.parent)
+        cluster.give_own_disk(3)
+        self.monitor(cluster, NODES[:3], re.sub(r"\b(\d+)m\b", lambda minutes: f"{2 * int(minutes[1])}s", ALERTS.read_text()))
+        self.site = Site(client_settings(cluster, "admin"))
+
+    def await_alerts(self, *names: str, meanwhile: Callable[[], None] = lambda: time.sleep(0.5)) -> None:
+        missing = set(names)
+        deadline = time.monotonic() + 120
+        while missing:
+            self.assertLess(time.monotonic(), deadline, f"{missing} did not fire")
+            meanwhile()
+            missing -= {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"] if alert["state"] == "firing"}
+
+    def check_lag_series(self) -> None:
+        self.cluster.run("topic", "create", "events")
+        self.site.write("events", [b"espresso"] * 10)
+        lag = "group_topic:floe_group_lag_records:sum"
+        # Group names are chosen by clients, and can contain the delimiters of the metrics format.
+        for group, offset, expected in (("ahead", 99, 0), ('a "quoted" name', 4, 6), ("DOMAIN\\name\\", 3, 7)):
+            self.site.commit(group, "events", offset)
+            self.await_value(f"{lag}{{group={json.dumps(group)}}}", expected)
+        self.cluster.run("topic", "delete", "events")
+        self.await_value(f"absent({lag})", 1)
+
+    def check_overload(self) -> None:
+        """Forty Kafka producers write to node 1, whose followers are paused for most of the time."""
+        self.cluster.run("topic", "create", "orders")
+        self.cluster.run("cluster", "elect", "--topic", "orders", "--to", 1)
+        producers = [Producer({**self.site.settings, "max.in.flight": 1, "log_level": 2}) for _ in range(40)]
+
+        def flood() -> None:
+            for producer in producers:
+                producer.poll(0)
+                if not len(producer):
+                    producer.produce("orders", bytes(900_000))
+            for action, duration_s in ((signal.SIGSTOP, 0.8), (signal.SIGCONT, 0.3)):
+                for node in (2, 3):
+                    self.cluster.nodes[node].send_signal(action)
+                time.sleep(duration_s)
+
+        self.await_alerts("FloeCommitLatencyHigh", "FloeProducersThrottled", meanwhile=flood)
+        for producer in producers:
+            producer.purge()
+
+    def check_stalled_group(self) -> None:
+        self.cluster.run("topic", "create", "payments")
+        self.site.commit("stalled", "payments", 0)
+
+        def write() -> None:
+            self.site.write("payments", [b"espresso"] * 1000)
+            time.sleep(1)
+
+        self.await_alerts("FloeConsumerLagGrowing", meanwhile=write)
+
+    def test_alerts_fire_for_real_faults(self) -> None:
+        intact = {file: file.read_bytes() for file in (self.keys, self.revoked)}
+        for file in intact:
+            file.write_text("damaged")
+        self.check_lag_series()
+        self.check_overload()
+        self.check_stalled_group()
+        self.await_alerts("FloeTokenKeysStale", "FloeRevocationListStale")
+        for file, content in intact.items():
+            file.write_bytes(content)
+        self.await_value('absent(ALERTS{alertname=~".*Stale|FloeProducersThrottled|FloeCommitLatencyHigh"})', 1)
+
+        self.cluster.kill(2)
+        with self.cluster.full_disk(3):
+            self.await_alerts("FloeNodeDown", "FloeUnderReplicatedPartitions", "FloeStorageUnhealthy", "FloeDiskAlmostFull")
+        self.cluster.kill(3)
+        # The remaining node counts every partition, although none has a leader to report it.
+        self.await_value("floe_partitions_without_leader - on (instance) count by (instance) (floe_partition_leader) >= bool 0", 1)
+        self.cluster.kill(1)
+        self.await_alerts("FloeMetricsAbsent")
+        # A node that restarts without a majority must answer within the scrape timeout of two seconds.
+        self.cluster.launch(1)
+        self.await_value("sum(up)", 1)
+        self.await_alerts("FloeError", "FloePartitionsOffline")
