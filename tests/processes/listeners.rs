@@ -95,6 +95,8 @@ fn commands_name_a_leader_that_lacks_their_listener() {
     let cluster = Cluster::up(2);
     let port = ReservedPort::any().unwrap();
     let out = port.addr().to_string();
+    // A new cluster raises its feature level a moment after it is ready, and the restart must not interrupt that.
+    refused(&cluster.floe(&["cluster", "upgrade"]), 0, &[]);
     cluster.stop(1);
     cluster.start_with(1, &["--set", &format!("listeners.out.client={out}")]);
     until_ready(&cluster.data_dir(1));
