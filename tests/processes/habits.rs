@@ -279,6 +279,21 @@ fn known_figure(addr: &str, path: &str, pointer: &str) -> i64 {
 }
 
 #[test]
+fn an_export_that_is_produced_as_text_gets_a_warning() {
+    let cluster = Cluster::up(1);
+    printed(&cluster, "topic create t");
+    let is_warned = |line: &str, input: &str| {
+        let output = run(&cluster, line, input);
+        refused(&output, 0, &[]);
+        String::from_utf8_lossy(&output.stderr).contains("--input json")
+    };
+    assert!(!is_warned("produce t", "{\"value\":\"espresso\"}\n"));
+    let export = printed(&cluster, "consume t --until-end -o json");
+    assert!(is_warned("produce t", &export));
+    assert!(!is_warned("produce t --input json", &export));
+}
+
+#[test]
 fn blank_lines_are_skipped_in_structured_input_but_keep_their_numbers() {
     let cluster = Cluster::up(1);
     printed(&cluster, "topic create t");

@@ -269,6 +269,12 @@ impl ProduceRun {
         if is_structured && line.is_empty() {
             return Ok(());
         }
+        if number == 1 && !is_structured && json::is_exported(&line) {
+            say(
+                "warning: the input looks like the output of 'floe consume -o json', and each whole line becomes a \
+                 value; to restore the original records, pass:  --input json",
+            );
+        }
         let record = self.record(line, number)?;
         let accepting = self.producer.enqueue(record);
         match accepting.await {

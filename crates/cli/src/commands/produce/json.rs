@@ -115,6 +115,19 @@ fn bytes(
     decoded.map(Some).ok_or(InvalidLine::NotHex(field))
 }
 
+/// Whether a line is a record as `floe consume -o json` prints it, with its topic and offset.
+pub(super) fn is_exported(line: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Origin {
+        topic: Option<IgnoredAny>,
+        offset: Option<IgnoredAny>,
+    }
+    let has_origin = |origin: Origin| origin.topic.is_some() && origin.offset.is_some();
+    line.starts_with(b"{")
+        && serde_json::from_slice::<RecordLine>(line).is_ok()
+        && serde_json::from_slice(line).is_ok_and(has_origin)
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
