@@ -149,7 +149,7 @@ impl<'a> Page<'a> {
             (grouped(anomalies), "anomalies"),
             (
                 duration(longest_ms.unwrap_or(0).saturating_mul(1_000_000)),
-                "longest wait for any acknowledgement",
+                "longest outage of a partition",
             ),
         ];
         out.push_str("<section class=\"facts\">\n");
