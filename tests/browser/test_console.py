@@ -14,6 +14,8 @@ FLOE = os.environ["FLOE_BIN"]
 PAGES = [
     "/",
     "/nodes/1",
+    "/nodes/2?tab=partitions",
+    "/nodes/2?tab=settings",
     "/topics",
     "/topics/courier.location",
     "/topics/courier.location?tab=partitions",

@@ -10,6 +10,14 @@ from browser.demo import Demo
 FLOE = os.environ["FLOE_BIN"]
 ALL_HEARD = "document.querySelector('#heard')?.innerText.includes('500 of 500 couriers')"
 PICTURE = "document.querySelector('#couriers').toDataURL()"
+GROUND = "document.querySelector('#streets').toDataURL()"
+# Whether the map contains the color of a symbol in the legend.
+IS_DRAWN = """(symbol) => {
+    const color = getComputedStyle(document.querySelector(`.keys .${symbol}`)).backgroundColor.match(/\\d+/g).map(Number);
+    const canvas = document.querySelector('#streets');
+    const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height);
+    return data.some((_, at) => at % 4 === 0 && color.every((part, place) => data[at + place] === part));
+}"""
 SIZE = "(({ width, height }) => [width, height])(document.querySelector('#couriers').getBoundingClientRect())"
 SECOND = 'node="2"'
 
@@ -125,6 +133,40 @@ class MapTest(unittest.TestCase):
             page.locator("#couriers").click()
             self.assertEqual((visitor.text("#follow"), len(streams)), ("", 2), "nobody can be followed after the end")
             self.assertEqual(visitor.complaints, [])
+
+    def test_the_map_is_zoomed_and_moved_and_its_legend_has_its_colors(self) -> None:
+        with Demo(FLOE) as demo, chromium() as browser:
+            visitor = Visitor(browser)
+            page = visitor.page
+            page.goto(demo.url)
+            visitor.wait_for(ALL_HEARD)
+            views = [page.evaluate(GROUND)]
+
+            def assert_new_view(action: str) -> None:
+                views.append(page.evaluate(GROUND))
+                self.assertTrue(views[-1] not in views[:-1], action)
+
+            self.assertTrue(page.get_by_role("button", name="Zoom out").is_disabled())
+            page.get_by_role("button", name="Zoom in").click()
+            assert_new_view("zoom")
+            page.keyboard.press("ArrowLeft")
+            assert_new_view("arrow key")
+            page.mouse.move(200, 200)
+            page.mouse.down()
+            page.mouse.move(150, 300, steps=3)
+            page.mouse.up()
+            assert_new_view("drag")
+            self.assertIsNone(page.evaluate(RING), "a drag selects no courier")
+            page.locator("#couriers").click(position={"x": 200, "y": 400})
+            page.get_by_role("button", name="Zoom in").click()
+            self.assertLess(math.dist(page.evaluate(RING), [side / 2 for side in page.evaluate(SIZE)]), 60, "it zooms to the courier")
+            for _ in range(2):
+                page.get_by_role("button", name="Zoom out").click()
+            self.assertTrue(page.evaluate(GROUND) == views[0], "the whole map is back")
+            self.assertEqual(visitor.complaints, [])
+            # Chromium warns about repeated reads of a canvas, so these come after the check for complaints.
+            for symbol in ("park", "water", "street", "restaurant"):
+                self.assertTrue(page.evaluate(IS_DRAWN, symbol), symbol)
 
     def kill_nodes_until_the_leader_changes(self, visitor: Visitor) -> None:
         for node in (1, 2, 3):

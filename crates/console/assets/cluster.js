@@ -22,7 +22,8 @@ export const stateOf = (node) => {
 };
 
 const loss = (node) => {
-  if (!node.alive) return null;
+  // A user who may not check the node may not see all of its partitions either.
+  if (!node.alive || (node.store === null && node.stopped_without === 0)) return null;
   if (node.stopped_without === 0) return html`<span class="quiet">all partitions stay available if it fails</span>`;
   return html`<span class="warning">${count(node.stopped_without)} ${node.stopped_without === 1 ? "partition becomes" : "partitions become"} unavailable if it fails</span>`;
 };
@@ -91,7 +92,7 @@ export const cluster = {
         <section class="card">
           <div class="title"><h2>Topics by produce rate</h2><a href=${url("/topics")}>${cluster.status.topics > cluster.topics.length ? `all ${count(cluster.status.topics)}` : "all"}</a></div>
           <${Table} id="first-topics" columns=${TOPIC_COLUMNS} rows=${cluster.topics} rowKey=${(row) => row.topic_id}
-            empty=${html`There are no topics yet. Try this: <${Command} text="echo hello | floe produce greetings" />`} />
+            empty=${cluster.nodes.some((node) => node.replicas > 0) ? "There are no topics that you may describe." : html`There are no topics yet. Try this: <${Command} text="echo hello | floe produce greetings" />`} />
         </section>
       </div>
       ${document && html`<${Traffic} traffic=${document.traffic} />`}`;

@@ -117,7 +117,8 @@ function Lost() {
 }
 
 function App() {
-  const isWaiting = state.page.source && !state.document && !state.error;
+  // The overview needs its own document only for its charts.
+  const isWaiting = state.page.source && state.page !== cluster && !state.document && !state.error;
   return html`
     <${Header} />
     <div class="status"><${Sentence} /></div>

@@ -70,7 +70,7 @@ function Partitions({ node }) {
 const SETTING_COLUMNS = [
   { title: "Setting", cell: (row) => html`${row.name}<br /><small class="quiet wide-1">${withCode(row.description)}</small>` },
   { title: "Value", cell: (row) => (row.value === "" ? html`<i class="quiet">empty</i>` : marks(row.value)) },
-  { title: "Source", cell: (row) => (row.is_default ? html`<span class="quiet">default</span>` : html`<b>${marks(row.source)}</b>`) },
+  { title: "Source", cell: (row) => (row.is_default ? html`<span class="quiet">default</span>` : marks(row.source)) },
 ];
 
 function Settings({ settings }) {

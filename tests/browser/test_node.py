@@ -1,0 +1,84 @@
+"""The page of a node, and the charts of traffic."""
+
+import os
+import unittest
+
+from browser.browser import Visitor, chromium
+from browser.dev import Dev
+
+FLOE = os.environ["FLOE_BIN"]
+
+
+def axis_minutes(visitor: Visitor) -> set[float]:
+    """The lengths of the time axes of the page's charts."""
+
+    def seconds(clock: str) -> int:
+        hour, minute, second = map(int, clock.split(":"))
+        return hour * 3600 + minute * 60 + second
+
+    axes = [axis.split() for axis in visitor.page.locator(".time-axis").all_inner_texts()]
+    return {(seconds(axis[-1]) - seconds(axis[0])) % 86_400 / 60 for axis in axes}
+
+
+class NodeTest(unittest.TestCase):
+    dev: Dev
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.dev = cls.enterClassContext(Dev(FLOE))
+        cls.dev.ask("POST", "topics", {"name": "orders", "partitions": 3})
+        cls.dev.ask("POST", "topics", {"name": "wide", "partitions": 50})
+
+    def test_a_node_lists_its_partitions(self) -> None:
+        with chromium() as browser:
+            visitor = Visitor(browser)
+            page = visitor.page
+            page.goto(f"{self.dev.url}/nodes/2")
+            page.get_by_role("link", name="Partitions").click()
+            page.get_by_role("button", name="Show more").click()
+            visitor.wait_for("document.querySelectorAll('tbody tr').length === 53")
+            page.get_by_label("Search partitions").fill("ord")
+            roles = page.locator("tbody td:nth-child(2)")
+            visitor.wait_until(lambda: sorted(roles.all_inner_texts()) == ["follower", "follower", "leader"], "it leads one of three")
+            self.assertRegex(page.locator("tbody tr", has_text="leader").inner_text(), r"^orders \d\s+leader\s+node 2\s")
+            self.assertEqual(visitor.complaints, [])
+
+    def test_another_node_shows_its_own_settings_and_marks_the_defaults(self) -> None:
+        with chromium() as browser:
+            visitor = Visitor(browser)
+            page = visitor.page
+            page.goto(f"{self.dev.url}/nodes/2")
+            page.get_by_role("link", name="Settings").click()
+            page.locator(".settings").wait_for()
+            self.assertRegex(visitor.text("tbody tr"), r"(?s)^node\.id\s.*\s2\s+command line$")
+            page.get_by_label("Search settings").fill("transaction.max.timeout.ms")
+            self.assertRegex(visitor.text("tbody"), r"(?s)^transactions\.timeout_max\s.*\s15m\s+default$")
+            self.assertEqual(visitor.complaints, [])
+
+    def test_bytes_and_latency_are_charted_over_the_chosen_range(self) -> None:
+        with chromium() as browser:
+            visitor = Visitor(browser)
+            page = visitor.page
+            page.goto(self.dev.url)
+
+            def traffic_is_shown() -> bool:
+                self.dev.ask("POST", "topics/orders/records", {"value": "x" * 10_000})
+                self.dev.ask("GET", "topics/orders/records?limit=1")
+                return [value.split()[-1] for value in page.locator(".chart b").all_inner_texts()] in (
+                    [produced, fetched, "ms"] for produced in ("KB/s", "MB/s") for fetched in ("KB/s", "MB/s")
+                )
+
+            visitor.wait_until(traffic_is_shown, "all three charts have a current value")
+            self.assertEqual(axis_minutes(visitor), {5})
+            page.get_by_role("button", name="1 h").click()
+            self.assertEqual(axis_minutes(visitor), {60})
+            page.get_by_role("link", name="orders").click()
+            page.get_by_text("Produced records per second").wait_for()
+            visitor.wait_until(lambda: axis_minutes(visitor) == {60}, "the range applies to the topic's chart")
+            page.get_by_role("button", name="15 min").click()
+            self.assertEqual(axis_minutes(visitor), {15})
+            self.assertEqual(visitor.complaints, [])
+
+
+if __name__ == "__main__":
+    unittest.main()
