@@ -1,6 +1,7 @@
 """The page of a node, and the charts of traffic."""
 
 import os
+import re
 import unittest
 
 from browser.browser import Visitor, chromium
@@ -64,9 +65,8 @@ class NodeTest(unittest.TestCase):
             def traffic_is_shown() -> bool:
                 self.dev.ask("POST", "topics/orders/records", {"value": "x" * 10_000})
                 self.dev.ask("GET", "topics/orders/records?limit=1")
-                return [value.split()[-1] for value in page.locator(".chart b").all_inner_texts()] in (
-                    [produced, fetched, "ms"] for produced in ("KB/s", "MB/s") for fetched in ("KB/s", "MB/s")
-                )
+                values = "|".join(page.locator(".chart b").all_inner_texts())
+                return bool(re.fullmatch(r"([\d.]+ [KM]B/s\|){2}[\d.,]+ ms", values))
 
             visitor.wait_until(traffic_is_shown, "all three charts have a current value")
             self.assertEqual(axis_minutes(visitor), {5})
