@@ -15,6 +15,7 @@ use floe_env::timer_deadline;
 use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, BufReader};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::coop;
 use tokio::time::Sleep;
 
 use crate::GatewayLimits;
@@ -204,7 +205,9 @@ async fn acquire_timed(
     size: usize,
     begun: &[u8],
 ) -> (OwnedSemaphorePermit, Duration) {
-    let mut acquiring = pin!(budget.acquire(size, begun));
+    // Tokio makes a busy task yield even if the permit is free. That must happen here, so that it is not measured.
+    coop::consume_budget().await;
+    let mut acquiring = pin!(coop::unconstrained(budget.acquire(size, begun)));
     if let Some(permit) = acquiring.as_mut().now_or_never() {
         return (permit, Duration::ZERO);
     }
@@ -272,6 +275,16 @@ mod tests {
         };
         let (second, ()) = tokio::join!(reader.body(100), release);
         assert!(second.unwrap().throttled >= HELD);
+    }
+
+    #[tokio::test]
+    async fn a_busy_connection_with_free_memory_reports_no_wait() {
+        // Tokio makes a task yield after 128 operations.
+        const REQUESTS: usize = 1000;
+        let mut reader = reader(&[0; 10 * REQUESTS], GatewayLimits::default());
+        for _ in 0..REQUESTS {
+            assert_eq!(reader.body(10).await.unwrap().throttled, Duration::ZERO);
+        }
     }
 
     #[tokio::test]
