@@ -27,7 +27,6 @@ mod records;
 mod search;
 mod server;
 mod snapshot;
-mod traffic;
 mod viewers;
 
 pub use offsets::{find_group_offsets, find_offsets};

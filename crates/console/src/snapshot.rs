@@ -5,6 +5,7 @@
 //! unknown, with the reason.
 
 mod offset_requests;
+mod traffic;
 mod unread_times;
 
 use std::collections::{BTreeMap, HashMap};
@@ -24,10 +25,10 @@ use tokio::sync::{Notify, OnceCell, watch};
 pub(crate) use self::offset_requests::ask_ends;
 pub use self::offset_requests::complete_start_offsets;
 use self::offset_requests::{Positions, ask_positions, sums};
+use self::traffic::Traffic;
 use crate::documents::{Diagnosis, NodeRow, Summary};
 use crate::history::History;
 use crate::lag::{GroupLag, Point};
-use crate::traffic::Traffic;
 
 /// The lower and upper bound of the poll interval. Within these bounds, the interval is one millisecond for each
 /// partition and each committed offset in the cluster.
