@@ -65,7 +65,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Producers send more than {{ $labels.instance }} can write.
-      # A coordinator reports the lag only of partitions that it has a replica of. The second part derives the others.
+      # A coordinator reports the lag only of partitions that it has an in-sync replica of. The second part derives the others.
       - record: group_topic:floe_group_lag_records:sum
         expr: |
           sum by (job, group, topic) (

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Producer
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from drills.cluster import Cluster, until
 
 from .kafka_site import Site
@@ -133,6 +134,31 @@ class Healthy(Monitored):
         self.await_panel("Consumer lag", PARTITIONS * (UNREAD + 1))
         expected = {"FloeNodeDown", "FloeUnderReplicatedPartitions", "FloeWarning"}
         until(lambda: expected <= {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"]}, f"{expected} are pending")
+
+
+class Recovering(Monitored):
+    def test_the_lag_is_exact_while_the_replica_of_the_coordinator_is_far_behind(self) -> None:
+        cluster, groups, records = secured_cluster(self.directory, NODES[:3], "limits.memory=256 MiB"), 12, 50_000
+        self.monitor(cluster, NODES[:3], ALERTS.read_text())
+        site = Site(client_settings(cluster, "admin"))
+        cluster.run("topic", "create", "orders")
+        for group in range(groups):
+            site.commit(f"group-{group}", "orders", 0)
+        throttle = ConfigEntry("leader.replication.throttled.rate", "1000", incremental_operation=AlterConfigOpType.SET)
+        for node in ("1", "2"):
+            [done] = site.admin.incremental_alter_configs([ConfigResource("broker", node, incremental_configs=[throttle])]).values()
+            done.result(60)
+        cluster.stop(3)
+        cluster.fill("orders", 1, records)
+        self.await_value("sum(up)", 2)
+        cluster.launch(3)
+        third = f'{{instance="{cluster.address(3, "http")}"}}'
+        is_behind = f"floe_group_committed_offset{third} and on () floe_partition_high_watermark{third} < {records}"
+        until(lambda: bool(self.values(f"{is_behind} and on () max(floe_partition_high_watermark) == {records}")), "node 3 coordinates a group", pause_s=0.5)
+        [panel] = [query for title, query in dashboard_queries() if title == "Consumer lag"]
+        until(lambda: self.values(panel) == [records] * groups and bool(self.values(is_behind)), "the lag is exact", limit_s=20, pause_s=0.5)
+        self.assertEqual(self.values(f"floe_group_lag_records{third}"), [])
+        self.assertEqual(set(self.values("floe_group_lag_records")), {records}, "the other coordinators still report the lag")
 
 
 class Degraded(Monitored):

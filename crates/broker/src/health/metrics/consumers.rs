@@ -1,12 +1,11 @@
 //! Metrics of the consumer groups that this node coordinates: member count, committed offsets and lag.
 //!
 //! Lag is the difference between a committed offset and the high watermark of the local replica. A partition
-//! without a replica on the coordinator therefore has no lag series, and a monitoring system derives its lag from
-//! the committed offset and the high watermark that another node reports.
+//! without an in-sync replica on the coordinator therefore has no lag series, and a monitoring system derives its lag
+//! from the committed offset and the high watermark that another node reports.
 
-use floe_group::offsets::CommittedOffset;
-use floe_metadata::State;
-use floe_model::{GroupName, TopicIdPartition, TopicName};
+use floe_metadata::{ReplicaSet, State};
+use floe_model::{GroupName, Offset, TopicIdPartition, TopicName};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -37,7 +36,7 @@ struct Position {
     topic: TopicName,
     partition: u32,
     committed_offset: i64,
-    /// `None` if this node has no replica of the partition.
+    /// `None` if this node has no in-sync replica of the partition.
     lag_records: Option<i64>,
 }
 
@@ -107,7 +106,7 @@ pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
     );
     to.register_with_unit(
         "group_lag",
-        "Consumer lag: records between a group's committed offset and the high watermark. Reported by the group's coordinator, for partitions of which it has a replica",
+        "Consumer lag: records between a group's committed offset and the high watermark. Reported by the group's coordinator, for partitions of which it has an in-sync replica",
         Unit::Other("records".to_owned()),
         lag.family,
     );
@@ -121,21 +120,35 @@ fn positions(
     coordinator: &Coordinator,
     group: &GroupName,
 ) -> Vec<Position> {
-    let committed = coordinator.state.lock();
-    let position = |(id, stored): (&TopicIdPartition, &CommittedOffset)| {
+    let committed: Vec<(TopicIdPartition, Offset)> = {
+        let groups = coordinator.state.lock();
+        let stored = groups.committed_by(group);
+        stored.map(|(id, stored)| (*id, stored.offset)).collect()
+    };
+    let position = |(id, offset): (TopicIdPartition, Offset)| {
         let topic = state.topic(&id.topic_id)?.name.clone();
-        let lag_records = core.partitions.get(id).map(|partition| {
-            let next = stored.offset.max(partition.log_start_offset());
+        let set = &state.partition(&id)?.replica_set;
+        let local = core.partitions.get(&id).filter(|_| is_current(core, set));
+        let lag_records = local.map(|partition| {
+            let next = offset.max(partition.log_start_offset());
             (partition.log().high_watermark().0 - next.0).max(0)
         });
         Some(Position {
             topic,
             partition: id.partition.0,
-            committed_offset: stored.offset.0,
+            committed_offset: offset.0,
             lag_records,
         })
     };
-    committed.committed_by(group).filter_map(position).collect()
+    committed.into_iter().filter_map(position).collect()
+}
+
+/// Whether this node's replica is the leader or in sync. The high watermark of any other replica may be too low.
+fn is_current(core: &Core, set: &ReplicaSet) -> bool {
+    let node = core.config.node_id;
+    let (leader, _) = core.newest_leader(set);
+    let is_in_sync = |replica| core.is_in_sync(set, replica, leader);
+    leader == Some(node) || set.kept_on(node).is_some_and(is_in_sync)
 }
 
 #[cfg(test)]
