@@ -7,7 +7,7 @@ import shutil
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Literal
+from typing import Any, Literal
 
 from playwright.sync_api import Browser, ConsoleMessage, Error, Page, sync_playwright
 
@@ -35,9 +35,9 @@ def chromium() -> Iterator[Browser]:
 class Visitor:
     """A tab, and what its console said."""
 
-    def __init__(self, browser: Browser, width: int = 1280, height: int = 800, scheme: Scheme = "light") -> None:
+    def __init__(self, browser: Browser, width: int = 1280, height: int = 800, scheme: Scheme = "light", **options: Any) -> None:
         self.complaints: list[str] = []
-        self.page: Page = browser.new_page(viewport={"width": width, "height": height}, color_scheme=scheme)
+        self.page: Page = browser.new_page(viewport={"width": width, "height": height}, color_scheme=scheme, **options)
         self.page.set_default_timeout(LIMIT_MS)
         self.page.on("console", self._heard)
         self.page.on("pageerror", self._failed)

@@ -54,7 +54,18 @@ class NodeTest(unittest.TestCase):
             self.assertRegex(visitor.text("tbody tr"), r"(?s)^node\.id\s.*\s2\s+command line$")
             page.get_by_label("Search settings").fill("transaction.max.timeout.ms")
             self.assertRegex(visitor.text("tbody"), r"(?s)^transactions\.timeout_max\s.*\s15m\s+default$")
+            page.get_by_label("Search settings").fill(f":{self.dev.kafka_ports[1]}")
+            self.assertRegex(visitor.text("tbody"), r"^listeners\.kafka\s", "the search covers the values")
             self.assertEqual(visitor.complaints, [])
+
+    def test_a_full_disk_with_free_space_is_explained(self) -> None:
+        with chromium() as browser:
+            visitor = Visitor(browser)
+            cluster = self.dev.ask("GET", "cluster")
+            cluster["nodes"][0].update(store="full", disk_size_bytes=1000, disk_free_bytes=240)
+            visitor.page.route("**/api/v1/cluster", lambda route: route.fulfill(json=cluster))
+            visitor.page.goto(self.dev.url)
+            self.assertRegex(visitor.text(".node"), r"(?s)disk full.*76 % of disk used, the rest is reserved")
 
     def test_bytes_and_latency_are_charted_over_the_chosen_range(self) -> None:
         with chromium() as browser:

@@ -5,12 +5,13 @@ import { Command, Pace, Table, groupLink, known, marks, name, nodeLink, rate, si
 import { Traffic } from "./chart.js";
 import { open } from "./changes.js";
 
-export const diskUse = (node) => (node.disk_size_bytes ? 1 - node.disk_free_bytes / node.disk_size_bytes : null);
-
-export function Meter({ part, label }) {
-  if (part === null) return html`<span class="quiet">unknown</span>`;
+/** A node's disk usage. A disk counts as full before it reaches 100 %, so the meter explains that. */
+export function Meter({ node, label, unknown = "unknown" }) {
+  if (!node.disk_size_bytes) return html`<span class="quiet">${unknown}</span>`;
+  const part = 1 - node.disk_free_bytes / node.disk_size_bytes;
+  const isFull = node.store === "full";
   const full = Math.round(part * 100);
-  return html`<span class="meter ${part > 0.8 ? "warning" : ""}"><i aria-hidden="true"><b style=${{ width: `${full}%` }} /></i> ${full} % ${label}</span>`;
+  return html`<span class="meter ${part > 0.8 || isFull ? "warning" : ""}"><i aria-hidden="true"><b style=${{ width: `${full}%` }} /></i> ${full} % ${label}${isFull && full < 100 && ", the rest is reserved"}</span>`;
 }
 
 export const stateOf = (node) => {
@@ -22,17 +23,16 @@ export const stateOf = (node) => {
 };
 
 const loss = (node) => {
-  // A user who may not check the node may not see all of its partitions either.
-  if (!node.alive || (node.store === null && node.stopped_without === 0)) return null;
+  if (!node.alive || (node.stopped_without === 0 && (node.store === null || node.hidden_replicas > 0))) return null;
   if (node.stopped_without === 0) return html`<span class="quiet">all partitions stay available if it fails</span>`;
-  return html`<span class="warning">${count(node.stopped_without)} ${node.stopped_without === 1 ? "partition becomes" : "partitions become"} unavailable if it fails</span>`;
+  return html`<span class="warning">${node.hidden_replicas > 0 && "at least "}${count(node.stopped_without)} ${node.stopped_without === 1 ? "partition becomes" : "partitions become"} unavailable if it fails</span>`;
 };
 
 const NodeCard = ({ node }) => html`
   <li class="card node">
     <h3><a href=${nodeLink(node.id)}>Node ${node.id}</a> ${stateOf(node)}</h3>
     <p>leads ${count(node.leaders)} of ${count(node.replicas)} partitions${node.rack ? `, rack ${marks(node.rack)}` : ""}</p>
-    <p>${html`<${Meter} part=${diskUse(node)} label="of disk used" />`}</p>
+    <p>${html`<${Meter} node=${node} label="of disk used" unknown="disk usage unknown" />`}</p>
     <p>${loss(node)}</p>
   </li>`;
 
@@ -76,6 +76,7 @@ export const cluster = {
   view({ cluster, document, error }) {
     if (!cluster) return error ? null : html`<p class="quiet">…</p>`;
     const isUneven = cluster.allows.changes && cluster.nodes.length > 1;
+    const isRestricted = document?.traffic === null || cluster.nodes.some((node) => node.hidden_replicas > 0);
     return html`
       <${Findings} findings=${cluster.diagnosis.findings} />
       <section>
@@ -87,12 +88,12 @@ export const cluster = {
           <div class="title"><h2>Consumer groups by lag</h2><a href=${url("/groups")}>${cluster.groups_total > cluster.groups.length ? `all ${count(cluster.groups_total)}` : "all"}</a></div>
           ${cluster.groups_missing && html`<p class="warning">This list of groups may be incomplete: ${cluster.groups_missing}</p>`}
           <${Table} id="first-groups" columns=${GROUP_COLUMNS} rows=${cluster.groups} rowKey=${(row) => row.group}
-            empty="There are no consumer groups yet." />
+            empty=${isRestricted ? "There are no consumer groups that you may describe." : "There are no consumer groups yet."} />
         </section>
         <section class="card">
           <div class="title"><h2>Topics by produce rate</h2><a href=${url("/topics")}>${cluster.status.topics > cluster.topics.length ? `all ${count(cluster.status.topics)}` : "all"}</a></div>
           <${Table} id="first-topics" columns=${TOPIC_COLUMNS} rows=${cluster.topics} rowKey=${(row) => row.topic_id}
-            empty=${cluster.nodes.some((node) => node.replicas > 0) ? "There are no topics that you may describe." : html`There are no topics yet. Try this: <${Command} text="echo hello | floe produce greetings" />`} />
+            empty=${isRestricted ? "There are no topics that you may describe." : html`There are no topics yet. Try this: <${Command} text="echo hello | floe produce greetings" />`} />
         </section>
       </div>
       ${document && html`<${Traffic} traffic=${document.traffic} />`}`;

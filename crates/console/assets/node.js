@@ -4,7 +4,7 @@ import { count, html } from "./ui.js";
 import { redraw, state } from "./state.js";
 import { Facts, Table, bytes, marks, nodeLink, size, topicLink } from "./parts.js";
 import { Traffic } from "./chart.js";
-import { Meter, diskUse, stateOf } from "./cluster.js";
+import { Meter, stateOf } from "./cluster.js";
 import { List, PARTITION_COLUMNS, withCode } from "./topics.js";
 
 const TABS = [["", "Overview"], ["partitions", "Partitions"], ["settings", "Settings"]];
@@ -17,13 +17,16 @@ const HOSTED_COLUMNS = [
   { title: "Size on this node", number: true, cell: (row) => size(row.size_bytes) },
 ];
 
+const Hidden = ({ node }) => node.hidden_replicas > 0 && html`
+  <p class="quiet">The list omits ${count(node.hidden_replicas)} ${node.hidden_replicas === 1 ? "partition" : "partitions"} of topics that you may not describe.</p>`;
+
 function Overview({ document }) {
   const { node, stopped, topics, topics_total, traffic } = document;
   return html`
     <${Facts} of=${[
       ["Leader of", `${count(node.leaders)} partitions`],
       ["Replica of", `${count(node.replicas)} partitions`],
-      ["Disk", html`<${Meter} part=${diskUse(node)} label=${node.disk_size_bytes ? `of ${bytes(node.disk_size_bytes)}` : ""} />`],
+      ["Disk", html`<${Meter} node=${node} label=${node.disk_size_bytes ? `of ${bytes(node.disk_size_bytes)}` : ""} />`],
       ["Memory", bytes(node.rss_bytes)],
       ["Written since startup", bytes(node.bytes_written)],
       ["Native listener", node.client_addr],
@@ -35,15 +38,18 @@ function Overview({ document }) {
     <section class="card">
       <h2>If this node fails now</h2>
       ${!node.alive ? html`<p class="quiet">The node is already unreachable.</p>`
+        : node.stopped_without === 0 && node.hidden_replicas > 0 ? html`<p class="quiet">The effect is unknown, because you may not describe all topics on this node.</p>`
         : node.stopped_without === 0 ? html`<p>All partitions stay available. The other nodes take over leadership within a second.</p>`
         : html`
-          <p>${count(node.stopped_without)} of its partitions ${node.stopped_without === 1 ? "loses its" : "lose their"} quorum, and cannot be written or read until the node returns.</p>
+          <p>${node.hidden_replicas > 0 && "At least "}${count(node.stopped_without)} of its partitions ${node.stopped_without === 1 ? "loses its" : "lose their"} quorum, and cannot be written or read until the node returns.</p>
           <ul class="names">${stopped.map((one) => html`<li><a href=${topicLink(one.topic)}>${one.topic}</a> ${one.partition}</li>`)}</ul>
           ${node.stopped_without > stopped.length && html`<p class="quiet">and ${count(node.stopped_without - stopped.length)} more</p>`}`}
     </section>
     <section class="card">
       <h2>Topics on this node</h2>
-      <${Table} id="hosted" columns=${HOSTED_COLUMNS} rows=${topics} rowKey=${(row) => row.name} empty="This node has no replicas of a topic." />
+      <${Table} id="hosted" columns=${HOSTED_COLUMNS} rows=${topics} rowKey=${(row) => row.name}
+        empty=${node.hidden_replicas > 0 ? "There are no topics that you may describe." : "This node has no replicas of a topic."} />
+      <${Hidden} node=${node} />
       ${topics_total > topics.length && html`<p class="quiet">These are the ${count(topics.length)} largest of ${count(topics_total)} topics.</p>`}
     </section>`;
 }
@@ -64,7 +70,8 @@ function Partitions({ node }) {
   ];
   return html`
     <${List} kind="partitions" path=${`nodes/${node.id}/partitions`} columns=${columns} rowKey=${(row) => `${row.topic}/${row.partition}`}
-      empty="This node has no matching partitions." />`;
+      empty="No matching partitions." />
+    <${Hidden} node=${node} />`;
 }
 
 const SETTING_COLUMNS = [
@@ -80,7 +87,7 @@ function Settings({ settings }) {
     redraw();
   };
   // The descriptions contain Kafka's names for the settings.
-  const isFound = (row) => `${row.name} ${row.description}`.toLowerCase().includes((own.search ?? "").toLowerCase());
+  const isFound = (row) => `${row.name} ${row.value} ${row.description}`.toLowerCase().includes((own.search ?? "").toLowerCase());
   const rows = settings.filter(isFound).sort((a, b) => a.is_default - b.is_default);
   return html`
     <div class="tools"><input type="search" aria-label="Search settings" placeholder="Search settings" value=${own.search ?? ""} onInput=${search} /></div>

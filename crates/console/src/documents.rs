@@ -20,6 +20,7 @@ pub use group::{
     GroupDocument, GroupRow, MemberRow, PartitionLag, SeekRow, oldest_unread, phase_name,
 };
 pub use record::{HeaderRow, RecordRow};
+pub(crate) use summary::hidden_replicas;
 pub use summary::{Summary, SummaryState, stopped_without};
 pub use topic::{Offsets, PartitionRow, SettingRow, TopicDocument, TopicRow};
 pub use transaction::{TransactionPartition, TransactionRow, TransactionRows};

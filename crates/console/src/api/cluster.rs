@@ -11,7 +11,7 @@ use super::Api;
 use super::groups::{GroupView, rank};
 use super::nodes::find_node;
 use super::topics::{TopicView, rate};
-use crate::documents::{NodeRow, StatusDocument, stopped_without};
+use crate::documents::{NodeRow, StatusDocument, hidden_replicas, stopped_without};
 use crate::error::ApiError;
 use crate::snapshot::ClusterSnapshot;
 
@@ -137,13 +137,18 @@ struct NodeView<'a> {
     clock_offset_ms: Option<i64>,
     /// The number of partitions that become unavailable if this node fails now.
     stopped_without: usize,
+    /// The number of replicas of topics that the user may not describe. `stopped_without` does not cover them.
+    hidden_replicas: usize,
 }
 
 impl<'a> NodeView<'a> {
     fn new(snapshot: &'a ClusterSnapshot, row: &'a NodeRow) -> Self {
         let state = snapshot.states.iter().find(|state| state.node.0 == row.id);
+        let mut infos = snapshot.cluster.nodes.iter();
+        let info = infos.find(|info| info.node.0 == row.id);
         Self {
             row,
+            hidden_replicas: info.map_or(0, |info| hidden_replicas(&snapshot.topics, info)),
             silent_ms: state.map(|state| state.silent_ms),
             build: state.and_then(|state| state.build.as_deref()),
             disk_size_bytes: state.and_then(|state| state.disk_size_bytes),

@@ -1,7 +1,7 @@
 //! Summarizes the cluster's health in one or two sentences: the worst problem, and the effect of the next
 //! failure.
 
-use floe_client::{ClusterInfo, NodeId, NodeState, PartitionIndex, Severity, TopicInfo};
+use floe_client::{ClusterInfo, NodeId, NodeInfo, NodeState, PartitionIndex, Severity, TopicInfo};
 use serde::Serialize;
 
 use super::Diagnosis;
@@ -86,10 +86,15 @@ fn next_failure(
     let alive = cluster.nodes.iter().filter(|node| node.alive);
     let stopped = alive.map(|node| (stopped_without(topics, node.node).count(), node.node));
     let (stopped, worst) = stopped.max_by_key(|(stopped, _)| *stopped)?;
+    let mut nodes = cluster.nodes.iter();
+    let bound = match nodes.any(|node| hidden_replicas(topics, node) > 0) {
+        true => "at least ",
+        false => "",
+    };
     let partitions = match stopped {
         0 => None,
-        1 => Some("one partition becomes unavailable".to_owned()),
-        many => Some(format!("{many} partitions become unavailable")),
+        1 => Some(format!("{bound}one partition becomes unavailable")),
+        many => Some(format!("{bound}{many} partitions become unavailable")),
     };
     let metadata = diagnosis.findings.iter();
     let metadata_is_short = metadata
@@ -111,6 +116,13 @@ fn next_failure(
         None if is_short => Some("The cluster tolerates the loss of one more node.".to_owned()),
         None => Some("The cluster tolerates the loss of any one node.".to_owned()),
     }
+}
+
+/// The number of replicas on `node` whose topics are not in `topics`, because the user may not describe them.
+pub(crate) fn hidden_replicas(topics: &[TopicInfo], node: &NodeInfo) -> usize {
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let listed = partitions.filter(|info| info.replicas.contains(&node.node));
+    (node.replicas as usize).saturating_sub(listed.count())
 }
 
 /// The partitions that are available now but would lose their quorum without `node`.
@@ -172,7 +184,7 @@ fn sentence(what: &str) -> String {
 mod tests {
     use std::collections::BTreeMap;
 
-    use floe_client::{LeaderEpoch, NodeInfo, PartitionInfo, TopicId, TopicName};
+    use floe_client::{LeaderEpoch, PartitionInfo, TopicId, TopicName};
     use floe_model::ClusterId;
 
     use super::*;
