@@ -26,6 +26,7 @@ import org.apache.kafka.clients.admin.ListGroupsOptions;
 import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.common.GroupType;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.TimeoutException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
@@ -45,6 +46,8 @@ public final class CheckCopy {
   private final Map<TopicPartition, Long> targetEnds;
   /** For each mirrored partition of the source, the offset from which MirrorMaker has yet to copy. */
   private final Map<TopicPartition, Long> nextOffsets = new HashMap<>();
+  /** The partitions in which the last copied offset is still in the source's log. */
+  private final Set<TopicPartition> retained = new HashSet<>();
   private final Set<String> problems = new TreeSet<>();
 
   public static void main(String[] arguments) throws Exception {
@@ -55,6 +58,11 @@ public final class CheckCopy {
     Properties all = new Properties();
     try (InputStream file = Files.newInputStream(Path.of(arguments[0]))) {
       all.load(file);
+    }
+    String enabled = arguments[1] + "->" + arguments[2] + ".enabled";
+    if (!Boolean.parseBoolean(all.getProperty(enabled, all.getProperty("enabled", "")).trim())) {
+      System.err.println("the properties file does not set " + enabled + " = true, so check the order of the aliases");
+      System.exit(2);
     }
     CheckCopy check = new CheckCopy(all, Cluster.connect(all, arguments[1]), Cluster.connect(all, arguments[2]));
     check.checkRecords();
@@ -118,7 +126,14 @@ public final class CheckCopy {
 
   private void checkRecords() throws Exception {
     Map<TopicPartition, Long> ends = source.highWatermarks();
+    ends.keySet().stream().map(TopicPartition::topic).distinct().sorted()
+        .filter(topic -> !isMirrored(topic) && !topic.startsWith("__") && !policy.isMM2InternalTopic(topic))
+        .forEach(topic -> System.out.println("warning: MirrorMaker does not copy topic " + topic));
     ends.keySet().removeIf(partition -> !isMirrored(partition.topic()));
+    if (ends.isEmpty()) {
+      problems.add(source.alias + " lists no topic to copy, so check the topic filter and the user's permissions");
+      return;
+    }
     Map<TopicPartition, Long> copied = lastCopiedOffsets();
     Map<TopicPartition, Long> starts = source.consumer.beginningOffsets(ends.keySet());
     Map<TopicPartition, Long> unread = new HashMap<>(source.consumer.endOffsets(ends.keySet()));
@@ -133,6 +148,13 @@ public final class CheckCopy {
       }
       // If nothing was ever written to the target partition, the stored offset is from an earlier migration.
       long last = targetEnd == null || targetEnd == 0 ? -1 : copied.getOrDefault(partition, -1L);
+      if (last >= ends.get(partition)) {
+        problems.add(partition + " ends before MirrorMaker's stored offset " + last + ", so the topic was recreated or truncated");
+      } else if (last >= starts.get(partition)) {
+        retained.add(partition);
+      } else if (last >= 0 && last + 1 < starts.get(partition)) {
+        System.out.println("warning: offsets " + (last + 1) + " to " + (starts.get(partition) - 1) + " of " + partition + " were deleted before MirrorMaker read them");
+      }
       nextOffsets.put(partition, Math.max(last + 1, starts.get(partition)));
       source.consumer.seek(partition, nextOffsets.get(partition));
     }
@@ -148,6 +170,10 @@ public final class CheckCopy {
 
   /** Only the offset of a group without lag can be translated exactly. Returns the number of groups with offsets. */
   private int checkGroups() throws Exception {
+    for (var listing : source.admin.listGroups(new ListGroupsOptions()).all().get()) {
+      listing.type().filter(type -> type == GroupType.SHARE || type == GroupType.STREAMS).ifPresent(type ->
+          System.out.println("warning: the offsets of " + type + " group " + listing.groupId() + " are not checked"));
+    }
     Set<String> groups = new HashSet<>();
     for (var listing : source.admin.listGroups(ListGroupsOptions.forConsumerGroups()).all().get()) {
       String group = listing.groupId();
@@ -162,7 +188,11 @@ public final class CheckCopy {
         }
         groups.add(group);
         OffsetAndMetadata offset = translated.get(inTarget(partition));
-        if (committed.offset() < nextOffsets.get(partition)) {
+        boolean hasLag = committed.offset() < nextOffsets.get(partition);
+        if (hasLag && retained.contains(partition) && offset != null && offset.offset() >= targetEnd) {
+          // MirrorMaker never moves a group's offset backwards.
+          problems.add("group " + group + " has lag in " + partition + ", but would skip those records in " + target.alias);
+        } else if (hasLag) {
           String start = offset == null ? "where its auto.offset.reset says" : "at offset " + offset.offset() + " in " + target.alias;
           System.out.println("warning: group " + group + " has lag in " + partition + ", and will start " + start);
         } else if (offset == null || offset.offset() != targetEnd) {

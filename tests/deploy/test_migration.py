@@ -290,8 +290,30 @@ class Migration(DeployTest):
         # MirrorMaker's stored offsets outlive a topic, as in a repeated migration.
         self.cluster.run("topic", "delete", "customers")
         self.cluster.run("topic", "create", "customers")
+        self.kafka.commit("billing", "orders", 0)
         problems = self.check_copy("to-floe").stdout
+        self.assertIn("INCOMPLETE: group billing has lag in orders-0, but would skip those records in floe", problems)
         self.assertIn("INCOMPLETE: customers-0 is not copied", problems)
         self.assertIn("INCOMPLETE: customers-1 does not exist in floe", problems)
         self.assertIn("INCOMPLETE: keyless-0 is not copied from offset 0", problems)
         self.assertIn("INCOMPLETE: the offset of group late in orders-0 is not translated", problems)
+        self.check_misleading_situations()
+
+    def check_misleading_situations(self) -> None:
+        """In each of these situations, no record follows MirrorMaker's stored offsets."""
+        self.kafka.admin.delete_topics(["orders"])["orders"].result(LIMIT_S)
+        eventually(lambda: "orders" not in self.kafka.topics(), "the topic is deleted")
+        for done in self.kafka.admin.create_topics([NewTopic("orders", 3, 3), NewTopic(".hidden", 1, 3)]).values():
+            done.result(LIMIT_S)
+        eventually(lambda: {"orders", ".hidden"} <= self.kafka.topics().keys(), "Kafka lists the topics")
+        self.kafka.write("orders", values("recreated"))
+        problems = self.check_copy("to-floe").stdout
+        self.assertIn("INCOMPLETE: orders-0 ends before MirrorMaker's stored offset", problems)
+        self.assertIn("warning: MirrorMaker does not copy topic .hidden", problems)
+
+        *shell, command = self.page.command("CheckCopy.java to-floe")
+        swapped = subprocess.run([*shell, command.replace(" kafka floe", " floe kafka")], capture_output=True, text=True, timeout=300)
+        self.assertEqual(swapped.returncode, 2, swapped.stderr)
+        with (self.cluster.directory / "to-floe.properties").open("a") as properties:
+            properties.write("\ntopics = misspelled\n")
+        self.assertIn("INCOMPLETE: kafka lists no topic to copy", self.check_copy("to-floe").stdout)
