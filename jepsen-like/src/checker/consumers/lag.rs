@@ -22,7 +22,7 @@ pub(in crate::checker) fn observe(
 }
 
 /// For each poll and log: the age, at the poll's invocation, of the first acknowledged record that it did not
-/// return.
+/// return. The final read starts at the beginning of each log on purpose, so its polls are left out.
 fn lags(operations: &[Operation], logs: &BTreeMap<Key, KeyLog>) -> Vec<u64> {
     // The time at which each known offset of each log was acknowledged.
     let mut acknowledged: BTreeMap<&Key, Vec<Option<u64>>> = logs
@@ -42,10 +42,14 @@ fn lags(operations: &[Operation], logs: &BTreeMap<Key, KeyLog>) -> Vec<u64> {
     // The dense index of the last record of each log that a process read.
     let mut positions: BTreeMap<u64, BTreeMap<&Key, usize>> = BTreeMap::new();
     let mut lags = Vec::new();
-    for operation in operations
-        .iter()
-        .filter(|operation| operation.outcome == Stage::Ok)
-    {
+    let mut final_read_ended = None;
+    for operation in operations {
+        if matches!(operation.action, Action::Drain(_)) {
+            final_read_ended = operation.completed;
+        }
+        if operation.outcome != Stage::Ok || Some(operation.invoked) < final_read_ended {
+            continue;
+        }
         let positions = positions.entry(operation.process).or_default();
         match &operation.action {
             Action::Assign(keys) => positions.retain(|key, _| keys.contains(key)),

@@ -197,6 +197,14 @@ fn writes_between_those_of_one_send_are_observed() {
 }
 
 #[test]
+fn the_final_read_does_not_count_as_consumer_lag() {
+    // The offsets have a gap, so the final read takes two polls, long after both records were written.
+    let story = Story::new().send(10, 0).send(11, 2);
+    let story = story.poll(&[(0, 10), (2, 11)]).wait(20).drain(3);
+    assert_eq!(check(&story.history()).observations.realtime_lag_max_ms, 0);
+}
+
+#[test]
 fn the_age_of_what_a_poll_could_have_returned_is_observed() {
     // Value 11 is acknowledged at event 3; the poll that returns only 10 begins at event 24.
     let story = Story::new().send(10, 0).send(11, 1).wait(20);
