@@ -12,6 +12,7 @@ use floe_broker::{AuditedChange, Broker, NodeConfig, OpenSession, WarningLimit};
 use floe_env::{Env, Port, UnauthenticatedConnections};
 use tokio_util::sync::CancellationToken;
 
+use crate::api::end_txn::early_commits::EarlyCommits;
 use crate::api::fetch::redirects::Redirects;
 use crate::api::fetch::sessions::FetchSessions;
 use crate::api::offset_commit::standalone::StandaloneCommits;
@@ -98,6 +99,7 @@ pub(crate) struct ConnectionMemory {
     /// Cancelled when the connection's user is deleted, or its token expires.
     pub(crate) session_ended: CancellationToken,
     pub(crate) standalone_commits: StandaloneCommits,
+    pub(crate) early_commits: EarlyCommits,
 }
 
 impl RequestContext {

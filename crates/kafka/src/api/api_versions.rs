@@ -27,6 +27,7 @@ pub(crate) async fn handle(
                 ..ApiVersionsResponse::default()
             };
         }
+        cx.connection.early_commits.note_software(name);
         let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref().unwrap_or(""));
         tracing::debug!(%peer_addr, client_id, software = %name, %version, "Kafka client");
     }

@@ -3,6 +3,8 @@
 //! The response is sent when the coordinator has replicated the outcome. The markers are written afterwards, so
 //! consumers may see the records slightly later. Version 5 also gives the producer a new epoch (KIP-890).
 
+pub(crate) mod early_commits;
+
 use floe_broker::api::ProducerIdentity;
 use floe_kafka_codec::messages::{EndTxnRequest, EndTxnResponse};
 use floe_kafka_codec::{ApiKey, KafkaError};
@@ -50,8 +52,15 @@ async fn end(
         true => TransactionOutcome::Commit,
         false => TransactionOutcome::Abort,
     };
-    let ended = cx
-        .broker()
-        .end_transaction(producer, outcome, version >= BUMPS_EPOCH_FROM);
-    ended.await.map_err(|failure| coordinator_error(&failure))
+    let bumps_epoch = version >= BUMPS_EPOCH_FROM;
+    let ended = cx.broker().end_transaction(producer, outcome, bumps_epoch);
+    let may_be_early = bumps_epoch && request.committed;
+    match ended.await.map_err(|failure| coordinator_error(&failure)) {
+        Err(KafkaError::INVALID_TXN_STATE)
+            if may_be_early && cx.connection.early_commits.take_retry(identity) =>
+        {
+            Err(KafkaError::CONCURRENT_TRANSACTIONS)
+        }
+        result => result,
+    }
 }
