@@ -87,10 +87,15 @@ impl FromStr for JwksUrl {
     }
 }
 
+/// Omits the query, because it can contain an access token and the URL appears in the log.
 impl fmt::Display for JwksUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.is_https { "https" } else { "http" };
-        write!(f, "{scheme}://{}{}", self.authority, self.path_and_query)
+        write!(f, "{scheme}://{}", self.authority)?;
+        match self.path_and_query.split_once('?') {
+            Some((path, _)) => write!(f, "{path}?(hidden)"),
+            None => f.write_str(&self.path_and_query),
+        }
     }
 }
 
@@ -163,9 +168,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_query_is_requested_but_not_displayed() {
+        let url: JwksUrl = "https://id.example/keys?api_key=secret".parse().unwrap();
+        assert_eq!(url.path_and_query, "/keys?api_key=secret");
+        assert_eq!(url.to_string(), "https://id.example/keys?(hidden)");
+    }
+
+    #[test]
     fn a_url_needs_https_except_on_loopback() {
         for (text, addr) in [
-            ("https://id.example/keys?tenant=1", "id.example:443"),
+            ("https://id.example/keys", "id.example:443"),
             ("https://id.example:8443/keys", "id.example:8443"),
             ("http://localhost/keys", "localhost:80"),
             ("http://127.0.0.2:8080/keys", "127.0.0.2:8080"),
