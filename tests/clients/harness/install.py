@@ -165,6 +165,8 @@ class Installation:
             shutil.copy(self.layout.source("javascript", name), home)
         # No scripts: that of kafka-javascript downloads a binary; it is built below.
         self.command("npm", "ci", "--ignore-scripts", cwd=home)
+        # The lz4 package ships binaries of another platform, which would be mistaken for a finished build.
+        shutil.rmtree(os.path.join(home, "node_modules", "lz4", "build"), ignore_errors=True)
 
     def _librdkafka(self):
         """The version that kafka-javascript ships, once for both bindings."""
@@ -180,7 +182,7 @@ class Installation:
         home = self.layout.cached("javascript")
         for path in glob.glob(self.layout.source("javascript", "*.js")):
             shutil.copy(path, home)
-        # `npm ci` removes these files, so they are compiled again only if the packages have changed.
+        # Installing the packages removes these files, so they are compiled again only if the packages have changed.
         built = (os.path.join(home, "node_modules", "lz4", "build", "Release", name) for name in ("lz4.node", "xxhash.node"))
         if not all(map(os.path.exists, built)):
             self._rebuild("lz4")
