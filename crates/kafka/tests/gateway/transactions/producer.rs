@@ -252,18 +252,28 @@ impl Producer {
         version: i16,
         committed: bool,
     ) -> KafkaError {
-        let request = EndTxnRequest {
-            transactional_id: self.id.clone(),
-            producer_id: self.producer_id,
-            producer_epoch: self.epoch,
-            committed,
-        };
+        let request = self.end_request(committed);
         let response = call(client, version, &request, |response| response.error_code).await;
         if response.producer_id >= 0 {
             (self.producer_id, self.epoch) = (response.producer_id, response.producer_epoch);
             self.sequences.clear();
         }
         response.error_code
+    }
+
+    /// Sends one commit, and does not retry it. The commit must fail, because the new epoch is not stored.
+    pub(super) async fn refused_commit(&self, client: &mut Client) -> KafkaError {
+        let request = self.end_request(true);
+        client.call(self.protocol.end, &request).await.error_code
+    }
+
+    fn end_request(&self, committed: bool) -> EndTxnRequest {
+        EndTxnRequest {
+            transactional_id: self.id.clone(),
+            producer_id: self.producer_id,
+            producer_epoch: self.epoch,
+            committed,
+        }
     }
 
     pub(super) async fn end(&mut self, client: &mut Client, committed: bool) -> KafkaError {

@@ -244,7 +244,7 @@ async fn an_open_transaction_takes_no_batch_without_its_id_or_its_flag() {
 async fn a_java_commit_that_overtakes_its_records_is_retried_once() {
     let (server, mut client) = start().await;
     let mut producer = Producer::start(&mut client, ID, TV2).await;
-    assert_eq!(producer.end(&mut client, true).await, INVALID_STATE);
+    assert_eq!(producer.refused_commit(&mut client).await, INVALID_STATE);
     let java = ApiVersionsRequest {
         client_software_name: "apache-kafka-java".to_owned(),
         client_software_version: "4.3.1".to_owned(),
@@ -252,13 +252,13 @@ async fn a_java_commit_that_overtakes_its_records_is_retried_once() {
     client.call(4, &java).await;
     let retry = KafkaError::CONCURRENT_TRANSACTIONS;
     for log_end in [2, 4] {
-        assert_eq!(producer.end(&mut client, true).await, retry);
+        assert_eq!(producer.refused_commit(&mut client).await, retry);
         producer.send(&mut client, "t").await;
         assert_eq!(producer.end(&mut client, true).await, NONE);
         until_stable(&mut client, "t", log_end).await;
     }
     // No records follow this commit.
-    assert_eq!(producer.end(&mut client, true).await, retry);
-    assert_eq!(producer.end(&mut client, true).await, INVALID_STATE);
+    assert_eq!(producer.refused_commit(&mut client).await, retry);
+    assert_eq!(producer.refused_commit(&mut client).await, INVALID_STATE);
     server.stop().await;
 }
