@@ -32,8 +32,12 @@ WRONG: list[tuple[Values, str]] = [
     ({"resources": {"limit": {"memory": "8Gi"}}}, "limit"),
     ({"resources": {"limits": {"memory": "512m"}}}, "use the unit Mi or Gi"),
     ({"resources": {"limits": {"memory": 2048}}}, "use the unit Mi or Gi"),
+    ({"resources": {"limits": {"memory": "2GB"}}}, "not a Kubernetes quantity"),
+    ({"resources": {"limits": {"memory": "512Mi"}}}, "lower the request too"),
+    ({"spread": {"rackLabel": ""}}, "rackLabel"),
     ({"settings": {"node.id": 1}}, "the chart sets it"),
     ({"settings": {"listeners.kafka": "0.0.0.0:1"}}, "the chart sets it"),
+    ({"settings": {"auto_create": False}}, "is not a whole key"),
     ({"settings": {"topics": {"auto_create": False}}}, "is not a whole key"),
 ]
 
@@ -62,11 +66,11 @@ class Chart(unittest.TestCase):
         [lowest] = re.findall(r"\| `memory` .* at least (\d+) MiB", page)
         [journal], [reserve] = (re.findall(rf"\| `{key}` \|[^|]*\| `(.*?)`", page) for key in ("journal_size", "disk_reserve"))
         for memory in (f"{int(lowest) - 1}Mi", "128M", "0.1Gi", 1 << 27):
-            [warning] = warnings({"resources": {"limits": {"memory": memory}}})
+            [warning] = warnings({"resources": {"requests": None, "limits": {"memory": memory}}})
             self.assertIn(f"needs at least {lowest} MiB", warning)
         [warning] = warnings({"storage": {"size": "1Gi"}})
         self.assertRegex(warning, rf"grow to {journal},.*\sless than {reserve} is free")
-        enough: list[Values] = [{"resources": {"limits": {"memory": memory}}} for memory in (f"{lowest}Mi", "1e9", 0, None)]
+        enough: list[Values] = [{"resources": {"requests": None, "limits": {"memory": memory}}} for memory in (f"{lowest}Mi", "1e9", 0, None)]
         enough += [{}, {"resources": {"limits": None}}, {"storage": {"size": "2G"}}, {"storage": {"size": "1Gi"}, "settings": {"storage.journal_size": "256 MiB"}}]
         for values in enough:
             self.assertEqual(warnings(values), [], values)
@@ -92,6 +96,12 @@ class Chart(unittest.TestCase):
         self.assertEqual(environment["FLOE_LIMITS__CONNECTIONS_PER_ADDRESS"], "1000000")
         self.assertEqual(environment["FLOE_HTTP__HOSTS"], "a.example.com,b.example.com")
         self.assertEqual(container["readinessProbe"]["httpGet"]["scheme"], "HTTPS")
+
+    def test_a_setting_without_a_section_is_accepted(self) -> None:
+        self.assertIn("FLOE_CHAOS", json.dumps(render({"settings": {"chaos": True}})))
+
+    def test_the_condition_of_a_parent_chart_is_accepted(self) -> None:
+        self.assertEqual(render({"enabled": True}), render({}))
 
     def test_a_null_setting_is_left_out(self) -> None:
         self.assertEqual(render({"settings": {"topics.auto_create": None}}), render({}))

@@ -76,6 +76,7 @@ podMonitor:
   basicAuthSecretName: ""
 
 # Further node settings by their keys in docs/configuration.md, such as `topics.auto_create: false`.
+# `http.hosts` replaces the names of the Service, so repeat those that you use.
 settings: {}
 
 podAnnotations: {}

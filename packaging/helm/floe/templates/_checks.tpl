@@ -17,7 +17,7 @@
 {{- if and .Values.podMonitor.basicAuthSecretName (not .Values.tls.secretName) -}}
 {{- fail "podMonitor.basicAuthSecretName requires tls.secretName, because a node accepts passwords only over HTTPS" -}}
 {{- end -}}
-{{- include "floe.memoryUnitCheck" . -}}
+{{- include "floe.memoryChecks" . -}}
 {{- if .Values.external.enabled -}}
 {{- include "floe.externalChecks" . -}}
 {{- end -}}

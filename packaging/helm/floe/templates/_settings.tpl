@@ -61,7 +61,7 @@ http.hosts: "{{ $name }},{{ $name }}.{{ .Release.Namespace }},{{ $name }}.{{ .Re
 {{- if or (hasKey $managed $key) (has $key (list "node.id" "node.host_name")) -}}
 {{- fail (printf "settings cannot contain %s, because the chart sets it" $key) -}}
 {{- end -}}
-{{- if or (kindIs "map" $value) (not (regexMatch "^[a-z0-9_]+(\\.[a-z0-9_]+)+$" $key)) -}}
+{{- if or (kindIs "map" $value) (not (regexMatch "^(chaos|[a-z0-9_]+(\\.[a-z0-9_]+)+)$" $key)) -}}
 {{- fail (printf "settings.%s is not a whole key: write `topics.auto_create: false` on one line, and escape the dot for --set" $key) -}}
 {{- end -}}
 {{- /* In Helm, null removes a value that an earlier values file has set. */ -}}

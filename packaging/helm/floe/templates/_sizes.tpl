@@ -11,12 +11,19 @@
 {{- end -}}
 {{- end -}}
 
-{{/* No process can start with such a limit. A limit of 0 means none. */}}
-{{- define "floe.memoryUnitCheck" -}}
+{{/* No pod can start with these limits. A limit of 0 means none. */}}
+{{- define "floe.memoryChecks" -}}
 {{- $memory := dig "limits" "memory" "" (.Values.resources | default dict) -}}
 {{- $mebibytes := include "floe.mebibytes" $memory | float64 -}}
 {{- if and (gt $mebibytes 0.0) (lt $mebibytes 1.0) -}}
 {{- fail (printf "resources.limits.memory is %v, which is less than 1Mi: use the unit Mi or Gi" $memory) -}}
+{{- end -}}
+{{- if regexMatch "[Bb ]" (toString $memory) -}}
+{{- fail (printf "resources.limits.memory is %v, which is not a Kubernetes quantity: use the unit Mi or Gi, as in 2Gi" $memory) -}}
+{{- end -}}
+{{- $request := ((.Values.resources).requests).memory -}}
+{{- if and (gt $mebibytes 0.0) (gt (include "floe.mebibytes" $request | float64) $mebibytes) -}}
+{{- fail (printf "resources.requests.memory is %v, which exceeds the limit of %v: lower the request too" $request $memory) -}}
 {{- end -}}
 {{- end -}}
 
