@@ -54,14 +54,21 @@ fn bound_within(
     Ok(())
 }
 
-/// The warning for a cgroup limit below the lowest bound. It is not an error, because a lightly loaded node fits.
+/// The warning for a cgroup limit below the node's bound. It is not an error, because a lightly loaded node fits.
 pub(crate) fn warning(config: &NodeConfig) -> Option<String> {
-    let total_bytes = config.memory.total_bytes()?;
-    (total_bytes < MemoryBound::TOTAL_BYTES_MIN).then(|| {
+    warning_within(config, floe_env::cgroup_memory_limit_bytes()?)
+}
+
+fn warning_within(config: &NodeConfig, cgroup_bytes: u64) -> Option<String> {
+    let (demand, bytes) = match cgroup_bytes < MemoryBound::TOTAL_BYTES_MIN {
+        true => ("a node needs at least", MemoryBound::TOTAL_BYTES_MIN),
+        false => ("limits.memory is", config.memory.total_bytes()?),
+    };
+    (cgroup_bytes < bytes).then(|| {
         format!(
-            "the memory limit of this container or cgroup is {}, but a node needs at least {}; the kernel can kill it under load",
-            show_bytes(total_bytes),
-            show_bytes(MemoryBound::TOTAL_BYTES_MIN),
+            "the memory limit of this container or cgroup is {}, but {demand} {}; the kernel can kill the node under load",
+            show_bytes(cgroup_bytes),
+            show_bytes(bytes),
         )
     })
 }
@@ -104,11 +111,14 @@ mod tests {
 
     #[test]
     fn a_cgroup_limit_that_is_too_low_causes_a_warning() {
-        let warning_for = |cgroup| warning(&config(&[], cgroup).unwrap());
-        let message = warning_for(Some(128 * MIB)).unwrap();
-        assert!(message.contains("is 128 MiB, but"), "{message}");
-        assert_eq!(warning_for(Some(256 * MIB)), None);
-        assert_eq!(warning_for(None), None);
+        let warning_for =
+            |set: &[&str], cgroup| warning_within(&config(set, Some(cgroup)).unwrap(), cgroup);
+        let message = warning_for(&[], 128 * MIB).unwrap();
+        assert!(message.contains("128 MiB, but a node needs"), "{message}");
+        assert_eq!(warning_for(&[], 256 * MIB), None);
+        let message = warning_for(&["limits.memory=1GiB"], 512 * MIB).unwrap();
+        assert!(message.contains("but limits.memory is 1 GiB"), "{message}");
+        assert_eq!(warning_for(&["limits.memory=1GiB"], 1024 * MIB), None);
     }
 
     #[test]
