@@ -53,7 +53,7 @@ async function load() {
       const query = parameters();
       if (mine.next) query.set("after", mine.next);
       const answer = await ask(address(query));
-      // Records whose times are not in order may come twice.
+      // The live stream may have delivered some of these records already.
       const have = new Set(mine.list.map(place));
       mine.list.push(...answer.records.filter((row) => !have.has(place(row))));
       mine.next = mine.isLive ? null : answer.next;

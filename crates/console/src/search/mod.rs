@@ -3,10 +3,14 @@
 //! Each partition is read in small offset ranges. The search always continues in the partitions that could still hold
 //! a record closer in time to the start position than the records found so far. Each step therefore returns records
 //! in timestamp order across partitions.
+//!
+//! Invariant: the records of one partition stay in offset order, whatever their timestamps are. Otherwise one offset
+//! per partition could not separate a page from the next one.
 
 mod filter;
 mod partitioners;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_client::{
@@ -73,7 +77,14 @@ impl ScanRange {
     }
 }
 
-/// What one strip gave.
+/// A record that passed the filter.
+struct Match {
+    /// The record's timestamp, or that of another record of its partition if the timestamps are out of order.
+    sort_ms: i64,
+    message: Message,
+}
+
+/// The result of reading one offset range.
 struct ScanResult {
     range: ScanRange,
     found: Vec<Message>,
@@ -83,7 +94,7 @@ struct ScanResult {
 
 /// What one step found.
 pub(crate) struct SearchPage {
-    /// The matching records in timestamp order, closest to the start position first.
+    /// The matching records, closest to the start position first.
     pub(crate) messages: Vec<Message>,
     /// The offsets at which the next page of the search starts, or `None` if the search is complete.
     pub(crate) next: Option<Cursor>,
@@ -130,7 +141,8 @@ impl Search<'_> {
         let (mut found, mut records, mut bytes) = (Vec::new(), 0, 0);
         loop {
             self.sort(&mut found);
-            let worst = found.get(self.limit.saturating_sub(1)).map(time);
+            let worst = found.get(self.limit.saturating_sub(1));
+            let worst = worst.map(|worst| worst.sort_ms);
             let is_due = |range: &ScanRange| {
                 let is_closer = match (worst, range.reached_ms) {
                     (Some(worst), Some(reached)) => match self.direction {
@@ -155,7 +167,10 @@ impl Search<'_> {
             let mut reading = futures::stream::iter(reading).buffer_unordered(at_once);
             while let Some(scanned) = reading.next().await {
                 let scanned = scanned?;
-                found.extend(scanned.found);
+                found.extend(scanned.found.into_iter().map(|message| Match {
+                    sort_ms: message.timestamp_ms,
+                    message,
+                }));
                 records += scanned.records;
                 bytes += scanned.bytes;
                 ranges.push(scanned.range);
@@ -170,15 +185,26 @@ impl Search<'_> {
         Ok(self.finish(ranges, found, records))
     }
 
-    fn sort(&self, found: &mut [Message]) {
-        match self.direction {
-            Direction::Backwards => found.sort_by_key(|message| {
-                let place = (message.partition, message.offset);
-                std::cmp::Reverse((message.timestamp_ms, place.1, place.0))
-            }),
+    /// Sorts the matches, closest to the start position first.
+    fn sort(&self, found: &mut [Match]) {
+        // Visit the records from the far end of the search. None may be sorted behind one that was visited before it.
+        found.sort_by_key(|one| one.message.offset);
+        let closer = match self.direction {
+            Direction::Backwards => i64::max,
             Direction::Forwards => {
-                found.sort_by_key(|one| (one.timestamp_ms, one.offset, one.partition));
+                found.reverse();
+                i64::min
             }
+        };
+        let mut closest_ms = BTreeMap::new();
+        for Match { sort_ms, message } in &mut *found {
+            let closest_ms = closest_ms.entry(message.partition).or_insert(*sort_ms);
+            *closest_ms = closer(*closest_ms, *sort_ms);
+            *sort_ms = *closest_ms;
+        }
+        found.sort_by_key(|one| (one.sort_ms, one.message.offset, one.message.partition));
+        if self.direction == Direction::Backwards {
+            found.reverse();
         }
     }
 
@@ -187,7 +213,7 @@ impl Search<'_> {
     fn finish(
         &self,
         mut ranges: Vec<ScanRange>,
-        mut found: Vec<Message>,
+        mut found: Vec<Match>,
         records: u64,
     ) -> SearchPage {
         let left = found.split_off(self.limit.min(found.len()));
@@ -198,7 +224,7 @@ impl Search<'_> {
             Direction::Backwards => reached.max(),
             Direction::Forwards => reached.min(),
         };
-        for message in left {
+        for Match { message, .. } in left {
             let range = ranges
                 .iter_mut()
                 .find(|range| range.partition == message.partition);
@@ -210,10 +236,9 @@ impl Search<'_> {
             }
         }
         let open = ranges.iter().filter(|range| !range.is_over(self.direction));
-        let open: std::collections::BTreeMap<_, _> =
-            open.map(|range| (range.partition, range.next)).collect();
+        let open: BTreeMap<_, _> = open.map(|range| (range.partition, range.next)).collect();
         SearchPage {
-            messages: found,
+            messages: found.into_iter().map(|one| one.message).collect(),
             next: (!open.is_empty()).then_some(Cursor(open)),
             records,
             reached_ms,
@@ -294,10 +319,6 @@ fn longer(records: u64, bytes: usize) -> i64 {
     let size_bytes = i64::try_from(bytes).unwrap_or(i64::MAX) / records;
     let fitting = i64::try_from(RANGE_BYTES).unwrap_or(i64::MAX) / size_bytes.max(1);
     fitting.clamp(1, RANGE_MAX)
-}
-
-fn time(message: &Message) -> i64 {
-    message.timestamp_ms
 }
 
 fn size_bytes(message: &Message) -> usize {

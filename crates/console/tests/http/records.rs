@@ -60,6 +60,44 @@ async fn records_come_newest_first_or_from_a_place_on_and_each_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pages_keep_the_offset_order_when_timestamps_are_out_of_order() {
+    const COUNT: i64 = 60;
+    let served = serve().await;
+    served.become_ready().await;
+    let begin_ms = fill(&served, 0).await;
+    let client = served.client().await;
+    let producer = client.producer("orders").build().await.unwrap();
+    for offset in 0..COUNT {
+        let outlier = if offset == 10 { 600 } else { offset };
+        for (partition, second) in (0..).zip([outlier, offset * 37 % 61, COUNT - offset]) {
+            let record = Record::new("x").partition(partition);
+            let record = record.timestamp_ms(begin_ms + second * 1000);
+            drop(producer.enqueue(record).await.unwrap());
+        }
+    }
+    producer.close().await.unwrap();
+    for query in ["from=start", "from=end", "from=start&contains=x"] {
+        let mut expected: Vec<_> = (0..COUNT).collect();
+        if query == "from=end" {
+            expected.reverse();
+        }
+        let mut remaining = [(); 3].map(|()| expected.iter().copied());
+        let mut after = Some(String::new());
+        while let Some(cursor) = after {
+            let path = format!("/api/v1/topics/orders/records?limit=7&{query}{cursor}");
+            let page = served.get(&path).await;
+            for row in page["records"].as_array().unwrap() {
+                let offsets = &mut remaining[row["partition"].as_u64().unwrap() as usize];
+                assert_eq!(row["offset"].as_i64(), offsets.next(), "{path}");
+            }
+            after = page["next"].as_str().map(|next| format!("&after={next}"));
+        }
+        assert_eq!(remaining.map(Iterator::count), [0; 3], "{query}");
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn long_numbers_stay_as_they_are_and_long_values_are_cut() {
     let served = serve().await;
     served.become_ready().await;
