@@ -1,15 +1,19 @@
 //! Stops a running node after it has been removed from the cluster.
 //!
-//! A node normally learns of its removal from the metadata. A node that was disconnected at that time receives no
-//! more metadata, so it finds out by trying to register again.
+//! A node learns of its removal from the metadata only if that entry reaches it before the controller stops
+//! replicating to it. Otherwise it finds out by trying to register again.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use floe_metadata::State;
+use floe_metadata::{DesiredNodeState, State};
 
 use crate::NodeFailure;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::lifecycle::formation::ask_for_replica;
+
+/// How often a node checks for its removal while it is being decommissioned.
+const DECOMMISSIONED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
 pub(crate) async fn watch(core: Arc<Core>) {
@@ -32,8 +36,14 @@ async fn removed_from_metadata(core: &Core) -> NodeFailure {
 /// Returns once the cluster refuses this node's registration. The node tries to register again whenever it fails to
 /// confirm with the controller that its local metadata is current.
 async fn registration_refused(core: &Core) -> NodeFailure {
+    let is_leaving =
+        |state: &State| state.desired_state(core.config.node_id) == DesiredNodeState::Remove;
     loop {
-        tokio::time::sleep(core.config.controller.succeeded_after).await;
+        let leaving = core.metadata.wait_for(|view| is_leaving(&view.state));
+        let interval = core.config.controller.succeeded_after;
+        if tokio::time::timeout(interval, leaving).await.is_ok() {
+            tokio::time::sleep(DECOMMISSIONED_INTERVAL).await;
+        }
         if core.confirmer.confirm(METADATA_TIMEOUT).await.is_err()
             && let Err(failure) = ask_for_replica(core).await
         {

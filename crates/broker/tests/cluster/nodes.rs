@@ -275,6 +275,24 @@ async fn a_removed_node_ends_and_its_disk_may_not_return() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removed_nodes_end_without_waiting_for_the_periodic_check() {
+    let never = |config: &mut NodeConfig| config.controller.succeeded_after = 100 * PATIENCE;
+    let mut cluster = Cluster::start_with(3, never).await;
+    let joined = [cluster.join_node().await, cluster.join_node().await];
+    cluster.ready().await;
+    create_topic(&cluster.broker(1), "orders", 5).await;
+    for removed in joined {
+        // The slow disk keeps the node from applying its own removal in time.
+        cluster.slow_disk(removed, Duration::from_millis(50));
+        ordered(&cluster.broker(1), removed, NodeOrder::Remove).await;
+        let failed = tokio::time::timeout(PATIENCE, cluster.failed(removed.0)).await;
+        let is_removed = matches!(failed, Ok(NodeFailure::Removed { .. }));
+        assert!(is_removed, "{failed:?}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_removal_continues_across_controller_failures() {
     let mut cluster = Cluster::start_with(5, soon).await;
     let topic = create_topic(&cluster.broker(1), "orders", 8).await;
