@@ -97,6 +97,11 @@ impl Cluster {
         id
     }
 
+    /// Lists the joined nodes among the seeds of every node that starts from now on.
+    pub(crate) fn add_joined_to_seeds(&mut self) {
+        self.seeds.append(&mut self.joined);
+    }
+
     /// Nodes that start from now on get this configuration.
     pub(crate) fn tune(&mut self, tune: fn(&mut NodeConfig)) {
         self.tune = tune;

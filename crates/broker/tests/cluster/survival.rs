@@ -200,3 +200,28 @@ async fn a_damaged_replica_on_the_survivor_starts_again_empty() {
     );
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_seeds_rejoin_a_survivor_that_is_added_to_their_list() {
+    let mut cluster = Cluster::start(3).await;
+    create_topic(&cluster.broker(1), "orders", 1).await;
+    let seeds = cluster.ids();
+    let survivor = cluster.join_node().await;
+    cluster.ready().await;
+    cluster.stop_node(survivor).await;
+    for &seed in &seeds {
+        cluster.kill_node(seed).await;
+        cluster.wipe(seed);
+    }
+    let (dir, env) = (cluster.data_dir(survivor), Env::real().unwrap());
+    survive(&dir, &env, false).await.unwrap();
+    cluster.start_node(survivor).await;
+    cluster.add_joined_to_seeds();
+    for seed in seeds {
+        cluster.start_node(seed).await;
+    }
+    cluster.ready().await;
+    let known = cluster.broker(1).metadata_state();
+    assert_eq!((known.nodes().count(), known.topics().count()), (4, 1));
+    cluster.stop().await;
+}

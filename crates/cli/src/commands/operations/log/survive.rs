@@ -71,6 +71,11 @@ pub(super) async fn survive(args: SurviveArgs) -> Result<(), CommandError> {
         "start node {} again, then start the other nodes with empty disks",
         survival.node_id
     ));
+    say(format_args!(
+        "if cluster.seeds of the other nodes does not list node {}, add it first; otherwise they create a new, \
+         empty cluster",
+        survival.node_id
+    ));
     Ok(())
 }
 
