@@ -60,6 +60,7 @@ async function load() {
       mine.looked += answer.looked_at;
       mine.reached = answer.reached_ms ?? mine.reached;
       mine.partitions = answer.partitions;
+      mine.isHeldBack = answer.held_back;
       mine.error = null;
     } catch (error) {
       mine.error = error;
@@ -162,6 +163,9 @@ export function Records({ topic, allows }) {
     </div>
     <${Progress} mine=${mine} />
     ${mine.error && html`<${Refusal} error=${mine.error} />`}
+    ${["unavailable", "timed_out"].includes(mine.error?.code) && !state.query.get("partition")
+      && html`<p class="quiet">If only some partitions are unavailable, select another partition under More filters.</p>`}
+    ${mine.isHeldBack && !mine.isLive && html`<p class="quiet">Records behind an open transaction are not listed or exported until it ends.</p>`}
     ${mine.list.length > 0
       ? html`<${RecordList} rows=${mine.list.map((row) => [place(row), row])} allows=${allows} />`
       : !mine.error && html`<p class="quiet empty">${emptiness(mine)}</p>`}

@@ -170,7 +170,13 @@ impl Api {
         let (admin, pieces) = (self.admin().await?, self.pieces().await?);
         let searched = record_query.subset();
         let admin = admin.select_partitions(searched.as_deref().unwrap_or_default());
+        // The high watermarks are read first, so that new records are not mistaken for an open transaction.
+        let watermarks = match until {
+            None => known(&admin.offsets(topic, Start::End).await?),
+            Some(_) => BTreeMap::new(),
+        };
         let [starts, ends] = bounds(&admin, topic, until).await?;
+        let is_held_back = ends.iter().any(|(at, end)| watermarks.get(at) > Some(end));
         let begins: BTreeMap<_, _> = match (after, direction) {
             (Some(Cursor(after)), _) => after,
             (None, Direction::Backwards) => ends.clone(),
@@ -209,6 +215,7 @@ impl Api {
                 "reached_ms": found.reached_ms,
                 "partition": only.map(|only| only[0]),
                 "partitions": searched,
+                "held_back": is_held_back,
             }),
         ))
     }

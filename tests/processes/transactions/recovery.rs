@@ -94,6 +94,8 @@ async fn doctor_names_the_command_that_aborts_the_orphans_of_a_disaster_recovery
     let words: Vec<&str> = command.split_whitespace().collect();
     assert_eq!(words[..4], ["floe", "transaction", "abort", "--orphaned"]);
     let held_back = cluster.floe(&["consume", TOPICS[0], "--offset", "start", "--until-end"]);
+    let warning = String::from_utf8_lossy(&held_back.stderr);
+    assert!(warning.contains("behind an open transaction"), "{warning}");
     refused(&held_back, 0, &[]);
     assert_eq!(stdout(&held_back), "");
 

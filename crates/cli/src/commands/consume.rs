@@ -77,7 +77,7 @@ pub(crate) struct ConsumeArgs {
         value_name = "N"
     )]
     number: Option<u64>,
-    /// Stop at the end offsets that the partitions had when the command started
+    /// Stop at the end offsets that the partitions had when the command started, or earlier at an open transaction
     #[arg(long)]
     until_end: bool,
     /// Stop before this offset, or before the first record at or after this @TIME, in each partition. Like
@@ -186,6 +186,18 @@ pub(crate) async fn run(mut args: ConsumeArgs) -> Result<(), CommandError> {
         say(
             "no stored record is in this range; 'floe topic describe' shows the start and end offsets",
         );
+    }
+    if let [first, others @ ..] = &source.plan.held_back[..] {
+        let more = match others.len() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        say(format_args!(
+            "warning: records behind an open transaction are not read, in partition {}-{}{more}; see:  floe transaction list{}",
+            first.topic,
+            first.partition,
+            connection.here()
+        ));
     }
     let finish = Finish::new(&source.plan, args.number, range.until.is_some());
     let printer = Printer::new(&args);

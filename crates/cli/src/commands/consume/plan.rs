@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use floe_client::{Admin, Error, Offset, TopicId, TopicInfo, TopicName, TopicPartition};
-use floe_console::{LogPosition, find_offsets};
+use floe_console::{LogPosition, find_group_offsets, find_offsets};
 
 use super::ConsumeArgs;
 use super::last::start_of_last;
@@ -24,6 +24,8 @@ pub(super) struct Plan {
     /// The start offsets of a standalone consumer. Empty for a group member, which starts at the committed
     /// offsets.
     pub(super) begins: Offsets,
+    /// The partitions in which reading stops early, at an open transaction.
+    pub(super) held_back: Vec<TopicPartition>,
 }
 
 impl Plan {
@@ -43,6 +45,11 @@ impl Plan {
     ) -> Result<(), Error> {
         let admin = connection.admin().select_partitions(&args.partition);
         let info = admin.describe_topic(topic).await?;
+        // The high watermarks are read first, so that new records are not mistaken for an open transaction.
+        let watermarks = match range.until {
+            Some(_) => find_group_offsets(&admin, topic, LogPosition::End).await?,
+            None => BTreeMap::new(),
+        };
         let ends = offsets_at(&admin, &info, LogPosition::End).await?;
         let limits = match range.until {
             None | Some(LogPosition::End) => Offsets::new(),
@@ -51,6 +58,9 @@ impl Plan {
         for (place, &end) in &ends {
             let stop = limits.get(place).map_or(end, |&limit| limit.min(end));
             self.stops.insert(place.clone(), stop);
+            if stop == end && watermarks.get(&place.partition) > Some(&end) {
+                self.held_back.push(place.clone());
+            }
         }
         if args.group.is_none() {
             let starts = offsets_at(&admin, &info, LogPosition::Start).await?;
