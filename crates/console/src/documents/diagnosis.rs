@@ -15,6 +15,14 @@ use serde::Serialize;
 
 /// The timeout for asking one node which problems it has detected. The node may be unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The findings that describe how the cluster is configured, and not a failure.
+const CONFIGURATION: [&str; 5] = [
+    "few_replicas",
+    "quorum_in_one_rack",
+    "not_compacted",
+    "console_exposed",
+    "data_in_memory",
+];
 /// The names of the findings (detected problems) that list unhealthy partitions, such as partitions without a leader.
 /// A node lists each partition under at most one of these names.
 const PARTITION_FINDINGS: [&str; 4] = [
@@ -245,7 +253,8 @@ impl Diagnosis {
                 }
             }
         }
-        findings.sort_by_key(|row| row.severity);
+        // The summary shows the first finding, so a lasting choice of configuration must not hide a new fault.
+        findings.sort_by_key(|row| (row.severity, CONFIGURATION.contains(&row.finding.as_str())));
         let count = |severity| {
             findings
                 .iter()

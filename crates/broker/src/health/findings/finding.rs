@@ -175,6 +175,12 @@ pub(crate) enum Finding {
         /// Why not.
         fault: String,
     },
+    /// The file of certificate revocation lists cannot be used, so the node keeps the earlier lists.
+    CrlReloadFailed(NodeId),
+    /// A certificate revocation list is past its next update time.
+    CrlOutdated(NodeId),
+    /// The identity provider's keys cannot be loaded.
+    JwksReloadFailed(NodeId),
     /// This node has a peer certificate but cannot use it, so its peer connections are unencrypted.
     PeerUnencrypted(NodeId),
     /// Any client that can reach this node's console can change topics, groups and records without authenticating.
@@ -213,6 +219,9 @@ impl Finding {
             | Self::ListenerMissing(_)
             | Self::DataInMemory(_)
             | Self::PeerUnencrypted(_)
+            | Self::CrlReloadFailed(_)
+            | Self::CrlOutdated(_)
+            | Self::JwksReloadFailed(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)
             | Self::NodesUnreachable { .. }
@@ -267,6 +276,9 @@ impl Finding {
             Self::ClockOff { .. } => "clock_off",
             Self::CertificateEnds { .. } => "certificate_ends",
             Self::CertificateKept { .. } => "certificate_kept",
+            Self::CrlReloadFailed(_) => "crl_reload_failed",
+            Self::CrlOutdated(_) => "crl_outdated",
+            Self::JwksReloadFailed(_) => "jwks_reload_failed",
             Self::ConsoleExposed(_) => "console_exposed",
             Self::OldBuilds { .. } => "old_builds",
         }
@@ -284,6 +296,9 @@ impl Finding {
             | Self::BackPressure(node)
             | Self::DataInMemory(node)
             | Self::PeerUnencrypted(node)
+            | Self::CrlReloadFailed(node)
+            | Self::CrlOutdated(node)
+            | Self::JwksReloadFailed(node)
             | Self::ConsoleExposed(node)
             | Self::DiskFull { node, .. }
             | Self::DiskFilling { node, .. }

@@ -55,6 +55,16 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
     for shown in core.env.net.certificates() {
         findings.extend(check_certificate(node, shown, now_ms));
     }
+    let lists = core.env.net.revocation_health();
+    findings.extend(
+        lists
+            .has_reload_failed
+            .then_some(Finding::CrlReloadFailed(node)),
+    );
+    findings.extend(lists.is_outdated.then_some(Finding::CrlOutdated(node)));
+    let verifier = core.config.tokens.as_ref();
+    let lacks_keys = verifier.is_some_and(|verifier| verifier.has_reload_failed());
+    findings.extend(lacks_keys.then_some(Finding::JwksReloadFailed(node)));
     findings
 }
 

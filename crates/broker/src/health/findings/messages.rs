@@ -1,5 +1,8 @@
 //! The text of each finding: the problem, the advice, and a command that helps.
 
+mod security;
+mod storage;
+
 use floe_model::{Level, NodeId};
 
 use super::finding::{Finding, MetadataVotes, Names, Reason, Shortage, choose, listed};
@@ -62,8 +65,8 @@ pub(super) fn of(finding: &Finding) -> Message {
             nodes,
         } => duplicate_address(listener, address, nodes),
         Finding::ListenerMissing(gap) => gap.message(),
-        Finding::PeerUnencrypted(node) => peer_unencrypted(*node),
-        Finding::DataInMemory(node) => data_in_memory(*node),
+        Finding::PeerUnencrypted(node) => security::peer_unencrypted(*node),
+        Finding::DataInMemory(node) => storage::data_in_memory(*node),
         Finding::AtRisk(Shortage { groups, reason }) => {
             let stops = format!("one more failure would make {groups} unavailable");
             lacking(&stops, groups, reason)
@@ -79,43 +82,38 @@ pub(super) fn of(finding: &Finding) -> Message {
             replicas,
             possible,
         } => few_replicas(topics, *replicas, *possible),
-        Finding::StoreFailed(node) => store_failed(*node),
-        Finding::DiskHangs(node) => disk_hangs(*node),
-        Finding::DiskFull { node, leads } => disk_full(*node, *leads),
-        Finding::JournalFull { node, leads } => journal_full(*node, *leads),
-        Finding::ReplicasDamaged { node, replicas } => replicas_damaged(*node, *replicas),
-        Finding::RecordsLost { node, groups } => records_lost(*node, groups),
+        Finding::StoreFailed(node) => storage::store_failed(*node),
+        Finding::DiskHangs(node) => storage::disk_hangs(*node),
+        Finding::DiskFull { node, leads } => storage::disk_full(*node, *leads),
+        Finding::JournalFull { node, leads } => storage::journal_full(*node, *leads),
+        Finding::ReplicasDamaged { node, replicas } => storage::replicas_damaged(*node, *replicas),
+        Finding::RecordsLost { node, groups } => storage::records_lost(*node, groups),
         Finding::DatedAhead(topics) => dated_ahead(topics),
         Finding::NotCompacted(topics) => not_compacted(topics),
         Finding::DiskFilling {
             node,
             used_percent,
             free_bytes,
-        } => disk_filling(*node, *used_percent, *free_bytes),
+        } => storage::disk_filling(*node, *used_percent, *free_bytes),
         Finding::ClockOff { node, difference } => clock_off(*node, *difference),
         Finding::CertificateEnds {
             node,
             file,
             days_left,
-        } => certificate_ends(*node, file, *days_left),
-        Finding::CertificateKept { node, fault } => certificate_kept(*node, fault),
+        } => security::certificate_ends(*node, file, *days_left),
+        Finding::CrlReloadFailed(node) => security::crl_reload_failed(*node),
+        Finding::CrlOutdated(node) => security::crl_outdated(*node),
+        Finding::JwksReloadFailed(node) => security::jwks_reload_failed(*node),
+        Finding::CertificateKept { node, fault } => security::certificate_kept(*node, fault),
         Finding::LongTransaction {
             partitions,
             open_for_ms,
             unstable_offsets,
             ..
         } => long_transaction(partitions, *open_for_ms, *unstable_offsets),
-        Finding::ConsoleExposed(node) => console_exposed(*node),
+        Finding::ConsoleExposed(node) => security::console_exposed(*node),
         Finding::OldBuilds { nodes, level } => old_builds(nodes, *level),
     }
-}
-
-fn console_exposed(node: NodeId) -> Message {
-    Message::new(
-        format!("the console of node {node} lets anonymous clients change topics, groups and records"),
-        "require authentication, set http.changes = false on that node, or bind listeners.http to 127.0.0.1",
-    )
-    .command("floe access status")
 }
 
 fn cannot_commit(Shortage { groups, reason }: &Shortage) -> Message {
@@ -209,23 +207,6 @@ fn duplicate_address(listener: &str, address: &str, sharing: &[NodeId]) -> Messa
         format!("give each node its own listeners.{listener}_advertised and restart it"),
     )
     .command("floe cluster nodes")
-}
-
-fn peer_unencrypted(node: NodeId) -> Message {
-    Message::new(
-        format!("node {node}'s peer connections are unencrypted: its certificate has expired or does not name the node"),
-        "issue a new certificate and copy it to the node, which loads it without a restart",
-    )
-    .command("floe cert node --config FILE")
-}
-
-fn data_in_memory(node: NodeId) -> Message {
-    Message::new(
-        format!(
-            "node {node}'s data directory is on tmpfs or ramfs, so a reboot erases its replicas"
-        ),
-        "set storage.data_dir to a directory on a disk",
-    )
 }
 
 fn without_controller(votes: &MetadataVotes) -> Message {
@@ -401,40 +382,6 @@ fn few_replicas(topics: &Names, replicas: u32, possible: u32) -> Message {
     ))
 }
 
-fn store_failed(node: NodeId) -> Message {
-    Message::new(
-        format!("node {node} could not write to its disk and has stopped serving"),
-        "repair the disk, then restart the node; its log names the affected file",
-    )
-}
-
-fn disk_hangs(node: NodeId) -> Message {
-    Message::new(
-        format!("node {node}'s disk has stopped completing writes"),
-        "check the disk and the kernel log; the node resumes automatically when the write completes",
-    )
-}
-
-fn disk_full(node: NodeId, leads: bool) -> Message {
-    Message::new(
-        format!("node {node}'s disk is full{}", refusing(leads)),
-        "free disk space or reduce retention; the node then resumes automatically",
-    )
-    .command("floe topic alter TOPIC --set retention.ms=MS")
-}
-
-fn disk_filling(node: NodeId, used_percent: u64, free_bytes: u64) -> Message {
-    let free = match free_bytes >> 30 {
-        0 => format!("{} MiB", free_bytes >> 20),
-        gib => format!("{gib} GiB"),
-    };
-    Message::new(
-        format!("node {node}'s disk is {used_percent}% full, with {free} free"),
-        "reduce retention, add disk space, or move replicas to nodes with more free space",
-    )
-    .command("floe cluster balance")
-}
-
 fn clock_off(node: NodeId, difference: ClockDifference) -> Message {
     let by = span(difference.ahead_ms.unsigned_abs());
     let way = match difference.ahead_ms > 0 {
@@ -450,29 +397,6 @@ fn clock_off(node: NodeId, difference: ClockDifference) -> Message {
         ),
     };
     Message::new(what, "synchronize the clock:  timedatectl set-ntp true")
-}
-
-fn certificate_ends(node: NodeId, file: &str, days_left: i64) -> Message {
-    let ends = match days_left {
-        ..0 => "has expired, so clients and other nodes reject it".to_owned(),
-        0 => "expires today".to_owned(),
-        1 => "expires in a day".to_owned(),
-        days => format!("expires in {days} days"),
-    };
-    Message::new(
-        format!("node {node}'s certificate {file} {ends}"),
-        "issue a new certificate with your CA and copy it to the node, which loads it without a restart",
-    )
-    .command("floe cert node --config FILE")
-}
-
-fn certificate_kept(node: NodeId, fault: &str) -> Message {
-    Message::new(
-        format!(
-            "node {node} keeps its old certificate on at least one port, because the new one cannot be used: {fault}"
-        ),
-        "install a matching certificate and key from a trusted CA; the node loads them without a restart",
-    )
 }
 
 fn long_transaction(partitions: &Names, open_for_ms: u64, unstable_offsets: i64) -> Message {
@@ -516,34 +440,6 @@ fn span(ms: u64) -> String {
     }
 }
 
-fn journal_full(node: NodeId, leads: bool) -> Message {
-    let refusing = refusing(leads);
-    Message::new(
-        format!("node {node}'s journal is full, although its disk has free space{refusing}"),
-        "the node receives data faster than its disk can write it and recovers automatically; if this recurs, \
-         raise storage.journal_size",
-    )
-}
-
-fn replicas_damaged(node: NodeId, replicas: usize) -> Message {
-    let noun = choose(replicas, "replica", "replicas");
-    Message::new(
-        format!("node {node} has {replicas} damaged {noun}"),
-        "damaged replicas are rebuilt from other nodes automatically; if this recurs, check the disk",
-    )
-    .command("floe cluster partitions --unhealthy")
-}
-
-fn records_lost(node: NodeId, groups: &Names) -> Message {
-    Message::new(
-        format!(
-            "node {node}'s replica of {groups} is damaged, and too few intact replicas remain to rebuild it"
-        ),
-        "start the nodes with the other replicas; if there are none, stop this node and salvage the readable records:  \
-         floe log repair DIR --accept-loss",
-    )
-}
-
 fn dated_ahead(topics: &Names) -> Message {
     let have = topics.choose("has", "have");
     Message::new(
@@ -566,14 +462,6 @@ fn not_compacted(topics: &Names) -> Message {
         "a topic from before feature level 7 is compacted only after an opt-in, which permanently removes superseded records",
     )
     .command(format!("floe topic alter {} --set compaction.opt.in=true", topics.or("TOPIC")))
-}
-
-/// The text that tells the operator how a full disk or a full journal (write-ahead log) affects producers.
-fn refusing(leads: bool) -> &'static str {
-    match leads {
-        true => ", so the partitions that it leads cannot accept records",
-        false => "",
-    }
 }
 
 pub(super) fn nodes(ids: &[NodeId]) -> String {

@@ -1,0 +1,84 @@
+//! The text of the findings about a node's disk and damaged replicas.
+
+use floe_model::NodeId;
+
+use super::{Message, Names, choose};
+
+pub(super) fn data_in_memory(node: NodeId) -> Message {
+    Message::new(
+        format!(
+            "node {node}'s data directory is on tmpfs or ramfs, so a reboot erases its replicas"
+        ),
+        "set storage.data_dir to a directory on a disk",
+    )
+}
+
+pub(super) fn store_failed(node: NodeId) -> Message {
+    Message::new(
+        format!("node {node} could not write to its disk and has stopped serving"),
+        "repair the disk, then restart the node; its log names the affected file",
+    )
+}
+
+pub(super) fn disk_hangs(node: NodeId) -> Message {
+    Message::new(
+        format!("node {node}'s disk has stopped completing writes"),
+        "check the disk and the kernel log; the node resumes automatically when the write completes",
+    )
+}
+
+pub(super) fn disk_full(node: NodeId, leads: bool) -> Message {
+    Message::new(
+        format!("node {node}'s disk is full{}", refusing(leads)),
+        "free disk space or reduce retention; the node then resumes automatically",
+    )
+    .command("floe topic alter TOPIC --set retention.ms=MS")
+}
+
+pub(super) fn disk_filling(node: NodeId, used_percent: u64, free_bytes: u64) -> Message {
+    let free = match free_bytes >> 30 {
+        0 => format!("{} MiB", free_bytes >> 20),
+        gib => format!("{gib} GiB"),
+    };
+    Message::new(
+        format!("node {node}'s disk is {used_percent}% full, with {free} free"),
+        "reduce retention, add disk space, or move replicas to nodes with more free space",
+    )
+    .command("floe cluster balance")
+}
+
+pub(super) fn journal_full(node: NodeId, leads: bool) -> Message {
+    let refusing = refusing(leads);
+    Message::new(
+        format!("node {node}'s journal is full, although its disk has free space{refusing}"),
+        "the node receives data faster than its disk can write it and recovers automatically; if this recurs, \
+         raise storage.journal_size",
+    )
+}
+
+pub(super) fn replicas_damaged(node: NodeId, replicas: usize) -> Message {
+    let noun = choose(replicas, "replica", "replicas");
+    Message::new(
+        format!("node {node} has {replicas} damaged {noun}"),
+        "damaged replicas are rebuilt from other nodes automatically; if this recurs, check the disk",
+    )
+    .command("floe cluster partitions --unhealthy")
+}
+
+pub(super) fn records_lost(node: NodeId, groups: &Names) -> Message {
+    Message::new(
+        format!(
+            "node {node}'s replica of {groups} is damaged, and too few intact replicas remain to rebuild it"
+        ),
+        "start the nodes with the other replicas; if there are none, stop this node and salvage the readable records:  \
+         floe log repair DIR --accept-loss",
+    )
+}
+
+/// The text that tells the operator how a full disk or a full journal (write-ahead log) affects producers.
+fn refusing(leads: bool) -> &'static str {
+    match leads {
+        true => ", so the partitions that it leads cannot accept records",
+        false => "",
+    }
+}
