@@ -145,7 +145,12 @@ pub(crate) struct AlterArgs {
     )]
     set: Vec<String>,
     /// Reset a topic setting to its default; can be repeated
-    #[arg(long = "unset", visible_alias = "delete-config", value_name = "KEY")]
+    #[arg(
+        long = "unset",
+        visible_alias = "delete-config",
+        value_name = "KEY",
+        value_delimiter = ','
+    )]
     unset: Vec<String>,
     #[command(flatten)]
     connect: ConnectArgs,

@@ -24,7 +24,22 @@ pub(super) fn check_key(key: &str) -> Result<(), CommandError> {
 
 /// Splits each `KEY=VALUE`, and converts values with a unit to plain numbers.
 pub(super) fn pairs(texts: &[String]) -> Result<Vec<(String, String)>, CommandError> {
-    texts.iter().map(String::as_str).map(pair).collect()
+    let texts = texts.iter().flat_map(|text| split_list(text));
+    texts.map(pair).collect()
+}
+
+/// Splits Kafka's `KEY=VALUE,KEY=VALUE`. Any other comma belongs to a value, as in `cleanup.policy=compact,delete`.
+fn split_list(text: &str) -> Vec<&str> {
+    let (mut parts, mut start) = (Vec::new(), 0);
+    for (comma, _) in text.match_indices(',') {
+        let next = text[comma + 1..].split(',').next();
+        if next.is_some_and(|next| next.contains('=')) {
+            parts.push(&text[start..comma]);
+            start = comma + 1;
+        }
+    }
+    parts.push(&text[start..]);
+    parts
 }
 
 fn pair(text: &str) -> Result<(String, String), CommandError> {
@@ -35,6 +50,11 @@ fn pair(text: &str) -> Result<(String, String), CommandError> {
     let split = text.split_once('=').filter(|(key, _)| !key.is_empty());
     let (key, value) = split.ok_or_else(|| refuse(format!("'{text}' is not KEY=VALUE")))?;
     check_key(key)?;
+    // Kafka's tools put a value that contains commas in brackets.
+    let list = value
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    let value = list.unwrap_or(value);
     Ok((key.to_owned(), setting_value(key, value).map_err(refuse)?))
 }
 
@@ -100,6 +120,19 @@ mod tests {
         ] {
             let text = parsed(bad).unwrap_err().message().unwrap();
             assert!(text.contains(words), "{text}");
+        }
+    }
+
+    #[test]
+    fn several_settings_can_be_written_as_for_kafkas_tools() {
+        let expected = [
+            ("cleanup.policy", "compact,delete"),
+            ("retention.ms", "1000"),
+        ];
+        let expected = expected.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        for policy in ["compact,delete", "[compact,delete]"] {
+            let text = format!("cleanup.policy={policy},retention.ms=1s");
+            assert_eq!(pairs(&[text]).unwrap(), expected);
         }
     }
 
