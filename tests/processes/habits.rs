@@ -294,6 +294,24 @@ fn an_export_that_is_produced_as_text_gets_a_warning() {
 }
 
 #[test]
+fn likely_mistakes_in_valid_arguments_get_a_warning() {
+    let cluster = Cluster::up(1);
+    printed(&cluster, "topic create t");
+    for line in [
+        "consume t --until-end --offset @1800000000",
+        "group reset g --topic t --to @1800000000 --dry-run",
+    ] {
+        refused(&run(&cluster, line, ""), 0, &["write @1800000000000"]);
+    }
+    let acl = run(
+        &cluster,
+        "acl add --deny group:guests --producer --topic t",
+        "",
+    );
+    assert!(String::from_utf8_lossy(&acl.stderr).contains("write 'Group:guests'"));
+}
+
+#[test]
 fn blank_lines_are_skipped_in_structured_input_but_keep_their_numbers() {
     let cluster = Cluster::up(1);
     printed(&cluster, "topic create t");

@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use floe_console::LogPosition;
 
 use crate::server::config::value::parse_duration;
 use crate::ui::program::quoted;
+use crate::ui::stderr::say;
 
 /// The address of `floe dev`, which is also the default of `--server`.
 pub(crate) const DEFAULT_SERVER: &str = "localhost:9192";
@@ -96,6 +98,16 @@ pub(crate) fn here(server: &str) -> String {
     std::iter::once(server)
         .chain(flags.filter_map(repeated))
         .collect()
+}
+
+/// Makes a relative time absolute. Warns about a time of ten digits, which other tools read as epoch seconds.
+pub(crate) fn absolute_position(position: LogPosition, now_ms: i64) -> LogPosition {
+    if let LogPosition::Time(time_ms @ 1_000_000_000..10_000_000_000) = position {
+        say(format_args!(
+            "warning: @{time_ms} is read as epoch milliseconds, which is in 1970; if you mean seconds, write @{time_ms}000"
+        ));
+    }
+    position.at(now_ms)
 }
 
 /// Returns `flag` and its value as the user typed them, quoted for the shell, or `None` if the flag was not given.

@@ -30,11 +30,18 @@ pub enum InvalidName {
         limit: usize,
     },
     /// A character outside `[a-zA-Z0-9._-]` in a topic, or a control character in a group.
-    #[error("name contains {character:?}; only letters, digits, '.', '_' and '-' are allowed")]
+    #[error("name contains {character:?}; {}", character_rule(*.character))]
     Character {
         /// The first offender.
         character: char,
     },
+}
+
+fn character_rule(character: char) -> &'static str {
+    match character.is_control() {
+        true => "control characters are not allowed",
+        false => "only letters, digits, '.', '_' and '-' are allowed",
+    }
 }
 
 /// A topic's name: 1 to 249 of `[a-zA-Z0-9._-]`, not `.` or `..`.

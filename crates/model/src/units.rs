@@ -27,7 +27,10 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case(unit));
     let (Ok(number), Some(&(_, factor))) = (number.parse::<u64>(), unit) else {
-        return Err("expected a size such as 512 MiB or 64 KiB".to_owned());
+        return Err(
+            "expected a size such as 512 MiB or 64 KiB: a whole number, and a unit that ends in B"
+                .to_owned(),
+        );
     };
     number
         .checked_mul(factor)

@@ -46,7 +46,7 @@ pub enum LoadError {
     #[error("cannot connect: {0}")]
     Connect(io::Error),
     /// The server could not be authenticated.
-    #[error("the server was not verified: {0}")]
+    #[error("the server was not verified: {0}; a private CA belongs in oauth.jwks_ca")]
     Tls(#[from] TlsError),
     /// A URL with plain HTTP led to another machine.
     #[error("the host is not a loopback address, so the URL must use https://")]
@@ -55,13 +55,15 @@ pub enum LoadError {
     #[error("the HTTP request failed: {0}")]
     Http(String),
     /// The server responded with an error or a redirect.
-    #[error("the server responded with status {0} instead of 200")]
+    #[error("the server responded with status {0} instead of 200{hint}", hint = if (300..400).contains(.0) { "; redirects are not followed" } else { "" })]
     Status(u16),
     /// Loading took too long.
     #[error("no response within {} s", LOAD_TIMEOUT.as_secs())]
     Timeout,
     /// The document is something else, such as the provider's discovery document.
-    #[error("it is not a JSON Web Key Set: {0}")]
+    #[error(
+        "it is not a JSON Web Key Set: {0}; the provider's discovery document names the key set in jwks_uri"
+    )]
     NotAKeySet(#[from] serde_json::Error),
     /// The key set has no key that can verify a token.
     #[error(

@@ -1,11 +1,11 @@
 //! The advice for TLS, authentication and authorization failures.
 //!
-//! A denial names only the first missing permission. `floe produce`, `floe consume` and `floe transaction abort` know
+//! A denial names only the first missing permission. Commands such as `floe produce` and `floe consume` know
 //! all the permissions that they need, so they suggest one `floe acl add` command that grants them all.
 
 use floe_client::{AccessFault, CertificateFault, Error, TlsError};
 
-use crate::arguments::here;
+use crate::arguments::{here, typed};
 use crate::commands::security::acl;
 use crate::ui::program::quoted;
 
@@ -42,6 +42,11 @@ impl NeededAcls {
         })
     }
 
+    /// The ACLs for claiming a node's turn to stop. Alter implies Describe.
+    pub(crate) fn to_stop() -> Self {
+        Self("--operation Alter --cluster".to_owned())
+    }
+
     /// The advice for `error`, if it reports that a user lacks a permission or that a token or certificate was rejected.
     pub(crate) fn advice(&self, error: &Error) -> Option<String> {
         if error.is_token_rejected() {
@@ -68,11 +73,20 @@ impl NeededAcls {
 /// The advice for an authentication or authorization failure.
 pub(super) fn access_advice(fault: AccessFault, error: &Error, server: &str) -> Option<String> {
     match fault {
+        AccessFault::LoginRequired if typed("--user").is_some() || std::env::var_os("FLOE_USER").is_some() => Some(
+            "this listener may not accept passwords; use a certificate:  --cert FILE,  or single sign-on:  --token-file FILE"
+                .to_owned(),
+        ),
         AccessFault::LoginRequired => Some(format!(
             "authenticate:  --user NAME --password-file FILE{},  or with single sign-on:  --token-file FILE",
             here(server)
         )),
         AccessFault::LoginFailed if error.is_token_rejected() => Some(TOKEN_ADVICE.to_owned()),
+        AccessFault::LoginFailed if typed("--local").is_some() => Some(
+            "only the node that owns the directory accepts --local; for a command that contacts other nodes, use:  \
+             --server HOST:PORT --user NAME"
+                .to_owned(),
+        ),
         AccessFault::LoginFailed => Some(
             "a superuser can reset the password:  floe user passwd NAME,  and so can a node's \
              local administrator:  --local DATA_DIR"

@@ -4,6 +4,8 @@ use std::str::FromStr;
 
 use floe_console::LogPosition;
 
+use crate::arguments::absolute_position;
+
 /// A half-open range of log positions. It is written as `START` or `START:END`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ReadRange {
@@ -16,8 +18,8 @@ impl ReadRange {
     /// Turns relative times into absolute ones.
     pub(super) fn at(self, now_ms: i64) -> Self {
         Self {
-            start: self.start.at(now_ms),
-            until: self.until.map(|until| until.at(now_ms)),
+            start: absolute_position(self.start, now_ms),
+            until: self.until.map(|until| absolute_position(until, now_ms)),
         }
     }
 

@@ -13,7 +13,7 @@ use floe_console::documents::SeekRow;
 use floe_console::{LogPosition, find_group_offsets, find_offsets};
 use serde::Serialize;
 
-use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::arguments::{ConnectArgs, OutputArgs, absolute_position};
 use crate::connect::connection::{Connection, topic_name};
 use crate::process::real_env;
 use crate::ui::failure::CommandError;
@@ -151,7 +151,7 @@ fn rows(topic: &TopicInfo, offsets: &Offsets, before: Option<&GroupDescription>)
 /// The new offset for each selected partition.
 async fn new_offsets(connection: &Connection, args: &ResetArgs) -> Result<Offsets, CommandError> {
     let topic = args.topic.as_str();
-    let place = args.to.at(real_env()?.clock.wall_ms());
+    let place = absolute_position(args.to, real_env()?.clock.wall_ms());
     let selected = args.partition.as_slice();
     connection.check_partitions(topic, selected).await?;
     let admin = connection.admin().select_partitions(selected);

@@ -113,6 +113,13 @@ async fn edit(args: RuleArgs, edit: fn(Acl) -> AclEdit) -> Result<(), CommandErr
     let is_removal = matches!(edit(rules[0].clone()), AclEdit::Remove(_));
     if !is_removal {
         check_wildcards(&rules)?;
+        for name in args.allow.iter().chain(&args.deny) {
+            if let Some(group) = name.strip_prefix("group:") {
+                say(format_args!(
+                    "warning: '{name}' is the name of a user; for a token's group, write 'Group:{group}'"
+                ));
+            }
+        }
     }
     for what in args.ignored(&rules) {
         say(format_args!(

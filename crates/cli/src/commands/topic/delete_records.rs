@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use serde::Serialize;
 
 use super::counted;
-use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::arguments::{ConnectArgs, OutputArgs, absolute_position};
 use crate::connect::connection::{Connection, topic_name};
 use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus};
@@ -72,7 +72,7 @@ impl StartRow {
 pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), CommandError> {
     let topic = args.topic.as_str();
     topic_name(topic, &args.connect.server)?;
-    let before = args.before.at(real_env()?.clock.wall_ms());
+    let before = absolute_position(args.before, real_env()?.clock.wall_ms());
     let connection = Connection::open(&args.connect).await?;
     let info = match connection.admin().describe_topic(topic).await {
         Ok(info) => info,

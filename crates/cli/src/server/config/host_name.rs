@@ -108,7 +108,7 @@ pub(super) fn apply(settings: &mut Settings) -> Result<(), CommandError> {
             "node.from_host_name is set, but the host name '{name}' does not end in an ordinal"
         );
         return Err(CommandError::usage(what)
-            .at("expected a name such as floe-0, as a StatefulSet gives to its pods")
+            .at("expected a name such as floe-0, without leading zeros, as a StatefulSet gives to its pods")
             .next(settings.args.serve_with(keys::HOST_NAME.path, "floe-0")));
     };
     set_node_id(settings, &host)?;

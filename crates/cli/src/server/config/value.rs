@@ -196,7 +196,10 @@ fn check_address(text: &str) -> Result<(), String> {
         Some((host, _)) => Err(format!(
             "expected host:port, and '{host}' is not a host name or IP address"
         )),
-        None => Err("expected host:port".to_owned()),
+        None => Err(
+            "expected host:port, with a port up to 65535 and an IPv6 address in brackets"
+                .to_owned(),
+        ),
     }
 }
 

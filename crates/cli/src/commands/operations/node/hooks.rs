@@ -8,6 +8,7 @@ use clap::Args;
 use floe_client::{Admin, Error, ErrorKind, NodeId, StopVerdict};
 
 use crate::arguments::ConnectArgs;
+use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::{Connection, not_connected};
 use crate::server::config::value::parse_duration;
 use crate::ui::failure::{CommandError, ExitStatus};
@@ -47,7 +48,13 @@ pub(super) async fn prestop(args: PrestopArgs) -> Result<(), CommandError> {
             }
             Ok(verdict) => obstacles(&verdict),
             Err(error) if is_temporary(&error) => error.to_string(),
-            Err(error) => return Err(not_connected(&error, &connection.server)),
+            Err(error) => {
+                let shown = not_connected(&error, &connection.server);
+                return Err(match NeededAcls::to_stop().advice(&error) {
+                    Some(advice) => shown.next(advice),
+                    None => shown,
+                });
+            }
         };
         if clock.now() >= deadline {
             let what = format!("the node may not stop yet: {obstacle}");
