@@ -22,6 +22,14 @@ class Site:
     def topics(self) -> dict[str, Any]:
         return dict(self.admin.list_topics(timeout=LIMIT_S).topics)
 
+    def partitions(self, topic: str) -> list[int]:
+        """Waits for the topic, because each request may reach a broker that has not learned of it yet."""
+        deadline = time.monotonic() + LIMIT_S
+        while topic not in (topics := self.topics()):
+            assert time.monotonic() < deadline, f"no broker lists the topic {topic}"
+            time.sleep(0.1)
+        return list(topics[topic].partitions)
+
     def configs(self, topic: str) -> dict[str, str]:
         [entries] = self.admin.describe_configs([ConfigResource("topic", topic)]).values()
         return {name: entry.value for name, entry in entries.result(LIMIT_S).items()}
@@ -35,7 +43,7 @@ class Site:
         return {one.partition: one.offset for one in answer.result(LIMIT_S).topic_partitions}
 
     def commit(self, group: str, topic: str, offset: int) -> None:
-        offsets = [TopicPartition(topic, partition, offset) for partition in self.topics()[topic].partitions]
+        offsets = [TopicPartition(topic, partition, offset) for partition in self.partitions(topic)]
         [answer] = self.admin.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(group, offsets)]).values()
         assert not any(one.error for one in answer.result(LIMIT_S).topic_partitions)
 
@@ -46,14 +54,14 @@ class Site:
 
     def end_offsets(self, topic: str) -> dict[int, int]:
         consumer = Consumer({**self.settings, "group.id": "inspector"})
-        ends = {partition: consumer.get_watermark_offsets(TopicPartition(topic, partition), LIMIT_S)[1] for partition in self.topics()[topic].partitions}
+        ends = {partition: consumer.get_watermark_offsets(TopicPartition(topic, partition), LIMIT_S)[1] for partition in self.partitions(topic)}
         consumer.close()
         return ends
 
     def write(self, topic: str, values: list[bytes | None], outcome: str | None = None) -> None:
         """Spreads the values over the partitions. With the outcome "commit" or "abort", they form a transaction."""
         producer = Producer({**self.settings, "enable.idempotence": True, "message.max.bytes": 8 << 20, "queue.buffering.max.messages": 0, **({"transactional.id": "till"} if outcome else {})})
-        partitions = len(self.topics()[topic].partitions)
+        partitions = len(self.partitions(topic))
         errors: list[Any] = []
         if outcome:
             producer.init_transactions(LIMIT_S)
@@ -72,7 +80,7 @@ class Site:
         A group starts at its committed offsets, or at the beginning if it has none, and commits afterwards."""
         settings = {"group.id": group or "inspector", "enable.auto.commit": False, "enable.partition.eof": True, "auto.offset.reset": "earliest"}
         consumer = Consumer({**self.settings, **settings, "isolation.level": "read_committed"})
-        unfinished = set(self.topics()[topic].partitions)
+        unfinished = set(self.partitions(topic))
         if group:
             consumer.subscribe([topic])
         else:
