@@ -233,6 +233,8 @@ class Degraded(Monitored):
         self.check_overload()
         self.check_stalled_group()
         self.await_alerts("FloeTokenKeysStale", "FloeRevocationListStale")
+        findings = {row["finding"] for row in json.loads(self.cluster.run("doctor", "-o", "json"))["findings"]}
+        self.assertLessEqual({"crl_reload_failed", "jwks_reload_failed"}, findings)
         for file, content in intact.items():
             file.write_bytes(content)
         self.await_value('absent(ALERTS{alertname=~".*Stale|FloeProducersThrottled|FloeCommitLatencyHigh"})', 1)

@@ -98,6 +98,9 @@ async fn doctor_names_the_command_that_aborts_the_orphans_of_a_disaster_recovery
     assert!(warning.contains("behind an open transaction"), "{warning}");
     refused(&held_back, 0, &[]);
     assert_eq!(stdout(&held_back), "");
+    let path = format!("/api/v1/topics/{}/records", TOPICS[0]);
+    let page = crate::closing::get(&cluster.http_addr(1), &path);
+    assert!(page.contains("\"held_back\":true"), "{page}");
 
     // The command reports no orphans once it has aborted all of them.
     eventually("the abort", || {

@@ -431,6 +431,17 @@ mod tests {
     }
 
     #[test]
+    fn a_failure_is_listed_before_a_warning_about_the_configuration() {
+        let full = finding(Severity::Warning, Some(1), "node 1's disk is full");
+        let few = FindingReport {
+            name: "few_replicas".to_owned(),
+            ..finding(Severity::Warning, None, "replication factor 1")
+        };
+        let diagnosis = Diagnosis::of(vec![told(1, true, &[few, full])], Vec::new(), "");
+        assert_eq!(diagnosis.findings[0].finding, "disk_full");
+    }
+
+    #[test]
     fn a_partition_is_listed_in_one_state_when_nodes_disagree() {
         let state = |name: &str, severity| FindingReport {
             name: name.to_owned(),

@@ -5,6 +5,14 @@ mod storage;
 
 use floe_model::{Level, NodeId};
 
+use self::security::{
+    certificate_ends, certificate_kept, console_exposed, crl_outdated, crl_reload_failed,
+    jwks_reload_failed, peer_unencrypted,
+};
+use self::storage::{
+    data_in_memory, disk_filling, disk_full, disk_hangs, journal_full, records_lost,
+    replicas_damaged, store_failed,
+};
 use super::finding::{Finding, MetadataVotes, Names, Reason, Shortage, choose, listed};
 use crate::core::{ClockDifference, UnresolvedName};
 use crate::lifecycle::seeds::AwaitedSeed;
@@ -49,9 +57,7 @@ pub(super) fn of(finding: &Finding) -> Message {
         Finding::WaitingForSeed { node, awaited } => waiting_for_seed(*node, awaited),
         Finding::PeerUnresolved { node, peer, name } => peer_unresolved(*node, *peer, name),
         Finding::LinkDown(one, other) => link_down(*one, *other),
-        Finding::ControllerUnreachable { node, controller } => {
-            controller_unreachable(*node, *controller)
-        }
+        Finding::ControllerUnreachable { node, controller } => cut_off(*node, *controller),
         Finding::OffsetsBeyondEnd { groups, .. } => offsets_beyond_end(groups),
         Finding::BackPressure(node) => back_pressure(*node),
         Finding::QuorumInOneRack {
@@ -65,8 +71,8 @@ pub(super) fn of(finding: &Finding) -> Message {
             nodes,
         } => duplicate_address(listener, address, nodes),
         Finding::ListenerMissing(gap) => gap.message(),
-        Finding::PeerUnencrypted(node) => security::peer_unencrypted(*node),
-        Finding::DataInMemory(node) => storage::data_in_memory(*node),
+        Finding::PeerUnencrypted(node) => peer_unencrypted(*node),
+        Finding::DataInMemory(node) => data_in_memory(*node),
         Finding::AtRisk(Shortage { groups, reason }) => {
             let stops = format!("one more failure would make {groups} unavailable");
             lacking(&stops, groups, reason)
@@ -82,36 +88,36 @@ pub(super) fn of(finding: &Finding) -> Message {
             replicas,
             possible,
         } => few_replicas(topics, *replicas, *possible),
-        Finding::StoreFailed(node) => storage::store_failed(*node),
-        Finding::DiskHangs(node) => storage::disk_hangs(*node),
-        Finding::DiskFull { node, leads } => storage::disk_full(*node, *leads),
-        Finding::JournalFull { node, leads } => storage::journal_full(*node, *leads),
-        Finding::ReplicasDamaged { node, replicas } => storage::replicas_damaged(*node, *replicas),
-        Finding::RecordsLost { node, groups } => storage::records_lost(*node, groups),
+        Finding::StoreFailed(node) => store_failed(*node),
+        Finding::DiskHangs(node) => disk_hangs(*node),
+        Finding::DiskFull { node, leads } => disk_full(*node, *leads),
+        Finding::JournalFull { node, leads } => journal_full(*node, *leads),
+        Finding::ReplicasDamaged { node, replicas } => replicas_damaged(*node, *replicas),
+        Finding::RecordsLost { node, groups } => records_lost(*node, groups),
         Finding::DatedAhead(topics) => dated_ahead(topics),
         Finding::NotCompacted(topics) => not_compacted(topics),
         Finding::DiskFilling {
             node,
             used_percent,
             free_bytes,
-        } => storage::disk_filling(*node, *used_percent, *free_bytes),
+        } => disk_filling(*node, *used_percent, *free_bytes),
         Finding::ClockOff { node, difference } => clock_off(*node, *difference),
         Finding::CertificateEnds {
             node,
             file,
             days_left,
-        } => security::certificate_ends(*node, file, *days_left),
-        Finding::CrlReloadFailed(node) => security::crl_reload_failed(*node),
-        Finding::CrlOutdated(node) => security::crl_outdated(*node),
-        Finding::JwksReloadFailed(node) => security::jwks_reload_failed(*node),
-        Finding::CertificateKept { node, fault } => security::certificate_kept(*node, fault),
+        } => certificate_ends(*node, file, *days_left),
+        Finding::CrlReloadFailed(node) => crl_reload_failed(*node),
+        Finding::CrlOutdated(node) => crl_outdated(*node),
+        Finding::JwksReloadFailed(node) => jwks_reload_failed(*node),
+        Finding::CertificateKept { node, fault } => certificate_kept(*node, fault),
         Finding::LongTransaction {
             partitions,
             open_for_ms,
             unstable_offsets,
             ..
         } => long_transaction(partitions, *open_for_ms, *unstable_offsets),
-        Finding::ConsoleExposed(node) => security::console_exposed(*node),
+        Finding::ConsoleExposed(node) => console_exposed(*node),
         Finding::OldBuilds { nodes, level } => old_builds(nodes, *level),
     }
 }
@@ -151,7 +157,7 @@ fn link_down(one: NodeId, other: NodeId) -> Message {
     )
 }
 
-fn controller_unreachable(node: NodeId, controller: NodeId) -> Message {
+fn cut_off(node: NodeId, controller: NodeId) -> Message {
     Message::new(
         format!(
             "node {node} cannot reach the controller, node {controller}, so its metadata is stale"
