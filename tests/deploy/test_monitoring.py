@@ -8,6 +8,7 @@ import json
 import math
 import re
 import signal
+import subprocess
 import time
 import unittest
 import urllib.parse
@@ -224,6 +225,15 @@ class Degraded(Monitored):
             time.sleep(1)
 
         self.await_alerts("FloeConsumerLagGrowing", meanwhile=write)
+
+    def test_the_health_check_works_on_a_node_that_started_without_free_space(self) -> None:
+        self.cluster.stop(3)
+        with self.cluster.full_disk(3):
+            with self.assertRaisesRegex(OSError, "No space left"):
+                (self.directory / "3" / "filler").write_bytes(bytes(128 << 20))
+            self.cluster.launch(3)
+            command = [str(floe_binary()), "node", "ready", "--local", str(self.cluster.data_directory(3))]
+            until(lambda: subprocess.run(command, capture_output=True, timeout=60).returncode == 0, "the health check passes")
 
     def test_alerts_fire_for_real_faults(self) -> None:
         intact = {file: file.read_bytes() for file in (self.keys, self.revoked)}

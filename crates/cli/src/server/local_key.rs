@@ -8,8 +8,9 @@
 //! - Only the file's owner can read it.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ use crate::ui::program::quoted;
 use crate::whole_file::replace;
 
 const NAME: &str = "local.key";
-/// Between two looks at the certificate.
+const OWNER_ONLY: u32 = 0o600;
+/// The interval between checks of the certificate, and between retries.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The address and credentials for local access to one node.
@@ -60,7 +62,7 @@ impl LocalKey {
     }
 
     /// Writes the key into the data directory `dir`, readable only by its owner.
-    pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
+    fn write(&self, dir: &Path) -> io::Result<()> {
         let password = String::from_utf8_lossy(self.password.expose());
         let mut text = format!(
             "# The node writes this file at every start. Anyone who can read it has superuser access:\n\
@@ -72,21 +74,47 @@ impl LocalKey {
         if let Some(certificate) = &self.certificate {
             text.push_str(&format!("certificate = \"{}\"\n", to_hex(certificate)));
         }
-        replace(&dir.join(NAME), text.as_bytes(), 0o600)
+        let path = dir.join(NAME);
+        match replace(&path, text.as_bytes(), OWNER_ONLY) {
+            // Container hooks and health checks need the key most when the disk is full.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+                ) =>
+            {
+                overwrite(&path, text.as_bytes()).map_err(|_| error)
+            }
+            result => result,
+        }
     }
 
-    /// Rewrites `local.key` whenever the node's certificate changes. Runs until the future is dropped.
-    pub(crate) async fn follow(mut self, tls: NodeTls, dir: PathBuf) {
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let shown = tls.shown_to_clients();
-            if shown != self.certificate {
-                self.certificate = shown;
-                if let Err(error) = self.write(&dir) {
-                    tracing::warn!(%error, dir = %dir.display(), "cannot write local.key");
+    /// Writes `local.key` now. The returned future retries a failed write, and rewrites the file whenever the node's
+    /// certificate changes. It runs until it is dropped.
+    pub(crate) fn maintain(
+        mut self,
+        tls: Option<NodeTls>,
+        dir: PathBuf,
+    ) -> impl Future<Output = ()> {
+        let mut is_written = self.write_or_warn(&dir);
+        async move {
+            loop {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                let shown = tls.as_ref().and_then(NodeTls::shown_to_clients);
+                if !is_written || shown != self.certificate {
+                    self.certificate = shown;
+                    is_written = self.write_or_warn(&dir);
                 }
             }
         }
+    }
+
+    fn write_or_warn(&self, dir: &Path) -> bool {
+        let written = self.write(dir);
+        if let Err(error) = &written {
+            tracing::warn!(%error, dir = %dir.display(), "cannot write local.key, so --local does not work; retrying");
+        }
+        written.is_ok()
     }
 
     /// Reads the address and credentials for `--local` access from the file `local.key` in the data directory `dir`.
@@ -120,6 +148,14 @@ impl LocalKey {
     }
 }
 
+/// Reuses the blocks of an existing file. Unlike [`replace`], this needs no free space, but it is not atomic.
+fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = fs::OpenOptions::new().write(true).open(path)?;
+    file.set_permissions(fs::Permissions::from_mode(OWNER_ONLY))?;
+    file.write_all(bytes)?;
+    file.set_len(bytes.len() as u64)
+}
+
 fn from_hex(text: &str) -> Option<Vec<u8>> {
     let pairs = text.as_bytes().chunks(2);
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
@@ -128,9 +164,19 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_write_is_retried() {
+        let (parent, env) = (tempfile::tempdir().unwrap(), Env::real().unwrap());
+        let dir = parent.path().join("missing");
+        let key = LocalKey::new(&env, "0.0.0.0:9192".parse().unwrap(), None);
+        let maintaining = key.maintain(None, dir.clone());
+        fs::create_dir(&dir).unwrap();
+        assert!(LocalKey::read(&dir).is_err());
+        let ended = tokio::time::timeout(2 * POLL_INTERVAL, maintaining).await;
+        assert!(ended.is_err() && LocalKey::read(&dir).is_ok());
+    }
 
     #[test]
     fn it_reads_back_and_is_for_its_owner_alone() {

@@ -142,7 +142,7 @@ impl RunningNode {
         let node = start_node(config, env.clone())
             .await
             .map_err(|error| start_error::explain(&error, home))?;
-        tasks.extend(admit_owner(&node, home, tls.as_ref(), env));
+        tasks.push(admit_owner(&node, home, tls.as_ref(), env));
         if let Some(ports) = ports {
             let following = env.spawn.task(ports.follow(node.broker()));
             tasks.push(AbortOnDropHandle::new(following));
@@ -262,16 +262,12 @@ fn admit_owner(
     home: &StartContext,
     tls: Option<&NodeTls>,
     env: &Env,
-) -> Option<AbortOnDropHandle<()>> {
+) -> AbortOnDropHandle<()> {
     let shown = tls.and_then(NodeTls::shown_to_clients);
     let key = LocalKey::new(env, node.client_addr(), shown);
     node.broker().admit_local_administrator(&key.password);
-    if let Err(error) = key.write(&home.dir) {
-        tracing::warn!(%error, dir = %home.dir.display(), "cannot write local.key, so --local will not work");
-        return None;
-    }
-    let following = env.spawn.task(key.follow(tls?.clone(), home.dir.clone()));
-    Some(AbortOnDropHandle::new(following))
+    let maintaining = key.maintain(tls.cloned(), home.dir.clone());
+    AbortOnDropHandle::new(env.spawn.task(maintaining))
 }
 
 /// Logs a warning at startup if the cluster does not require authentication.
