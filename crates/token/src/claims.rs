@@ -89,12 +89,11 @@ impl ClaimRules {
 }
 
 /// Finds a claim by its exact name, or else by a path such as `realm_access.roles`. The exact name comes first, because
-/// some providers use URLs as names.
+/// some providers use URLs as names. A step of a path can contain dots too, such as `kubernetes.io`.
 fn find<'a>(claims: &'a Claims, name: &str) -> Option<&'a Value> {
     let nested = || {
-        let mut path = name.split('.');
-        let outermost = claims.get(path.next()?)?;
-        path.try_fold(outermost, |value, step| value.get(step))
+        name.match_indices('.')
+            .find_map(|(dot, _)| find(claims.get(&name[..dot])?.as_object()?, &name[dot + 1..]))
     };
     let found = claims.get(name).or_else(nested);
     found.filter(|value| !value.is_null())
@@ -200,6 +199,7 @@ mod tests {
             ("groups", json!({"groups": "dev ops"})),
             ("groups", json!({"groups": ["dev ops", "", "dev ops"]})),
             ("realm.roles", json!({"realm": {"roles": ["dev ops"]}})),
+            ("a.io.b.c", json!({"a.io": {"b": {"c": "dev ops"}}})),
             (url, json!({url: ["dev ops"]})),
         ] {
             let groups = check(claim, changes).unwrap().groups;
