@@ -221,3 +221,28 @@ async fn a_node_whose_disk_hangs_reports_it_and_sends_clients_to_other_nodes() {
     .await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_replica_reports_a_leader_that_has_lost_its_majority() {
+    let mut cluster = Cluster::start(4).await;
+    let topic = create_topic(&cluster.broker(1), "orders", 1).await;
+    let key = key_of(&topic, 0);
+    let (leader, _) = cluster.leader(key).await;
+    let replicas = &topic.partitions[0].replicas;
+    let other = cluster.ids().into_iter().find(|id| !replicas.contains(id));
+    let broker = cluster.broker(other.unwrap().0);
+    eventually("the leader to be known", || async {
+        broker.metadata_state().partition(&key).is_some()
+            && finding(&broker, "without_leader").is_none()
+    })
+    .await;
+    for &follower in replicas.iter().filter(|&&id| id != leader) {
+        cluster.kill_node(follower).await;
+    }
+    eventually("the partition to be reported as offline", || async {
+        let mut findings = broker.findings().findings.into_iter();
+        findings.any(|one| one.name == "without_leader" && one.what.contains("orders-0"))
+    })
+    .await;
+    cluster.stop().await;
+}

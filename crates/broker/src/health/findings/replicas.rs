@@ -100,7 +100,10 @@ impl Survey {
         let (leader, _) = core.newest_leader(set);
         let reason = Reason::of(core, set, leader);
         let missing = reason.missing();
-        let lack = match leader.filter(|&leader| core.is_running(leader)) {
+        // Without a replica, this node does not see that a leader has lost its majority and stopped serving.
+        let is_fenced = reason.unreachable.len() > reason.replicas / 2
+            && core.raft.group(set.raft_group).is_none();
+        let lack = match leader.filter(|&leader| core.is_running(leader) && !is_fenced) {
             None => Lack::Leader,
             Some(_) if missing == 0 => return (None, 0),
             Some(_) if reason.needed() > 0 && !reason.lagging.is_empty() => Lack::Quorum,
