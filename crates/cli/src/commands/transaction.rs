@@ -160,6 +160,9 @@ async fn list(connection: &Connection, args: &ListArgs) -> Result<(), CommandErr
     let (list, topics) = list_with_topics(connection, args.all).await?;
     let rows = TransactionRows::new(&topics, &list.open).of_list(&list);
     print_rows(connection, args.output.output, &rows)?;
+    if rows.is_empty() {
+        connection.note_hidden(args.output.output, "transactional ids");
+    }
     if rows.is_empty()
         && let Some(level) = low_level(connection).await
     {

@@ -212,8 +212,15 @@ impl Connection {
 
     /// Tells the reader of a table that ACLs may have hidden topics from it.
     pub(crate) fn note_hidden_topics(&self, form: OutputForm) {
+        self.note_hidden(form, "topics");
+    }
+
+    /// Tells the reader of a table that ACLs may have hidden some of the `resources` from it.
+    pub(crate) fn note_hidden(&self, form: OutputForm, resources: &str) {
         if form == OutputForm::Table && self.identity.may_miss_topics(None) {
-            say("if ACLs are enforced, this list covers only the topics that you may describe");
+            say(format_args!(
+                "if ACLs are enforced, this list covers only the {resources} that you may describe"
+            ));
         }
     }
 
