@@ -130,6 +130,7 @@ class Kubernetes:
         self.pods: dict[int, Pod] = {}
         self.faults: list[str] = []
         self.has_zone_labels = True
+        self.dns_delay_s = 0
         self.stateful_set: Any = None
         self._services: dict[str, Any] = {}
         self._forwarders: dict[str, ExitStack] = {}
@@ -211,6 +212,7 @@ class Kubernetes:
         pod = self.pods[ordinal] = Pod(self, ordinal)
         pod.start(self._logs)
         # As in Kubernetes, the name appears only after the process has started.
+        time.sleep(self.dns_delay_s)
         if pod in self._endpoints(self.stateful_set["spec"]["serviceName"]):
             self.network.name(self._name_of(pod), pod.container.address)
 

@@ -134,6 +134,16 @@ class Pods(DeployTest):
             self.cluster.replace(0)
             self.cluster.await_ready()
 
+    def test_the_only_seed_rejoins_with_a_new_volume_although_its_name_appears_late(self) -> None:
+        self.install({**SECURED, "seedNodes": 1, "settings": SMALL})
+        until(lambda: all(node["votes"] for node in self.nodes().values()), "all nodes are metadata voters")
+        until(lambda: len({node["copies"] for node in self.nodes().values()}) == 1, "every partition has three replicas")
+        self.cluster.dns_delay_s = 8
+        self.cluster.replace(0, deletes_claim=True)
+        self.cluster.await_ready()
+        self.assertEqual(sorted(self.nodes()), [1, 2, 3])
+        self.assertIn("orders", self.floe("topic", "list"))
+
     def test_scaling_to_five_nodes_and_back_fails_no_write(self) -> None:
         self.install(OPEN)
         first_pods = dict(self.cluster.pods)

@@ -1,5 +1,5 @@
 //! Checks that a data directory belongs to the configured cluster, by comparing the cluster name and the seeds'
-//! cluster id.
+//! cluster id. The same request finds the cluster of a seed that has lost its disk.
 //!
 //! The check runs before the directory is modified, so that a directory of another cluster can be returned there
 //! intact. Unreachable seeds are ignored. Responses that arrive later are handled in `seeds.rs`.
@@ -12,10 +12,12 @@ use floe_model::ClusterId;
 use floe_rpc::{ConnectError, Refusal, connect_client_at};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
-use crate::{NodeConfig, StartError};
+use crate::{NodeConfig, Seed, StartError};
 
 /// How long the start of a node waits for unreachable seeds.
 const ANSWER_LIMIT: Duration = Duration::from_millis(300);
+/// How long a node with an empty disk waits for possible members that neither respond nor refuse the connection.
+const MEMBER_LIMIT: Duration = Duration::from_secs(5);
 
 /// Fails if the directory has a different cluster name, or if a majority of the seeds belongs to a different
 /// cluster.
@@ -70,4 +72,21 @@ async fn cluster_of_most(config: &NodeConfig, env: &Env, ours: ClusterId) -> Opt
         }
     }
     None
+}
+
+/// Returns those of the possible members that belong to a cluster other than `ours`.
+pub(crate) async fn existing_members<'a>(
+    config: &'a NodeConfig,
+    env: &Env,
+    ours: ClusterId,
+) -> Vec<&'a Seed> {
+    let asked = config.possible_members.iter().map(|member| async move {
+        let connecting = connect_client_at(env, Port::Peer, &member.peer_addr, Some(ours));
+        match tokio::time::timeout(MEMBER_LIMIT, connecting).await {
+            Ok(Err(ConnectError::Refused(Refusal::WrongCluster { .. }))) => Some(member),
+            Ok(_) | Err(_) => None,
+        }
+    });
+    let answers = futures::future::join_all(asked).await;
+    answers.into_iter().flatten().collect()
 }

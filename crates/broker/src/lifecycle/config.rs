@@ -45,6 +45,9 @@ pub struct NodeConfig {
     pub http_advertised: Option<String>,
     /// The nodes that form the cluster, including this one. Empty for a single-node cluster.
     pub seeds: Vec<Seed>,
+    /// Nodes that may have joined later. If this node is the only seed and has an empty disk, it asks them for their
+    /// cluster before it creates a new one.
+    pub possible_members: Vec<Seed>,
     /// The Git commit that the binary was built from, which the metrics report.
     pub commit: &'static str,
     /// The node's rack. Replicas of a partition are placed in different racks where possible.
@@ -210,6 +213,7 @@ impl NodeConfig {
             named_listeners: Vec::new(),
             http_advertised: None,
             seeds: Vec::new(),
+            possible_members: Vec::new(),
             commit: "unknown",
             rack: None,
             auto_create_topics: None,

@@ -17,7 +17,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use crate::NodeFailure;
 use crate::core::Core;
-use crate::lifecycle::seeds;
+use crate::lifecycle::{cluster_check, seeds};
 
 /// The maximum number of voters in the metadata quorum. If there are fewer seed nodes than this, the number of voters
 /// is the largest odd number that the seeds can provide.
@@ -46,6 +46,9 @@ pub(crate) async fn form_or_join(core: &Core) -> Result<RaftGroupSpec, NodeFailu
 async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
     if core.other_seeds().is_empty() && !is_local(&core.lifecycle.registration.peer_addr) {
         wait_for_caller(core).await;
+    }
+    if core.other_seeds().is_empty() && !core.config.possible_members.is_empty() {
+        ask_possible_members(core).await;
     }
     let others = core.other_seeds();
     let answers = probe(core, &others).await;
@@ -98,6 +101,18 @@ async fn wait_for_caller(core: &Core) {
             .callers
             .lock()
             .insert(caller.node_id, caller.peer_addr.clone());
+    }
+    core.raft.set_peers(core.seed_peers());
+}
+
+/// Looks for an existing cluster whose members cannot contact this node, because DNS still has its previous address.
+async fn ask_possible_members(core: &Core) {
+    let unused = || ClusterId(core.env.rng.bytes16());
+    let ours = core.journal.identity().cluster_id.unwrap_or_else(unused);
+    for member in cluster_check::existing_members(&core.config, &core.env, ours).await {
+        tracing::info!(node = %member.node_id, "found a member of an existing cluster; joining that cluster");
+        let mut known = core.lifecycle.callers.lock();
+        known.insert(member.node_id, member.peer_addr.clone());
     }
     core.raft.set_peers(core.seed_peers());
 }

@@ -24,8 +24,8 @@ pub(crate) struct LifecycleState {
     /// The configured seed nodes (the initial members of the cluster) with their peer addresses, by ascending id. If no
     /// seeds are configured, the list contains only this node.
     pub(crate) seeds: Vec<(NodeId, String)>,
-    /// The nodes that contacted this node before it joined a cluster, with their addresses. Configured seed nodes are
-    /// not included.
+    /// The members of an existing cluster that this node found, or was contacted by, before it joined, with their
+    /// addresses. Configured seed nodes are not included.
     pub(crate) callers: Mutex<BTreeMap<NodeId, String>>,
     /// The record of the cluster's formation, which this node returns to peers that probe it.
     pub(crate) founding: Mutex<Option<FoundingRecord>>,

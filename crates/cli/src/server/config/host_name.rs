@@ -2,6 +2,9 @@
 //!
 //! Invariant: without `node.from_host_name`, no value is changed.
 
+use floe_broker::Seed;
+use floe_model::NodeId;
+
 use super::Settings;
 use super::keys::{self, Key};
 use super::layers::Source;
@@ -9,6 +12,9 @@ use super::value::{Kind, has_placeholder};
 use crate::ui::failure::CommandError;
 
 const PLACEHOLDERS: &str = "{host}, {ordinal}, {id} or {NUMBER+ordinal}";
+
+/// How many of the following ordinals are possible members. With two, one of those nodes can be down.
+const SIBLINGS: u32 = 2;
 
 /// The files that can differ between the nodes of a cluster.
 const FILES: [&Key; 7] = [
@@ -40,6 +46,21 @@ impl<'a> Host<'a> {
 
     fn node_id(&self) -> u64 {
         u64::from(self.ordinal) + 1
+    }
+
+    /// The nodes with the next ordinals, at the peer addresses that `template` gives them. They may not exist.
+    fn siblings(&self, template: &str) -> Vec<Seed> {
+        let sibling = |distance| {
+            let (prefix, _) = self.label.rsplit_once('-')?;
+            let ordinal = self.ordinal.checked_add(distance)?;
+            let label = &format!("{prefix}-{ordinal}");
+            let host = Host { label, ordinal };
+            Some(Seed {
+                node_id: NodeId(u32::try_from(host.node_id()).ok()?),
+                peer_addr: host.expand(template).ok()?,
+            })
+        };
+        (1..=SIBLINGS).filter_map(sibling).collect()
     }
 
     /// Replaces every placeholder in `text`.
@@ -117,6 +138,11 @@ pub(super) fn apply(settings: &mut Settings) -> Result<(), CommandError> {
             CommandError::usage(format!("{} = '{text}': {fault}", key.path))
                 .at(format!("set by {source}"))
         })?;
+        // Without configured seeds, each of the nodes is a cluster of its own.
+        if *key == keys::PEER_ADVERTISED && !settings.setting(&keys::CLUSTER_SEEDS).text.is_empty()
+        {
+            settings.siblings = host.siblings(&text);
+        }
         settings.put_checked(key, expanded, source)?;
     }
     Ok(())
@@ -178,6 +204,20 @@ mod tests {
         );
         assert_eq!(settings.text(&keys::TLS_CERT), "/tls/my-floe-12.pem");
         assert_eq!(settings.text(&keys::NODE_RACK), "{host}");
+    }
+
+    #[test]
+    fn the_next_ordinals_are_siblings_only_if_the_nodes_share_seeds() {
+        let set = [
+            "listeners.peer_advertised={host}.svc:9292",
+            "cluster.seeds=1@a-0.svc:9292",
+        ];
+        let siblings = on("a-0", &set).unwrap().siblings.into_iter();
+        let siblings: Vec<_> = siblings
+            .map(|one| format!("{}@{}", one.node_id, one.peer_addr))
+            .collect();
+        assert_eq!(siblings, ["2@a-1.svc:9292", "3@a-2.svc:9292"]);
+        assert!(on("a-0", &set[..1]).unwrap().siblings.is_empty());
     }
 
     #[test]

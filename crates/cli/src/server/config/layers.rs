@@ -71,6 +71,8 @@ pub(crate) struct Settings {
     by_path: BTreeMap<&'static str, Setting>,
     /// The named listeners that any layer mentions. `by_path` has a value for each of their keys.
     listeners: BTreeMap<String, ListenerKeys>,
+    /// The nodes that would share these settings, as derived from the host name.
+    pub(super) siblings: Vec<floe_broker::Seed>,
     /// What they were read by.
     pub(crate) args: SettingArgs,
     /// Environment variables that look like misspelt settings, each with the key that was probably meant.
@@ -106,6 +108,7 @@ impl Settings {
             listeners: BTreeMap::new(),
             args: SettingArgs::default(),
             misspelt: Vec::new(),
+            siblings: Vec::new(),
         }
     }
 

@@ -34,6 +34,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         named_listeners: listeners::named_listeners(settings),
         http_advertised: http.or_else(|| settings.optional(&keys::HTTP)),
         seeds: seeds(settings),
+        possible_members: settings.siblings.clone(),
         commit: version::COMMIT,
         rack: settings.optional(&keys::NODE_RACK),
         auto_create_topics: settings.optional_flag(&keys::AUTO_CREATE),
