@@ -99,7 +99,12 @@ pub(crate) enum Finding {
     /// A write or sync failed: the node serves nothing until it is restarted.
     StoreFailed(NodeId),
     /// A journal write has not completed for several seconds.
-    DiskHangs(NodeId),
+    DiskHangs {
+        /// The node.
+        node: NodeId,
+        /// Whether the disk is full, so that the write may be waiting for a new journal file.
+        is_full: bool,
+    },
     /// The free disk space is below `storage.disk_reserve`.
     DiskFull {
         /// The node.
@@ -205,7 +210,7 @@ impl Finding {
             | Self::ControllerUnreachable { .. }
             | Self::OffsetsBeyondEnd { .. }
             | Self::StoreFailed(_)
-            | Self::DiskHangs(_)
+            | Self::DiskHangs { .. }
             | Self::RecordsLost { .. }
             | Self::DiskFull { leads: true, .. }
             | Self::JournalFull { leads: true, .. }
@@ -264,7 +269,7 @@ impl Finding {
             Self::NodesUnreachable { .. } => "nodes_silent",
             Self::FewReplicas { .. } => "few_replicas",
             Self::StoreFailed(_) => "store_failed",
-            Self::DiskHangs(_) => "disk_hangs",
+            Self::DiskHangs { .. } => "disk_hangs",
             Self::DiskFull { .. } => "disk_full",
             Self::JournalFull { .. } => "journal_full",
             Self::ReplicasDamaged { .. } => "replicas_damaged",
@@ -288,7 +293,7 @@ impl Finding {
     pub(super) fn node(&self) -> Option<NodeId> {
         match self {
             Self::StoreFailed(node)
-            | Self::DiskHangs(node)
+            | Self::DiskHangs { node, .. }
             | Self::WaitingForSeed { node, .. }
             | Self::PeerUnresolved { node, .. }
             | Self::ControllerUnreachable { node, .. }

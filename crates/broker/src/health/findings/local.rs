@@ -30,7 +30,10 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
         let disk = core.disk_use();
         check_disk(node, disk.size_bytes, disk.free_bytes)
     }));
-    findings.extend(core.is_disk_hanging().then_some(Finding::DiskHangs(node)));
+    if core.is_disk_hanging() {
+        let is_full = core.has_full_disk(node);
+        findings.push(Finding::DiskHangs { node, is_full });
+    }
     findings.extend(check_damage(core, state));
     findings.extend(check_dates(core));
     findings.extend(check_offsets(core));

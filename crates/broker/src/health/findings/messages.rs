@@ -89,7 +89,7 @@ pub(super) fn of(finding: &Finding) -> Message {
             possible,
         } => few_replicas(topics, *replicas, *possible),
         Finding::StoreFailed(node) => store_failed(*node),
-        Finding::DiskHangs(node) => disk_hangs(*node),
+        Finding::DiskHangs { node, is_full } => disk_hangs(*node, *is_full),
         Finding::DiskFull { node, leads } => disk_full(*node, *leads),
         Finding::JournalFull { node, leads } => journal_full(*node, *leads),
         Finding::ReplicasDamaged { node, replicas } => replicas_damaged(*node, *replicas),

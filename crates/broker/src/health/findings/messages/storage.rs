@@ -20,7 +20,13 @@ pub(super) fn store_failed(node: NodeId) -> Message {
     )
 }
 
-pub(super) fn disk_hangs(node: NodeId) -> Message {
+pub(super) fn disk_hangs(node: NodeId, is_full: bool) -> Message {
+    if is_full {
+        return Message::new(
+            format!("node {node}'s disk is full, and its journal has stopped completing writes"),
+            "free disk space; the node then resumes automatically",
+        );
+    }
     Message::new(
         format!("node {node}'s disk has stopped completing writes"),
         "check the disk and the kernel log; the node resumes automatically when the write completes",
