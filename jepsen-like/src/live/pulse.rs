@@ -113,6 +113,14 @@ impl Pulse {
         self.shared.operations.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Stops measuring gaps, because the producers are being stopped. A gap that is still open ends at `now`.
+    pub fn end_gaps(&self, now: Duration) {
+        let longest_gap = self.glance(now).longest_gap;
+        let mut beats = self.shared.beats.lock();
+        beats.longest_gap = beats.longest_gap.max(longest_gap);
+        beats.last_acks.clear();
+    }
+
     /// Sets the description of the current activity.
     pub fn doing(&self, what: impl Into<String>) {
         self.shared.beats.lock().doing = what.into();
@@ -168,5 +176,8 @@ mod tests {
         assert!(pulse.all_acked_since(second(1)) && !pulse.all_acked_since(second(2)));
         acked(1, second(5));
         assert_eq!(pulse.glance(second(5)).acked, 5);
+        pulse.end_gaps(second(10));
+        assert_eq!(pulse.glance(second(60)).longest_gap, second(5));
+        assert_eq!(pulse.longest_gap(), second(5));
     }
 }

@@ -210,6 +210,7 @@ async fn finish(workload: &Workload, nodes: &TestedNodes, clients: &mut JoinSet<
     }
     come_back(book, &[pulse], PROGRESS_LIMIT).await;
     pulse.doing("stopping clients");
+    pulse.end_gaps(book.elapsed());
     workload.stop.cancel();
     let ended = async { while clients.join_next().await.is_some() {} };
     drop(tokio::time::timeout(STOP_LIMIT, ended).await);
