@@ -134,15 +134,38 @@ class Pods(DeployTest):
             self.cluster.replace(0)
             self.cluster.await_ready()
 
-    def test_the_only_seed_rejoins_with_a_new_volume_although_its_name_appears_late(self) -> None:
-        self.install({**SECURED, "seedNodes": 1, "settings": SMALL})
+    def install_with_one_seed(self) -> Values:
+        values = {**SECURED, "seedNodes": 1, "settings": SMALL}
+        self.install(values)
         until(lambda: all(node["votes"] for node in self.nodes().values()), "all nodes are metadata voters")
-        until(lambda: len({node["copies"] for node in self.nodes().values()}) == 1, "every partition has three replicas")
-        self.cluster.dns_delay_s = 8
-        self.cluster.replace(0, deletes_claim=True)
+        until(lambda: len({node["copies"] for node in self.nodes().values()}) == 1, "every offsets partition is assigned three replicas")
+        # This command waits for the reassignments that are still running.
+        self.floe("cluster", "balance")
+        return values
+
+    def check_one_cluster(self) -> None:
         self.cluster.await_ready()
         self.assertEqual(sorted(self.nodes()), [1, 2, 3])
         self.assertIn("orders", self.floe("topic", "list"))
+
+    def test_the_only_seed_rejoins_with_a_new_volume_although_its_name_appears_late(self) -> None:
+        self.install_with_one_seed()
+        self.cluster.dns_delay_s = 8
+        self.cluster.replace(0, deletes_claim=True)
+        self.check_one_cluster()
+
+    def test_with_more_seeds_the_first_pod_waits_for_the_others_on_a_new_volume(self) -> None:
+        self.cluster.apply({**self.install_with_one_seed(), "seedNodes": 3})
+        for pod in self.cluster.pods.values():
+            pod.ignore_probes()
+            pod.container.stop(30)
+        # The first pod runs alone during this delay.
+        self.cluster.dns_delay_s = 8
+        self.cluster.replace(0, deletes_claim=True)
+        self.cluster.dns_delay_s = 0
+        self.cluster.replace(1)
+        self.cluster.replace(2)
+        self.check_one_cluster()
 
     def test_scaling_to_five_nodes_and_back_fails_no_write(self) -> None:
         self.install(OPEN)

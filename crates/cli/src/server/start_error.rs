@@ -48,6 +48,15 @@ impl StartContext {
     fn begin_elsewhere(&self) -> String {
         format!("start with an empty directory:  {}", self.elsewhere)
     }
+
+    /// The advice if the seeds belong to another cluster. This node's directory may hold the only copy of the data.
+    fn choose_cluster(&self) -> String {
+        format!(
+            "if the seeds lost their disks and created a new cluster, keep this directory, add this node to their \
+             cluster.seeds, and empty their disks again; otherwise {}",
+            self.begin_elsewhere()
+        )
+    }
 }
 
 /// The error for a node that could not start.
@@ -66,7 +75,7 @@ pub(crate) fn explain(error: &StartError, home: &StartContext) -> CommandError {
                 "the data in {} was not touched",
                 home.dir.display()
             ))
-            .next(home.begin_elsewhere()),
+            .next(home.choose_cluster()),
         StartError::ClusterRenamed { stored, .. } => failed
             .at(format!(
                 "a cluster cannot be renamed; the data in {} was not touched",
@@ -92,7 +101,7 @@ pub(crate) fn explain_failure(failure: &NodeFailure, home: &StartContext) -> Com
         NodeFailure::MetadataLost | NodeFailure::Metadata(_) | NodeFailure::MetadataStopped => failed.next(verify(&home.dir)),
         NodeFailure::WrongCluster { .. } => failed
             .at(format!("no record in {dir} was changed"))
-            .next(home.begin_elsewhere()),
+            .next(home.choose_cluster()),
         NodeFailure::WrongClusterName { .. }
         | NodeFailure::SeedsDiffer { .. }
         | NodeFailure::TwoClusters { .. } => failed
