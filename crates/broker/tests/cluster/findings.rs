@@ -246,3 +246,27 @@ async fn a_node_without_a_replica_reports_a_leader_that_has_lost_its_majority() 
     .await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partition_whose_only_disk_was_replaced_is_reported_as_offline() {
+    let mut cluster = Cluster::start(3).await;
+    let request = CreateTopic {
+        name: topic_name("single"),
+        partitions: 1,
+        replication: Some(1),
+        configs: std::collections::BTreeMap::new(),
+        if_not_exists: false,
+        timeout_ms: 30_000,
+        topic_id: None,
+    };
+    let topic = cluster.broker(1).create_topic(request).await.unwrap();
+    let (leader, _) = cluster.leader(key_of(&topic, 0)).await;
+    cluster.kill_node(leader).await;
+    cluster.wipe(leader);
+    cluster.start_node(leader).await;
+    for broker in cluster.brokers() {
+        let words = ["single-0", "incomplete"];
+        found(&broker, "without_leader", Severity::Error, &words).await;
+    }
+    cluster.stop().await;
+}

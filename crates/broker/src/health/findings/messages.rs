@@ -256,7 +256,13 @@ fn without_leader(Shortage { groups, reason }: &Shortage) -> Message {
         )
         .command("floe cluster partitions --unhealthy");
     }
-    lacking(&what, groups, &reason)
+    let mut message = lacking(&what, groups, &reason);
+    if reason.incomplete.len() == reason.replicas {
+        message.advice =
+            "no complete replica is left to recover from; see which partitions are affected"
+                .to_owned();
+    }
+    message
 }
 
 /// Describes the state of under-replicated groups, and which nodes cause it.

@@ -105,6 +105,7 @@ impl Survey {
             && core.raft.group(set.raft_group).is_none();
         let lack = match leader.filter(|&leader| core.is_running(leader) && !is_fenced) {
             None => Lack::Leader,
+            Some(_) if reason.incomplete.len() == reason.replicas => Lack::Leader,
             Some(_) if missing == 0 => return (None, 0),
             Some(_) if reason.needed() > 0 && !reason.lagging.is_empty() => Lack::Quorum,
             Some(_) if reason.spare() == 0 => Lack::Spare,
