@@ -52,8 +52,8 @@ impl StartContext {
     /// The advice if the seeds belong to another cluster. This node's directory may hold the only copy of the data.
     fn choose_cluster(&self) -> String {
         format!(
-            "if the seeds lost their disks and created a new cluster, keep this directory, add this node to their \
-             cluster.seeds, and empty their disks again; otherwise {}",
+            "if the seeds lost their disks and created a new cluster, keep this directory and see Disaster recovery \
+             in docs/operations.md; otherwise {}",
             self.begin_elsewhere()
         )
     }
