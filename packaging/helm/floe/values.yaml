@@ -10,7 +10,7 @@ image:
 
 # The number of nodes. Remove nodes with `floe node remove` before you lower it.
 replicas: 3
-# The number of nodes that form the new cluster, starting at the first pod. Raise it from 1 to 3 when you scale a single node.
+# The number of nodes that form the new cluster, starting at the first pod. Raise it from 1 to 3 after you have scaled a single node.
 seedNodes: 3
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
