@@ -30,8 +30,10 @@ impl Level {
     pub const TRANSACTIONS: Self = Self(8);
     /// Adds the addresses of named listeners.
     pub const PLATFORM: Self = Self(9);
+    /// Adds budgets for replicated state, and recovery from damaged disks and restored volumes.
+    pub const SAFETY: Self = Self(10);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::PLATFORM;
+    pub const NEWEST: Self = Self::SAFETY;
 }
 
 impl Default for Level {
