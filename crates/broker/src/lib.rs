@@ -48,7 +48,7 @@ pub use lifecycle::disaster_recovery::{
 pub use lifecycle::failure::{NodeFailure, ShutdownError, StartError};
 pub use lifecycle::memory::MemoryBound;
 pub use lifecycle::node::{Node, start_node};
-pub use native::accept::{BoundPort, accept_all};
+pub use native::accept::{BoundPort, accept_all, bind_client_port};
 pub use partition::ProducerAccount;
 pub use produce::ProduceAdmission;
 pub use replicas::key_index::remove_key_files;

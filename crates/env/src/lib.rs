@@ -23,6 +23,7 @@ mod process;
 mod resolver;
 mod rng;
 mod sim;
+mod socket_budget;
 mod spawn;
 mod tls;
 mod unauthenticated;
@@ -40,6 +41,7 @@ pub use process::{end_with_parent, is_hangup_ignored, lift_open_files_limit, ope
 pub use resolver::ResolvingNet;
 pub use rng::Rng;
 pub use sim::{CrashPlan, Gate, SimVfs};
+pub use socket_budget::SocketBudget;
 pub use spawn::{IoThread, Spawn, yield_to_ready_tasks};
 pub use tls::{
     AcceptedConnection, CertificateFault, CertificateState, Port, RevocationHealth, SecuredStream,

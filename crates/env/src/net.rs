@@ -15,7 +15,7 @@ use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
-use crate::{CertificateState, Port, RevocationHealth, Tls, open_files_limit};
+use crate::{CertificateState, Port, RevocationHealth, SocketBudget, Tls, open_files_limit};
 
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -90,6 +90,9 @@ pub trait Listener: Send {
     /// Asks the operating system to block writes to the connections accepted from now on while they have this many
     /// unsent bytes. By default, it buffers megabytes for a client that has stopped reading.
     fn limit_unsent(&mut self, _bytes_max: u32) {}
+
+    /// Sizes the kernel's buffers of the connections that arrive from now on from a shared budget.
+    fn limit_buffers(&mut self, _budget: &SocketBudget) {}
 }
 
 /// TCP of the operating system.
@@ -142,6 +145,7 @@ async fn listen(addr: &str, files_kept: u64) -> io::Result<RealListener> {
         listener,
         local_addr,
         files_kept,
+        budget: None,
     })
 }
 
@@ -181,6 +185,7 @@ struct RealListener {
     local_addr: SocketAddr,
     /// New connections are closed if fewer than this many file descriptors would remain.
     files_kept: u64,
+    budget: Option<SocketBudget>,
 }
 
 impl Listener for RealListener {
@@ -193,10 +198,11 @@ impl Listener for RealListener {
                 ));
             }
             prepare(&stream)?;
-            Ok(Connection {
-                stream: Box::new(stream),
-                peer_addr,
-            })
+            let stream: Stream = match &self.budget {
+                Some(budget) => Box::new(budget.admit(stream)),
+                None => Box::new(stream),
+            };
+            Ok(Connection { stream, peer_addr })
         })
     }
 
@@ -207,6 +213,13 @@ impl Listener for RealListener {
     fn limit_unsent(&mut self, bytes_max: u32) {
         // Accepted sockets inherit the option. A kernel that lacks it only buffers more.
         drop(SockRef::from(&self.listener).set_tcp_notsent_lowat(bytes_max));
+    }
+
+    fn limit_buffers(&mut self, budget: &SocketBudget) {
+        if let Err(error) = SocketBudget::prepare(&self.listener) {
+            tracing::warn!(%error, addr = %self.local_addr, "cannot set the socket options for the memory bound");
+        }
+        self.budget = Some(budget.clone());
     }
 }
 

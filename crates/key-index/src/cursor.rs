@@ -9,6 +9,7 @@ use floe_env::{Vfs, VfsFile};
 
 use crate::block::BlockReader;
 use crate::file::KeyFile;
+use crate::page::Page;
 use crate::{IndexError, Position};
 
 /// A position in one key file.
@@ -16,6 +17,9 @@ pub(crate) struct FileCursor {
     file: Arc<KeyFile>,
     handle: Arc<dyn VfsFile>,
     block: BlockReader,
+    page: Page,
+    page_number: usize,
+    /// The next block's number within the page.
     next_block: usize,
     /// `None` at the end of the file.
     position: Option<Position>,
@@ -28,11 +32,16 @@ impl FileCursor {
         file: &Arc<KeyFile>,
         start: &[u8],
     ) -> Result<Self, IndexError> {
+        let handle = file.open(vfs)?;
+        let page_number = file.page_of(&*handle, start)?;
+        let page = file.page(&*handle, page_number)?.unwrap_or_default();
         let mut cursor = Self {
             file: Arc::clone(file),
-            handle: file.open(vfs)?,
+            handle,
             block: BlockReader::default(),
-            next_block: file.block_of(start),
+            next_block: page.block_of(start),
+            page,
+            page_number,
             position: None,
         };
         cursor.advance()?;
@@ -49,10 +58,15 @@ impl FileCursor {
     fn advance(&mut self) -> Result<(), IndexError> {
         self.position = None;
         if self.block.is_finished() {
-            let Some(block) = self.file.read_block(&*self.handle, self.next_block)? else {
-                return Ok(());
-            };
-            self.block = block;
+            while self.next_block >= self.page.blocks().len() {
+                let Some(page) = self.file.page(&*self.handle, self.page_number + 1)? else {
+                    return Ok(());
+                };
+                (self.page, self.next_block) = (page, 0);
+                self.page_number += 1;
+            }
+            let summary = &self.page.blocks()[self.next_block];
+            self.block = self.file.read_block(&*self.handle, summary)?;
             self.next_block += 1;
         }
         let position = self.block.advance();

@@ -12,13 +12,17 @@ use std::sync::Arc;
 use floe_env::Vfs;
 use floe_model::Offset;
 
-use crate::IndexError;
 use crate::file::KeyFile;
+use crate::{IndexError, SummaryMemory};
+
+/// The extension of the file in which a writer collects a large summary.
+pub(crate) const SPILL_EXTENSION: &str = "summary";
 
 /// The directory is created when the first file is written.
 pub(crate) struct Directory {
     pub(crate) vfs: Arc<dyn Vfs>,
     pub(crate) path: PathBuf,
+    pub(crate) memory: SummaryMemory,
 }
 
 impl Directory {
@@ -34,6 +38,13 @@ impl Directory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(IndexError::io(&self.path))?,
         };
+        for entry in entries
+            .iter()
+            .filter(|one| one.name.ends_with(SPILL_EXTENSION))
+        {
+            let path = self.path.join(&entry.name);
+            self.vfs.remove_file(&path).map_err(IndexError::io(path))?;
+        }
         let named = entries.iter().filter_map(|entry| offsets_of(&entry.name));
         let mut ranges: Vec<_> = named.collect();
         // The output of a merge sorts before its inputs.
@@ -46,7 +57,7 @@ impl Directory {
                 None => offsets.contains(&log.start),
             };
             if is_next && offsets.end <= log.end {
-                match KeyFile::load(&*self.vfs, path.clone(), offsets) {
+                match KeyFile::load(&*self.vfs, path.clone(), offsets, &self.memory) {
                     Ok(file) => {
                         files.push(Arc::new(file));
                         continue;

@@ -1,4 +1,4 @@
-//! One immutable key file: its summary in memory, and reads of its blocks.
+//! One immutable key file: the pages of its summary, and reads of its blocks.
 //!
 //! A file is opened for each query instead of staying open, so that an idle index uses no file descriptors.
 //!
@@ -13,54 +13,52 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use floe_env::{OpenMode, Vfs, VfsFile};
 use floe_model::Offset;
 
-use crate::IndexError;
 use crate::block::BlockReader;
 use crate::filter::{self, KeyHash};
+use crate::page::{Page, PageSlot};
 use crate::summary::{self, BlockSummary, FOOTER_BYTES};
+use crate::{IndexError, SummaryMemory};
+
+/// The size of a page of the summary, unless the summary of one block is larger.
+const PAGE_BYTES: u64 = 16 << 10;
 
 /// The sorted keys of the records in an offset range, each with the position of its newest record in that range.
 pub(crate) struct KeyFile {
     pub(crate) path: PathBuf,
     pub(crate) offsets: Range<Offset>,
     pub(crate) size_bytes: u64,
-    pub(crate) memory_bytes: usize,
-    blocks: Vec<BlockSummary>,
+    /// The memory that the file takes when all of its pages are kept.
+    pub(crate) wanted_bytes: usize,
+    pages: Vec<PageSlot>,
     is_damaged: AtomicBool,
 }
 
 impl KeyFile {
-    pub(crate) fn new(
-        path: PathBuf,
-        offsets: Range<Offset>,
-        blocks: Vec<BlockSummary>,
-        size_bytes: u64,
-    ) -> Self {
-        let memory_of = |block: &BlockSummary| {
-            size_of::<BlockSummary>() + block.separator.len() + block.filter.len()
-        };
-        Self {
-            path,
-            offsets,
-            size_bytes,
-            memory_bytes: blocks.iter().map(memory_of).sum(),
-            blocks,
-            is_damaged: AtomicBool::new(false),
-        }
-    }
-
     /// Reads the summary of a file. The blocks are verified only when they are read.
     pub(crate) fn load(
         vfs: &dyn Vfs,
         path: PathBuf,
         offsets: Range<Offset>,
+        memory: &SummaryMemory,
     ) -> Result<Self, IndexError> {
         let handle = vfs.open(&path, OpenMode::READ);
         let handle = handle.map_err(IndexError::io(&path))?;
         let size_bytes = handle.len_bytes().map_err(IndexError::io(&path))?;
-        match read_summary(&*handle, size_bytes, &offsets) {
-            Some(blocks) => Ok(Self::new(path, offsets, blocks, size_bytes)),
-            None => Err(IndexError::Damaged { path }),
-        }
+        let Some(pages) = read_pages(&*handle, size_bytes, &offsets, memory) else {
+            return Err(IndexError::Damaged { path });
+        };
+        Ok(Self {
+            path,
+            offsets,
+            size_bytes,
+            wanted_bytes: pages.iter().map(PageSlot::wanted_bytes).sum(),
+            pages,
+            is_damaged: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.pages.iter().map(PageSlot::memory_bytes).sum()
     }
 
     pub(crate) fn is_damaged(&self) -> bool {
@@ -81,47 +79,105 @@ impl KeyFile {
         })
     }
 
-    /// The number of the only block that can contain `key`.
-    pub(crate) fn block_of(&self, key: &[u8]) -> usize {
-        let following = self
-            .blocks
-            .partition_point(|block| *block.separator <= *key);
-        following.saturating_sub(1)
+    /// Whether the file may contain `key`, as far as that can be told without I/O.
+    pub(crate) fn may_contain(&self, key: &[u8], hash: KeyHash) -> bool {
+        let number = self.search(key, |slot| slot.kept().cloned().ok_or(()));
+        let Some(page) = number
+            .ok()
+            .and_then(|number| self.pages.get(number)?.kept())
+        else {
+            return !self.pages.is_empty();
+        };
+        filter::may_contain(&page.blocks()[page.block_of(key)].filter, hash)
     }
 
-    /// Like `block_of`, but `None` if the block's filter rules the key out.
-    pub(crate) fn candidate_block(&self, key: &[u8], hash: KeyHash) -> Option<usize> {
-        let number = self.block_of(key);
-        filter::may_contain(&self.blocks.get(number)?.filter, hash).then_some(number)
+    /// The number of the only page that can contain `key`.
+    pub(crate) fn page_of(&self, handle: &dyn VfsFile, key: &[u8]) -> Result<usize, IndexError> {
+        self.search(key, |slot| self.page_in(handle, slot))
     }
 
-    /// Reads and verifies a block. Returns `None` after the last block.
-    pub(crate) fn read_block(
+    /// A binary search that calls `load` only for pages whose shortened separator does not decide.
+    fn search<E>(
+        &self,
+        key: &[u8],
+        load: impl Fn(&PageSlot) -> Result<Page, E>,
+    ) -> Result<usize, E> {
+        let (mut low, mut high) = (0, self.pages.len());
+        while high - low > 1 {
+            let middle = low.midpoint(high);
+            let slot = &self.pages[middle];
+            let is_reached = match slot.is_reached_by(key) {
+                Some(is_reached) => is_reached,
+                None => *load(slot)?.blocks()[0].separator <= *key,
+            };
+            match is_reached {
+                true => low = middle,
+                false => high = middle,
+            }
+        }
+        Ok(low)
+    }
+
+    /// Returns a page from memory or from the file, or `None` after the last page.
+    pub(crate) fn page(
         &self,
         handle: &dyn VfsFile,
         number: usize,
-    ) -> Result<Option<BlockReader>, IndexError> {
-        let Some(block) = self.blocks.get(number) else {
-            return Ok(None);
-        };
+    ) -> Result<Option<Page>, IndexError> {
+        let slot = self.pages.get(number);
+        slot.map(|slot| self.page_in(handle, slot)).transpose()
+    }
+
+    fn page_in(&self, handle: &dyn VfsFile, slot: &PageSlot) -> Result<Page, IndexError> {
+        let read = |start_bytes, len_bytes| read_exactly(handle, start_bytes, len_bytes);
+        slot.get(read).ok_or_else(|| self.mark_damaged())
+    }
+
+    /// Reads and verifies a block.
+    pub(crate) fn read_block(
+        &self,
+        handle: &dyn VfsFile,
+        block: &BlockSummary,
+    ) -> Result<BlockReader, IndexError> {
         match read_exactly(handle, block.start_bytes, block.len_bytes.into()) {
-            Some(bytes) if crc32c::crc32c(&bytes) == block.crc => Ok(Some(BlockReader::new(bytes))),
+            Some(bytes) if crc32c::crc32c(&bytes) == block.crc => Ok(BlockReader::new(bytes)),
             Some(_) | None => Err(self.mark_damaged()),
         }
     }
 }
 
-fn read_summary(
+/// Reads the summary one page at a time, and verifies it against the footer.
+fn read_pages(
     handle: &dyn VfsFile,
     size_bytes: u64,
     offsets: &Range<Offset>,
-) -> Option<Vec<BlockSummary>> {
+    memory: &SummaryMemory,
+) -> Option<Vec<PageSlot>> {
     let footer_start = size_bytes.checked_sub(FOOTER_BYTES as u64)?;
     let footer = read_exactly(handle, footer_start, FOOTER_BYTES as u64)?;
     let summary_bytes = summary::summary_bytes(footer.first_chunk()?, offsets)?;
-    let blocks_bytes = footer_start.checked_sub(summary_bytes)?;
-    let ending = read_exactly(handle, blocks_bytes, size_bytes - blocks_bytes)?;
-    summary::decode(&ending, blocks_bytes)
+    let summary_start = footer_start.checked_sub(summary_bytes)?;
+    let (mut pages, mut crc) = (Vec::new(), 0);
+    let (mut start_bytes, mut blocks_bytes, mut read_bytes) = (summary_start, 0, PAGE_BYTES);
+    while start_bytes < footer_start {
+        let left_bytes = footer_start - start_bytes;
+        let bytes = read_exactly(handle, start_bytes, read_bytes.min(left_bytes))?;
+        let (page, encoded) = Page::decode(&bytes, blocks_bytes);
+        match page.blocks().last() {
+            Some(last) => blocks_bytes = last.end_bytes(),
+            None if read_bytes < left_bytes => {
+                read_bytes *= 2;
+                continue;
+            }
+            None => return None,
+        }
+        crc = crc32c::crc32c_append(crc, encoded);
+        pages.push(PageSlot::new(&page, encoded, start_bytes, memory));
+        (start_bytes, read_bytes) = (start_bytes + encoded.len() as u64, PAGE_BYTES);
+    }
+    pages.shrink_to_fit();
+    let is_intact = footer == summary::footer(offsets, summary_bytes, crc);
+    (is_intact && blocks_bytes == summary_start).then_some(pages)
 }
 
 /// A read error counts as damage, because rebuilding the file also cures a bad sector.

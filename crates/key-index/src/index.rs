@@ -18,7 +18,7 @@ use crate::directory::Directory;
 use crate::file::KeyFile;
 use crate::map_key::MapKey;
 use crate::writer::FileWriter;
-use crate::{IndexError, Position};
+use crate::{IndexError, Position, SummaryMemory};
 
 /// The approximate memory of an entry in the key map, in addition to the bytes of its key.
 const MAP_ENTRY_BYTES: usize = 64;
@@ -63,6 +63,8 @@ pub struct Usage {
     pub map_bytes: usize,
     /// The approximate memory of the key files' filters and block lists.
     pub summary_bytes: usize,
+    /// The memory that all filters and block lists would take if there were no limit.
+    pub summary_wanted_bytes: usize,
     /// The size of the key files.
     pub disk_bytes: u64,
     /// The number of key files.
@@ -75,8 +77,17 @@ impl KeyIndex {
     ///
     /// # Errors
     /// The directory cannot be read. Missing and damaged files are not errors.
-    pub fn open(vfs: Arc<dyn Vfs>, dir: PathBuf, log: &Range<Offset>) -> Result<Self, IndexError> {
-        let dir = Directory { vfs, path: dir };
+    pub fn open(
+        vfs: Arc<dyn Vfs>,
+        dir: PathBuf,
+        log: &Range<Offset>,
+        memory: SummaryMemory,
+    ) -> Result<Self, IndexError> {
+        let dir = Directory {
+            vfs,
+            path: dir,
+            memory,
+        };
         let files = dir.load(log)?;
         let end = files.last().map_or(log.start, |file| file.offsets.end);
         let state = Mutex::new(State {
@@ -94,13 +105,20 @@ impl KeyIndex {
         self.state.lock().mapped.end
     }
 
+    /// The approximate memory of the key map.
+    #[must_use]
+    pub fn map_bytes(&self) -> usize {
+        self.state.lock().map_bytes
+    }
+
     /// The memory and the disk space in use.
     #[must_use]
     pub fn usage(&self) -> Usage {
         let state = self.state.lock();
         Usage {
             map_bytes: state.map_bytes,
-            summary_bytes: state.files.iter().map(|file| file.memory_bytes).sum(),
+            summary_bytes: state.files.iter().map(|file| file.memory_bytes()).sum(),
+            summary_wanted_bytes: state.files.iter().map(|file| file.wanted_bytes).sum(),
             disk_bytes: state.files.iter().map(|file| file.size_bytes).sum(),
             files: state.files.len(),
         }

@@ -9,6 +9,7 @@
 //!   range that contains the key decides.
 //! - The index only repeats what the log says about committed records. Its files are therefore never synced, and a
 //!   missing or damaged file is replaced by indexing its records again.
+//! - The memory of the key files is bounded, whatever the number and the length of the keys.
 //! - Every byte that is read from a file has passed a checksum.
 
 mod block;
@@ -19,6 +20,7 @@ mod filter;
 mod index;
 mod map_key;
 mod merge;
+mod page;
 mod query;
 mod summary;
 #[cfg(test)]
@@ -32,6 +34,7 @@ use floe_model::Offset;
 
 pub use index::{KeyIndex, Usage};
 pub use merge::{Merge, MergeBounds};
+pub use page::SummaryMemory;
 pub use query::{Lookup, Scan, ScanPage};
 
 /// Where the newest record of a key is.

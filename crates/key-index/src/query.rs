@@ -65,7 +65,7 @@ impl<K: AsRef<[u8]>> Lookup<K> {
             self.unresolved.retain(|key| {
                 let (key, hash) = (key.as_ref(), KeyHash::of(key.as_ref()));
                 let mut files = files.iter().rev();
-                files.any(|file| file.candidate_block(key, hash).is_some())
+                files.any(|file| file.may_contain(key, hash))
             });
         }
     }
@@ -73,7 +73,7 @@ impl<K: AsRef<[u8]>> Lookup<K> {
     fn find_in_files(&self, key: &[u8]) -> Result<Option<Position>, IndexError> {
         let hash = KeyHash::of(key);
         let files = self.files.iter().rev();
-        for file in files.filter(|file| file.candidate_block(key, hash).is_some()) {
+        for file in files.filter(|file| file.may_contain(key, hash)) {
             let cursor = FileCursor::seek(&*self.vfs, file, key)?;
             if let Some((_, position)) = cursor.entry().filter(|(found, _)| *found == key) {
                 return Ok(Some(position));

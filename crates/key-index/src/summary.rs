@@ -17,7 +17,7 @@ use crate::block::{put_bytes, put_number, take_bytes, take_number};
 const FOOTER_START: [u8; 8] = *b"FKEY\x01\0\0\0";
 pub(crate) const FOOTER_BYTES: usize = 36;
 
-/// What is kept in memory about one block.
+/// What a query needs to know about one block before it reads it.
 pub(crate) struct BlockSummary {
     /// Above all keys of earlier blocks, and not above any key of this block. Empty for the first block.
     pub(crate) separator: Box<[u8]>,
@@ -27,21 +27,42 @@ pub(crate) struct BlockSummary {
     pub(crate) crc: u32,
 }
 
-/// The bytes that follow the last block.
-pub(crate) fn encode(blocks: &[BlockSummary], offsets: &Range<Offset>) -> Vec<u8> {
-    let mut out = Vec::new();
-    for block in blocks {
-        put_bytes(&mut out, &block.separator);
-        put_bytes(&mut out, &block.filter);
-        put_number(&mut out, block.len_bytes.into());
-        out.extend_from_slice(&block.crc.to_le_bytes());
+impl BlockSummary {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        put_bytes(out, &self.separator);
+        put_bytes(out, &self.filter);
+        put_number(out, self.len_bytes.into());
+        out.extend_from_slice(&self.crc.to_le_bytes());
     }
-    let summary_bytes = out.len() as u64;
-    out.extend_from_slice(&FOOTER_START);
+
+    /// Decodes the summary of the block at `start_bytes`, and advances `input` only if it is complete.
+    pub(crate) fn decode(input: &mut &[u8], start_bytes: u64) -> Option<Self> {
+        let mut rest = *input;
+        let (separator, filter) = (take_bytes(&mut rest)?, take_bytes(&mut rest)?);
+        let len_bytes = u32::try_from(take_number(&mut rest)?).ok()?;
+        let (crc, after) = rest.split_first_chunk()?;
+        *input = after;
+        Some(Self {
+            separator: separator.into(),
+            filter: filter.into(),
+            start_bytes,
+            len_bytes,
+            crc: u32::from_le_bytes(*crc),
+        })
+    }
+
+    pub(crate) fn end_bytes(&self) -> u64 {
+        self.start_bytes + u64::from(self.len_bytes)
+    }
+}
+
+/// The footer after a summary of this length and checksum.
+pub(crate) fn footer(offsets: &Range<Offset>, summary_bytes: u64, summary_crc: u32) -> Vec<u8> {
+    let mut out = FOOTER_START.to_vec();
     out.extend_from_slice(&offsets.start.0.to_le_bytes());
     out.extend_from_slice(&offsets.end.0.to_le_bytes());
     out.extend_from_slice(&summary_bytes.to_le_bytes());
-    let crc = crc32c::crc32c(&out);
+    let crc = crc32c::crc32c_append(summary_crc, &out);
     out.extend_from_slice(&crc.to_le_bytes());
     out
 }
@@ -52,31 +73,4 @@ pub(crate) fn summary_bytes(footer: &[u8; FOOTER_BYTES], offsets: &Range<Offset>
     let rest = rest.strip_prefix(&offsets.start.0.to_le_bytes())?;
     let rest = rest.strip_prefix(&offsets.end.0.to_le_bytes())?;
     Some(u64::from_le_bytes(*rest.first_chunk()?))
-}
-
-/// Decodes the summary and the footer of a file whose blocks have `blocks_bytes` in total.
-pub(crate) fn decode(bytes: &[u8], blocks_bytes: u64) -> Option<Vec<BlockSummary>> {
-    let (covered, crc) = bytes.split_last_chunk()?;
-    if crc32c::crc32c(covered) != u32::from_le_bytes(*crc) {
-        return None;
-    }
-    let mut rest = &bytes[..bytes.len().checked_sub(FOOTER_BYTES)?];
-    let (mut blocks, mut start_bytes) = (Vec::new(), 0);
-    while !rest.is_empty() {
-        let separator = take_bytes(&mut rest)?.into();
-        let filter = take_bytes(&mut rest)?.into();
-        let len_bytes = u32::try_from(take_number(&mut rest)?).ok()?;
-        let (crc, after) = rest.split_first_chunk()?;
-        rest = after;
-        blocks.push(BlockSummary {
-            separator,
-            filter,
-            start_bytes,
-            len_bytes,
-            crc: u32::from_le_bytes(*crc),
-        });
-        start_bytes += u64::from(len_bytes);
-    }
-    blocks.shrink_to_fit();
-    (start_bytes == blocks_bytes).then_some(blocks)
 }

@@ -8,7 +8,7 @@ use floe_env::{CrashPlan, OpenMode, Rng, SimVfs, Vfs};
 use floe_model::Offset;
 use proptest::prelude::*;
 
-use crate::{IndexError, KeyIndex, MergeBounds, Position, Scan};
+use crate::{IndexError, KeyIndex, MergeBounds, Position, Scan, SummaryMemory};
 
 const DIR: &str = "/keys/1";
 
@@ -20,18 +20,30 @@ struct Model {
     log: Entries,
     log_start: Offset,
     end: Offset,
+    memory: SummaryMemory,
     index: KeyIndex,
 }
 
 impl Model {
     fn new(seed: u64) -> Self {
+        Self::with_memory(seed, usize::MAX / 2)
+    }
+
+    fn with_memory(seed: u64, summary_bytes_max: usize) -> Self {
+        let memory = SummaryMemory::new(summary_bytes_max);
         let vfs = SimVfs::new(Rng::from_seed(seed), 1 << 30);
-        let index = KeyIndex::open(Arc::new(vfs.clone()), DIR.into(), &(Offset(0)..Offset(0)));
+        let index = KeyIndex::open(
+            Arc::new(vfs.clone()),
+            DIR.into(),
+            &(Offset(0)..Offset(0)),
+            memory.clone(),
+        );
         Self {
             vfs,
             log: Vec::new(),
             log_start: Offset(0),
             end: Offset(0),
+            memory,
             index: index.unwrap(),
         }
     }
@@ -55,7 +67,7 @@ impl Model {
 
     fn reopen(&mut self) {
         let (vfs, log) = (Arc::new(self.vfs.clone()), self.log_start..self.end);
-        self.index = KeyIndex::open(vfs, DIR.into(), &log).unwrap();
+        self.index = KeyIndex::open(vfs, DIR.into(), &log, self.memory.clone()).unwrap();
     }
 
     fn merge(&self, tombstones_before: Offset) {
@@ -185,7 +197,8 @@ proptest! {
         entries_max in 1..8_usize,
         includes_tombstones: bool,
     ) {
-        let mut model = Model::new(seed);
+        // In half of the runs, no summary is kept in memory.
+        let mut model = Model::with_memory(seed, (seed as usize % 2) << 30);
         for step in steps {
             match step {
                 Step::Write(key, is_tombstone) => model.write(&key, is_tombstone),
@@ -254,6 +267,49 @@ fn many_keys_take_few_files_and_little_memory() {
     let some: Vec<_> = model.expected(ALL).into_iter().step_by(97).collect();
     let keys: Vec<_> = some.iter().map(|(key, _)| key.clone()).collect();
     assert_eq!(model.index.lookup(&keys, Offset(0)).finish().unwrap(), some);
+}
+
+#[test]
+fn long_keys_with_a_common_prefix_share_their_blocks() {
+    let mut model = Model::new(0);
+    for number in 0..1000 {
+        model.write(format!("{number:08192}").as_bytes(), false);
+    }
+    model.index.flush().unwrap();
+    let usage = model.index.usage();
+    assert!(usage.summary_bytes < 20_000, "{usage:?}");
+    assert!(usage.disk_bytes < 50_000, "{usage:?}");
+}
+
+#[test]
+fn summaries_beyond_the_memory_limit_are_read_from_the_files() {
+    const LIMIT_BYTES: usize = 100_000;
+    // Neighbours differ so late that separators are long, and so early that each block has only two of them.
+    let key_of = |number: usize| format!("{number:03000}{:04096}", 0).into_bytes();
+    let mut model = Model::with_memory(0, LIMIT_BYTES);
+    for file in 0..8 {
+        for number in (file..800).step_by(8) {
+            model.write(&key_of(2 * number), false);
+        }
+        model.index.flush().unwrap();
+    }
+    model.merge(Offset(0));
+    assert_eq!(model.files().len(), 1, "the spilled summary is removed");
+    for _ in 0..2 {
+        let keys: Vec<_> = (0..1601).step_by(7).map(key_of).collect();
+        let found = model.index.lookup(&keys, Offset(0)).finish().unwrap();
+        let found: Vec<_> = found.into_iter().map(|(key, _)| key).collect();
+        assert!(found == (0..1600).step_by(14).map(key_of).collect::<Vec<_>>());
+        let usage = model.index.usage();
+        assert!(usage.summary_wanted_bytes > 10 * LIMIT_BYTES, "{usage:?}");
+        assert!(usage.summary_bytes < LIMIT_BYTES + 20_000, "{usage:?}");
+        assert!(
+            usage.summary_bytes > LIMIT_BYTES / 2,
+            "the inputs' memory is reused"
+        );
+        model.index = Model::new(0).index;
+        model.reopen();
+    }
 }
 
 #[test]

@@ -3,7 +3,8 @@
 //! Invariants:
 //! - A partition is queued at most once, and partitions take turns pass by pass.
 //! - A failed pass affects only its own partition, and is tried again after a pause.
-//! - The rate limit is lifted before the cleaner reports that it is behind the producers of a partition.
+//! - The rate limit is lifted before the cleaner reports that it is behind the producers of a partition, whether
+//!   that partition is being cleaned or waits for its turn.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,10 +13,10 @@ use floe_journal::{CleanerRequest, CleanerStep, CompactionError, RaftGroupLog, R
 use floe_model::{Offset, RaftGroupId};
 use floe_rpc::CleanerState;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use super::retry_pause;
-use crate::core::Core;
+use crate::core::{Core, WaitingPass};
 use crate::partition::Partition;
 
 /// A byte that is read counts this many times less against the rate limit than a byte that is written and synced.
@@ -48,7 +49,14 @@ struct Job {
 
 impl CleanerQueue {
     /// Queues a pass. If the partition is queued already, it keeps its place and gets the new request.
-    pub(super) fn push(&self, log: &RaftGroupLog, request: CleanerRequest) {
+    /// Producers may add `allowance_bytes` while the pass waits.
+    pub(super) fn push(
+        &self,
+        core: &Core,
+        log: &RaftGroupLog,
+        request: CleanerRequest,
+        allowance_bytes: u64,
+    ) {
         let (group, now_bytes) = (log.id(), log.applied_bytes());
         let mut waiting = self.waiting.lock();
         let same = waiting
@@ -59,6 +67,11 @@ impl CleanerQueue {
             request,
             applied_bytes: same.map_or(now_bytes, |job| job.applied_bytes),
         };
+        core.cleaner.begin_waiting(WaitingPass {
+            log: log.clone(),
+            applied_bytes: job.applied_bytes,
+            allowance_bytes,
+        });
         if waiting.jobs.insert(group, job).is_none() {
             waiting.order.push_back(group);
         }
@@ -70,20 +83,23 @@ impl CleanerQueue {
         let group = waiting.order.pop_front()?;
         waiting.jobs.remove_entry(&group)
     }
+
+    /// Whether the partition is queued for more than its last pass has done. It is also queued during that pass.
+    fn has_work_for(&self, log: &RaftGroupLog) -> bool {
+        let job = self.waiting.lock().jobs.get(&log.id()).copied();
+        job.is_some_and(|job| log.needs_cleaning(&job.request))
+    }
 }
 
-/// Runs until the future is dropped. Sends each partition that this node leads to `begun` when its pass begins.
-pub(super) async fn run(
-    core: &Core,
-    queue: &CleanerQueue,
-    begun: watch::Sender<Option<RaftGroupId>>,
-) {
+/// Runs until the future is dropped.
+pub(super) async fn run(core: &Core, queue: &CleanerQueue) {
     let mut retry_at = BTreeMap::new();
     loop {
         let Some((group, job)) = queue.pop() else {
             queue.pushed.notified().await;
             continue;
         };
+        core.cleaner.end_waiting(group);
         retry_at.retain(|_, at| *at > core.env.clock.now());
         // The scheduler queues a partition again for as long as it needs cleaning.
         let partition = core.partitions.by_group(group);
@@ -93,10 +109,10 @@ pub(super) async fn run(
             continue;
         };
         core.cleaner.report(group, CleanerState::KeepingUp);
-        if partition.check_elected().is_ok() {
-            begun.send_replace(Some(group));
-        }
         let cleaned = clean(core, &partition, job).await;
+        if cleaned.is_err() || !queue.has_work_for(partition.log()) {
+            core.cleaner.end_waiting(group);
+        }
         core.cleaner.report(group, CleanerState::Idle);
         let Err(error) = cleaned else { continue };
         retry_at.insert(group, core.env.clock.now() + retry_pause(core));
@@ -134,6 +150,7 @@ async fn clean(core: &Core, partition: &Partition, mut job: Job) -> Result<(), C
         }
         progress.read_bytes += step.read_bytes;
         progress.grown_bytes = log.applied_bytes().saturating_sub(job.applied_bytes);
+        progress.waiting_percent = core.cleaner.waiting_percent_max();
         core.cleaner.report(log.id(), progress.state());
         pass.set_urgent(progress.is_urgent());
         if progress.is_urgent() && !std::mem::replace(&mut has_checkpoint, true) {
@@ -159,6 +176,8 @@ fn pause_after(step: CleanerStep, bytes_per_s: u64) -> Duration {
 struct Progress {
     read_bytes: u64,
     grown_bytes: u64,
+    /// The largest part of its allowance that another partition has used while it waits for this pass.
+    waiting_percent: u64,
 }
 
 impl Progress {
@@ -167,14 +186,14 @@ impl Progress {
         self.read_bytes / READS_PER_NEW_BYTE
     }
 
-    /// Whether producers have used more than half of their share, which lifts the rate limit.
+    /// Whether producers have used much of their share, which lifts the rate limit.
     fn is_unthrottled(self) -> bool {
-        self.grown_bytes > self.share_bytes() / 2
+        self.grown_bytes > self.share_bytes() / 2 || self.waiting_percent >= 25
     }
 
     /// Whether the speed of the pass matters more than the latency of producers.
     fn is_urgent(self) -> bool {
-        self.grown_bytes > self.share_bytes() / 2 + BURST_BYTES / 4
+        self.grown_bytes > self.share_bytes() / 2 + BURST_BYTES / 4 || self.waiting_percent >= 50
     }
 
     fn state(self) -> CleanerState {
@@ -205,6 +224,7 @@ mod tests {
             let progress = Progress {
                 read_bytes: 160 << 20,
                 grown_bytes: grown_mib << 20,
+                waiting_percent: 0,
             };
             (
                 progress.is_unthrottled(),

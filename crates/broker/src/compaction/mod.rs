@@ -23,8 +23,9 @@ use std::time::Duration;
 use floe_journal::CleanerRequest;
 use floe_metadata::{State, Topic};
 use floe_model::RaftGroupId;
-use tokio::sync::watch;
 
+use self::back_pressure::BackPressure;
+pub(crate) use self::back_pressure::budget;
 use self::cleaner::CleanerQueue;
 use self::plan::{Backlog, Plan, Rules};
 use crate::core::{Core, Moment};
@@ -36,17 +37,19 @@ const CHECK_PAUSE: Duration = Duration::from_millis(50);
 const DISK_POLL: Duration = Duration::from_millis(250);
 /// The longest delay before work that has failed or was held back is tried again.
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// A partition that waits for the cleaner may grow by at least this much before its producers are slowed down.
+const ALLOWANCE_BYTES_MIN: u64 = 4 << 20;
 /// The bounds of the size limit of a compacted segment.
 const COMPACTED_SEGMENT_BYTES: RangeInclusive<u64> = 1 << 20..=64 << 20;
 
 /// Runs until the future is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let queue = CleanerQueue::default();
-    let (begin, begun) = watch::channel(None);
+    let back_pressure = BackPressure::default();
     tokio::join!(
-        schedule(&core, &queue),
-        cleaner::run(&core, &queue, begin),
-        back_pressure::run(&core, begun),
+        schedule(&core, &queue, &back_pressure),
+        cleaner::run(&core, &queue),
+        back_pressure.run(&core),
         check_all_when_full(&core),
     );
 }
@@ -63,7 +66,7 @@ async fn check_all_when_full(core: &Core) {
     }
 }
 
-async fn schedule(core: &Core, queue: &CleanerQueue) {
+async fn schedule(core: &Core, queue: &CleanerQueue, back_pressure: &BackPressure) {
     let mut timer = core.expiry_timer_every(CHECK_PAUSE);
     let mut now_ms = i64::MIN;
     loop {
@@ -80,7 +83,7 @@ async fn schedule(core: &Core, queue: &CleanerQueue) {
         let moment = timer.tick().await;
         now_ms = moment.now_ms;
         for group in core.due.take_compactions(now_ms) {
-            let next_ms = check(core, queue, group, moment).await;
+            let next_ms = check(core, queue, back_pressure, group, moment).await;
             core.due.postpone_compaction(group, next_ms);
         }
     }
@@ -90,6 +93,7 @@ async fn schedule(core: &Core, queue: &CleanerQueue) {
 async fn check(
     core: &Core,
     queue: &CleanerQueue,
+    back_pressure: &BackPressure,
     group: RaftGroupId,
     moment: Moment,
 ) -> Option<i64> {
@@ -128,7 +132,10 @@ async fn check(
     let mut next_ms = backlog.next_tombstone_expiry_ms(&rules, moment);
     if log.needs_cleaning(&request) {
         // The cleaner asks for the next check after each commit. The delay covers a pass that fails.
-        queue.push(log, request);
+        let allowance_bytes =
+            segment_bytes(core, topic).max(ALLOWANCE_BYTES_MIN) + backlog.clean_bytes() / 2;
+        queue.push(core, log, request, allowance_bytes);
+        back_pressure.watch(core, &partition);
         recheck_after(retry_pause(core));
     } else if state.compacts(topic) {
         match backlog.plan(&rules, moment) {

@@ -65,6 +65,11 @@ impl Backlog {
         self.dirty.len() < count
     }
 
+    /// The size of the compacted records.
+    pub(super) fn clean_bytes(&self) -> u64 {
+        self.status.size_bytes
+    }
+
     /// Whether a closed segment waits for compaction.
     pub(super) fn has_closed_segments(&self) -> bool {
         self.dirty.first().is_some_and(|range| range.is_closed)

@@ -56,6 +56,10 @@ impl GatewayMetrics {
         );
     }
 
+    pub(crate) fn connection_count(&self) -> i64 {
+        self.connections.get()
+    }
+
     /// A connection was accepted.
     pub fn opened(&self) {
         self.connections.inc();

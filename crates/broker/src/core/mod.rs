@@ -42,6 +42,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::cleaner::CleanerActivity;
+pub(crate) use self::cleaner::WaitingPass;
 use self::cluster::ClusterState;
 pub(crate) use self::cluster::inventory::Inventory;
 pub(crate) use self::cluster::peer_facts::PeerFacts;
@@ -144,7 +145,7 @@ impl Core {
             confirmer: Confirmer::new(),
             metadata,
             partitions: Partitions::default(),
-            key_indexes: KeyIndexes::default(),
+            key_indexes: KeyIndexes::new(config.key_summary_bytes_max),
             offsets_partitions: OffsetsPartitions::default(),
             coordinators: Coordinators::default(),
             transactions: TransactionsState::default(),

@@ -22,7 +22,7 @@ use self::messages::Message;
 pub(crate) use self::replicas::Survey;
 use crate::Broker;
 use crate::core::Core;
-use crate::health::open_transactions;
+use crate::health::{budgets, open_transactions};
 
 impl Finding {
     fn report(&self) -> FindingReport {
@@ -69,6 +69,11 @@ impl Core {
         findings.extend(local::check(self, state));
         let held_back = open_transactions::led_here(self);
         findings.extend(transactions::check(self.config.node_id, &held_back));
+        let usages = budgets::all(self, state).into_iter();
+        findings.extend(usages.filter(|usage| usage.is_filling()).map(|usage| {
+            let node = (!usage.budget.is_cluster_wide).then_some(self.config.node_id);
+            Finding::BudgetFilling { node, usage }
+        }));
         findings.sort_by_key(Finding::severity);
         findings
     }

@@ -7,6 +7,7 @@
 //! Invariant: every label has a bounded number of values. Series beyond a limit are omitted and counted.
 
 mod authentication;
+mod budgets;
 mod compaction;
 mod consumers;
 mod findings;
@@ -66,6 +67,7 @@ pub(crate) fn render(core: &Core) -> String {
         ("groups", consumers::add(core, &state, own)),
     ];
     findings::add(core, &state, &survey, own);
+    budgets::add(core, &state, own);
     replication::add(core, own);
     storage::add(core, own);
     compaction::add(core, own);

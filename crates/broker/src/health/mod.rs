@@ -10,6 +10,7 @@
 //!   therefore not advertised any longer than it would be without reports.
 
 mod back_pressure;
+pub(crate) mod budgets;
 mod catch_up;
 mod committed_offsets;
 pub(crate) mod findings;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{AccessEdit, TokenVerifier};
-use floe_env::Faults;
+use floe_env::{Faults, SocketBudget};
 use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
 use floe_rpc::{NodeSetting, PeerGuard};
@@ -79,17 +79,20 @@ pub struct NodeConfig {
     pub transactional_id_expiry: Duration,
     /// The bound on the node's total memory, from which the smaller buffers are sized.
     pub memory: MemoryBound,
+    /// The memory for the kernel's buffers of client connections. `None` leaves their sizes to the kernel.
+    pub socket_budget: Option<SocketBudget>,
     /// The memory limit for produce requests in progress. Further requests wait.
     pub produce_bytes_max: usize,
     /// The memory limit for fetch responses that have not been sent yet. Further fetches wait.
     pub answer_bytes_max: usize,
     /// The memory for the newest entries of all key indexes. Older entries are written to files.
     pub key_map_bytes_max: usize,
+    /// The memory for the summaries of all key files. Further summaries are read from disk when they are needed.
+    pub key_summary_bytes_max: usize,
     /// How long records are held back before they enter a key index. Only the simulator sets it, so that reads meet
     /// an index that lags.
     pub indexing_delay: Duration,
-    /// The maximum number of connections from clients of Floe's own (native) protocol. Further connections are closed
-    /// at once.
+    /// The maximum number of client connections of each protocol. Further connections are closed at once.
     pub client_connections_max: usize,
     /// The limit on Kafka connections from one IP address. `None` means no limit.
     pub connections_per_address: Option<usize>,
@@ -187,8 +190,8 @@ impl NodeConfig {
     pub const ANSWER_BYTES_MAX: usize = 128 << 20;
     /// The default of `key_map_bytes_max`.
     pub const KEY_MAP_BYTES_MAX: usize = 128 << 20;
-    /// The default of `client_connections_max`.
-    pub const CLIENT_CONNECTIONS_MAX: usize = 4096;
+    /// The default of `key_summary_bytes_max`.
+    pub const KEY_SUMMARY_BYTES_MAX: usize = 1 << 30;
 
     /// Whether a Kafka client's request for an unknown topic creates the topic.
     #[must_use]
@@ -229,11 +232,13 @@ impl NodeConfig {
             transaction_timeout_max: Duration::from_secs(15 * 60),
             transactional_id_expiry: Duration::from_secs(7 * 86_400),
             memory: MemoryBound::default(),
+            socket_budget: None,
             produce_bytes_max: 64 << 20,
             answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,
             key_map_bytes_max: NodeConfig::KEY_MAP_BYTES_MAX,
+            key_summary_bytes_max: NodeConfig::KEY_SUMMARY_BYTES_MAX,
             indexing_delay: Duration::ZERO,
-            client_connections_max: NodeConfig::CLIENT_CONNECTIONS_MAX,
+            client_connections_max: 4096,
             connections_per_address: None,
             controller: ControllerTimings::default(),
             level_newest: Level::NEWEST,

@@ -4,9 +4,11 @@
 //! of replicas and connections, and memory that the allocator has not returned yet.
 //!
 //! Invariants:
-//! - A bound only lowers limits. A node with a large bound has the same limits as one without a bound.
+//! - A bound only lowers limits. Apart from its socket buffers, a node with a large bound has the same limits as one
+//!   without a bound.
 //! - No limit falls below what the largest record batch needs.
 
+use floe_env::SocketBudget;
 use floe_rpc::LinkLimits;
 
 use crate::NodeConfig;
@@ -55,6 +57,7 @@ impl NodeConfig {
         lower(&mut self.produce_bytes_max, 16);
         lower(&mut self.answer_bytes_max, 16);
         lower(&mut self.key_map_bytes_max, 32);
+        lower(&mut self.key_summary_bytes_max, 32);
         lower(&mut self.compaction_memory_bytes, 32);
         lower(&mut self.raft.recovery_window_bytes, 64);
         let lower_journal = |limit_bytes: &mut u64, divisor| {
@@ -64,6 +67,7 @@ impl NodeConfig {
         lower_journal(&mut self.journal.tail_bytes, 8);
         // One partition without a quorum must not use up the uncommitted entries of all, a quarter of `tail_bytes`.
         lower_journal(&mut self.journal.uncommitted_group_bytes, 128);
+        self.socket_budget = Some(SocketBudget::new(bound.share_bytes(8, usize::MAX)));
         self.memory = bound;
     }
 }

@@ -31,7 +31,9 @@ use crate::retention;
 use crate::security::audit;
 use crate::security::enforcement;
 use crate::transactions;
-use crate::{BoundPort, Broker, NodeConfig, NodeFailure, ShutdownError, StartError};
+use crate::{
+    BoundPort, Broker, NodeConfig, NodeFailure, ShutdownError, StartError, bind_client_port,
+};
 
 /// The minimum time that Raft groups get to close, however short the shutdown deadline is.
 const CLOSE_LIMIT_MIN: Duration = Duration::from_secs(1);
@@ -56,7 +58,8 @@ pub fn start_node(
     Box::pin(async move {
         check(&config)?;
         let (client, peer) = (&config.client_advertised, &config.peer_advertised);
-        let client_listener = env.net.listen_for_clients(&config.client_listen).await;
+        let budget = config.socket_budget.as_ref();
+        let client_listener = bind_client_port(&env, &config.client_listen, budget).await;
         let client_listener = reachable(client_listener, &config.client_listen, client.as_ref())?;
         let peer_listener = env.net.listen(&config.peer_listen).await;
         let peer_listener = reachable(peer_listener, &config.peer_listen, peer.as_ref())?;
@@ -288,7 +291,7 @@ async fn bind_named_listeners(
         let Some(listen) = &named.client_listen else {
             continue;
         };
-        let bound = env.net.listen_for_clients(listen).await;
+        let bound = bind_client_port(env, listen, config.socket_budget.as_ref()).await;
         let bound = reachable(bound, listen, named.client_advertised.as_ref())?;
         let address = address_of(named.client_advertised.as_ref(), listen, bound.local_addr());
         named.client_advertised = Some(address);

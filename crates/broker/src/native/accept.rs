@@ -1,14 +1,30 @@
-//! Accepts connections from the ports of several listeners in one task, so that they share the connection limits.
+//! Binds the client ports of several listeners and accepts from them in one task, so that they share their limits.
 
 use std::io;
 
-use floe_env::{Connection, Listener};
+use floe_env::{Connection, Env, Listener, SocketBudget};
 use futures::stream::{self, BoxStream, StreamExt as _};
 
 use crate::api::ListenerId;
 
 /// A bound port, with the listener that it belongs to.
 pub type BoundPort = (ListenerId, Box<dyn Listener>);
+
+/// Binds a port for clients, whose connections share `budget` with those of the node's other client ports.
+///
+/// # Errors
+/// Returns the operating system's error.
+pub async fn bind_client_port(
+    env: &Env,
+    addr: &str,
+    budget: Option<&SocketBudget>,
+) -> io::Result<Box<dyn Listener>> {
+    let mut listener = env.net.listen_for_clients(addr).await?;
+    if let Some(budget) = budget {
+        listener.limit_buffers(budget);
+    }
+    Ok(listener)
+}
 
 /// Returns the connections of all `ports`, each with its listener. A busy port does not starve the others. An error
 /// affects only one connection, and the ports are closed when the stream is dropped.

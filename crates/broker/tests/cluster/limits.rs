@@ -38,6 +38,13 @@ async fn a_connection_beyond_the_limit_is_closed_and_a_free_place_is_used_again(
     assert!(connect_client(&env, &addr, None).await.is_err());
     let text = cluster.broker(1).metrics_text();
     assert!(text.contains("floe_connections_refused_total 1"), "{text}");
+    assert!(text.contains(r#"floe_budget_used{kind="native_connections"} 2"#));
+    let findings = cluster.broker(1).findings().findings;
+    let warning = findings.iter().find(|one| one.name == "budget_filling");
+    assert_eq!(
+        warning.unwrap().what,
+        "node 1 uses 100% of its budget for connections of Rust clients (2); at the limit, new connections are closed"
+    );
     drop(first);
     eventually("a free place", || async {
         connect_client(&env, &addr, None).await.is_ok()

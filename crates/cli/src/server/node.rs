@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use floe_access::{AccessEdit, Phase};
 use floe_broker::api::ListenerId;
-use floe_broker::{BoundPort, Broker, Node, NodeConfig, start_node};
+use floe_broker::{BoundPort, Broker, Node, NodeConfig, bind_client_port, start_node};
 use floe_console::{Console, ConsoleOptions};
 use floe_env::{Env, Listener, lift_open_files_limit, open_files_limit};
 use floe_kafka::{Gateway, GatewayLimits};
@@ -230,7 +230,8 @@ async fn bind_kafka_ports(
 ) -> Result<Vec<BoundPort>, CommandError> {
     let mut ports = Vec::new();
     for (id, addr) in addresses {
-        let port = bound(env.net.listen_for_clients(addr).await, addr, home)?;
+        let port = bind_client_port(env, addr, config.socket_budget.as_ref()).await;
+        let port = bound(port, addr, home)?;
         let advertised = match *id {
             ListenerId::Default => &mut config.kafka_advertised,
             ListenerId::Named(index) => {

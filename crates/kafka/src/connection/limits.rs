@@ -68,6 +68,7 @@ impl GatewayLimits {
         let (defaults, bound) = (Self::default(), config.memory);
         let in_progress_bytes = bound.share_bytes(16, defaults.in_progress_bytes_max);
         Self {
+            connections_max: config.client_connections_max,
             large_in_progress_bytes_max: bound
                 .share_bytes(16, defaults.large_in_progress_bytes_max),
             // Produce requests need both budgets, so this one follows a higher `limits.produce_memory`.

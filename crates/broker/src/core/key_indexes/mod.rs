@@ -10,7 +10,7 @@ mod waiters;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use floe_key_index::KeyIndex;
+use floe_key_index::{KeyIndex, SummaryMemory};
 use floe_model::{Offset, RaftGroupId};
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
@@ -22,7 +22,7 @@ use self::waiters::Waiters;
 use crate::partition::Partition;
 
 /// The maximum number of requests on a node that wait for a key to change.
-const WAITING_MAX: usize = 50_000;
+pub(crate) const WAITING_MAX: usize = 50_000;
 
 /// The open key indexes, and the limits that they share.
 pub(crate) struct KeyIndexes {
@@ -39,10 +39,11 @@ pub(crate) struct KeyIndexes {
     pub(crate) rebuilding_awaited: Semaphore,
     /// How often a damaged key file was discarded.
     pub(crate) rebuilds: Counter,
+    pub(crate) summary_memory: SummaryMemory,
 }
 
-impl Default for KeyIndexes {
-    fn default() -> Self {
+impl KeyIndexes {
+    pub(crate) fn new(summary_bytes_max: usize) -> Self {
         Self {
             open: RwLock::default(),
             opened: Notify::new(),
@@ -51,11 +52,10 @@ impl Default for KeyIndexes {
             rebuilding: Semaphore::new(2),
             rebuilding_awaited: Semaphore::new(2),
             rebuilds: Counter::default(),
+            summary_memory: SummaryMemory::new(summary_bytes_max),
         }
     }
-}
 
-impl KeyIndexes {
     pub(crate) fn get(&self, group: RaftGroupId) -> Option<Arc<IndexedReplica>> {
         self.open.read().get(&group).cloned()
     }

@@ -7,6 +7,7 @@ use floe_rpc::Severity;
 
 use super::listeners::ListenerGap;
 use crate::core::{ClockDifference, UnresolvedName};
+use crate::health::budgets::BudgetUsage;
 use crate::lifecycle::seeds::AwaitedSeed;
 
 /// A problem of a node or of the cluster.
@@ -52,6 +53,13 @@ pub(crate) enum Finding {
     },
     /// Producers have been waiting for this node's disk or replication for many seconds.
     BackPressure(NodeId),
+    /// A budget is nearly or completely used up.
+    BudgetFilling {
+        /// The node, or `None` for a budget of the cluster.
+        node: Option<NodeId>,
+        /// The budget.
+        usage: BudgetUsage,
+    },
     /// Raft groups that would lose their majority if one rack failed.
     QuorumInOneRack {
         /// The rack.
@@ -219,6 +227,7 @@ impl Finding {
             | Self::LinkDown(..)
             | Self::PeerUnresolved { .. }
             | Self::BackPressure(_)
+            | Self::BudgetFilling { .. }
             | Self::QuorumInOneRack { .. }
             | Self::DuplicateAddress { .. }
             | Self::ListenerMissing(_)
@@ -258,6 +267,7 @@ impl Finding {
             Self::ControllerUnreachable { .. } => "controller_unreachable",
             Self::OffsetsBeyondEnd { .. } => "offsets_beyond_end",
             Self::BackPressure(_) => "back_pressure",
+            Self::BudgetFilling { .. } => "budget_filling",
             Self::QuorumInOneRack { .. } => "quorum_in_one_rack",
             Self::DuplicateAddress { .. } => "duplicate_address",
             Self::ListenerMissing(_) => "listener_missing",
@@ -292,6 +302,7 @@ impl Finding {
     /// The node that the finding concerns, or `None` if it concerns the cluster.
     pub(super) fn node(&self) -> Option<NodeId> {
         match self {
+            Self::BudgetFilling { node, .. } => *node,
             Self::StoreFailed(node)
             | Self::DiskHangs { node, .. }
             | Self::WaitingForSeed { node, .. }

@@ -1,5 +1,6 @@
 //! The text of each finding: the problem, the advice, and a command that helps.
 
+mod budgets;
 mod security;
 mod storage;
 
@@ -49,6 +50,7 @@ impl Message {
 }
 
 /// Returns the text of a finding.
+#[expect(clippy::too_many_lines, reason = "one arm for each kind of finding")]
 pub(super) fn of(finding: &Finding) -> Message {
     match finding {
         Finding::WithoutController(votes) => without_controller(votes),
@@ -60,6 +62,7 @@ pub(super) fn of(finding: &Finding) -> Message {
         Finding::ControllerUnreachable { node, controller } => cut_off(*node, *controller),
         Finding::OffsetsBeyondEnd { groups, .. } => offsets_beyond_end(groups),
         Finding::BackPressure(node) => back_pressure(*node),
+        Finding::BudgetFilling { node, usage } => budgets::budget_filling(*node, *usage),
         Finding::QuorumInOneRack {
             rack,
             groups,

@@ -25,6 +25,11 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
         "Passes of the log cleaner that failed and will be retried",
         core.metrics.compaction_errors.clone(),
     );
+    to.register(
+        "storage_compaction_throttled_partitions",
+        "Partitions led by this node whose producers are slowed down because a log cleaner is behind",
+        core.metrics.compaction_throttled.clone(),
+    );
 }
 
 fn add_backlog(core: &Core, to: &mut Registry) {

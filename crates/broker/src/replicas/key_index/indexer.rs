@@ -35,6 +35,8 @@ const INLINE_BYTES_MAX: usize = 32 << 10;
 const REBUILDING_RECORDS: i64 = 10_000;
 /// The key map is flushed at this size, or at the index's share of the node's limit.
 const MAP_BYTES_MAX: usize = 8 << 20;
+/// The key map is checked against its limit at the latest after growing by this much.
+const MAP_GROWTH_BYTES_MAX: usize = 4 * READ_BYTES;
 /// The key map is flushed after this much of the log, or after the index's share of [`NODE_LOG_BYTES_MAX`]. The two
 /// limits determine how much a restarted node has to read again.
 const LOG_BYTES_MAX: usize = 32 << 20;
@@ -105,7 +107,8 @@ pub(super) async fn run(
 async fn open(core: &Core, partition: &Partition, dir: PathBuf) -> Result<KeyIndex, IndexerError> {
     let log = partition.log_start_offset()..partition.log().next_offset();
     let vfs = Arc::clone(&core.env.vfs);
-    let opening = move || KeyIndex::open(vfs, dir, &log);
+    let memory = core.key_indexes.summary_memory.clone();
+    let opening = move || KeyIndex::open(vfs, dir, &log, memory);
     Ok(core.env.spawn.blocking(opening).await??)
 }
 
@@ -174,7 +177,7 @@ impl Indexer<'_> {
     /// Whether the key map keeps growing instead of being flushed. Reads then work although the disk is full.
     fn must_put_off_flush(&self) -> bool {
         self.core.has_full_disk(self.core.config.node_id)
-            && self.replica.index.usage().map_bytes < 2 * self.map_bytes_max()
+            && self.replica.index.map_bytes() < 2 * self.map_bytes_max()
     }
 
     async fn blocking<T: Send + 'static>(
@@ -216,7 +219,7 @@ impl Indexer<'_> {
 
     fn is_map_full(&self) -> bool {
         let indexes = self.core.key_indexes.count().max(1);
-        self.replica.index.usage().map_bytes > self.map_bytes_max()
+        self.replica.index.map_bytes() > self.map_bytes_max()
             || self.unflushed_log_bytes > LOG_BYTES_MAX.min(NODE_LOG_BYTES_MAX / indexes)
     }
 
@@ -316,13 +319,18 @@ fn index_batches(replica: &IndexedReplica, batches: &[StampedBatch]) -> Result<(
     index_within(replica, batches, |_| DECOMPRESSED_BYTES_MAX)
 }
 
-/// Adds the batches that are not indexed yet, one at a time. Stops at one whose payload exceeds its limit.
+/// Adds the batches that are not indexed yet, one at a time. Fails at one whose payload exceeds its limit. Stops early
+/// once the key map has grown by [`MAP_GROWTH_BYTES_MAX`], because compressed batches can hold any amount of keys.
 fn index_within(
     replica: &IndexedReplica,
     batches: &[StampedBatch],
     limit_bytes: fn(&StampedBatch) -> usize,
 ) -> Result<(), BatchError> {
+    let map_bytes_max = replica.index.map_bytes() + MAP_GROWTH_BYTES_MAX;
     for batch in batches {
+        if replica.index.map_bytes() > map_bytes_max {
+            break;
+        }
         let offsets = replica.index.end()..batch.next_offset();
         if offsets.is_empty() {
             continue;

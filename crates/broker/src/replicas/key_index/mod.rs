@@ -8,6 +8,7 @@
 //! - A directory is removed only if metadata that the controller has confirmed no longer needs it. The local
 //!   metadata of a restarted node can be older than the directory.
 
+mod budgets;
 mod indexer;
 mod merger;
 
@@ -22,6 +23,7 @@ use floe_metadata::{LayoutChanges, LayoutCursor, State, Topic};
 use floe_model::{RaftGroupId, ReplicaId, TopicId};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::budgets::budgets;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::partition::Partition;
 

@@ -222,6 +222,9 @@ keys! {
     COMPACTION_MEMORY = "limits.compaction_memory", Kind::Bytes(MIB, 2 * GIB), "64 MiB",
         "The memory limit for the keys that one pass of log compaction handles. More keys take \
          more passes.";
+    CONNECTIONS = "limits.connections", Kind::Integer(16, 1_000_000), "4096",
+        "The maximum number of Kafka connections to this node, and separately of native \
+         connections. Further connections are closed immediately.";
     CONNECTIONS_PER_ADDRESS = "limits.connections_per_address", Kind::Integer(0, 1_000_000), "0",
         "The maximum number of Kafka connections from one IP address. Further connections are \
          closed immediately. 0 means no limit.";

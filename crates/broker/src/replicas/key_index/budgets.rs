@@ -1,0 +1,34 @@
+//! The budgets of the key indexes on this node.
+
+use crate::core::Core;
+use crate::core::key_indexes::WAITING_MAX;
+use crate::health::budgets::{Budget, BudgetUsage};
+
+const SUMMARIES: Budget = Budget {
+    kind: "key_summaries_bytes",
+    what: "the summaries of key files",
+    is_cluster_wide: false,
+    at_limit: "gets read further summaries from disk and become slower",
+    advice: "use fewer or shorter keys, add nodes, or raise limits.memory",
+};
+
+const WAITING: Budget = Budget {
+    kind: "waiting_watches",
+    what: "watch requests that wait for a change",
+    is_cluster_wide: false,
+    at_limit: "further watches are told to retry",
+    advice: "watch several keys or a prefix with one watch, or add nodes",
+};
+
+pub(crate) fn budgets(core: &Core) -> [BudgetUsage; 2] {
+    let replicas = core.key_indexes.all();
+    let wanted = replicas
+        .iter()
+        .map(|one| one.index.usage().summary_wanted_bytes);
+    let (wanted_bytes, limit_bytes) = (wanted.sum::<usize>(), core.config.key_summary_bytes_max);
+    let waiting = WAITING_MAX - core.key_indexes.waiting.available_permits();
+    [
+        SUMMARIES.usage(wanted_bytes as u64, limit_bytes as u64),
+        WAITING.usage(waiting as u64, WAITING_MAX as u64),
+    ]
+}

@@ -1,0 +1,179 @@
+//! Bounds the kernel's buffers of a node's client connections, which a cgroup counts as the node's memory.
+//!
+//! By default, the kernel lets each socket grow to megabytes. An overloaded node leaves requests in their sockets, so a
+//! thousand waiting producers would exceed any bound. Here, all connections get an equal share of one budget instead.
+//!
+//! Invariants:
+//! - A socket takes its current share before each read and write. Data that the kernel has already accepted stays.
+//! - A share is never below [`SHARE_BYTES_MIN`], so every connection makes progress.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+
+const SHARE_BYTES_MIN: usize = 32 << 10;
+const SHARE_BYTES_MAX: usize = 4 << 20;
+/// The first connections leave room for this many, because a full buffer shrinks only when it is read.
+const CONNECTIONS_EXPECTED: usize = 64;
+/// The segment size of jumbo frames. Loopback's segments would not fit the smallest share, which stalls the sender.
+const SEGMENT_BYTES_MAX: u32 = 8960;
+
+/// The memory for the receive buffers of all client connections. Their unsent data may take half as much again.
+/// Clones share the budget.
+#[derive(Clone, Debug)]
+pub struct SocketBudget {
+    total_bytes: usize,
+    connections: Arc<AtomicUsize>,
+}
+
+impl SocketBudget {
+    /// Creates a budget that no connection uses yet.
+    #[must_use]
+    pub fn new(total_bytes: usize) -> Self {
+        Self {
+            total_bytes,
+            connections: Arc::default(),
+        }
+    }
+
+    /// The share of each connection. It is a power of two, so that it rarely changes.
+    fn share_bytes(&self) -> usize {
+        let connections = self.connections.load(Ordering::Relaxed);
+        let even_bytes = self.total_bytes / connections.max(CONNECTIONS_EXPECTED);
+        1 << even_bytes.clamp(SHARE_BYTES_MIN, SHARE_BYTES_MAX).ilog2()
+    }
+
+    /// Prepares the options that a connection negotiates in its handshake, and that cannot be raised afterwards.
+    pub(crate) fn prepare(listener: &TcpListener) -> io::Result<()> {
+        let socket = SockRef::from(listener);
+        socket.set_tcp_mss(SEGMENT_BYTES_MAX)?;
+        set_receive_bytes(&socket, SHARE_BYTES_MAX)
+    }
+
+    /// Counts `stream` against the budget until it is dropped.
+    pub(crate) fn admit(&self, stream: TcpStream) -> BudgetedStream {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+        let mut stream = BudgetedStream {
+            stream,
+            budget: self.clone(),
+            share_bytes: 0,
+        };
+        stream.resized();
+        stream
+    }
+}
+
+fn set_receive_bytes(socket: &SockRef<'_>, bytes: usize) -> io::Result<()> {
+    // Linux doubles the value, and counts its own overhead against the result.
+    socket.set_recv_buffer_size(bytes / 2)
+}
+
+/// A connection whose buffers follow its share of a [`SocketBudget`].
+pub(crate) struct BudgetedStream {
+    stream: TcpStream,
+    budget: SocketBudget,
+    share_bytes: usize,
+}
+
+impl BudgetedStream {
+    fn resized(&mut self) -> Pin<&mut TcpStream> {
+        let share_bytes = self.budget.share_bytes();
+        if std::mem::replace(&mut self.share_bytes, share_bytes) != share_bytes {
+            // A kernel that refuses an option only buffers more.
+            let socket = SockRef::from(&self.stream);
+            drop(set_receive_bytes(&socket, share_bytes));
+            drop(socket.set_tcp_notsent_lowat((share_bytes / 2) as u32));
+        }
+        Pin::new(&mut self.stream)
+    }
+}
+
+impl Drop for BudgetedStream {
+    fn drop(&mut self) {
+        self.budget.connections.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl AsyncRead for BudgetedStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.get_mut().resized().poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for BudgetedStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut().resized().poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut().resized().poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    async fn connect(budget: &SocketBudget, listener: &TcpListener) -> (TcpStream, BudgetedStream) {
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let (accepted, _) = listener.accept().await.unwrap();
+        (client.unwrap(), budget.admit(accepted))
+    }
+
+    /// Sends data through a connection, and returns the size of its receive buffer afterwards.
+    async fn buffer_bytes((client, server): &mut (TcpStream, BudgetedStream)) -> usize {
+        let (sent, mut received) = (vec![7; 1 << 20], vec![0; 1 << 20]);
+        tokio::try_join!(client.write_all(&sent), server.read_exact(&mut received)).unwrap();
+        assert!(sent == received);
+        SockRef::from(&server.stream).recv_buffer_size().unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_buffer_shrinks_when_more_clients_connect_and_grows_when_they_leave() {
+        let budget = SocketBudget::new(8 << 20);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        SocketBudget::prepare(&listener).unwrap();
+        let mut first = connect(&budget, &listener).await;
+        assert_eq!(buffer_bytes(&mut first).await, 128 << 10);
+        let mut others = Vec::new();
+        for _ in 0..300 {
+            others.push(connect(&budget, &listener).await);
+        }
+        assert_eq!(buffer_bytes(&mut first).await, SHARE_BYTES_MIN);
+        assert_eq!(buffer_bytes(&mut others[299]).await, SHARE_BYTES_MIN);
+        others.clear();
+        assert_eq!(buffer_bytes(&mut first).await, 128 << 10);
+    }
+}
