@@ -1,16 +1,16 @@
 //! Fault injection for the simulated disk.
 //!
 //! Each fault applies to one disk and can be set or cleared at any time. A simulated crash clears
-//! the transient faults: the operation budget, failing syncs and stalls.
+//! the transient faults: the operation budget, failing syncs and reads, and stalls.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::SimVfs;
-use super::file_state::{FileState, SECTOR_BYTES};
+use super::file_state::{FileState, SECTOR_BYTES, sectors};
 use super::vfs::Node;
+use super::{CrashPlan, SimVfs};
 
 impl SimVfs {
     /// Allows `operations` more modifying operations and then fails all further ones with EIO,
@@ -146,5 +146,94 @@ impl SimVfs {
         };
         let at = usize::try_from(byte).unwrap_or(usize::MAX);
         disk.files[id].flip(at, 1 << (bit % 8))
+    }
+
+    /// Turns the sectors that hold `bytes` of a file into bad sectors: every read that touches one fails with EIO,
+    /// also after a crash, until the sector is written again. Returns `false` if the file has none of these bytes.
+    pub fn set_unreadable(&self, path: &Path, bytes: Range<u64>) -> bool {
+        let mut disk = self.disk.lock();
+        let Some(Node::File(id)) = disk.live.get(path).copied() else {
+            return false;
+        };
+        let file = &mut disk.files[id];
+        let within = |at| {
+            usize::try_from(at)
+                .unwrap_or(usize::MAX)
+                .min(file.live.len())
+        };
+        let bad = sectors(within(bytes.start)..within(bytes.end));
+        file.bad_sectors.extend(bad.clone());
+        !bad.is_empty()
+    }
+
+    /// Makes the next `count` reads of any file fail with EIO, and later ones succeed.
+    pub fn fail_next_reads(&self, count: u32) {
+        self.disk.lock().failing_reads = count;
+    }
+
+    /// The number of reads that have failed with EIO.
+    #[must_use]
+    pub fn failed_reads(&self) -> u64 {
+        self.disk.lock().failed_reads
+    }
+
+    /// The files that still have a flipped bit or a bad sector, under their current names.
+    #[must_use]
+    pub fn damaged_files(&self) -> Vec<PathBuf> {
+        let disk = self.disk.lock();
+        let is_damaged = |node: &Node| match node {
+            Node::File(id) => {
+                let file = &disk.files[*id];
+                !file.flipped.is_empty() || !file.bad_sectors.is_empty()
+            }
+            Node::Dir => false,
+        };
+        let damaged = disk.live.iter().filter(|(_, node)| is_damaged(node));
+        damaged.map(|(path, _)| path.clone()).collect()
+    }
+
+    /// Whether the latest `direct_sync` write covers this byte of a file. See [`rot`](Self::rot) for why that matters.
+    #[must_use]
+    pub fn is_latest_write(&self, path: &Path, byte: u64) -> bool {
+        let disk = self.disk.lock();
+        let at = usize::try_from(byte).unwrap_or(usize::MAX);
+        let mut newest = disk.newest.iter();
+        newest
+            .any(|(id, range)| disk.live.get(path) == Some(&Node::File(*id)) && range.contains(&at))
+    }
+
+    /// Takes a crash-consistent snapshot of the volume: a new disk with what a power failure would leave of this one.
+    #[must_use]
+    pub fn snapshot(&self) -> Self {
+        let (rng, capacity_bytes) = {
+            let disk = self.disk.lock();
+            (disk.rng.fork(), disk.capacity_bytes)
+        };
+        let snapshot = Self::new(rng, capacity_bytes);
+        snapshot.restore(self);
+        snapshot
+    }
+
+    /// Replaces the contents of this disk with the durable contents of another. Call it only while the host is stopped.
+    pub fn restore(&self, snapshot: &Self) {
+        let (mut durable, mut files) = (BTreeMap::new(), Vec::new());
+        let source = snapshot.disk.lock();
+        for (path, node) in &source.durable {
+            let node = match node {
+                Node::Dir => Node::Dir,
+                Node::File(id) => {
+                    files.push(source.files[*id].clone());
+                    Node::File(files.len() - 1)
+                }
+            };
+            durable.insert(path.clone(), node);
+        }
+        drop(source);
+        {
+            let mut disk = self.disk.lock();
+            (disk.durable, disk.files) = (durable, files);
+            disk.newest.clear();
+        }
+        self.crash(CrashPlan::LoseUnsynced);
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! Invariant: `live` and `durable` differ only within the `dirty` range, in their length, and where a sync failed.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::CrashPlan;
@@ -11,7 +12,7 @@ use crate::Rng;
 /// What a disk writes as a whole.
 pub(super) const SECTOR_BYTES: usize = 512;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct FileState {
     pub(super) live: Vec<u8>,
     pub(super) durable: Vec<u8>,
@@ -20,6 +21,18 @@ pub(super) struct FileState {
     /// The position and previous contents of the last `direct_sync` write, which a crash can still
     /// tear.
     pub(super) in_flight: Option<(usize, Vec<u8>)>,
+    /// The positions of the bytes with flipped bits that have not been overwritten since.
+    pub(super) flipped: BTreeSet<usize>,
+    /// The numbers of the sectors that cannot be read until they are written again.
+    pub(super) bad_sectors: BTreeSet<usize>,
+}
+
+/// The numbers of the sectors that hold `bytes`.
+pub(super) fn sectors(bytes: Range<usize>) -> Range<usize> {
+    match bytes.is_empty() {
+        true => 0..0,
+        false => bytes.start / SECTOR_BYTES..bytes.end.div_ceil(SECTOR_BYTES),
+    }
 }
 
 impl FileState {
@@ -50,7 +63,15 @@ impl FileState {
         if let Some(durable) = self.durable.get_mut(at) {
             *durable ^= mask;
         }
+        self.flipped.insert(at);
         true
+    }
+
+    /// Forgets the damage of bytes that are overwritten or truncated. A disk remaps a bad sector when it is written.
+    pub(super) fn replace(&mut self, bytes: Range<usize>) {
+        self.flipped.retain(|at| !bytes.contains(at));
+        let written = sectors(bytes);
+        self.bad_sectors.retain(|sector| !written.contains(sector));
     }
 
     pub(super) fn make_durable(&mut self) {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::file_state::FileState;
+use super::file_state::{FileState, SECTOR_BYTES, sectors};
 use crate::{DirEntry, DirLock, OpenMode, Rng, Vfs, VfsFile};
 
 /// What a crash does to data that was not synced.
@@ -49,6 +49,10 @@ pub(super) struct Disk {
     pub(super) fail_syncs: bool,
     /// The number of upcoming syncs that will fail.
     pub(super) failing_syncs: u32,
+    /// The number of upcoming reads that will fail.
+    pub(super) failing_reads: u32,
+    /// The number of reads that have failed with EIO.
+    pub(super) failed_reads: u64,
     /// The average extra delay of an I/O step.
     pub(super) stall: Duration,
     pub(super) lies: bool,
@@ -92,6 +96,8 @@ impl SimVfs {
                 budget: None,
                 fail_syncs: false,
                 failing_syncs: 0,
+                failing_reads: 0,
+                failed_reads: 0,
                 stall: Duration::ZERO,
                 lies: false,
                 shows_lost: false,
@@ -181,6 +187,7 @@ impl Disk {
         self.budget = None;
         self.fail_syncs = false;
         self.failing_syncs = 0;
+        self.failing_reads = 0;
         self.stall = Duration::ZERO;
         if plan == CrashPlan::Process {
             return;
@@ -386,13 +393,19 @@ impl VfsFile for SimFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut disk = self.disk.lock();
         self.alive(&disk)?;
-        let evicts = disk.evicts;
+        let (evicts, fails) = (disk.evicts, disk.failing_reads > 0);
+        disk.failing_reads = disk.failing_reads.saturating_sub(1);
         let file = &mut disk.files[self.id];
         let live = &file.live;
         let start = usize::try_from(offset)
             .unwrap_or(usize::MAX)
             .min(live.len());
         let count = buffer.len().min(live.len() - start);
+        let mut bad_sectors = file.bad_sectors.range(sectors(start..start + count));
+        if fails || bad_sectors.next().is_some() {
+            disk.failed_reads += 1;
+            return Err(rustix::io::Errno::IO.into());
+        }
         buffer[..count].copy_from_slice(&live[start..start + count]);
         if evicts {
             file.evict(start..start + count);
@@ -434,6 +447,7 @@ impl VfsFile for SimFile {
             file.touch(start..end);
         }
         file.live[start..end].copy_from_slice(bytes);
+        file.replace(start..end);
         if self.mode.direct_sync {
             disk.in_flight.push(self.id);
             let older = disk.newest.len().saturating_sub(1);
@@ -480,6 +494,9 @@ impl VfsFile for SimFile {
         let before = file.live.len();
         file.live.truncate(len);
         file.touch(len.min(before)..before);
+        file.flipped.retain(|at| *at < len);
+        file.bad_sectors
+            .retain(|sector| sector * SECTOR_BYTES < len);
         Ok(())
     }
 

@@ -199,3 +199,50 @@ fn a_crash_ends_failing_syncs_and_stalls() {
     assert_eq!(vfs.stall(), Duration::ZERO);
     vfs.sync_dir(Path::new("/")).unwrap();
 }
+
+/// A disk with the durable file `/a` of four sectors.
+fn disk_with_file() -> SimVfs {
+    let vfs = disk();
+    let file = vfs.open(Path::new("/a"), OpenMode::CREATE).unwrap();
+    file.write_at(&[1; 2048], 0).unwrap();
+    file.sync_data().unwrap();
+    vfs.sync_dir(Path::new("/")).unwrap();
+    vfs
+}
+
+#[test]
+fn a_bad_sector_fails_reads_until_it_is_written() {
+    let (vfs, path) = (disk_with_file(), Path::new("/a"));
+    assert!(!vfs.set_unreadable(path, 2048..3000));
+    assert!(vfs.set_unreadable(path, 600..601));
+    vfs.crash(CrashPlan::LoseUnsynced);
+    let file = vfs.open(path, OpenMode::CREATE).unwrap();
+    assert_eq!(file.read_at(&mut [0; 512], 0).unwrap(), 512);
+    assert!(file.read_at(&mut [0; 513], 0).is_err());
+    assert_eq!(file.read_at(&mut [0; 512], 1024).unwrap(), 512);
+    assert_eq!(vfs.damaged_files(), [path]);
+
+    file.write_at(&[2; 512], 512).unwrap();
+    vfs.fail_next_reads(1);
+    assert!(file.read_at(&mut [0; 2048], 0).is_err());
+    assert_eq!(file.read_at(&mut [0; 2048], 0).unwrap(), 2048);
+    assert_eq!((vfs.failed_reads(), vfs.damaged_files().len()), (2, 0));
+}
+
+#[test]
+fn a_restored_snapshot_has_what_was_durable_when_it_was_taken() {
+    let (vfs, path) = (disk_with_file(), Path::new("/a"));
+    let file = vfs.open(path, OpenMode::CREATE).unwrap();
+    file.write_at(&[2], 0).unwrap();
+    let snapshot = vfs.snapshot();
+    file.sync_data().unwrap();
+    assert!(vfs.flip_bit(path, 1, 0));
+    assert_eq!(vfs.damaged_files(), [path]);
+
+    vfs.restore(&snapshot);
+    assert!(file.len_bytes().is_err(), "the old handle is dead");
+    let mut buffer = [0; 2];
+    let file = vfs.open(path, OpenMode::READ).unwrap();
+    file.read_at(&mut buffer, 0).unwrap();
+    assert_eq!((buffer, vfs.damaged_files().len()), ([1, 1], 0));
+}
