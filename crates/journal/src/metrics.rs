@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::disk_work::Stopwatch;
 use crate::sync_latency::SyncTimes;
 use crate::{JournalWrites, SyncLatency};
 
@@ -59,6 +60,8 @@ pub(crate) struct Counters {
     pub(crate) checkpoint_syncs: AtomicU64,
     pub(crate) frames_reappended: AtomicU64,
     pub(crate) checkpoint_is_running: AtomicBool,
+    pub(crate) journal_time: Stopwatch,
+    pub(crate) background_time: Stopwatch,
     /// Held for one record or one reading.
     sync_times: Mutex<SyncTimes>,
 }
@@ -75,12 +78,18 @@ impl Counters {
             checkpoint_syncs: AtomicU64::new(0),
             frames_reappended: AtomicU64::new(0),
             checkpoint_is_running: AtomicBool::new(false),
+            journal_time: Stopwatch::default(),
+            background_time: Stopwatch::default(),
             sync_times: Mutex::new(SyncTimes::new()),
         }
     }
 
     pub(crate) fn add(counter: &AtomicU64, count: u64) {
         counter.fetch_add(count, Ordering::Relaxed);
+    }
+
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        self.segment_bytes_written.load(Ordering::Relaxed)
     }
 
     pub(crate) fn record_sync(&self, took: Duration) {

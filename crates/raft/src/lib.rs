@@ -35,7 +35,7 @@ pub use error::{
 pub use floe_journal::{LogKind, LogProgress, RaftGroupLog};
 pub use group::{Ballot, Member, RaftGroup};
 pub use group_spec::{RaftGroupSpec, Voter};
-pub use liveness::NodeHealth;
+pub use liveness::{NodeHealth, SlowDisks};
 pub use node::{ClusterHandler, RaftMetrics, RaftNode};
 pub use proposal::{AppliedEntry, LocallyDurableEntry, ObservedProposal, Proposal};
 pub use role::{Role, RoleState};

@@ -15,6 +15,7 @@ mod group_view;
 mod hanging_disk;
 mod log_checks;
 mod queue;
+mod slow_disks;
 mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ pub use detector::NodeHealth;
 use detector::{Detector, HealthChange};
 pub(crate) use group_view::RaftGroupFacts;
 use group_view::RaftGroupView;
+pub use slow_disks::SlowDisks;
 
 use crate::RaftConfig;
 
@@ -74,6 +76,7 @@ pub(crate) struct Liveness {
     is_disk_hanging: bool,
     /// The peers that are running, although this node cannot reach them.
     cut_off_peers: BTreeSet<NodeId>,
+    slow_disks: SlowDisks,
 }
 
 /// What the node must do after an event.
@@ -129,6 +132,7 @@ impl Liveness {
             metadata_accepted_from: BTreeSet::new(),
             is_disk_hanging: false,
             cut_off_peers: BTreeSet::new(),
+            slow_disks: SlowDisks::default(),
         }
     }
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use floe_env::{Env, Listener};
 use floe_journal::{Journal, StoreError};
-use floe_model::{ClusterId, Level, NodeId, RaftGroupId};
+use floe_model::{ClusterId, LeaderEpoch, Level, NodeId, RaftGroupId};
 use floe_rpc::{
     ClusterReply, ClusterRequest, Failure, LinkError, LinkState, PeerIdentity, PeerTarget,
 };
@@ -31,7 +31,7 @@ use crate::group::CAPACITY_POLL;
 use crate::links::Links;
 use crate::{
     CallError, NodeHealth, OpenRaftGroupError, PeerAddr, RaftConfig, RaftGroup, RaftGroupSpec,
-    RoleState, StartError, StateMachine,
+    RoleState, SlowDisks, StartError, StateMachine,
 };
 
 /// Handles the requests from other nodes that are not Raft messages, such as forwarded metadata
@@ -309,6 +309,21 @@ impl RaftNode {
         let now = self.core.now();
         let effects = self.core.liveness.lock().set_cut_off_peers(peers, now);
         self.core.carry_out(&effects);
+    }
+
+    /// Names the slow disks of the cluster, so that elections avoid them and timeouts allow for them.
+    pub fn set_slow_disks(&self, disks: SlowDisks) {
+        let now = self.core.now();
+        if self.core.liveness.lock().set_slow_disks(disks, now) {
+            self.core.queue_wake.notify_one();
+        }
+    }
+
+    /// The node that claims to lead `group` in the highest epoch, among this node and the peers that it hears. The
+    /// group need not have a replica here. A peer's claim and its withdrawal arrive with that peer's next beat.
+    #[must_use]
+    pub fn claimant(&self, group: RaftGroupId) -> Option<(NodeId, LeaderEpoch)> {
+        self.core.liveness.lock().claimant(group)
     }
 
     /// A receiver that is notified when the health of a peer changes.

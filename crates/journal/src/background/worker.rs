@@ -370,7 +370,14 @@ impl BackgroundWorker {
 
 impl IoMachine for BackgroundWorker {
     fn step(&mut self) -> Step {
+        let now = self.node.clock.now();
+        self.node.counters.background_time.stop(now);
+        self.node.counters.background_time.start(now);
         let step = self.next();
+        if !matches!(step, Step::Again) {
+            let now = self.node.clock.now();
+            self.node.counters.background_time.stop(now);
+        }
         match step {
             Step::Done => self.node.work.end(),
             Step::Idle => self.direct.release(),

@@ -75,6 +75,8 @@ struct Inner {
     bytes: u64,
     /// The time at which the writer started on its current work, or `None` while it is idle.
     busy_since: Option<Duration>,
+    /// Whether the writer should write an empty bundle when it is idle, to measure the disk's latency.
+    is_probe_wanted: bool,
     closing: bool,
     closed: bool,
 }
@@ -86,6 +88,7 @@ impl JournalQueue {
                 frames: VecDeque::new(),
                 bytes: 0,
                 busy_since: None,
+                is_probe_wanted: false,
                 closing: false,
                 closed: false,
             }),
@@ -157,6 +160,15 @@ impl JournalQueue {
         inner.bytes -= bytes;
         inner.busy_since = (!into.is_empty()).then(|| self.clock.now());
         inner.closing && inner.frames.is_empty()
+    }
+
+    pub(crate) fn want_probe(&self) {
+        self.inner.lock().is_probe_wanted = true;
+        self.wake.wake();
+    }
+
+    pub(crate) fn take_probe(&self) -> bool {
+        std::mem::take(&mut self.inner.lock().is_probe_wanted)
     }
 
     /// Refuses new changes; the writer ends once the queue is empty.

@@ -140,6 +140,7 @@ impl JournalWriter {
         let crc = encode_bundle(&self.taken, &location, &mut self.buffer);
         let bytes = self.buffer.as_slice();
         let began = self.node.clock.now();
+        self.node.counters.journal_time.start(began);
         let path = self.node.space.path(current.segment.slot);
         let written = write_synced(&current.segment, &path, bytes, current.used_bytes);
         match written {
@@ -147,6 +148,7 @@ impl JournalWriter {
             // On a copy-on-write file system, even overwriting a preallocated file can run out of
             // space.
             Err(IoFailure::Space) => {
+                self.node.counters.journal_time.stop(began);
                 self.node.health.refuse_write();
                 self.node.work.wake();
                 return self.wait_for_space(Step::IdleFor(SPACE_RETRY));
@@ -282,6 +284,10 @@ impl JournalWriter {
     /// Handles an empty queue. After a delay, appends one empty write that shows crash recovery that the preceding
     /// write was complete, and then sleeps.
     fn idle(&mut self) -> Step {
+        if self.node.queue.take_probe() {
+            self.open_since = None;
+            return self.write_taken();
+        }
         let Some(since) = self.open_since else {
             return Step::Idle;
         };
@@ -298,6 +304,7 @@ impl JournalWriter {
 
 impl IoMachine for JournalWriter {
     fn step(&mut self) -> Step {
+        self.node.counters.journal_time.stop(self.node.clock.now());
         if let Some(seg_seq) = self.written.take() {
             self.answer(seg_seq);
         }

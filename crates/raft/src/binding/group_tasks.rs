@@ -14,6 +14,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use floe_env::Rng;
 use futures::FutureExt as _;
@@ -86,6 +87,16 @@ pub(crate) fn next_seed() -> u64 {
     CURRENT.with_borrow(|current| current.as_ref().map_or(0, |group| group.rng.next_u64()))
 }
 
+/// Reports how much longer than usual a Raft group's requests may take, because they wait for slow disks.
+pub(crate) type DiskPatience = Box<dyn Fn() -> Duration + Send + Sync>;
+
+/// The [`DiskPatience`] of the current group, or zero outside a group.
+pub(crate) fn disk_patience() -> Duration {
+    CURRENT
+        .with_borrow(|current| current.as_ref().map(|group| (group.disk_patience)()))
+        .unwrap_or_default()
+}
+
 /// Spawns a Tokio task. Its join handle is dropped, because [`TaskHandle`] delivers the result.
 fn spawn_alone(task: BoxFuture<'static, ()>) {
     drop(TokioRuntime::spawn(task));
@@ -94,6 +105,7 @@ fn spawn_alone(task: BoxFuture<'static, ()>) {
 struct TaskScheduler {
     /// The source of election timeouts, so that the same seed gives the same elections.
     rng: Rng,
+    disk_patience: DiskPatience,
     /// One bit for each task that has been woken.
     ready: AtomicU64,
     /// Whether the Raft group's tasks are being polled right now. If so, the polling loop checks `ready` again before
@@ -167,11 +179,13 @@ impl RaftGroupTasks {
     /// the tasks that `opening` spawns join the set.
     pub(crate) fn new<F: Future>(
         rng: Rng,
+        disk_patience: DiskPatience,
         queue: Option<Arc<WakeQueue>>,
         opening: F,
     ) -> (Self, OpeningFuture<F>) {
         let shared = Arc::new(TaskScheduler {
             rng,
+            disk_patience,
             ready: AtomicU64::new(0),
             is_polled: AtomicBool::new(false),
             whole: AtomicWaker::new(),
@@ -318,7 +332,12 @@ mod tests {
 
     /// Runs `opening` as that of a group.
     async fn open<T>(opening: impl Future<Output = T>) -> T {
-        let (tasks, opening) = RaftGroupTasks::new(Rng::from_seed(1), None, opening);
+        let (tasks, opening) = RaftGroupTasks::new(
+            Rng::from_seed(1),
+            Box::new(Duration::default),
+            None,
+            opening,
+        );
         tasks.start();
         opening.await
     }

@@ -37,6 +37,7 @@ use openraft::{OptionalSend, RPCTypes, RaftNetworkV2};
 
 use self::appends::{Append, Appends};
 use super::acknowledged::Acknowledgements;
+use super::group_tasks::disk_patience;
 use super::layout;
 use super::log_store::LogStore;
 use super::type_config::{RaftLogId, RaftVote, ReplicaLocation, Types, from_raft, to_raft};
@@ -253,7 +254,7 @@ impl ReplicaClient {
         if !(self.may_request_votes)() {
             return Err(unreachable(&AnyError::error("log check pending")));
         }
-        let timeout = option.hard_ttl().max(CONTROL_TIMEOUT);
+        let timeout = option.hard_ttl().max(CONTROL_TIMEOUT) + disk_patience();
         let term = Term(request.vote.leader_id.term);
         let asked = self.acknowledged.ask(self.route.to);
         let link = self.link()?;

@@ -1,7 +1,7 @@
 //! The async runtime given to openraft.
 //!
-//! It is Tokio with three changes: the tasks of a Raft group run as one task, the channels are lighter, and random
-//! numbers come from the node's generator.
+//! It is Tokio with four changes: the tasks of a Raft group run as one task, the channels are lighter, random numbers
+//! come from the node's generator, and timeouts allow for slow disks.
 
 use std::future::Future;
 use std::time::Duration;
@@ -55,7 +55,8 @@ impl AsyncRuntime for RaftGroupRuntime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        // Openraft derives the timeouts of votes and heartbeats from settings that cannot change while it runs.
+        TokioRuntime::timeout(duration + group_tasks::disk_patience(), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

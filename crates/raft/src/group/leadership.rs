@@ -6,6 +6,7 @@
 //! Invariants:
 //! - A transfer always ends, even if the caller stops waiting: either the target is elected or the
 //!   leader steps down.
+//! - A successful transfer does not wait for the old leader's disk.
 //! - One transfer runs at a time, within one term. A late request would block the next term's
 //!   writes forever.
 
@@ -91,6 +92,11 @@ impl RaftGroup {
                 Ok(false) => return Err(ChangeError::ShuttingDown),
                 Err(_) => {}
             }
+            // The role changes only when the new term is on the local disk, which may be the reason for the transfer.
+            let claim = self.core.liveness.lock().claimant(self.id());
+            if claim.is_some_and(|(node, claimed)| node == voter.node_id && claimed > epoch) {
+                return Ok(());
+            }
         }
         self.step_down().await?;
         Err(ChangeError::Timeout(TRANSFER_RETRY * TRANSFER_TRIES))
@@ -142,7 +148,7 @@ impl RaftGroup {
         Err(ChangeError::InProgress)
     }
 
-    /// Transfers leadership to a live voter, trying the most up-to-date voter first.
+    /// Transfers leadership to a live voter, trying the most up-to-date voter first and those with slow disks last.
     pub(crate) async fn transfer_away(&self) {
         let me = self.core.config.node_id;
         let mut others: Vec<_> = self
@@ -150,7 +156,10 @@ impl RaftGroup {
             .into_iter()
             .filter(|member| member.votes && member.replica.node_id != me)
             .collect();
-        others.sort_by_key(|member| std::cmp::Reverse(member.matching));
+        others.sort_by_cached_key(|member| {
+            let is_avoided = self.core.liveness.lock().is_avoided(member.replica.node_id);
+            (is_avoided, std::cmp::Reverse(member.matching))
+        });
         for member in others {
             let node = member.replica.node_id;
             let alive = !self.core.liveness.lock().suspects(node);

@@ -48,6 +48,11 @@ impl OwnClaims {
         true
     }
 
+    /// The leader epoch in which this node claims to lead `group`, if it claims the group.
+    pub(crate) fn epoch(&self, group: RaftGroupId) -> Option<LeaderEpoch> {
+        self.leading.get(&group).copied()
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.leading.len()
     }

@@ -49,7 +49,7 @@ impl Liveness {
 
     fn leadership_doubt(&self, group: RaftGroupId, view: &RaftGroupView, now: Duration) -> Doubt {
         let epoch = view.facts.epoch;
-        let settled = view.since + self.config.claim_grace;
+        let settled = view.since + self.config.claim_grace + self.patience_for(&view.facts);
         if view
             .facts
             .leader
@@ -91,6 +91,15 @@ impl Liveness {
             .get(&node)
             .and_then(|claims| claims.epoch(group));
         claimed >= Some(epoch) && !self.suspects(node)
+    }
+
+    /// The newest claim to lead `group` by this node or by a live peer. The group need not have a replica here.
+    pub(crate) fn claimant(&self, group: RaftGroupId) -> Option<(NodeId, LeaderEpoch)> {
+        let peers = self.peer_claims.iter();
+        let claims = peers.filter_map(|(&node, claims)| Some((node, claims.epoch(group)?)));
+        let own = self.own.epoch(group).map(|epoch| (self.me, epoch));
+        let live = claims.filter(|&(node, _)| !self.suspects(node)).chain(own);
+        live.max_by_key(|&(_, epoch)| epoch)
     }
 
     /// Whether a live peer claims to lead the Raft group in `epoch` or later. Claims of older epochs are ignored.
@@ -144,8 +153,9 @@ impl Liveness {
     }
 
     /// How long this node waits for higher-ranked candidates before it starts an election.
-    fn turn(&self, group: RaftGroupId, view: &RaftGroupView) -> Duration {
-        let order = view.facts.order(group);
+    pub(super) fn turn(&self, group: RaftGroupId, view: &RaftGroupView) -> Duration {
+        let mut order = view.facts.order(group);
+        order.sort_by_key(|voter| self.is_avoided(voter.node_id));
         let live = order.iter().filter(|voter| !self.suspects(voter.node_id));
         let rank = live
             .take_while(|voter| voter.node_id != self.me)
@@ -156,6 +166,7 @@ impl Liveness {
         } else {
             STAGGER
         };
+        let stagger = stagger + self.patience_for(&view.facts) / 2;
         stagger.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX))
     }
 
@@ -199,16 +210,17 @@ impl Liveness {
         let view = self.groups.get_mut(&group)?;
         view.queued = None;
         let view = self.groups.get(&group)?;
-        let retry = now
-            + self
-                .rng
-                .jitter(self.config.election_retry, self.config.election_retry);
+        let pause = self.config.election_retry + self.patience_for(&view.facts);
+        let retry = now + self.rng.jitter(pause, pause);
         let (again, due) = match self.leadership_doubt(group, view, now) {
             Doubt::None => return None,
             Doubt::Outdated(former) => (retry, Some(DueAction::Notify(group, former))),
             // `update_fence` queues the group again when this leader can reach a majority.
             Doubt::Leaderless if view.facts.leads && !self.may_lead(group, view) => return None,
-            Doubt::Leaderless if view.facts.leads => (retry, Some(DueAction::Confirm(group))),
+            Doubt::Leaderless if view.facts.leads => {
+                let retry = retry.min(now + 2 * self.config.election_retry);
+                (retry, Some(DueAction::Confirm(group)))
+            }
             Doubt::Until(at) => (at + self.rng.jitter(self.turn(group, view), SPREAD), None),
             Doubt::Leaderless if view.facts.may_campaign => (
                 retry,

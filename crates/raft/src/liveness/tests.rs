@@ -262,6 +262,30 @@ fn a_stuck_leader_withdraws_until_it_moves_and_is_confirmed() {
 }
 
 #[test]
+fn a_slow_disk_campaigns_last_and_extends_timeouts_only_while_the_majority_needs_it() {
+    let mut liveness = liveness();
+    liveness.open(GROUP, None);
+    liveness.update(GROUP, facts(Some(OTHER), 1), ms(0));
+    let disks = SlowDisks {
+        latencies: [(ME, ms(1000))].into(),
+        avoided: [ME].into(),
+    };
+    liveness.set_slow_disks(disks, ms(0));
+    assert_eq!(liveness.disk_patience(GROUP), Duration::ZERO);
+    assert!(liveness.may_abstain(GROUP));
+    assert_eq!(liveness.turn(GROUP, &liveness.groups[&GROUP]), STAGGER);
+
+    liveness.refused(OTHER, ms(10));
+    assert_eq!(liveness.disk_patience(GROUP), ms(6000));
+    assert!(!liveness.may_abstain(GROUP));
+    assert_eq!(liveness.due(ms(2000), 1), [DueAction::Campaign(GROUP)]);
+    assert!(liveness.next_due() >= Some(ms(8000)));
+
+    liveness.set_slow_disks(SlowDisks::default(), ms(3000));
+    assert!(liveness.next_due() < Some(ms(5000)));
+}
+
+#[test]
 fn a_node_whose_disk_hangs_neither_leads_nor_votes_until_it_recovers() {
     let mut liveness = liveness();
     let limit = liveness.config.disk_hangs_after;

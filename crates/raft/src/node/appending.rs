@@ -23,6 +23,9 @@ use crate::replica::Replica;
 /// The timeout for an append to become durable on this follower. It is shorter than the timeout that the leader applies
 /// to the append request.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// Replaces `APPEND_TIMEOUT` while this node's journal writes are slow. Otherwise the leader would never learn that an
+/// append has succeeded, and would send it again and again.
+const APPEND_TIMEOUT_SLOW_DISK: Duration = Duration::from_millis(4500);
 /// An append counts as replica recovery if it ends more than this many entries before the leader's
 /// commit position.
 const RECOVERY_LAG_ENTRIES: u64 = 64;
@@ -54,9 +57,13 @@ pub(super) fn begin_appends(
     let now = core.now();
     let begin = |request: AppendEntries| (request.route.group, begin(core, sender, request, now));
     let attempts: Vec<_> = requests.into_iter().map(begin).collect();
+    let timeout = match core.liveness.lock().has_slow_writes() {
+        true => APPEND_TIMEOUT_SLOW_DISK,
+        false => APPEND_TIMEOUT,
+    };
     async move {
         // One deadline covers the whole call, so that a stuck group cannot delay the other replies for long.
-        let mut deadline = std::pin::pin!(tokio::time::sleep(APPEND_TIMEOUT));
+        let mut deadline = std::pin::pin!(tokio::time::sleep(timeout));
         let mut replies = Vec::with_capacity(attempts.len());
         // All appends are already queued, so awaiting them in sequence delays none of them.
         for (group, attempt) in attempts {

@@ -69,7 +69,16 @@ fn tick_timed_groups(core: &NodeCore) {
             RoleState::Leader { .. } | RoleState::Fenced
         );
         let led = replica.signals.take_led();
-        replica.raft.runtime_config().tick(!leads && !led);
+        // Openraft's timer would restart an election that waits for a slow disk. The election queue is patient enough.
+        let is_prompt = core
+            .liveness
+            .lock()
+            .disk_patience(replica.spec.group)
+            .is_zero();
+        replica
+            .raft
+            .runtime_config()
+            .tick(!leads && !led && is_prompt);
         // Do not wait for a group whose queue is full. The next call sends another heartbeat.
         if leads && let Some(Err(error)) = replica.raft.trigger().heartbeat().now_or_never() {
             tracing::debug!(group = %replica.spec.group, %error, "cannot send a heartbeat");

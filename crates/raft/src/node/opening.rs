@@ -22,7 +22,7 @@ use super::core::NodeCore;
 use super::snapshot_inbox::SnapshotInbox;
 use crate::binding::acknowledged::Acknowledgements;
 use crate::binding::apply::{Applier, RestoreError};
-use crate::binding::group_tasks::RaftGroupTasks;
+use crate::binding::group_tasks::{DiskPatience, RaftGroupTasks};
 use crate::binding::layout::{self, RaftGroupMeta};
 use crate::binding::log_store::LogStore;
 use crate::binding::network::RaftGroupNetwork;
@@ -199,10 +199,10 @@ impl NodeCore {
         let raft = Raft::new(spec.replica_id.0, config, network, store, applier);
         // The metadata and committed offsets do not wait behind partitions.
         let queue = (spec.kind == LogKind::Data).then(|| self.wake_queue.clone());
-        let (tasks, raft) = RaftGroupTasks::new(self.env.rng.fork(), queue, raft);
+        let (rng, patience) = (self.env.rng.fork(), self.disk_patience_of(group));
+        let (tasks, raft) = RaftGroupTasks::new(rng, patience, queue, raft);
         tasks.start();
-        let raft = raft.await;
-        let raft = raft.map_err(|error| OpenRaftGroupError::Raft {
+        let raft = raft.await.map_err(|error| OpenRaftGroupError::Raft {
             group,
             reason: error.to_string().into(),
         })?;
@@ -219,6 +219,16 @@ impl NodeCore {
             late_writes: AtomicUsize::new(0),
             inbox: Mutex::new(SnapshotInbox::default()),
             closed: self.stop.child_token(),
+        })
+    }
+
+    fn disk_patience_of(self: &Arc<Self>, group: RaftGroupId) -> DiskPatience {
+        let core = Arc::downgrade(self);
+        Box::new(move || {
+            let patience = core
+                .upgrade()
+                .map(|core| core.liveness.lock().disk_patience(group));
+            patience.unwrap_or_default()
         })
     }
 

@@ -99,6 +99,7 @@ fn check_progress(
     if quiet || mark.applied != applied {
         (mark.applied, mark.since) = (applied, now);
     }
+    let limit = limit.max(STUCK_AFTER + core.liveness.lock().disk_patience(group));
     let stuck = now.saturating_sub(mark.since) >= limit;
     if stuck != std::mem::replace(&mut mark.stuck, stuck) {
         if stuck {

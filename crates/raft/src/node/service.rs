@@ -85,6 +85,10 @@ impl PeerService {
         let last_log_id = request.last_log_id.map(to_raft);
         let mut vote_request = openraft::raft::VoteRequest::new(vote, last_log_id);
         let (now, group) = (self.core.now(), request.route.group);
+        // In a transfer, this vote would arrive too late to count, and thousands of them would fill the connection.
+        if request.leadership_transfer && self.core.liveness.lock().may_abstain(group) {
+            return VoteReply::MayNotVote;
+        }
         let passes = self
             .core
             .liveness

@@ -98,9 +98,9 @@ pub struct TopicInfo {
 pub struct PartitionInfo {
     /// The partition index.
     pub partition: PartitionIndex,
-    /// The leader, when one is known.
+    /// The leader, or `None` if the partition is unavailable.
     pub leader: Option<NodeId>,
-    /// The epoch of that leader.
+    /// The epoch of the newest known leader.
     pub leader_epoch: LeaderEpoch,
     /// Replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,

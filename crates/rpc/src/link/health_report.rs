@@ -1,4 +1,4 @@
-//! A node's report of which peers it can reach and which of their replicas lag.
+//! A node's report of which peers it can reach, which of their replicas lag, and which of its own cannot serve.
 //!
 //! The report follows the [`NodeFacts`](crate::NodeFacts) in the same payload and uses the same
 //! numbered fields, so older releases skip it. A list that is too long for one field continues in
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
-use floe_model::{NodeId, RaftGroupId};
+use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 
 use crate::Payload;
 
@@ -21,18 +21,26 @@ pub struct HealthReport {
     pub unreachable: BTreeSet<NodeId>,
     /// Replicas that lag in the Raft groups that this node leads.
     pub lagging: Arc<BTreeSet<(RaftGroupId, NodeId)>>,
+    /// The leaderships that other nodes may attribute to this node, although it no longer serves them.
+    pub resigned: Arc<BTreeSet<(RaftGroupId, LeaderEpoch)>>,
+    /// The Raft groups whose replica on this node can neither vote nor lead.
+    pub withheld: Arc<BTreeSet<RaftGroupId>>,
 }
 
 // Lower numbers belong to `NodeFacts`.
 const CONNECTED: u16 = 100;
 const UNREACHABLE: u16 = 101;
 const LAGGING: u16 = 102;
+const RESIGNED: u16 = 103;
+const WITHHELD: u16 = 104;
 
 /// The maximum number of list items in one encoded field, because a field's length must fit in 16 bits.
 const FIELD_ITEMS_MAX: usize = 4096;
-/// The maximum number of items in one list of the report. A list of this length fills less than half of the largest
-/// message that the control connection allows.
+/// The maximum number of items in one list of the report. All lists together then fit into the largest message that the
+/// control connection allows.
 const LIST_ITEMS_MAX: usize = 32_768;
+/// The lower limit for the lists that only confirm what the metadata and the claims usually show.
+const SHORT_LIST_ITEMS_MAX: usize = 8192;
 
 impl HealthReport {
     /// Appends the report to encoded facts.
@@ -42,9 +50,18 @@ impl HealthReport {
         let node = |out: &mut Vec<u8>, node: &NodeId| out.put_u32(node.0);
         put_list(&mut out, CONNECTED, &self.connected, node);
         put_list(&mut out, UNREACHABLE, &self.unreachable, node);
-        put_list(&mut out, LAGGING, &self.lagging, |out, (group, node)| {
+        put_list(&mut out, LAGGING, &*self.lagging, |out, (group, node)| {
             out.put_u64(group.0);
             out.put_u32(node.0);
+        });
+        let resigned = self.resigned.iter().take(SHORT_LIST_ITEMS_MAX);
+        put_list(&mut out, RESIGNED, resigned, |out, (group, epoch)| {
+            out.put_u64(group.0);
+            out.put_i32(epoch.0);
+        });
+        let withheld = self.withheld.iter().take(SHORT_LIST_ITEMS_MAX);
+        put_list(&mut out, WITHHELD, withheld, |out, group| {
+            out.put_u64(group.0)
         });
         Payload(out.freeze())
     }
@@ -55,6 +72,7 @@ impl HealthReport {
     pub fn decode(facts: &Payload) -> Self {
         let mut report = Self::default();
         let mut lagging = BTreeSet::new();
+        let (mut resigned, mut withheld) = (BTreeSet::new(), BTreeSet::new());
         let mut rest = &facts.0[..];
         while rest.remaining() >= 4 {
             let (number, length) = (rest.get_u16(), usize::from(rest.get_u16()));
@@ -71,6 +89,18 @@ impl HealthReport {
                     }
                     continue;
                 }
+                RESIGNED => {
+                    while let (Ok(group), Ok(epoch)) = (value.try_get_u64(), value.try_get_i32()) {
+                        resigned.insert((RaftGroupId(group), LeaderEpoch(epoch)));
+                    }
+                    continue;
+                }
+                WITHHELD => {
+                    while let Ok(group) = value.try_get_u64() {
+                        withheld.insert(RaftGroupId(group));
+                    }
+                    continue;
+                }
                 _ => continue,
             };
             while let Ok(node) = value.try_get_u32() {
@@ -78,17 +108,19 @@ impl HealthReport {
             }
         }
         report.lagging = Arc::new(lagging);
+        report.resigned = Arc::new(resigned);
+        report.withheld = Arc::new(withheld);
         report
     }
 }
 
-fn put_list<T>(
+fn put_list<'a, T: 'a>(
     out: &mut BytesMut,
     number: u16,
-    items: &BTreeSet<T>,
+    items: impl IntoIterator<Item = &'a T>,
     put: impl Fn(&mut Vec<u8>, &T),
 ) {
-    let items: Vec<&T> = items.iter().take(LIST_ITEMS_MAX).collect();
+    let items: Vec<&T> = items.into_iter().take(LIST_ITEMS_MAX).collect();
     for chunk in items.chunks(FIELD_ITEMS_MAX) {
         let mut value = Vec::new();
         for item in chunk {
@@ -107,12 +139,14 @@ mod tests {
     use super::*;
     use crate::NodeFacts;
 
-    fn report(lagging: u64) -> HealthReport {
-        let lagging = (0..lagging).map(|group| (RaftGroupId(group), NodeId(3)));
+    fn report(groups: u64) -> HealthReport {
+        let groups = || (0..groups).map(RaftGroupId);
         HealthReport {
             connected: [NodeId(1), NodeId(4)].into(),
             unreachable: [NodeId(2)].into(),
-            lagging: Arc::new(lagging.collect()),
+            lagging: Arc::new(groups().map(|group| (group, NodeId(3))).collect()),
+            resigned: Arc::new(groups().map(|group| (group, LeaderEpoch(5))).collect()),
+            withheld: Arc::new(groups().collect()),
         }
     }
 
@@ -122,8 +156,8 @@ mod tests {
             running_ms: 7,
             ..NodeFacts::default()
         };
-        let payload = report(10_000).append_to(&facts.encode());
-        assert_eq!(HealthReport::decode(&payload), report(10_000));
+        let payload = report(8000).append_to(&facts.encode());
+        assert_eq!(HealthReport::decode(&payload), report(8000));
         assert_eq!(NodeFacts::decode(&payload), facts);
         let of_older_build = HealthReport::decode(&facts.encode());
         assert_eq!(of_older_build, HealthReport::default());
@@ -132,6 +166,19 @@ mod tests {
     #[test]
     fn the_longest_report_fits_a_control_message() {
         let payload = report(200_000).append_to(&Payload::default());
-        assert!(payload.0.len() < CONTROL_FRAME_BYTES_MAX / 2);
+        assert!(payload.0.len() < CONTROL_FRAME_BYTES_MAX * 2 / 3);
+    }
+
+    #[test]
+    fn resigned_and_withheld_groups_have_fixed_bytes() {
+        let report = HealthReport {
+            resigned: Arc::new([(RaftGroupId(9), LeaderEpoch(5))].into()),
+            withheld: Arc::new([RaftGroupId(7)].into()),
+            ..HealthReport::default()
+        };
+        let resigned = [0, 103, 0, 12, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 5];
+        let withheld = [0, 104, 0, 8, 0, 0, 0, 0, 0, 0, 0, 7];
+        let payload = report.append_to(&Payload::default());
+        assert_eq!(payload.0, [&resigned[..], &withheld].concat());
     }
 }

@@ -4,6 +4,8 @@
 //! fields and uses defaults for missing ones, so any two releases can read each other's facts. The
 //! meaning of a field number must never change.
 
+use std::time::Duration;
+
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use floe_access::ScramRecord;
 use floe_model::Level;
@@ -28,6 +30,8 @@ pub struct NodeFacts {
     pub disk_free_bytes: u64,
     /// Whether the free space is below the node's `storage.disk_reserve`.
     pub is_disk_full: bool,
+    /// The current speed of the disk.
+    pub disk_speed: DiskSpeed,
     /// Whether the node is fit to lead: it accepts writes and is not being drained or stopped.
     pub is_fit: bool,
     /// Whether the node can be the controller although it is not fit to lead partitions, because its disk is full or
@@ -42,6 +46,19 @@ pub struct NodeFacts {
     /// The SCRAM-SHA-256 credentials of this node's web console. Other nodes use them to verify the secret with
     /// which the console authenticates.
     pub console_record: Option<ScramRecord>,
+}
+
+/// A node's latest measurement of its disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskSpeed {
+    /// The latency of a journal write, if the journal was written recently.
+    pub write_latency: Option<Duration>,
+    /// The time that writing one MiB to partition segments takes, if enough was written recently.
+    pub segment_time_per_mib: Option<Duration>,
+    /// Whether segment writes are so far behind that producers must wait.
+    pub is_behind: bool,
+    /// Whether the node avoids leading, because its disk is much slower than those of other nodes or was so recently.
+    pub is_slow: bool,
 }
 
 /// How the peer port (the port for traffic between nodes) is protected. This matters because every caller on that
@@ -70,6 +87,10 @@ const PEER_GUARD: u16 = 10;
 const IS_FALLBACK_CONTROLLER: u16 = 11;
 const CONSOLE_RECORD: u16 = 20;
 const IS_DISK_FULL: u16 = 21;
+const WRITE_LATENCY_US: u16 = 30;
+const SEGMENT_US_PER_MIB: u16 = 31;
+const IS_DISK_BEHIND: u16 = 32;
+const IS_DISK_SLOW: u16 = 33;
 
 /// Longest text in a field, bytes.
 const TEXT_BYTES_MAX: usize = 256;
@@ -94,8 +115,17 @@ impl NodeFacts {
             (RUNNING_MS, self.running_ms),
             (IS_UPGRADE_MANUAL, u64::from(self.is_upgrade_manual)),
             (PEER_GUARD, self.peer_guard as u64),
+            (IS_DISK_BEHIND, u64::from(self.disk_speed.is_behind)),
+            (IS_DISK_SLOW, u64::from(self.disk_speed.is_slow)),
         ];
-        for (number, value) in numbers {
+        let times = [
+            (WRITE_LATENCY_US, self.disk_speed.write_latency),
+            (SEGMENT_US_PER_MIB, self.disk_speed.segment_time_per_mib),
+        ];
+        let times = times
+            .into_iter()
+            .filter_map(|(number, time)| Some((number, u64::try_from(time?.as_micros()).ok()?)));
+        for (number, value) in numbers.into_iter().chain(times) {
             out.put_u16(number);
             out.put_u16(8);
             out.put_u64(value);
@@ -138,6 +168,7 @@ impl NodeFacts {
                 continue;
             };
             let level = Level(u32::try_from(value).unwrap_or(u32::MAX));
+            let time = Some(Duration::from_micros(value));
             match number {
                 LEVEL_NEWEST => found.level_newest = level,
                 LEVEL_SEALED => found.level_sealed = level,
@@ -145,6 +176,10 @@ impl NodeFacts {
                 DISK_SIZE_BYTES => found.disk_size_bytes = value,
                 DISK_FREE_BYTES => found.disk_free_bytes = value,
                 IS_DISK_FULL => found.is_disk_full = value != 0,
+                WRITE_LATENCY_US => found.disk_speed.write_latency = time,
+                SEGMENT_US_PER_MIB => found.disk_speed.segment_time_per_mib = time,
+                IS_DISK_BEHIND => found.disk_speed.is_behind = value != 0,
+                IS_DISK_SLOW => found.disk_speed.is_slow = value != 0,
                 IS_FIT => found.is_fit = value != 0,
                 IS_FALLBACK_CONTROLLER => found.is_fallback_controller = value != 0,
                 RUNNING_MS => found.running_ms = value,
@@ -189,6 +224,12 @@ mod tests {
             disk_size_bytes: 1 << 40,
             disk_free_bytes: 7,
             is_disk_full: true,
+            disk_speed: DiskSpeed {
+                write_latency: Some(Duration::from_millis(300)),
+                segment_time_per_mib: Some(Duration::from_micros(7)),
+                is_behind: true,
+                is_slow: true,
+            },
             is_fit: true,
             is_fallback_controller: true,
             running_ms: 60_000,

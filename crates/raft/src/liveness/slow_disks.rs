@@ -1,0 +1,89 @@
+//! Adapts elections and timeouts to slow disks.
+//!
+//! Votes and commits wait for the disks of a majority. If that majority includes a slow disk, the usual timeouts would
+//! depose a working leader, and restart every election before it could finish.
+//!
+//! Invariants:
+//! - A group whose running voters have a majority of fast disks keeps the usual timeouts.
+//! - A replica on a slow disk is the last to start an election, but is never barred, because it may have the longest
+//!   log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use floe_model::{NodeId, RaftGroupId};
+
+use super::{Liveness, RaftGroupFacts, SPREAD, move_queued};
+
+/// An election takes three consecutive writes, and each of them may wait for another one that is in progress.
+const WRITES_AWAITED: u32 = 6;
+/// The limit for extending a timeout.
+const PATIENCE_MAX: Duration = Duration::from_secs(20);
+
+/// What a node knows about the slow disks in its cluster, including its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SlowDisks {
+    /// The latency of a journal write, for each node on which it is high enough to matter for timeouts.
+    pub latencies: BTreeMap<NodeId, Duration>,
+    /// The nodes that should not lead, because their disks are much slower than those of other nodes.
+    pub avoided: BTreeSet<NodeId>,
+}
+
+impl Liveness {
+    /// Returns whether elections may have become due earlier.
+    pub(crate) fn set_slow_disks(&mut self, disks: SlowDisks, now: Duration) -> bool {
+        let mut before = self.slow_disks.latencies.keys();
+        let has_recovered = before.any(|node| !disks.latencies.contains_key(node));
+        self.slow_disks = disks;
+        if !has_recovered {
+            return false;
+        }
+        // Elections that were postponed for the slow disk need not wait any longer.
+        for (at, group) in self.queue.clone() {
+            let turn = self.groups.get(&group).map(|view| self.turn(group, view));
+            let turn = turn.unwrap_or_default() + self.config.election_retry;
+            let due = now + self.rng.jitter(turn, SPREAD);
+            if let Some(view) = self.groups.get_mut(&group) {
+                move_queued(&mut self.queue, group, view, Some(at.min(due)));
+            }
+        }
+        true
+    }
+
+    pub(crate) fn is_avoided(&self, node: NodeId) -> bool {
+        self.slow_disks.avoided.contains(&node)
+    }
+
+    /// Whether this node's journal writes are slow, whatever the speed of the other nodes' disks.
+    pub(crate) fn has_slow_writes(&self) -> bool {
+        self.slow_disks.latencies.contains_key(&self.me)
+    }
+
+    /// Whether this node's disk is slow, and the other voters of `group` can elect a leader without it.
+    pub(crate) fn may_abstain(&self, group: RaftGroupId) -> bool {
+        let is_fast = |node| !self.is_avoided(node) && !self.suspects(node);
+        self.is_avoided(self.me) && self.facts(group).is_some_and(|it| it.is_majority(is_fast))
+    }
+
+    /// How much longer than usual a vote or a commit of `group` may take.
+    pub(crate) fn disk_patience(&self, group: RaftGroupId) -> Duration {
+        self.facts(group)
+            .map_or(Duration::ZERO, |facts| self.patience_for(facts))
+    }
+
+    /// Derives the patience from the slowest disk of the fastest running majority.
+    pub(super) fn patience_for(&self, facts: &RaftGroupFacts) -> Duration {
+        let latencies = &self.slow_disks.latencies;
+        if latencies.is_empty() {
+            return Duration::ZERO;
+        }
+        let suffices = |&limit: &Duration| {
+            facts.is_majority(|node| {
+                !self.suspects(node) && latencies.get(&node).is_none_or(|&own| own <= limit)
+            })
+        };
+        let limits = latencies.values().copied().chain([Duration::ZERO]);
+        let latency = limits.filter(suffices).min().unwrap_or_default();
+        latency.saturating_mul(WRITES_AWAITED).min(PATIENCE_MAX)
+    }
+}
