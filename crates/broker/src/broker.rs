@@ -134,7 +134,7 @@ impl Broker {
             controller: self.core.live_controller(),
             partitions: partitions
                 .iter()
-                .map(|partition| status_of(partition))
+                .map(|partition| status_of(&self.core, partition))
                 .collect(),
             not_ready: self.readiness(),
         }
@@ -296,15 +296,17 @@ impl Core {
     }
 }
 
-fn status_of(partition: &Partition) -> PartitionStatus {
-    let role = partition.role();
+fn status_of(core: &Core, partition: &Partition) -> PartitionStatus {
+    let state = core.metadata.state();
+    let set = state.replica_set(partition.group());
+    let availability = set.map(|set| core.availability(&state, set));
     let high_watermark: Offset = partition.log().high_watermark();
     PartitionStatus {
         topic: partition.topic.clone(),
         partition: partition.key.partition,
         raft_group: partition.group(),
-        leader: role.leader,
-        leader_epoch: role.epoch,
+        leader: availability.and_then(|it| it.leader),
+        leader_epoch: availability.map_or(partition.role().epoch, |it| it.epoch),
         log_start_offset: partition.log_start_offset(),
         high_watermark,
         size_bytes: partition.log().size_bytes(),

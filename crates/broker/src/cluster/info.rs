@@ -10,6 +10,7 @@ use futures::StreamExt as _;
 use futures::stream;
 
 use crate::Broker;
+use crate::cluster::availability::is_voter;
 use crate::core::Core;
 use crate::error::Error;
 use crate::health::process_usage::{cpu_us, rss_bytes};
@@ -17,6 +18,8 @@ use crate::replicas::reconfiguration::is_caught_up;
 
 /// How many leadership transfers run concurrently.
 const TRANSFERS: usize = 64;
+/// Replaces `TRANSFERS` on a slow disk, where a transfer is known to have succeeded only after the successor's next beat.
+const TRANSFERS_SLOW_DISK: usize = 192;
 
 impl Broker {
     /// The cluster as this node sees it.
@@ -35,8 +38,8 @@ impl Broker {
             nodes: self.node_infos(&state),
             metadata_version: state.version(),
             coordinators: (0..OFFSETS_PARTITIONS)
-                .map(|index| self.leader_of(&state, RaftGroupId::offsets(index)))
-                .map(|leader| leader.map(|(node, _)| node))
+                .map(|index| state.replica_set(RaftGroupId::offsets(index)))
+                .map(|set| self.core.availability(&state, set?).leader)
                 .collect(),
         })
     }
@@ -118,14 +121,6 @@ impl Core {
         led.count()
     }
 
-    /// Whether a replica is a Raft voter, is undamaged, and is on a running node. Such a replica may still lag behind
-    /// the leader.
-    pub(crate) fn is_healthy_voter(&self, set: &ReplicaSet, replica: &Replica) -> bool {
-        is_voter(set, replica)
-            && self.is_running(replica.node_id)
-            && !self.metadata.state().is_damaged(replica.replica_id)
-    }
-
     /// Whether a replica is in sync: a healthy voter that does not lag behind `leader`.
     pub(crate) fn is_in_sync(
         &self,
@@ -160,19 +155,22 @@ impl Core {
         })
     }
 
-    /// The leader of a Raft group according to the local replica or the metadata, whichever has the newer information.
-    /// The returned node may have failed since it was elected.
+    /// The leader of a Raft group according to the local replica, the metadata or the nodes' claims, whichever has the
+    /// newest information. The returned node may have failed since it was elected.
     pub(crate) fn newest_leader(&self, set: &ReplicaSet) -> (Option<NodeId>, LeaderEpoch) {
+        let (leader, epoch) = self.recorded_leader(set);
+        match self.claimant(set.raft_group) {
+            Some((claimant, claimed)) if claimed >= epoch => (Some(claimant), claimed),
+            Some(_) | None => (leader, epoch),
+        }
+    }
+
+    /// Like [`Self::newest_leader`], without the claims.
+    pub(crate) fn recorded_leader(&self, set: &ReplicaSet) -> (Option<NodeId>, LeaderEpoch) {
         let role = self.raft.group(set.raft_group).map(|group| group.role());
         let role = role.map(|role| unless_cut_off(self.config.node_id, role));
         let may_lead = |node| node != self.config.node_id && self.is_running(node);
         newest(role.as_ref(), set.leader, may_lead)
-    }
-
-    /// The leader of a Raft group, if the leader's node is running. This node may be unable to reach the leader.
-    pub(crate) fn live_leader(&self, set: &ReplicaSet) -> Option<NodeId> {
-        let (leader, _) = self.newest_leader(set);
-        leader.filter(|&leader| self.is_running(leader))
     }
 
     /// The leader of the metadata group, if this node receives its heartbeats.
@@ -185,7 +183,11 @@ impl Core {
     pub(crate) fn running_controller(&self) -> Option<NodeId> {
         let role = self.controller.group()?.role();
         let role = unless_cut_off(self.config.node_id, role);
-        role.leader.filter(|&leader| self.is_running(leader))
+        // On a slow disk, the local replica records a new controller long after the election.
+        let claim = self.claimant(RaftGroupId::METADATA);
+        let successor = claim.filter(|&(_, epoch)| epoch > role.epoch);
+        let leader = successor.map(|(node, _)| node).or(role.leader);
+        leader.filter(|&leader| self.is_running(leader))
     }
 
     /// Whether the replica on `node` lags too much to become the leader. A leadership transfer to such a replica would
@@ -202,7 +204,15 @@ impl Core {
 
     /// Transfers the leadership of Raft groups to reachable nodes, and returns how many transfers succeeded.
     pub(crate) async fn transfer_leaders(&self, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
-        let moves = moves.into_iter().filter(|(_, node)| self.is_alive(*node));
+        let me = self.config.node_id;
+        // A slow disk is better only than a full one.
+        let may_lead =
+            |node| self.is_alive(node) && (!self.has_slow_disk(node) || self.has_full_disk(me));
+        let moves = moves.into_iter().filter(|(_, node)| may_lead(*node));
+        let concurrent = match self.has_slow_disk(me) {
+            true => TRANSFERS_SLOW_DISK,
+            false => TRANSFERS,
+        };
         let transfers = stream::iter(moves).map(|(group, node)| async move {
             let Some(raft) = self.raft.group(group) else {
                 return 0;
@@ -221,17 +231,9 @@ impl Core {
             }
         });
         transfers
-            .buffer_unordered(TRANSFERS)
+            .buffer_unordered(concurrent)
             .fold(0, async |moved, one: u32| moved + one)
             .await
-    }
-}
-
-/// Whether a replica is a Raft voter, according to the last membership that the leader of its Raft group reported.
-fn is_voter(set: &ReplicaSet, replica: &Replica) -> bool {
-    match &set.membership {
-        Some(reported) => reported.voters.contains(&replica.replica_id),
-        None => set.founding.contains(replica),
     }
 }
 

@@ -1,5 +1,6 @@
 //! What this node reports about the cluster and about itself: brokers, leaders, disks and replica sizes.
 
+pub(crate) mod availability;
 pub(crate) mod hosted;
 pub(crate) mod info;
 pub(crate) mod inventory;

@@ -84,6 +84,7 @@ pub(crate) fn note(core: &Core, peer: NodeId, facts: &Payload) {
     core.cluster
         .peer_facts
         .note(peer, facts, clock.now(), clock.wall_ms());
+    core.share_slow_disks();
 }
 
 /// Encodes this node's status (feature levels, clock, disk usage) and health report for sending to a peer.
@@ -106,6 +107,7 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
         disk_size_bytes: vfs.size_bytes(dir).unwrap_or(0),
         disk_free_bytes: vfs.available_bytes(dir).unwrap_or(0),
         is_disk_full: core.has_full_disk(core.config.node_id),
+        disk_speed: core.disk_speed(core.config.node_id),
         is_fit: fitness == Fitness::Fit,
         is_fallback_controller: fitness.is_fallback_controller(),
         running_ms: u64::try_from(running.as_millis()).unwrap_or(u64::MAX),

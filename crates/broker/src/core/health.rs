@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use floe_model::{GroupName, NodeId};
-use floe_rpc::{HealthReport, TrafficSample};
+use floe_model::{GroupName, LeaderEpoch, NodeId, RaftGroupId};
+use floe_rpc::{DiskSpeed, HealthReport, TrafficSample};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
@@ -32,6 +32,8 @@ pub(crate) struct Health {
     pub(crate) groups_beyond_end: Mutex<Vec<GroupName>>,
     /// Whether produce requests have been waiting for memory for many seconds.
     pub(crate) has_back_pressure: AtomicBool,
+    /// The latest measurement of this node's disk.
+    pub(crate) disk_speed: Mutex<DiskSpeed>,
     /// The seed nodes (the configured initial members of the cluster) that did not answer this node's last probe.
     pub(crate) missing_seeds: Mutex<BTreeMap<NodeId, MissingSeed>>,
     /// Disconnected peers whose host name does not resolve.
@@ -62,6 +64,31 @@ impl Health {
             received_at,
         };
         self.reports.write().insert(node, received);
+    }
+
+    /// Whether `from` has reported that it cannot reach the running node `to`.
+    pub(crate) fn cannot_reach(&self, from: NodeId, to: NodeId) -> bool {
+        self.has_reported(from, |report| report.unreachable.contains(&to))
+    }
+
+    /// Whether `node` has reported that it no longer serves as the leader of `group` in `epoch`.
+    pub(crate) fn has_resigned(
+        &self,
+        node: NodeId,
+        group: RaftGroupId,
+        epoch: LeaderEpoch,
+    ) -> bool {
+        self.has_reported(node, |report| report.resigned.contains(&(group, epoch)))
+    }
+
+    /// Whether `node` has reported that its replica of `group` can neither vote nor lead.
+    pub(crate) fn withholds(&self, node: NodeId, group: RaftGroupId) -> bool {
+        self.has_reported(node, |report| report.withheld.contains(&group))
+    }
+
+    fn has_reported(&self, node: NodeId, check: impl FnOnce(&HealthReport) -> bool) -> bool {
+        let reports = self.reports.read();
+        reports.get(&node).is_some_and(|one| check(&one.report))
     }
 
     /// The latest health report of `node`, or an empty report if that node has not sent one.

@@ -4,8 +4,8 @@
 //! far its followers lag. Every node therefore samples what it observes and sends a report to its peers (ADR 44).
 //!
 //! Invariants:
-//! - Reports affect only what clients and operators are told, and voluntary leadership transfers. Elections and
-//!   commits never depend on them.
+//! - Reports affect only what clients and operators are told, voluntary leadership transfers, and the timing of
+//!   elections. The safety of elections and commits never depends on them.
 //! - A peer's report shows a node as running only if it is newer than this node's own suspicion. A failed leader is
 //!   therefore not advertised any longer than it would be without reports.
 
@@ -21,6 +21,7 @@ mod open_transactions;
 mod peer_names;
 pub(crate) mod process_usage;
 mod replica_lag;
+mod slow_disk;
 pub(crate) mod status;
 mod traffic;
 
@@ -50,6 +51,7 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
 /// Starts the health checks of a node.
 pub(crate) fn start(core: &Arc<Core>) {
     core.spawn_until_stop(sample(Arc::clone(core)));
+    core.spawn_until_stop(slow_disk::run(Arc::clone(core)));
     core.spawn_until_stop(peer_names::run(Arc::clone(core)));
     core.spawn_until_stop(catch_up::run(Arc::clone(core)));
     core.spawn_until_stop(committed_offsets::run(Arc::clone(core)));
@@ -77,6 +79,8 @@ async fn sample(core: Arc<Core>) {
             connected: BTreeSet::new(),
             unreachable: down.map(|(&peer, _)| peer).collect(),
             lagging: Arc::new(lag.sample(&core)),
+            resigned: Arc::new(core.resigned_leaderships()),
+            withheld: Arc::new(core.withheld_replicas()),
         };
         let before = core.health.report_of(me);
         for peer in report.unreachable.difference(&before.unreachable) {

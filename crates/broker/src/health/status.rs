@@ -131,7 +131,7 @@ pub struct PartitionStatus {
     pub partition: PartitionIndex,
     /// Raft group.
     pub raft_group: RaftGroupId,
-    /// Leader, if known.
+    /// The leader, if the partition is available.
     pub leader: Option<NodeId>,
     /// Its epoch.
     pub leader_epoch: LeaderEpoch,

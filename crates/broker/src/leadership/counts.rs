@@ -1,9 +1,9 @@
 //! Counts the partitions that each node leads, without scanning all partitions.
 //!
 //! Every metadata response of the native protocol contains these counts. They are based on the totals in the
-//! metadata, and corrected for the few local replicas that know of a newer leader.
+//! metadata, and corrected for the few groups whose leader has changed or resigned since.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use floe_metadata::State;
 use floe_model::{NodeId, RaftGroupId};
@@ -17,7 +17,13 @@ impl Core {
         let reported = |node| (node, state.load_of(node).reported_leaders);
         let alive = nodes.filter(|&node| self.is_running(node));
         let mut counts: BTreeMap<NodeId, u64> = alive.map(reported).collect();
-        for group in self.unreported_leaders(state) {
+        let mut changed = BTreeSet::from_iter(self.unreported_leaders(state));
+        for received in self.health.reports.read().values() {
+            let report = &received.report;
+            changed.extend(report.resigned.iter().map(|&(group, _)| group));
+            changed.extend(report.withheld.iter());
+        }
+        for group in changed {
             let Some((_, partition)) = state.partition_of(group) else {
                 continue;
             };
@@ -42,7 +48,7 @@ impl Core {
                 let reported = set
                     .leader
                     .map(|report| (Some(report.node_id), report.epoch));
-                reported == Some(self.newest_leader(set))
+                reported == Some(self.recorded_leader(set))
             })
         })
     }

@@ -21,6 +21,9 @@ pub(crate) enum Fitness {
     Fit,
     /// The node is healthy but is being drained, so it transfers its leaderships gradually.
     Leaving,
+    /// The node's disk is much slower than its peers', so it immediately transfers the leaderships of the groups that
+    /// can commit without that disk.
+    DiskSlow,
     /// The node's disk is full or was full recently, so it transfers its leaderships immediately.
     DiskFull,
     /// The node's disk has failed or hangs, or the node is stopping, so it transfers its leaderships immediately.
@@ -52,6 +55,9 @@ pub(crate) fn fitness(core: &Core) -> Fitness {
     }
     if was_full {
         return Fitness::DiskFull;
+    }
+    if core.has_slow_disk(core.config.node_id) {
+        return Fitness::DiskSlow;
     }
     match core.metadata.state().desired_state(core.config.node_id) {
         DesiredNodeState::Stay => Fitness::Fit,

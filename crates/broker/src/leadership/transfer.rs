@@ -2,7 +2,7 @@
 //! lead.
 //!
 //! Each leader decides for itself, so this works without a controller. A node that cannot write transfers all of
-//! its leaderships immediately. A draining node transfers a few at a time, as does a node that returns leaderships
+//! its leaderships immediately, and so does a node with a slow disk if a faster majority exists. A draining node transfers a few at a time, as does a node that returns leaderships
 //! to a restarted peer. A leader that an operator chose stays until it becomes unfit or a preferred leader election
 //! is requested.
 //!
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::{ReplicaSet, State};
+use floe_metadata::{DesiredNodeState, ReplicaSet, State};
 use floe_model::{NodeId, RaftGroupId};
 use floe_raft::RaftGroup;
 use futures::future::join;
@@ -55,7 +55,9 @@ pub(crate) async fn run(core: Arc<Core>) {
         }
         let count = moves.len();
         let moved = match now {
-            Fitness::DiskFull | Fitness::Unfit => core.transfer_leaders(moves).await,
+            Fitness::DiskSlow | Fitness::DiskFull | Fitness::Unfit => {
+                core.transfer_leaders(moves).await
+            }
             Fitness::Fit | Fitness::Leaving => one_by_one(&core, now, moves).await,
         };
         tracing::info!(count, moved, fitness = ?now, "transferred leadership");
@@ -93,7 +95,7 @@ fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
             let groups = offsets.chain(state.led_elsewhere());
             groups.chain(core.unreported_leaders(&state)).collect()
         }
-        Fitness::Leaving | Fitness::DiskFull | Fitness::Unfit => {
+        Fitness::Leaving | Fitness::DiskSlow | Fitness::DiskFull | Fitness::Unfit => {
             let hosted = state.hosted_by(core.config.node_id);
             hosted.map(|set| set.raft_group).collect()
         }
@@ -104,7 +106,7 @@ fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
         groups.filter_map(|group| Some((group, target_leader(core, &state, group, fitness)?)));
     match fitness {
         Fitness::Leaving => targets.take(DRAINED_PER_CHECK).collect(),
-        Fitness::Fit | Fitness::DiskFull | Fitness::Unfit => targets.collect(),
+        Fitness::Fit | Fitness::DiskSlow | Fitness::DiskFull | Fitness::Unfit => targets.collect(),
     }
 }
 
@@ -124,10 +126,31 @@ fn target_leader(
     match fitness {
         Fitness::Fit => first_before_this(core, set, &raft),
         Fitness::Leaving | Fitness::Unfit => first_fit(core, set, &raft),
+        Fitness::DiskSlow => {
+            let is_drained = state.desired_state(core.config.node_id) != DesiredNodeState::Stay;
+            first_fit(core, set, &raft).filter(|_| is_drained || has_fast_majority(core, &raft))
+        }
         Fitness::DiskFull => {
             first_fit(core, set, &raft).or_else(|| first_with_space(core, set, &raft))
         }
     }
+}
+
+/// Whether the other voters can elect a leader and commit without a slow disk. Otherwise a transfer would interrupt the
+/// group for several slow writes, and would not make it faster.
+fn has_fast_majority(core: &Core, raft: &RaftGroup) -> bool {
+    let is_fast = |node| {
+        let known = core.cluster.peer_facts.get(node);
+        let is_working = known.is_none_or(|it| it.facts.is_fit || it.facts.is_fallback_controller);
+        node != core.config.node_id
+            && is_working
+            && core.is_alive(node)
+            && !core.has_slow_writes(node)
+            && !core.has_full_disk(node)
+            && has_caught_up(raft, node)
+    };
+    let voters = raft.voters();
+    2 * voters.iter().filter(|voter| is_fast(voter.node_id)).count() > voters.len()
 }
 
 /// While this node's disk is full, the first node that avoids leading but can accept records.
@@ -138,17 +161,18 @@ fn first_with_space(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<N
     let mut nodes = set.replicas.iter().map(|one| one.node_id);
     nodes.find(|&node| {
         let known = core.cluster.peer_facts.get(node);
-        let is_working = known.is_some_and(|known| known.facts.is_fallback_controller);
+        let is_working = known.is_some_and(|known| known.facts.is_fallback_controller)
+            || core.has_slow_disk(node);
         is_working && !core.has_full_disk(node) && core.is_alive(node) && has_caught_up(raft, node)
     })
 }
 
-/// The first other node in the replica list that can lead the group.
+/// The first other node in the replica list that can lead the group, preferably one whose writes are fast.
 fn first_fit(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
     let me = core.config.node_id;
     let nodes = set.replicas.iter().map(|one| one.node_id);
-    let mut others = nodes.filter(|&node| node != me);
-    others.find(|&node| can_lead(core, raft, node))
+    let able = nodes.filter(|&node| node != me && can_lead(core, raft, node));
+    able.min_by_key(|&node| core.has_slow_writes(node))
 }
 
 /// Returns the first node in the Raft group's replica list that comes before this node, is able to lead the group, and
@@ -160,12 +184,15 @@ fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<
         .chosen_groups
         .lock()
         .contains(&set.raft_group);
-    if set.preferred_leader() == Some(me) || is_chosen {
+    // With slow writes, a transfer would interrupt the group for seconds.
+    if set.preferred_leader() == Some(me) || is_chosen || core.has_slow_writes(me) {
         return None;
     }
     let nodes = set.replicas.iter().map(|one| one.node_id);
     let mut before = nodes.take_while(|&node| node != me);
-    before.find(|&node| has_settled(core, node) && can_lead(core, raft, node))
+    before.find(|&node| {
+        has_settled(core, node) && !core.has_slow_writes(node) && can_lead(core, raft, node)
+    })
 }
 
 /// The metadata voter that should be the controller instead of this node, if any.
@@ -185,6 +212,7 @@ fn next_controller(core: &Core, state: &State, fitness: Fitness) -> Option<NodeI
     // A rank is the number of broken links, and then whether the node is only a fallback. Lower is better.
     let own = match fitness {
         Fitness::Unfit => (usize::MAX, true),
+        Fitness::DiskSlow => (broken_at(me), has_fast_majority(core, raft)),
         _ => (broken_at(me), fitness.is_fallback_controller()),
     };
     let rank_of = |node| {

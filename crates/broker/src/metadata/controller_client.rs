@@ -83,7 +83,11 @@ impl ControllerClient {
 
     /// The node that leads the metadata group, if known.
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        self.group.get()?.role().leader
+        let role = self.group.get()?.role();
+        // On a slow disk, the local replica records a new controller long after the election.
+        let claim = self.raft.claimant(RaftGroupId::METADATA);
+        let successor = claim.filter(|&(_, epoch)| epoch > role.epoch);
+        successor.map(|(node, _)| node).or(role.leader)
     }
 
     /// Whether this node is the controller and can serve requests.

@@ -314,6 +314,7 @@ async fn change(
 }
 
 /// Transfers leadership to the first reachable replica among those that remain voters after the membership change.
+/// A replica on a slow disk is the last choice.
 async fn hand_over(
     core: &Core,
     raft: &RaftGroup,
@@ -321,7 +322,8 @@ async fn hand_over(
 ) -> Result<Progress, ChangeError> {
     let is_successor =
         |one: &&Voter| wanted.voters.contains(&one.replica_id) && core.is_alive(one.node_id);
-    let Some(successor) = wanted.all.iter().find(is_successor) else {
+    let successors = wanted.all.iter().filter(is_successor);
+    let Some(successor) = successors.min_by_key(|one| core.has_slow_disk(one.node_id)) else {
         return Ok(Progress::Waiting);
     };
     raft.transfer_to(successor.node_id).await?;

@@ -18,6 +18,7 @@ use floe_rpc::{
 };
 
 use crate::Broker;
+use crate::cluster::availability::Availability;
 use crate::cluster::lookup::has_been_led;
 use crate::core::METADATA_TIMEOUT;
 use crate::error::{Error, timed_out};
@@ -232,9 +233,10 @@ impl Broker {
             }
             let set = &partition.replica_set;
             // Skip the partition if the intended leader is unreachable, because the partition would be unavailable
-            // while it waited for the transfer.
+            // while it waited for the transfer. A node with a slow disk would only give the leadership up again.
             let target = request.to.or_else(|| set.preferred_leader());
-            let target = target.filter(|&target| self.core.is_alive(target));
+            let target = target
+                .filter(|&target| self.core.is_alive(target) && !self.core.has_slow_disk(target));
             let Some((target, leader)) = target.zip(self.leader_of(&state, set.raft_group)) else {
                 continue;
             };
@@ -337,7 +339,7 @@ impl Broker {
     /// Kafka clients do receive the added replicas, because Kafka's tools expect them in the metadata and subtract
     /// them.
     fn native_topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
-        let mut info = self.topic_info(state, topic);
+        let mut info = self.available_topic_info(state, topic);
         for (partition, info) in topic.partitions.iter().zip(&mut info.partitions) {
             let set = &partition.replica_set;
             if set.moving.is_some() {
@@ -350,7 +352,18 @@ impl Broker {
         info
     }
 
+    /// Describes a topic for Kafka clients. Unlike native clients, they do not ask a second node, so a node that may be
+    /// isolated names the leaders that they can try.
     pub(crate) fn topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
+        let mut info = self.available_topic_info(state, topic);
+        for (partition, info) in topic.partitions.iter().zip(&mut info.partitions) {
+            let presumed = || self.core.presumed_leader(state, &partition.replica_set);
+            info.leader = info.leader.or_else(presumed);
+        }
+        info
+    }
+
+    fn available_topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
         TopicInfo {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
@@ -359,20 +372,26 @@ impl Broker {
             partitions: topic
                 .partitions
                 .iter()
-                .map(|one| self.partition_info(one))
+                .map(|one| self.partition_info(state, one))
                 .collect(),
         }
     }
 
-    fn partition_info(&self, partition: &floe_metadata::Partition) -> PartitionInfo {
+    fn partition_info(&self, state: &State, partition: &floe_metadata::Partition) -> PartitionInfo {
         let core = &self.core;
         let set = &partition.replica_set;
         let here = core.partitions.by_group(set.raft_group);
-        let (leader, leader_epoch) = core.newest_leader(set);
+        let Availability {
+            leader,
+            elected,
+            epoch: leader_epoch,
+        } = core.availability(state, set);
         let replicas: Vec<NodeId> = set.kept().map(|replica| replica.node_id).collect();
         let alive = set
             .kept()
-            .filter(|&replica| core.is_in_sync(set, replica, leader))
+            .filter(|&replica| {
+                leader == Some(replica.node_id) || core.is_in_sync(set, replica, elected)
+            })
             .map(|replica| replica.node_id)
             .collect();
         PartitionInfo {
@@ -386,7 +405,7 @@ impl Broker {
         }
     }
 
-    /// The leader of a Raft group and its epoch, as far as this node knows.
+    /// The node to which requests for a Raft group are sent, and its epoch. The group may be unavailable.
     pub(crate) fn leader_of(
         &self,
         state: &State,

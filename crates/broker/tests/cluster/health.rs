@@ -6,6 +6,7 @@ use floe_env::{Env, ReservedPort, ResolvingNet};
 use floe_model::{GroupName, Level, NodeId, Offset};
 use floe_rpc::{CommitOffsets, CommittedOffset, Severity};
 
+use crate::availability::has_metric;
 use crate::findings::{finding, found};
 use crate::harness::{
     Cluster, PATIENCE, batch, create_topic, eventually, key_of, no_epoch, produce, topic_name,
@@ -14,10 +15,6 @@ use crate::harness::{
 fn in_sync(broker: &Broker) -> Vec<NodeId> {
     let mut topic = broker.topic_named(&topic_name("orders")).unwrap();
     topic.partitions.remove(0).alive_replicas
-}
-
-fn has_metric(broker: &Broker, line: &str) -> bool {
-    broker.metrics_text().lines().any(|one| one == line)
 }
 
 /// Sets the limit for replica recovery, in bytes per second.

@@ -1,6 +1,7 @@
 //! Whole nodes in this process: one and three of them, produce and fetch, stop and start.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+mod availability;
 mod classic_groups;
 mod clocks;
 mod compaction;
@@ -32,6 +33,7 @@ mod restarts;
 mod retention;
 mod scale;
 mod sessions;
+mod slow_disks;
 mod stopping;
 mod survival;
 mod topics;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use floe_model::{Level, NodeId};
-use floe_rpc::Severity;
+use floe_rpc::{DiskSpeed, Severity};
 
 use super::listeners::ListenerGap;
 use crate::core::{ClockDifference, UnresolvedName};
@@ -112,6 +112,13 @@ pub(crate) enum Finding {
         node: NodeId,
         /// Whether the disk is full, so that the write may be waiting for a new journal file.
         is_full: bool,
+    },
+    /// The disk is much slower than those of other nodes, or was so recently.
+    DiskSlow {
+        /// The node.
+        node: NodeId,
+        /// The latest measurement.
+        speed: DiskSpeed,
     },
     /// The free disk space is below `storage.disk_reserve`.
     DiskFull {
@@ -243,6 +250,7 @@ impl Finding {
             | Self::DiskFull { leads: false, .. }
             | Self::JournalFull { leads: false, .. }
             | Self::DiskFilling { .. }
+            | Self::DiskSlow { .. }
             | Self::ReplicasDamaged { .. }
             | Self::DatedAhead(_)
             | Self::NotCompacted(_)
@@ -280,6 +288,7 @@ impl Finding {
             Self::FewReplicas { .. } => "few_replicas",
             Self::StoreFailed(_) => "store_failed",
             Self::DiskHangs { .. } => "disk_hangs",
+            Self::DiskSlow { .. } => "disk_slow",
             Self::DiskFull { .. } => "disk_full",
             Self::JournalFull { .. } => "journal_full",
             Self::ReplicasDamaged { .. } => "replicas_damaged",
@@ -305,6 +314,7 @@ impl Finding {
             Self::BudgetFilling { node, .. } => *node,
             Self::StoreFailed(node)
             | Self::DiskHangs { node, .. }
+            | Self::DiskSlow { node, .. }
             | Self::WaitingForSeed { node, .. }
             | Self::PeerUnresolved { node, .. }
             | Self::ControllerUnreachable { node, .. }

@@ -10,6 +10,7 @@ use floe_model::{NodeId, RaftGroupId};
 
 use super::finding::{Finding, Names};
 use super::replicas::name_of;
+use crate::cluster::availability::voter_count;
 use crate::core::Core;
 use crate::lifecycle::seeds;
 
@@ -34,6 +35,11 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
         let is_full = core.has_full_disk(node);
         findings.push(Finding::DiskHangs { node, is_full });
     }
+    let is_slow = core.has_slow_disk(node) && !core.is_disk_hanging();
+    findings.extend(is_slow.then(|| Finding::DiskSlow {
+        node,
+        speed: core.disk_speed(node),
+    }));
     findings.extend(check_damage(core, state));
     findings.extend(check_dates(core));
     findings.extend(check_offsets(core));
@@ -105,16 +111,17 @@ fn check_certificate(node: NodeId, shown: CertificateState, now_ms: i64) -> Vec<
     ends.into_iter().chain(kept).collect()
 }
 
-/// A damaged replica can be rebuilt only if the undamaged replicas form a majority.
+/// A damaged replica can be rebuilt only if the other intact voters form a majority.
 fn check_damage(core: &Core, state: &State) -> Vec<Finding> {
     let node = core.config.node_id;
     let is_replaced = |group: RaftGroupId| {
         let Some(set) = state.replica_set(group) else {
             return true;
         };
-        let others = set.replicas.iter().filter(|one| one.node_id != node);
-        let whole = others.filter(|one| !state.is_damaged(one.replica_id));
-        2 * whole.count() > set.replicas.len()
+        let others = core
+            .intact_voters(state, set)
+            .filter(|&other| other != node);
+        2 * others.count() > voter_count(set)
     };
     let (mut replicas, mut groups) = (0, Names::default());
     for (group, _) in core.journal.damaged_groups() {

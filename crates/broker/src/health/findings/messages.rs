@@ -93,6 +93,7 @@ pub(super) fn of(finding: &Finding) -> Message {
         } => few_replicas(topics, *replicas, *possible),
         Finding::StoreFailed(node) => store_failed(*node),
         Finding::DiskHangs { node, is_full } => disk_hangs(*node, *is_full),
+        Finding::DiskSlow { node, speed } => storage::disk_slow(*node, speed),
         Finding::DiskFull { node, leads } => disk_full(*node, *leads),
         Finding::JournalFull { node, leads } => journal_full(*node, *leads),
         Finding::ReplicasDamaged { node, replicas } => replicas_damaged(*node, *replicas),
@@ -264,6 +265,11 @@ fn without_leader(Shortage { groups, reason }: &Shortage) -> Message {
         message.advice =
             "no complete replica is left to recover from; see which partitions are affected"
                 .to_owned();
+    } else if 2 * reason.incomplete.len() >= reason.replicas {
+        message.advice = "the intact replicas are not a majority, so waiting does not help; repair a damaged \
+                          replica or recover from a surviving one; see which partitions are affected"
+            .to_owned();
+        message.command = Some("floe cluster partitions --unhealthy".to_owned());
     }
     message
 }

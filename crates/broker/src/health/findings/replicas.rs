@@ -60,7 +60,7 @@ enum Lack {
 /// otherwise no node would report a group whose nodes have all failed.
 #[derive(Default)]
 pub(crate) struct Survey {
-    /// Partitions without a running leader.
+    /// Partitions that are unavailable.
     pub(crate) without_leader: usize,
     /// Partitions with a replica that is not in sync.
     pub(crate) under_replicated: usize,
@@ -76,7 +76,7 @@ impl Survey {
             for partition in &topic.partitions {
                 let name = || format!("{}-{}", topic.name, partition.index);
                 let set = &partition.replica_set;
-                let (lack, missing) = survey.classify(core, set, |names| names.add(name));
+                let (lack, missing) = survey.classify(core, state, set, |names| names.add(name));
                 survey.without_leader += usize::from(lack == Some(Lack::Leader));
                 survey.at_risk += usize::from(matches!(lack, Some(Lack::Quorum | Lack::Spare)));
                 survey.under_replicated += usize::from(missing > 0);
@@ -84,28 +84,25 @@ impl Survey {
         }
         for (index, offsets) in state.offsets_partitions().enumerate() {
             let set = &offsets.replica_set;
-            survey.classify(core, set, |names| names.add_coordinator(index));
+            survey.classify(core, state, set, |names| names.add_coordinator(index));
         }
         survey
     }
 
-    /// Checks the availability of one Raft group. Returns the group's problem, and how many of its replicas are out of
+    /// Grades the availability of one Raft group. Returns the group's problem, and how many of its replicas are out of
     /// sync.
     fn classify(
         &mut self,
         core: &Core,
+        state: &State,
         set: &ReplicaSet,
         add_to: impl FnOnce(&mut Names),
     ) -> (Option<Lack>, usize) {
-        let (leader, _) = core.newest_leader(set);
-        let reason = Reason::of(core, set, leader);
+        let availability = core.availability(state, set);
+        let reason = Reason::of(core, set, availability.elected);
         let missing = reason.missing();
-        // Without a replica, this node does not see that a leader has lost its majority and stopped serving.
-        let is_fenced = reason.unreachable.len() > reason.replicas / 2
-            && core.raft.group(set.raft_group).is_none();
-        let lack = match leader.filter(|&leader| core.is_running(leader) && !is_fenced) {
+        let lack = match availability.leader {
             None => Lack::Leader,
-            Some(_) if reason.incomplete.len() == reason.replicas => Lack::Leader,
             Some(_) if missing == 0 => return (None, 0),
             Some(_) if reason.needed() > 0 && !reason.lagging.is_empty() => Lack::Quorum,
             Some(_) if reason.spare() == 0 => Lack::Spare,

@@ -112,8 +112,8 @@ fn add_series(series: [Family<PartitionLabels, Gauge>; 5], to: &mut Registry) {
 fn add_totals(survey: &Survey, to: &mut Registry) {
     to.register(
         "partitions_without_leader",
-        "Partitions in the cluster without a running leader, as seen by this node. Take the \
-         maximum over nodes, not the sum",
+        "Partitions in the cluster that are unavailable, because they have no leader with a majority, as seen by this \
+         node. Take the maximum over nodes, not the sum",
         ConstGauge::new(survey.without_leader),
     );
     to.register(

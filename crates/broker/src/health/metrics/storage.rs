@@ -52,6 +52,11 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
         "1 if the storage accepts writes, 0 if the disk or the journal is full or a write has failed",
         ConstGauge::new(i64::from(is_healthy)),
     );
+    to.register(
+        "storage_slow",
+        "1 if this node avoids leading because its disk is much slower than those of other nodes",
+        ConstGauge::new(i64::from(core.has_slow_disk(core.config.node_id))),
+    );
     let in_memory = [
         (
             "storage_tail",

@@ -1,6 +1,7 @@
 //! The text of the findings about a node's disk and damaged replicas.
 
 use floe_model::NodeId;
+use floe_rpc::DiskSpeed;
 
 use super::{Message, Names, choose};
 
@@ -30,6 +31,19 @@ pub(super) fn disk_hangs(node: NodeId, is_full: bool) -> Message {
     Message::new(
         format!("node {node}'s disk has stopped completing writes"),
         "check the disk and the kernel log; the node resumes automatically when the write completes",
+    )
+}
+
+pub(super) fn disk_slow(node: NodeId, speed: &DiskSpeed) -> Message {
+    let now = match speed.write_latency {
+        _ if speed.is_behind => "; it cannot keep up with the incoming records".to_owned(),
+        Some(latency) => format!("; a write now takes {} ms", latency.as_millis()),
+        None => String::new(),
+    };
+    Message::new(
+        format!("node {node}'s disk has been much slower than those of other nodes{now}"),
+        "check the disk, its throughput limits and what else uses it; the node avoids leading until its disk has \
+         recovered",
     )
 }
 

@@ -1,0 +1,171 @@
+//! Decides whether a partition is available, and who leads it (ADR 65).
+//!
+//! Kafka and native metadata, readiness, metrics and findings all call [`Core::availability`]. The command line and the
+//! console only display its result. It needs neither a local replica nor a metadata quorum, because every node receives
+//! the claims and the health reports of its peers.
+//!
+//! Invariants:
+//! - A missing claim proves nothing, because a claim arrives up to one beat after the election. A new leader is
+//!   therefore named as soon as any source knows it.
+//! - A leader's own claim outweighs this node's doubts about who is reachable.
+
+use std::collections::BTreeSet;
+
+use floe_metadata::{Replica, ReplicaSet, State};
+use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
+use floe_raft::RoleState;
+use floe_rpc::LinkState;
+
+use crate::core::Core;
+
+/// Whether a Raft group can serve requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Availability {
+    /// The leader, or `None` if the group is unavailable.
+    pub(crate) leader: Option<NodeId>,
+    /// The node that was elected last, even if it no longer serves.
+    pub(crate) elected: Option<NodeId>,
+    /// The newest known leader epoch.
+    pub(crate) epoch: LeaderEpoch,
+}
+
+impl Core {
+    /// A group is available if its leader is running and has not resigned, and a majority of the voters is intact,
+    /// running and connected to that leader.
+    pub(crate) fn availability(&self, state: &State, set: &ReplicaSet) -> Availability {
+        self.availability_if(state, set, |node| self.is_running(node))
+    }
+
+    /// The leader of a Raft group, if the group is available. This node may be unable to reach the leader.
+    pub(crate) fn live_leader(&self, set: &ReplicaSet) -> Option<NodeId> {
+        self.availability(&self.metadata.state(), set).leader
+    }
+
+    /// The leader that an unavailable group would have if this node were merely isolated from the others.
+    ///
+    /// A node without a majority cannot distinguish that case from the failure of its silent peers. A Kafka client that
+    /// received no leader would keep asking the isolated node, instead of trying the nodes that still work.
+    pub(crate) fn presumed_leader(&self, state: &State, set: &ReplicaSet) -> Option<NodeId> {
+        if !self.is_cut_off() {
+            return None;
+        }
+        let may_run = |node| {
+            let link = self.raft.link_state(node);
+            self.is_running(node) || !matches!(link, Some(LinkState::Down { refused: true, .. }))
+        };
+        let leader = self.availability_if(state, set, may_run).leader;
+        leader.filter(|&leader| !self.is_alive(leader))
+    }
+
+    fn availability_if(
+        &self,
+        state: &State,
+        set: &ReplicaSet,
+        is_running: impl Fn(NodeId) -> bool,
+    ) -> Availability {
+        let group = set.raft_group;
+        let (elected, epoch) = self.newest_leader(set);
+        let serves = |&leader: &NodeId| {
+            let is_claimed = self.claimant(group) == Some((leader, epoch));
+            let is_intact = |replica| self.is_intact(state, set, replica);
+            let may_serve = leader != self.config.node_id
+                && is_running(leader)
+                && set.kept_on(leader).is_some_and(is_intact)
+                && !self.health.has_resigned(leader, group, epoch);
+            let is_reached = |node| is_running(node) && !self.is_link_down(leader, node);
+            let intact: Vec<_> = self.intact_voters(state, set).collect();
+            let reached = intact.iter().filter(|&&node| is_reached(node)).count();
+            // A leader withdraws its claim when it cannot reach a majority of the voters' nodes. It does not know
+            // whether the replicas on those nodes are intact.
+            (is_claimed && intact.len() == voter_count(set))
+                || ((is_claimed || may_serve) && 2 * reached > voter_count(set))
+        };
+        Availability {
+            leader: elected.filter(serves),
+            elected,
+            epoch,
+        }
+    }
+
+    /// The node that currently claims to lead a Raft group, which may be this node, and the epoch of its claim.
+    pub(crate) fn claimant(&self, group: RaftGroupId) -> Option<(NodeId, LeaderEpoch)> {
+        let me = self.config.node_id;
+        // A peer that cannot connect to this node cannot withdraw its claims.
+        let claim = self.raft.claimant(group);
+        claim.filter(|&(node, _)| node == me || !self.health.cannot_reach(node, me))
+    }
+
+    /// The nodes whose replicas are voters, and are able to vote while their node runs.
+    pub(crate) fn intact_voters<'a>(
+        &'a self,
+        state: &'a State,
+        set: &'a ReplicaSet,
+    ) -> impl Iterator<Item = NodeId> {
+        let voters = set.kept().filter(move |replica| is_voter(set, replica));
+        let intact = voters.filter(move |replica| self.is_intact(state, set, replica));
+        intact.map(|replica| replica.node_id)
+    }
+
+    /// Whether a replica is an intact voter on a running node. Such a replica may still lag behind the leader.
+    pub(crate) fn is_healthy_voter(&self, set: &ReplicaSet, replica: &Replica) -> bool {
+        is_voter(set, replica)
+            && self.is_running(replica.node_id)
+            && self.is_intact(&self.metadata.state(), set, replica)
+    }
+
+    fn is_intact(&self, state: &State, set: &ReplicaSet, replica: &Replica) -> bool {
+        !state.is_damaged(replica.replica_id)
+            && !self.health.withholds(replica.node_id, set.raft_group)
+    }
+
+    fn is_link_down(&self, one: NodeId, other: NodeId) -> bool {
+        let reports = |from, to| self.health.cannot_reach(from, to) && self.is_alive(from);
+        reports(one, other) || reports(other, one)
+    }
+
+    /// The Raft groups whose replica on this node can neither vote nor lead. The metadata records damage too, but only
+    /// while it has a quorum.
+    pub(crate) fn withheld_replicas(&self) -> BTreeSet<RaftGroupId> {
+        let is_stopped = |group: &RaftGroupId| {
+            let raft = self.raft.group(*group);
+            raft.is_none_or(|raft| raft.role().state == RoleState::Stopped)
+        };
+        let damaged = self.journal.damaged_groups().into_iter();
+        damaged.map(|(group, _)| group).filter(is_stopped).collect()
+    }
+
+    /// The leaderships that other nodes may attribute to this node, although it no longer serves them.
+    pub(crate) fn resigned_leaderships(&self) -> BTreeSet<(RaftGroupId, LeaderEpoch)> {
+        let state = self.metadata.state();
+        let mut resigned = BTreeSet::new();
+        for group in self.unreported_leaders(&state) {
+            let Some(role) = self.raft.group(group).map(|raft| raft.role()) else {
+                continue;
+            };
+            if role.state == RoleState::Fenced {
+                resigned.insert((group, role.epoch));
+            }
+            if let Some(reported) = state.replica_set(group).and_then(|set| set.leader)
+                && reported.node_id == self.config.node_id
+                && !matches!(role.state, RoleState::Leader { .. })
+            {
+                resigned.insert((group, reported.epoch));
+            }
+        }
+        resigned
+    }
+}
+
+/// Whether a replica is a Raft voter, according to the last membership that the leader of its Raft group reported.
+pub(super) fn is_voter(set: &ReplicaSet, replica: &Replica) -> bool {
+    match &set.membership {
+        Some(reported) => reported.voters.contains(&replica.replica_id),
+        None => set.founding.contains(replica),
+    }
+}
+
+/// The number of Raft voters, including those whose disk was replaced.
+pub(crate) fn voter_count(set: &ReplicaSet) -> usize {
+    let reported = set.membership.as_ref();
+    reported.map_or(set.founding.len(), |reported| reported.voters.len())
+}

@@ -1,0 +1,349 @@
+//! Detects that this node's disk is much slower than those of its peers (ADR 65).
+//!
+//! A disk is slow if its journal writes take long, or if its segment writes cannot keep up, while a peer does the same
+//! work many times faster. Segment writes are compared per byte, so a node that merely has more work is not slow.
+//!
+//! Invariants:
+//! - Only a measurement ends the slow state. An idle journal is probed for as long as any node needs a comparison.
+//! - Recovering needs stricter limits and more time than becoming slow, and each relapse doubles that time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_journal::{DiskWork, WorkTime};
+use floe_model::NodeId;
+use floe_raft::SlowDisks;
+use floe_rpc::DiskSpeed;
+
+use super::SAMPLE_INTERVAL;
+use crate::core::Core;
+
+/// Journal writes that take at least this long are slow. A write has at most 4 MiB, so load alone does not cause that.
+const SLOW_WRITE: Duration = Duration::from_millis(250);
+/// How many times slower than a peer's a disk must be.
+const SLOW_FACTOR: u32 = 8;
+/// The number of slow samples after which the node gives up its leaderships.
+const SLOW_SAMPLES: u32 = 3;
+/// A disk must be normal for this many times `leaders_return_after` before its node leads again.
+const RECOVERY_FACTOR: u32 = 8;
+/// The maximum number of times that relapses double the recovery time.
+const DOUBLINGS_MAX: u32 = 5;
+/// After this many samples without being slow, earlier relapses are forgotten.
+const RELAPSE_SAMPLES: u32 = 3600;
+/// A peer's measurement is not compared if it arrived longer ago than this.
+const REPORT_AGE_MAX: Duration = Duration::from_millis(1500);
+/// The weight that earlier segment writes keep in each sample.
+const DECAY: f64 = 0.7;
+const MIB: f64 = 1_048_576.0;
+
+/// Keeps this node's [`DiskSpeed`] current. Runs until it is dropped.
+pub(super) async fn run(core: Arc<Core>) {
+    let recovery = core.config.controller.leaders_return_after * RECOVERY_FACTOR;
+    let mut verdict = Verdict::new(recovery);
+    let mut meter = Meter::new(core.journal.disk_work());
+    let mut commits = (0, 0.0);
+    loop {
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        let mut own = meter.sample(core.journal.disk_work());
+        let mut others = recent_peer_speeds(&core);
+        others.extend(speed_of_followers(&core, &mut commits));
+        own.is_slow = verdict.sample(&own, &others);
+        let before = std::mem::replace(&mut *core.health.disk_speed.lock(), own);
+        match (before.is_slow, own.is_slow) {
+            (false, true) => tracing::warn!(
+                write_latency = ?own.write_latency,
+                "the disk is much slower than those of other nodes; giving up leaderships"
+            ),
+            (true, false) => tracing::info!("the disk is no longer slow"),
+            (true, true) | (false, false) => {}
+        }
+        core.share_slow_disks();
+        if needs_comparison(&own) || needs_comparison(&before) {
+            // The exchange also fetches the peers' measurements.
+            core.health.own_report_changed.notify_one();
+        }
+        let mut nodes = core.peers().into_iter().chain([core.config.node_id]);
+        if nodes.any(|node| needs_comparison(&core.disk_speed(node))) {
+            core.journal.probe_disk();
+        }
+    }
+}
+
+fn has_slow_writes(speed: &DiskSpeed) -> bool {
+    speed.write_latency >= Some(SLOW_WRITE)
+}
+
+fn needs_comparison(speed: &DiskSpeed) -> bool {
+    has_slow_writes(speed) || speed.is_behind || speed.is_slow
+}
+
+fn recent_peer_speeds(core: &Core) -> Vec<DiskSpeed> {
+    let now = core.env.clock.now();
+    let heard = core.cluster.peer_facts.all().into_values();
+    let recent = heard.filter(|heard| now.saturating_sub(heard.heard_at) <= REPORT_AGE_MAX);
+    recent.map(|heard| heard.facts.disk_speed).collect()
+}
+
+/// Estimates the followers' write latency from the commits since the last sample, which need no local write. This also
+/// covers peers of earlier releases, which report no measurements. `before` is the count and the total time of commits.
+fn speed_of_followers(core: &Core, before: &mut (u64, f64)) -> Option<DiskSpeed> {
+    let commits = &core.metrics.append_seconds;
+    let (count, total_s) = std::mem::replace(before, (commits.count(), commits.sum()));
+    let mean_s = (before.0 > count).then(|| (before.1 - total_s) / (before.0 - count) as f64)?;
+    Some(DiskSpeed {
+        write_latency: Duration::try_from_secs_f64(mean_s).ok(),
+        ..DiskSpeed::default()
+    })
+}
+
+impl Core {
+    /// The latest measurement of a node's disk. It is empty if the node is unreachable or runs an earlier release.
+    pub(crate) fn disk_speed(&self, node: NodeId) -> DiskSpeed {
+        if node == self.config.node_id {
+            return *self.health.disk_speed.lock();
+        }
+        let heard = self.cluster.peer_facts.get(node);
+        let heard = heard.filter(|_| self.is_alive(node));
+        heard.map(|it| it.facts.disk_speed).unwrap_or_default()
+    }
+
+    /// Whether a node's disk is much slower than those of other nodes, or was so recently.
+    pub(crate) fn has_slow_disk(&self, node: NodeId) -> bool {
+        self.disk_speed(node).is_slow
+    }
+
+    /// Whether a node's journal writes are slow, whatever the speed of the other nodes' disks.
+    pub(crate) fn has_slow_writes(&self, node: NodeId) -> bool {
+        has_slow_writes(&self.disk_speed(node))
+    }
+
+    /// Passes the latest measurements to the Raft layer, which adapts its timeouts and its order of candidates.
+    pub(crate) fn share_slow_disks(&self) {
+        let mut disks = SlowDisks::default();
+        for node in self.peers().into_iter().chain([self.config.node_id]) {
+            let speed = self.disk_speed(node);
+            let latency = speed.write_latency.filter(|_| has_slow_writes(&speed));
+            disks.latencies.extend(latency.map(|it| (node, it)));
+            disks.avoided.extend(speed.is_slow.then_some(node));
+        }
+        self.raft.set_slow_disks(disks);
+    }
+}
+
+/// Converts the journal's cumulative counters to the current speed.
+struct Meter {
+    before: DiskWork,
+    /// The mean latency of the journal writes in the last sample that completed any.
+    mean: Option<Duration>,
+    /// The time and the size of recent segment writes, as decaying sums.
+    background_s: f64,
+    background_mib: f64,
+}
+
+impl Meter {
+    fn new(before: DiskWork) -> Self {
+        Self {
+            before,
+            mean: None,
+            background_s: 0.0,
+            background_mib: 0.0,
+        }
+    }
+
+    fn sample(&mut self, now: DiskWork) -> DiskSpeed {
+        let before = std::mem::replace(&mut self.before, now);
+        let writes = u32::try_from(now.journal.completed - before.journal.completed);
+        let write_time = now.journal.completed_time - before.journal.completed_time;
+        let mean = write_time.checked_div(writes.unwrap_or(u32::MAX));
+        self.mean = mean.or(self.mean);
+        // A write in progress probably takes as long as the previous ones, but that is news only if it is slow.
+        let running = Some(now.journal.running_for).filter(|time| !time.is_zero());
+        let running = running.and(running.max(self.mean));
+        let running = running.filter(|&time| time >= SLOW_WRITE);
+        let busy = |work: WorkTime| work.completed_time + work.running_for;
+        let busy = busy(now.background).saturating_sub(busy(before.background));
+        let written_bytes = now.background_bytes - before.background_bytes;
+        self.background_s = self.background_s * DECAY + busy.as_secs_f64();
+        self.background_mib = self.background_mib * DECAY + written_bytes as f64 / MIB;
+        let is_measured = now.is_behind || self.background_mib >= 1.0;
+        let per_mib = Duration::try_from_secs_f64(self.background_s / self.background_mib.max(1.0));
+        DiskSpeed {
+            write_latency: mean.max(running),
+            segment_time_per_mib: per_mib.ok().filter(|_| is_measured),
+            is_behind: now.is_behind,
+            is_slow: false,
+        }
+    }
+}
+
+/// Whether `own` is much slower than one of `others`, or `None` if the measurements do not show that. Both limits are
+/// divided by `strictness`.
+fn is_much_slower(own: &DiskSpeed, others: &[DiskSpeed], strictness: u32) -> Option<bool> {
+    let exceeds = |own: Duration, best: Duration| own >= best * (SLOW_FACTOR / strictness);
+    let by_latency = own.write_latency.and_then(|latency| {
+        if latency < SLOW_WRITE / strictness {
+            return Some(false);
+        }
+        let best = others.iter().filter_map(|it| it.write_latency).min();
+        best.map(|best| exceeds(latency, best))
+    });
+    let best = others.iter().filter_map(|it| it.segment_time_per_mib).min();
+    let costs = own.segment_time_per_mib.zip(best);
+    match own.is_behind && costs.is_some_and(|(own, best)| exceeds(own, best)) {
+        true => Some(true),
+        false => by_latency,
+    }
+}
+
+/// Turns the comparisons of single samples into a stable state.
+struct Verdict {
+    recovery_samples: u32,
+    is_slow: bool,
+    /// The number of consecutive samples that contradict `is_slow`.
+    contrary_samples: u32,
+    /// How often the disk has become slow, unless it has been normal for `RELAPSE_SAMPLES` since.
+    episodes: u32,
+    normal_samples: u32,
+}
+
+impl Verdict {
+    fn new(recovery: Duration) -> Self {
+        let samples = u32::try_from(recovery.as_millis() / SAMPLE_INTERVAL.as_millis());
+        Self {
+            recovery_samples: samples.unwrap_or(u32::MAX).max(SLOW_SAMPLES),
+            is_slow: false,
+            contrary_samples: 0,
+            episodes: 0,
+            normal_samples: 0,
+        }
+    }
+
+    /// Records one sample, and returns whether the disk counts as slow.
+    fn sample(&mut self, own: &DiskSpeed, others: &[DiskSpeed]) -> bool {
+        let strictness = if self.is_slow { 2 } else { 1 };
+        match is_much_slower(own, others, strictness) {
+            Some(is_slower) if is_slower != self.is_slow => self.contrary_samples += 1,
+            None if self.is_slow || has_slow_writes(own) => {}
+            Some(_) | None => self.contrary_samples = 0,
+        }
+        let doublings = self.episodes.saturating_sub(1).min(DOUBLINGS_MAX);
+        let needed = match self.is_slow {
+            true => self.recovery_samples.saturating_mul(1 << doublings),
+            false => SLOW_SAMPLES,
+        };
+        if self.contrary_samples >= needed {
+            self.is_slow = !self.is_slow;
+            self.episodes += u32::from(self.is_slow);
+            (self.contrary_samples, self.normal_samples) = (0, 0);
+        }
+        self.normal_samples = self.normal_samples.saturating_add(u32::from(!self.is_slow));
+        if self.normal_samples >= RELAPSE_SAMPLES {
+            self.episodes = 0;
+        }
+        self.is_slow
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn writes(latency_ms: u64) -> DiskSpeed {
+        DiskSpeed {
+            write_latency: Some(Duration::from_millis(latency_ms)),
+            ..DiskSpeed::default()
+        }
+    }
+
+    fn segments(ms_per_mib: u64, is_behind: bool) -> DiskSpeed {
+        DiskSpeed {
+            segment_time_per_mib: Some(Duration::from_millis(ms_per_mib)),
+            is_behind,
+            ..writes(5)
+        }
+    }
+
+    /// The number of samples after which the verdict changes, if it does within two hours.
+    fn changes_after(verdict: &mut Verdict, own: DiskSpeed, others: &[DiskSpeed]) -> Option<u32> {
+        let before = verdict.is_slow;
+        (1..7200).find(|_| verdict.sample(&own, others) != before)
+    }
+
+    fn verdict() -> Verdict {
+        Verdict::new(Duration::from_secs(16))
+    }
+
+    #[test]
+    fn only_a_disk_that_is_both_slow_and_slower_than_another_is_slow() {
+        let slow = |own, others: &[DiskSpeed]| changes_after(&mut verdict(), own, others);
+        assert_eq!(slow(writes(1000), &[writes(2), writes(2)]), Some(3));
+        assert_eq!(slow(writes(1000), &[writes(1000), writes(2)]), Some(3));
+        assert_eq!(slow(writes(1000), &[writes(400), writes(900)]), None);
+        assert_eq!(slow(writes(100), &[writes(1)]), None);
+        assert_eq!(slow(writes(1000), &[DiskSpeed::default()]), None);
+        assert_eq!(slow(writes(1000), &[]), None);
+    }
+
+    #[test]
+    fn a_node_that_falls_behind_is_slow_only_if_each_byte_costs_it_more() {
+        let slow = |own, other| changes_after(&mut verdict(), own, &[other]);
+        assert_eq!(slow(segments(500, true), segments(10, false)), Some(3));
+        assert_eq!(slow(segments(500, false), segments(10, false)), None);
+        assert_eq!(
+            slow(segments(20, true), segments(10, false)),
+            None,
+            "busier"
+        );
+        assert_eq!(
+            slow(segments(20, true), writes(1)),
+            None,
+            "the peer is idle"
+        );
+        assert_eq!(slow(segments(500, true), segments(450, true)), None);
+    }
+
+    #[test]
+    fn separate_short_stalls_do_not_add_up() {
+        let mut verdict = verdict();
+        for latency_ms in [900, 900, 2].repeat(20) {
+            assert!(!verdict.sample(&writes(latency_ms), &[writes(2)]));
+        }
+    }
+
+    #[test]
+    fn recovery_needs_measurements_and_takes_longer_after_each_relapse() {
+        let (mut verdict, fast) = (verdict(), [writes(2)]);
+        let episode = |verdict: &mut Verdict| {
+            assert_eq!(changes_after(verdict, writes(1000), &fast), Some(3));
+            assert_eq!(changes_after(verdict, DiskSpeed::default(), &fast), None);
+            assert_eq!(changes_after(verdict, writes(1000), &[]), None);
+            assert_eq!(changes_after(verdict, writes(200), &fast), None);
+            changes_after(verdict, writes(2), &[])
+        };
+        for samples in [16, 32, 64, 128, 256, 512, 512] {
+            assert_eq!(episode(&mut verdict), Some(samples));
+        }
+        assert_eq!(changes_after(&mut verdict, writes(2), &fast), None);
+        assert_eq!(episode(&mut verdict), Some(16));
+    }
+
+    #[test]
+    fn the_meter_counts_a_write_in_progress_and_reports_nothing_while_idle() {
+        let ms = Duration::from_millis;
+        let work = |completed, completed_ms, running_ms| DiskWork {
+            journal: WorkTime {
+                completed,
+                completed_time: ms(completed_ms),
+                running_for: ms(running_ms),
+            },
+            ..DiskWork::default()
+        };
+        let mut meter = Meter::new(work(0, 0, 0));
+        assert_eq!(meter.sample(work(10, 20, 1)), writes(2));
+        assert_eq!(meter.sample(work(20, 40, 700)), writes(700));
+        assert_eq!(meter.sample(work(21, 1040, 0)), writes(1000));
+        assert_eq!(meter.sample(work(21, 1040, 1)), writes(1000));
+        assert_eq!(meter.sample(work(22, 1042, 0)), writes(2));
+        assert_eq!(meter.sample(work(22, 1042, 1)), DiskSpeed::default());
+    }
+}
