@@ -36,7 +36,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions have no leader."
+          summary: "{{ $value }} partitions are unavailable."
       - alert: FloeUnderReplicatedPartitions
         expr: max by (job) (floe_partitions_under_replicated) > 0
         for: 10m

@@ -67,6 +67,20 @@ class NodeTest(unittest.TestCase):
             visitor.page.goto(self.dev.url)
             self.assertRegex(visitor.text(".node"), r"(?s)disk full.*76 % of disk used, the rest is reserved")
 
+    def test_no_page_promises_availability_during_an_outage(self) -> None:
+        with chromium() as browser:
+            visitor = Visitor(browser)
+            cluster, node = self.dev.ask("GET", "cluster"), self.dev.ask("GET", "nodes/1")
+            cluster["summary"] = {"state": "bad", "text": "All 53 partitions are unavailable."}
+            for one in (cluster["nodes"][0], node["node"]):
+                one.update(without_leader=53, stopped_without=0)
+            visitor.page.route("**/api/v1/cluster", lambda route: route.fulfill(json=cluster))
+            visitor.page.route("**/api/v1/nodes/1", lambda route: route.fulfill(json=node))
+            for path in ("", "/nodes/1"):
+                visitor.page.goto(self.dev.url + path)
+                visitor.page.get_by_text("53 of its partitions are unavailable").wait_for()
+                self.assertNotIn("stay available", visitor.text("main"))
+
     def test_bytes_and_latency_are_charted_over_the_chosen_range(self) -> None:
         with chromium() as browser:
             visitor = Visitor(browser)

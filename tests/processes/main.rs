@@ -44,4 +44,5 @@ mod tables;
 mod tls;
 mod transactions;
 mod upgrade;
+mod views;
 mod zombies;

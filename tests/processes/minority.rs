@@ -13,7 +13,7 @@ use crate::process::{refused, stdout};
 const NOTICE_LIMIT: Duration = Duration::from_secs(10);
 
 /// The whole answer of a node to a GET.
-fn get(addr: &str, path: &str) -> String {
+pub(crate) fn get(addr: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(addr).unwrap();
     write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
     let mut answer = String::new();

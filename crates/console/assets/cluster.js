@@ -22,18 +22,25 @@ export const stateOf = (node) => {
   return html`<span class="good"><i aria-hidden="true">●</i> running</span>`;
 };
 
-const loss = (node) => {
-  if (!node.alive || (node.stopped_without === 0 && (node.store === null || node.hidden_replicas > 0))) return null;
+/** Whether a node's failure is known to be harmless, given that none of its partitions would lose its quorum. */
+export const isPredictable = (cluster, node) =>
+  node.store !== null && node.hidden_replicas === 0 && cluster.summary.state !== "bad" && cluster.diagnosis.unknown.length === 0;
+
+export const outage = (node) => `${count(node.without_leader)} of its partitions ${node.without_leader === 1 ? "is" : "are"} unavailable`;
+
+const loss = (cluster, node) => {
+  if (node.without_leader > 0) return html`<span class="bad">${outage(node)}</span>`;
+  if (!node.alive || (node.stopped_without === 0 && !isPredictable(cluster, node))) return null;
   if (node.stopped_without === 0) return html`<span class="quiet">all partitions stay available if it fails</span>`;
   return html`<span class="warning">${node.hidden_replicas > 0 && "at least "}${count(node.stopped_without)} ${node.stopped_without === 1 ? "partition becomes" : "partitions become"} unavailable if it fails</span>`;
 };
 
-const NodeCard = ({ node }) => html`
+const NodeCard = ({ cluster, node }) => html`
   <li class="card node">
     <h3><a href=${nodeLink(node.id)}>Node ${node.id}</a> ${stateOf(node)}</h3>
     <p>leads ${count(node.leaders)} of ${count(node.replicas)} partitions${node.rack ? `, rack ${marks(node.rack)}` : ""}</p>
     <p>${html`<${Meter} node=${node} label="of disk used" unknown="disk usage unknown" />`}</p>
-    <p>${loss(node)}</p>
+    <p>${loss(cluster, node)}</p>
   </li>`;
 
 const Findings = ({ findings }) => findings.length > 0 && html`
@@ -81,14 +88,14 @@ export const cluster = {
       <${Findings} findings=${cluster.diagnosis.findings} />
       <section>
         <div class="title"><h1>Nodes</h1>${isUneven && html`<button class="plain" onClick=${() => open("leaders")}>Elect preferred leaders …</button>`}</div>
-        <ul class="nodes">${cluster.nodes.map((node) => html`<${NodeCard} key=${node.id} node=${node} />`)}</ul>
+        <ul class="nodes">${cluster.nodes.map((node) => html`<${NodeCard} key=${node.id} cluster=${cluster} node=${node} />`)}</ul>
       </section>
       <div class="halves">
         <section class="card">
           <div class="title"><h2>Consumer groups by lag</h2><a href=${url("/groups")}>${cluster.groups_total > cluster.groups.length ? `all ${count(cluster.groups_total)}` : "all"}</a></div>
           ${cluster.groups_missing && html`<p class="warning">This list of groups may be incomplete: ${cluster.groups_missing}</p>`}
           <${Table} id="first-groups" columns=${GROUP_COLUMNS} rows=${cluster.groups} rowKey=${(row) => row.group}
-            empty=${isRestricted ? "There are no consumer groups that you may describe." : "There are no consumer groups yet."} />
+            empty=${cluster.groups_missing ? "No consumer groups could be listed." : isRestricted ? "There are no consumer groups that you may describe." : "There are no consumer groups yet."} />
         </section>
         <section class="card">
           <div class="title"><h2>Topics by produce rate</h2><a href=${url("/topics")}>${cluster.status.topics > cluster.topics.length ? `all ${count(cluster.status.topics)}` : "all"}</a></div>

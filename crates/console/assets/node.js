@@ -4,7 +4,7 @@ import { count, html } from "./ui.js";
 import { redraw, state } from "./state.js";
 import { Facts, Table, bytes, marks, nodeLink, size, topicLink } from "./parts.js";
 import { Traffic } from "./chart.js";
-import { Meter, stateOf } from "./cluster.js";
+import { Meter, isPredictable, outage, stateOf } from "./cluster.js";
 import { List, PARTITION_COLUMNS, withCode } from "./topics.js";
 
 const TABS = [["", "Overview"], ["partitions", "Partitions"], ["settings", "Settings"]];
@@ -20,7 +20,7 @@ const HOSTED_COLUMNS = [
 const Hidden = ({ node }) => node.hidden_replicas > 0 && html`
   <p class="quiet">The list omits ${count(node.hidden_replicas)} ${node.hidden_replicas === 1 ? "partition" : "partitions"} of topics that you may not describe.</p>`;
 
-function Overview({ document }) {
+function Overview({ cluster, document }) {
   const { node, stopped, topics, topics_total, traffic } = document;
   return html`
     <${Facts} of=${[
@@ -37,8 +37,10 @@ function Overview({ document }) {
     <${Traffic} traffic=${traffic} />
     <section class="card">
       <h2>If this node fails now</h2>
+      ${node.without_leader > 0 && html`<p class="bad">${outage(node)} already.</p>`}
       ${!node.alive ? html`<p class="quiet">The node is already unreachable.</p>`
         : node.stopped_without === 0 && node.hidden_replicas > 0 ? html`<p class="quiet">The effect is unknown, because you may not describe all topics on this node.</p>`
+        : node.stopped_without === 0 && !isPredictable(cluster, node) ? node.without_leader === 0 && html`<p class="quiet">The effect is unknown while the cluster has errors or nodes that were not checked.</p>`
         : node.stopped_without === 0 ? html`<p>All partitions stay available. The other nodes take over leadership within a second.</p>`
         : html`
           <p>${node.hidden_replicas > 0 && "At least "}${count(node.stopped_without)} of its partitions ${node.stopped_without === 1 ? "loses its" : "lose their"} quorum, and cannot be written or read until the node returns.</p>
@@ -119,7 +121,7 @@ export const node = {
       <nav class="tabs" aria-label="About this node">
         ${TABS.map(([key, title]) => html`<a href=${nodeLink(node.id) + (key ? `?tab=${key}` : "")} aria-current=${key === tab ? "page" : null}>${title}</a>`)}
       </nav>
-      ${tab === "" && document?.node && html`<${Overview} document=${document} />`}
+      ${tab === "" && document?.node && html`<${Overview} cluster=${cluster} document=${document} />`}
       ${tab === "partitions" && document?.partitions && html`<${Partitions} node=${node} />`}
       ${tab === "settings" && document?.settings && html`<${Settings} settings=${document.settings} />`}`;
   },

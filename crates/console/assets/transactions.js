@@ -39,7 +39,7 @@ export const transactions = {
       ${rows.some(isOrphaned) && html`<p class="warning">An orphaned transaction never ends by itself. To abort it: <${Command} text="floe transaction abort --orphaned" /></p>`}
       <section class="card">
         <${Table} id="transactions" columns=${COLUMNS} rows=${rows} rowKey=${(row) => `${row.state === "orphaned"}/${row.producer_id}`}
-          empty="No transaction is open." />
+          empty=${complete ? "No transaction is open." : "No open transaction could be listed."} />
       </section>
       ${total > rows.length && html`<p class="quiet">These are the ${count(rows.length)} oldest of ${count(total)} transactions.</p>`}`;
   },

@@ -22,5 +22,6 @@ pub use group::{
 pub use record::{HeaderRow, RecordRow};
 pub(crate) use summary::hidden_replicas;
 pub use summary::{Summary, SummaryState, stopped_without};
+pub(crate) use topic::live_leader;
 pub use topic::{Offsets, PartitionRow, SettingRow, TopicDocument, TopicRow};
 pub use transaction::{TransactionPartition, TransactionRow, TransactionRows};

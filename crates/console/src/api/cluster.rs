@@ -11,7 +11,7 @@ use super::Api;
 use super::groups::{GroupView, rank};
 use super::nodes::find_node;
 use super::topics::{TopicView, rate};
-use crate::documents::{NodeRow, StatusDocument, hidden_replicas, stopped_without};
+use crate::documents::{NodeRow, StatusDocument, hidden_replicas, live_leader, stopped_without};
 use crate::error::ApiError;
 use crate::snapshot::ClusterSnapshot;
 
@@ -112,9 +112,7 @@ impl<'a> HostedTopic<'a> {
             };
             snapshot.sizes.replica_bytes(key, node)
         });
-        let led = hosted
-            .iter()
-            .filter(|info| info.leader == Some(node) && info.alive_replicas.contains(&node));
+        let led = hosted.iter().filter(|info| live_leader(info) == Some(node));
         let row = Self {
             name: topic.name.as_str(),
             replicas: hosted.len(),
@@ -135,6 +133,8 @@ struct NodeView<'a> {
     disk_size_bytes: Option<u64>,
     disk_free_bytes: Option<u64>,
     clock_offset_ms: Option<i64>,
+    /// The number of partitions with a replica on this node that are unavailable now.
+    without_leader: usize,
     /// The number of partitions that become unavailable if this node fails now.
     stopped_without: usize,
     /// The number of replicas of topics that the user may not describe. `stopped_without` does not cover them.
@@ -146,8 +146,11 @@ impl<'a> NodeView<'a> {
         let state = snapshot.states.iter().find(|state| state.node.0 == row.id);
         let mut infos = snapshot.cluster.nodes.iter();
         let info = infos.find(|info| info.node.0 == row.id);
+        let partitions = snapshot.topics.iter().flat_map(|topic| &topic.partitions);
+        let hosted = partitions.filter(|info| info.replicas.contains(&NodeId(row.id)));
         Self {
             row,
+            without_leader: hosted.filter(|info| live_leader(info).is_none()).count(),
             hidden_replicas: info.map_or(0, |info| hidden_replicas(&snapshot.topics, info)),
             silent_ms: state.map(|state| state.silent_ms),
             build: state.and_then(|state| state.build.as_deref()),

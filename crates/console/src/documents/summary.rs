@@ -4,7 +4,7 @@
 use floe_client::{ClusterInfo, NodeId, NodeInfo, NodeState, PartitionIndex, Severity, TopicInfo};
 use serde::Serialize;
 
-use super::Diagnosis;
+use super::{Diagnosis, live_leader};
 
 /// The maximum number of nodes that a sentence names. Further nodes are only counted.
 const NODES_NAMED: usize = 3;
@@ -44,13 +44,16 @@ impl Summary {
         let unreachable: Vec<_> = unreachable.iter().map(|node| node.node).collect();
         let worst = diagnosis.findings.first();
         let unchecked = diagnosis.unknown.first().map(|node| sentence(&node.what()));
+        let error = worst.filter(|worst| worst.severity == Severity::Error);
+        let error = error.map(|error| sentence(&error.what));
+        let bad: Vec<_> = outage(cluster, topics).into_iter().chain(error).collect();
+        if !bad.is_empty() {
+            return Self {
+                state: SummaryState::Bad,
+                text: bad.join(" "),
+            };
+        }
         let (state, what) = match worst {
-            Some(error) if error.severity == Severity::Error => {
-                return Self {
-                    state: SummaryState::Bad,
-                    text: sentence(&error.what),
-                };
-            }
             _ if !unreachable.is_empty() => (SummaryState::Warning, silence(&unreachable, states)),
             Some(warning) => (SummaryState::Warning, sentence(&warning.what)),
             None if unchecked.is_some() => (
@@ -73,6 +76,24 @@ impl Summary {
             None => what,
         };
         Self { state, text }
+    }
+}
+
+/// Says how many partitions are unavailable, if any are.
+fn outage(cluster: &ClusterInfo, topics: &[TopicInfo]) -> Option<String> {
+    let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
+    let unavailable = partitions()
+        .filter(|info| live_leader(info).is_none())
+        .count();
+    let mut nodes = cluster.nodes.iter();
+    let is_complete = nodes.all(|node| hidden_replicas(topics, node) == 0);
+    match unavailable {
+        0 => None,
+        1 => Some("One partition is unavailable.".to_owned()),
+        all if is_complete && all == partitions().count() => {
+            Some(format!("All {all} partitions are unavailable."))
+        }
+        many => Some(format!("{many} partitions are unavailable.")),
     }
 }
 
@@ -113,6 +134,8 @@ fn next_failure(
         None if diagnosis.has(&["at_risk", "few_replicas"]) => None,
         // The replicas on such a disk may still count as in sync, but they cannot take over from a failed node.
         None if diagnosis.has(&["disk_full", "disk_hangs", "store_failed"]) => None,
+        // A replica on a slow disk can take over, but its partitions would become as slow as that disk.
+        None if diagnosis.has(&["disk_slow"]) => None,
         None if is_short => Some("The cluster tolerates the loss of one more node.".to_owned()),
         None => Some("The cluster tolerates the loss of any one node.".to_owned()),
     }
@@ -135,7 +158,9 @@ pub fn stopped_without(
         .flat_map(|topic| topic.partitions.iter().map(move |info| (topic, info)));
     let stopped = partitions.filter(move |(_, info)| {
         let majority = info.replicas.len() / 2 + 1;
-        info.alive_replicas.contains(&node) && info.alive_replicas.len() == majority
+        live_leader(info).is_some()
+            && info.alive_replicas.contains(&node)
+            && info.alive_replicas.len() <= majority
     });
     stopped.map(|(topic, info)| (topic, info.partition))
 }
@@ -267,6 +292,29 @@ mod tests {
                 .contains("Node 2 was not checked: permission denied")
         );
         assert!(!summary.text.contains("tolerates"), "{}", summary.text);
+    }
+
+    #[test]
+    fn an_outage_is_reported_first_and_even_without_findings() {
+        let alive = [true, false, false];
+        let mut down = topic(&[1, 2, 3], &[1]);
+        down.partitions[0].leader = None;
+        assert_eq!(
+            text(&alive, down.clone(), &[]),
+            "One partition is unavailable."
+        );
+        down.partitions.push(down.partitions[0].clone());
+        let quorum = [(Severity::Error, "the metadata quorum has no leader")];
+        assert_eq!(
+            text(&alive, down.clone(), &quorum),
+            "All 2 partitions are unavailable. The metadata quorum has no leader."
+        );
+        down.partitions.extend(topic(&[1], &[1]).partitions);
+        assert_eq!(
+            text(&alive, down.clone(), &[]),
+            "2 partitions are unavailable."
+        );
+        assert_eq!(stopped_without(&[down], NodeId(1)).count(), 1);
     }
 
     #[test]

@@ -66,9 +66,9 @@ fn replication_of(info: &TopicInfo) -> usize {
         .unwrap_or(0)
 }
 
-/// The partition's leader, if it is reachable. The metadata keeps naming a failed leader until a majority has
-/// elected a new one.
-fn live_leader(info: &PartitionInfo) -> Option<NodeId> {
+/// The partition's leader, if the partition is available. The responding node decides that, but a node of an earlier
+/// release also names a leader that has failed.
+pub(crate) fn live_leader(info: &PartitionInfo) -> Option<NodeId> {
     info.leader
         .filter(|leader| info.alive_replicas.contains(leader))
 }
@@ -80,7 +80,7 @@ pub struct PartitionRow {
     pub topic: String,
     /// Index.
     pub partition: u32,
-    /// Leader, if one is alive.
+    /// The leader, if the partition is available.
     pub leader: Option<u32>,
     /// Its epoch.
     pub leader_epoch: i32,

@@ -27,7 +27,7 @@ pub(crate) enum ClusterCommand {
     /// Transfer leadership to the preferred replicas, or to one node
     ///
     /// A node transfers its leaderships away again if it is being drained, or if its disk is full or was full
-    /// in the last five minutes.
+    /// in the last five minutes. A node with a slow disk receives none.
     Elect(elect::ElectArgs),
     /// Raise the feature level after all nodes have been upgraded
     Upgrade(upgrade::UpgradeArgs),
@@ -109,6 +109,9 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
 fn status_cells(document: &StatusDocument, here: &str) -> Vec<(&'static str, String)> {
     let healthy = match (document.healthy, document.is_degraded) {
         (true, _) => "healthy",
+        _ if document.partitions > 0 && document.without_leader == document.partitions => {
+            "unavailable"
+        }
         (false, true) => "degraded",
         (false, false) => "unknown",
     };
