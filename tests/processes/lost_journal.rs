@@ -80,9 +80,9 @@ fn a_node_that_is_alone_keeps_what_was_checkpointed() {
 }
 
 #[test]
-fn a_node_that_is_restored_from_an_old_snapshot_is_sent_to_begin_empty() {
+fn a_node_that_is_restored_from_an_old_snapshot_rebuilds_itself() {
     let cluster = Cluster::up(3);
-    let (data, config) = (cluster.data_dir(3), cluster.home(3).join("node.toml"));
+    let data = cluster.data_dir(3);
     let snapshot = cluster.home(3).join("snapshot");
     cluster.stop(3);
     let copied = Command::new("cp")
@@ -99,10 +99,13 @@ fn a_node_that_is_restored_from_an_old_snapshot_is_sent_to_begin_empty() {
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&snapshot, &data).unwrap();
 
-    let next = format!("mv {0} {0}.damaged", data.display());
-    // The first start learns of the loss from node 1, the second usually from its own disk.
-    for _ in 0..2 {
-        let output = floe(&["serve", "--config", config.to_str().unwrap()]);
-        refused(&output, 1, &["older snapshot", &next]);
-    }
+    let unconfirmed = floe(&["log", "accept-restore", data.to_str().unwrap()]);
+    refused(&unconfirmed, 2, &["--accept-loss"]);
+    cluster.start(2);
+    cluster.start(3);
+    // Without node 1, the topic exists only once the new metadata replica of node 3 votes.
+    cluster.stop(1);
+    let created = cluster.floe(&["topic", "create", "u", "--replication", "2"]);
+    assert!(created.status.success(), "{created:?}");
+    assert!(data.join("damaged").exists());
 }

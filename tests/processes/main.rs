@@ -29,6 +29,7 @@ mod demo;
 mod everyday;
 mod groups;
 mod habits;
+mod init;
 mod ledger;
 mod listeners;
 mod lost_journal;

@@ -66,6 +66,10 @@ impl Broker {
             reasons.extend(core.lacks_controller());
         }
         reasons.extend(seeds::reasons(core));
+        match core.outdated_count(&state) {
+            0 => {}
+            remaining => reasons.push(NotReadyReason::Restored { remaining }),
+        }
         match *core.replicas.unopened.borrow() {
             Some(0) => {}
             Some(remaining) => reasons.push(NotReadyReason::OpeningReplicas { remaining }),
@@ -266,14 +270,14 @@ impl Broker {
 impl Core {
     /// Whether this node is unable to reach a majority of the metadata voters.
     pub(crate) fn is_cut_off(&self) -> bool {
-        let voters = self.controller.group().map(RaftGroup::voters);
+        let voters = self.controller.group().as_ref().map(RaftGroup::voters);
         let voters = voters.unwrap_or_default();
         let alive = voters.iter().filter(|voter| self.is_alive(voter.node_id));
         2 * alive.count() <= voters.len()
     }
 
     fn lacks_controller(&self) -> Option<NotReadyReason> {
-        let voters = self.controller.group().map(RaftGroup::voters);
+        let voters = self.controller.group().as_ref().map(RaftGroup::voters);
         let voters = voters.unwrap_or_default();
         let alive = voters.iter().filter(|voter| self.is_alive(voter.node_id));
         let (voters, voters_alive) = (voters.len(), alive.count());

@@ -8,6 +8,7 @@ mod access;
 mod chaos;
 mod findings;
 mod groups;
+mod init;
 mod node_details;
 mod nodes;
 mod positions;

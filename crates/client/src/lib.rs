@@ -93,12 +93,12 @@ pub use floe_record::{Compression, Header};
 pub use floe_rpc::{
     AccessQuestion, AccessReport, Assignor, ChaosFault, ChaosHits, ChaosRequest, ChaosState,
     ClusterInfo, ClusterLevel, CommittedOffset, CopyOf, ElectLeaders, FailureDetail, FindingReport,
-    GroupDescription, GroupListing, GroupMember, GroupPhase, GroupPositions, LetThroughInfo,
-    MoveOrder, MovePlan, NodeFindings, NodeInfo, NodeLevel, NodeOrder, NodeSetting, NodeState,
-    NodeStats, OpenTransaction, PROTOCOL_VERSION, PartitionInfo, PartitionKey, PlannedMove,
-    PositionsPage, PositionsRequest, QuotaInfo, Severity, StopVerdict, StoreHealth, StuckCopy,
-    TopicInfo, TopicSetting, TrafficSample, TransactionInfo, TransactionPhase, UpgradeCluster,
-    UserInfo,
+    GroupDescription, GroupListing, GroupMember, GroupPhase, GroupPositions, InitOutcome,
+    LetThroughInfo, MoveOrder, MovePlan, NodeFindings, NodeInfo, NodeLevel, NodeOrder, NodeSetting,
+    NodeState, NodeStats, OpenTransaction, PROTOCOL_VERSION, PartitionInfo, PartitionKey,
+    PlannedMove, PositionsPage, PositionsRequest, QuotaInfo, Severity, StopVerdict, StoreHealth,
+    StuckCopy, TopicInfo, TopicSetting, TrafficSample, TransactionInfo, TransactionPhase,
+    UpgradeCluster, UserInfo,
 };
 
 /// The partition that a replica belongs to. Another name for [`CopyOf`].

@@ -10,5 +10,6 @@ pub(crate) mod opening;
 pub(crate) mod replay;
 pub(crate) mod rescue;
 pub(crate) mod segments;
+pub(crate) mod starts;
 pub(crate) mod store;
 pub(crate) mod write_back;

@@ -43,6 +43,7 @@ pub use compacted::status::{CompactionStatus, DirtyRange, FinishedPass};
 pub use compacted::store::CompactionError;
 pub use compacted::transfer::{OutgoingSegments, SegmentChunk, TransferId};
 pub use config::{JournalConfig, LogKind, NodeIdentity};
+pub use crash_recovery::starts::StartHistory;
 pub use disk_work::{DiskWork, WorkTime};
 pub use durable::{OnDurable, SyncReceipt};
 pub use error::{AppendError, Damage, OpenError, PoisonCause, ReadError, StoreError, StoreStatus};

@@ -210,7 +210,7 @@ pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, meta: &NodeMeta) -> Result<(), Io
     Ok(())
 }
 
-fn temporary(dir: &Path, name: &str) -> PathBuf {
+pub(crate) fn temporary(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!("{name}.new"))
 }
 

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use crate::background::queue::BackgroundQueue;
 use crate::compacted::OpenSegments;
+use crate::crash_recovery::starts::StartsFile;
 use crate::health::Health;
 use crate::io_failure::IoFailure;
 use crate::log::table::RaftGroupTable;
@@ -29,6 +30,7 @@ pub(crate) struct Node {
     pub(crate) config: JournalConfig,
     pub(crate) node_uuid: NodeUuid,
     pub(crate) meta: MetaFile,
+    pub(crate) starts: StartsFile,
     pub(crate) vfs: Arc<dyn Vfs>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) spawn: Spawn,

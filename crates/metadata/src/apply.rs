@@ -198,6 +198,11 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
             incarnation,
             listeners,
         } => nodes::register_listeners(state, node_id, node_uuid, incarnation, listeners),
+        Command::ReportRestored {
+            node,
+            forgotten_max,
+            outdated,
+        } => nodes::report_restored(state, node, forgotten_max, outdated),
         Command::ChangeOwnPassword {
             user,
             current,

@@ -301,6 +301,16 @@ pub enum Command {
         /// All named listeners of the node.
         listeners: NodeListeners,
     },
+    /// Registers a node whose disk was restored to an older state, and starts the replacement of its metadata replica.
+    /// The outcome names the node's current metadata replica, so the node repeats the command until that has changed.
+    ReportRestored {
+        /// The node as it presents itself.
+        node: NodeRegistration,
+        /// The highest incarnation that the node may have forgotten. A higher registered one refuses the command.
+        forgotten_max: Incarnation,
+        /// The metadata replica to mark as damaged. It is ignored unless it is the node's current one.
+        outdated: Option<ReplicaId>,
+    },
 }
 
 impl Command {
@@ -343,6 +353,7 @@ impl Command {
             Self::AlterAccessWithRanges { .. } => Level::SIXTH,
             Self::WaiveCompactionOptIn => Level::TABLES,
             Self::RegisterListeners { .. } => Level::PLATFORM,
+            Self::ReportRestored { .. } => Level::SAFETY,
         }
     }
 }

@@ -44,6 +44,10 @@ pub struct RaftConfig {
     pub link_append_bytes: usize,
     /// A `State` group (metadata or offsets) saves a snapshot after this many entries.
     pub state_entries: u64,
+    /// Whether the owner of this node handles restored disks. The node then starts [held](crate::RaftNode::set_held),
+    /// waits for the peers' checks of this start, and reports a metadata log that has lost entries instead of marking it
+    /// as damaged.
+    pub checks_start: bool,
 }
 
 impl RaftConfig {
@@ -64,6 +68,7 @@ impl RaftConfig {
             recovery_window_bytes: 16 << 20,
             link_append_bytes: LinkLimits::default().append_bytes,
             state_entries: 1000,
+            checks_start: false,
         }
     }
 

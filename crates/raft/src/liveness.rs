@@ -16,6 +16,7 @@ mod hanging_disk;
 mod log_checks;
 mod queue;
 mod slow_disks;
+mod start_checks;
 mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,7 @@ use detector::{Detector, HealthChange};
 pub(crate) use group_view::RaftGroupFacts;
 use group_view::RaftGroupView;
 pub use slow_disks::SlowDisks;
+use start_checks::StartChecks;
 
 use crate::RaftConfig;
 
@@ -68,6 +70,7 @@ pub(crate) struct Liveness {
     /// After this node restarts, each peer must check that the local logs have lost no acknowledged data. This map
     /// holds, for each peer, the Raft groups that the peer has not checked yet.
     unchecked: BTreeMap<NodeId, BTreeSet<RaftGroupId>>,
+    start_checks: StartChecks,
     /// Every node that has been a peer since this process started.
     met: BTreeSet<NodeId>,
     /// The nodes from which this process accepted metadata entries before they were known as peers.
@@ -128,6 +131,7 @@ impl Liveness {
             heartbeats: BTreeSet::new(),
             former_leaders: BTreeSet::new(),
             unchecked: BTreeMap::new(),
+            start_checks: StartChecks::new(config.checks_start),
             met: BTreeSet::new(),
             metadata_accepted_from: BTreeSet::new(),
             is_disk_hanging: false,

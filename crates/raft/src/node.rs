@@ -10,6 +10,7 @@ mod peer_listener;
 mod progress;
 mod service;
 pub(crate) mod snapshot_inbox;
+mod start_checks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

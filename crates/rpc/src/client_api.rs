@@ -12,6 +12,7 @@ mod chaos;
 mod detail;
 mod findings;
 mod group;
+mod init;
 mod latest;
 mod node_details;
 mod nodes;
@@ -37,6 +38,7 @@ pub use group::{
     GroupHeartbeat, GroupHeartbeatReply, GroupListing, GroupMember, GroupPhase, JoinGroup,
     JoinGroupReply, LeaveGroup,
 };
+pub use init::InitOutcome;
 pub use latest::{KeySelection, Latest, LatestPage, LatestRecord};
 pub use node_details::{NodeSetting, TrafficSample};
 pub use nodes::{
@@ -266,4 +268,6 @@ pub trait ClientApi {
     async fn node_settings() -> Result<Vec<NodeSetting>, Failure>;
     /// This node's traffic counters over the last hour, oldest first. The last sample has the current values.
     async fn node_traffic() -> Result<Vec<TrafficSample>, Failure>;
+    /// Creates the cluster, if every seed node responds and none belongs to a cluster.
+    async fn init_cluster() -> Result<InitOutcome, Failure>;
 }

@@ -4,13 +4,13 @@
 //! Metadata commands and their outcomes are opaque bytes here; the `metadata` crate encodes them.
 
 use floe_model::{
-    ClusterId, LeaderEpoch, Level, LogId, LogIndex, NodeId, NodeUuid, Offset, Participant,
-    ProducerIdentity, RaftGroupId, ReplicaId, TransactionError, TransactionMarker,
+    ClusterId, Incarnation, LeaderEpoch, Level, LogId, LogIndex, NodeId, NodeUuid, Offset,
+    Participant, ProducerIdentity, RaftGroupId, ReplicaId, TransactionError, TransactionMarker,
     TransactionNumber, TransactionalId,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::Payload;
+use crate::{InitOutcome, Payload};
 
 /// A request to another node's broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +93,14 @@ pub enum ClusterRequest {
         /// The Raft groups of the partitions.
         groups: Vec<RaftGroupId>,
     },
+    /// Asks whether the receiver knows of a start of the sender that the sender's disk does not remember. The receiver
+    /// must support feature level 10.
+    CheckStarts {
+        /// The ascending, inclusive ranges of the incarnations that the disk remembers.
+        remembered: Vec<(Incarnation, Incarnation)>,
+    },
+    /// Asks the seed node with the lowest id to create the cluster. The receiver must support feature level 10.
+    InitCluster,
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -145,6 +153,10 @@ pub enum ClusterReply {
     Transactions(Vec<TransactionReply>),
     /// To `ReadLeases`: the leases that were granted. The others were refused.
     ReadLeases(Vec<ReadLease>),
+    /// To `CheckStarts`: the newest start that the sender has forgotten, if any.
+    ForgottenStart(Option<Incarnation>),
+    /// To `InitCluster`.
+    Init(InitOutcome),
 }
 
 /// A leader's confirmation that a follower is in sync and may serve consumers.
@@ -325,6 +337,18 @@ mod tests {
         let mut out = BytesMut::new();
         crate::wire::append(value, &mut out, 1 << 10).unwrap();
         out
+    }
+
+    #[test]
+    fn start_checks_and_inits_have_fixed_bytes() {
+        let remembered = vec![(Incarnation(0), Incarnation(9))];
+        let check = ClusterRequest::CheckStarts { remembered };
+        assert_eq!(encoded(&check)[..], [15, 1, 0, 9]);
+        let forgotten = ClusterReply::ForgottenStart(Some(Incarnation(12)));
+        assert_eq!(encoded(&forgotten)[..], [14, 1, 12]);
+        assert_eq!(encoded(&ClusterRequest::InitCluster)[..], [16]);
+        let exists = ClusterReply::Init(InitOutcome::Exists { member: NodeId(3) });
+        assert_eq!(encoded(&exists)[..], [15, 1, 3]);
     }
 
     #[test]

@@ -279,6 +279,7 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::Readiness {},
         R::NodeSettings {},
         R::NodeTraffic {},
+        R::InitCluster {},
     ]
 }
 

@@ -92,8 +92,10 @@ where
     else {
         return Ok(());
     };
-    if let (None, Some(gate)) = (uris, gate) {
-        gate.note_plaintext();
+    match (uris, gate) {
+        (None, Some(gate)) => gate.note_plaintext(),
+        (Some(uris), Some(gate)) => gate.note_certificate_uris(&uris),
+        (_, None) => {}
     }
     let check_hello = |hello| match hello {
         Hello::Client { cluster_id } => match (me.cluster_id, cluster_id) {

@@ -131,7 +131,12 @@ impl Core {
             raft.is_none_or(|raft| raft.role().state == RoleState::Stopped)
         };
         let damaged = self.journal.damaged_groups().into_iter();
-        damaged.map(|(group, _)| group).filter(is_stopped).collect()
+        let damaged = damaged.map(|(group, _)| group).filter(is_stopped);
+        let state = self.metadata.state();
+        let outdated = self.outdated_replicas(&state).into_iter();
+        damaged
+            .chain(outdated.map(|(set, _)| set.raft_group))
+            .collect()
     }
 
     /// The leaderships that other nodes may attribute to this node, although it no longer serves them.

@@ -63,6 +63,7 @@ use self::key_indexes::KeyIndexes;
 use self::leadership::LeadershipState;
 use self::lifecycle::LifecycleState;
 pub(crate) use self::lifecycle::objections::{Objection, Objections};
+pub(crate) use self::lifecycle::restore::Evidence;
 use self::partitions::Partitions;
 use self::produce::ProduceState;
 use self::read_leases::ReadLeases;

@@ -12,6 +12,7 @@ mod local;
 mod messages;
 mod placement;
 mod replicas;
+mod restore;
 mod transactions;
 
 use floe_metadata::State;
@@ -67,6 +68,7 @@ impl Core {
         findings.extend(listeners::check(self, state));
         findings.extend(compaction::check(state));
         findings.extend(local::check(self, state));
+        findings.extend(restore::check(self, state));
         let held_back = open_transactions::led_here(self);
         findings.extend(transactions::check(self.config.node_id, &held_back));
         let usages = budgets::all(self, state).into_iter();

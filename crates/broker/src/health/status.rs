@@ -21,6 +21,13 @@ pub enum NotReadyReason {
         /// Why this node is still waiting for the seed node.
         why: String,
     },
+    /// The node has found no cluster, and `cluster.bootstrap` is `manual`.
+    WaitingForInit,
+    /// The data directory was restored to an older state, and some replicas have not been replaced yet.
+    Restored {
+        /// How many.
+        remaining: usize,
+    },
     /// The handshake between this node and a seed was refused.
     Refused {
         /// The seed.
@@ -73,6 +80,13 @@ impl fmt::Display for NotReadyReason {
             Self::WaitingForSeed { seed, address, why } => {
                 write!(f, "it is waiting for seed node {seed} at {address}: {why}")
             }
+            Self::WaitingForInit => {
+                f.write_str("it is waiting for an existing cluster, or for floe cluster init")
+            }
+            Self::Restored { remaining } => write!(
+                f,
+                "its data directory was restored to an older state, and its replicas must be rebuilt ({remaining} remaining)"
+            ),
             Self::Refused { seed, why } => {
                 write!(f, "its connection to seed node {seed} was refused: {why}")
             }

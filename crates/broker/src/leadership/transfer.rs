@@ -202,7 +202,7 @@ fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<
 /// The role moves only to a voter that ranks strictly better, so it does not move back and forth.
 fn next_controller(core: &Core, state: &State, fitness: Fitness) -> Option<NodeId> {
     let controller = &core.controller;
-    let raft = controller.group().filter(|_| controller.is_here())?;
+    let raft = &controller.group().filter(|_| controller.is_here())?;
     let links = core.broken_links();
     let broken_at = |node| {
         let ends_here = |&&(one, other): &&(NodeId, NodeId)| one == node || other == node;

@@ -12,10 +12,12 @@ use crate::NodeFailure;
 use crate::cluster::listeners;
 use crate::controller;
 use crate::core::{Core, METADATA_TIMEOUT};
+use crate::error::Error;
 use crate::leadership;
 use crate::leadership::transfer;
 use crate::lifecycle::formation::{ask_for_replica, form_or_join, watch_for_seekers};
 use crate::lifecycle::removal;
+use crate::lifecycle::restore::{self, witness};
 use crate::lifecycle::seeds;
 use crate::metadata::{MetadataMachine, MetadataPublisher, ProposalError};
 use crate::replicas::reconciler;
@@ -31,11 +33,14 @@ const REGISTER_FIRST: Duration = Duration::from_secs(2);
 
 /// Joins the cluster, then starts the background tasks that follow its metadata.
 pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
+    core.spawn_until_stop(restore::run(Arc::clone(&core), publisher.clone()));
     let (joined, foreign) = tokio::join!(join(&core, publisher), foreign_disk(&core));
     if let Some(failure) = joined.err().or(foreign) {
         core.fail(failure);
         return;
     }
+    reconciler::follow_peers(&core);
+    witness::note_loaded(&core).await;
     core.spawn_until_stop(complete_founding(Arc::clone(&core)));
     core.spawn_until_stop(reconciler::run(Arc::clone(&core)));
     core.spawn_until_stop(leadership::run(Arc::clone(&core)));
@@ -44,7 +49,10 @@ pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
     core.spawn_until_stop(controller::run(Arc::clone(&core)));
     core.spawn_until_stop(removal::watch(Arc::clone(&core)));
     match register(&core).await {
-        Ok(()) => listeners::register(&core).await,
+        Ok(()) => {
+            listeners::register(&core).await;
+            restore::trim_starts(&core).await;
+        }
         Err(failure) => core.fail(failure),
     }
 }
@@ -59,15 +67,22 @@ async fn foreign_disk(core: &Core) -> Option<NodeFailure> {
 
 async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailure> {
     let spec = match core.raft.stored_spec(RaftGroupId::METADATA) {
-        Some(spec) => spec,
+        Some(spec) => Some(spec),
         None => form_or_join(core).await?,
+    };
+    // An outdated replica is loaded for the addresses of the peers, but only until its successor is known.
+    let starts = core.journal.starts();
+    let spec = spec.filter(|spec| starts.is_all_outdated() || !starts.is_outdated(spec.replica_id));
+    let Some(spec) = spec else {
+        return Ok(());
     };
     let machine = Box::new(MetadataMachine::new(publisher));
     match core.raft.open_group(spec, machine).await {
         Ok(group) => {
-            core.controller.set_group(group);
+            core.controller.set_group(Some(group));
             Ok(())
         }
+        Err(_) if starts.is_all_outdated() => Ok(()),
         Err(OpenRaftGroupError::ShuttingDown) => Ok(()),
         Err(OpenRaftGroupError::Damaged { .. }) => Err(NodeFailure::MetadataLost),
         Err(error) => Err(NodeFailure::Metadata(Arc::new(error))),
@@ -116,7 +131,11 @@ async fn complete_founding(core: Arc<Core>) {
 
 async fn founding_command(core: &Core) -> Option<Command> {
     let mut seeds = vec![core.lifecycle.registration.clone()];
-    for peer in core.other_seeds() {
+    let configured = core.lifecycle.seeds.iter().map(|(seed, _)| *seed);
+    let others: Vec<_> = configured
+        .filter(|&seed| seed != core.config.node_id)
+        .collect();
+    for peer in others {
         seeds.push(ask_registration(core, peer).await?);
     }
     // The entry that records the creation of the cluster must name the disks that hold the initial metadata replicas.
@@ -155,6 +174,7 @@ async fn register(core: &Core) -> Result<(), NodeFailure> {
         .await;
     let mut limit = REGISTER_FIRST;
     loop {
+        restore::until_released(core).await;
         let state = core.metadata.state();
         let recorded = state.node(core.config.node_id);
         if recorded.is_some_and(|node| node.registration == core.lifecycle.registration) {
@@ -165,15 +185,23 @@ async fn register(core: &Core) -> Result<(), NodeFailure> {
             node: core.lifecycle.registration.clone(),
             at_ms: core.env.clock.wall_ms(),
         };
-        let failure = match core.controller.propose(&command, limit).await {
+        // The registration overwrites the start that the controller knows, so the controller must check that first.
+        let controller = core.controller.leader();
+        let proposed = match controller.is_some_and(|node| core.raft.must_check_start(node)) {
+            true => Err(Error::NotController(None).into()),
+            false => core.controller.propose(&command, limit).await,
+        };
+        match proposed {
             Ok(_) => {
                 core.lifecycle.objections.forget();
                 return Ok(());
             }
-            Err(ProposalError::Refused(refusal)) => return Err(seeds::rejected(core, refusal)),
-            Err(ProposalError::NoOutcome(failure)) => failure,
-        };
-        tracing::warn!(%failure, "could not register with the controller; retrying");
+            Err(ProposalError::Refused(refusal)) => seeds::handle_refusal(core, refusal)?,
+            Err(ProposalError::NoOutcome(Error::NotController(_))) => {}
+            Err(ProposalError::NoOutcome(failure)) => {
+                tracing::warn!(%failure, "could not register with the controller; retrying");
+            }
+        }
         if let Some(failure) = seeds::check(core).await {
             return Err(failure);
         }

@@ -19,6 +19,8 @@ use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
 use crate::fetch::redirect;
 use crate::health;
+use crate::lifecycle::formation::init;
+use crate::lifecycle::restore::witness;
 use crate::operations::upgrade;
 use crate::transactions::peers;
 
@@ -38,6 +40,7 @@ impl PeerRequestHandler {
 }
 
 impl ClusterHandler for PeerRequestHandler {
+    #[expect(clippy::too_many_lines, reason = "a table: one arm per request")]
     fn handle(
         &self,
         from: PeerIdentity,
@@ -108,13 +111,20 @@ impl ClusterHandler for PeerRequestHandler {
                     let leases = redirect::grant_leases(&core, from.node_id, &groups);
                     Ok(ClusterReply::ReadLeases(leases))
                 }
+                ClusterRequest::CheckStarts { remembered } => {
+                    let forgotten = witness::check(&core, &from, &remembered).await?;
+                    Ok(ClusterReply::ForgottenStart(forgotten))
+                }
+                ClusterRequest::InitCluster => {
+                    Ok(ClusterReply::Init(Box::pin(init::init_here(&core)).await?))
+                }
             }
         })
     }
 }
 
-/// Proposes a metadata command that a peer sent. A peer that has not registered yet may not know which node is the
-/// controller, so this node forwards the commands of such a peer to the controller.
+/// Proposes a metadata command that a peer sent. A peer that has not registered yet, or has a restored disk, may not
+/// know which node is the controller, so this node forwards the commands of such a peer to the controller.
 async fn propose(
     core: &Core,
     from: &PeerIdentity,
@@ -127,7 +137,13 @@ async fn propose(
     if let Some(known) = known.filter(|_| !is_here) {
         note_address(core, known, &command);
     }
-    if known.is_some() || is_here {
+    let is_restored = || {
+        matches!(
+            floe_metadata::decode(&command.0),
+            Ok((_, Command::ReportRestored { .. }))
+        )
+    };
+    if is_here || (known.is_some() && !is_restored()) {
         let (index, outcome) = core.controller.propose_here(command.0).await?;
         return Ok(ClusterReply::Proposed {
             index,
@@ -148,7 +164,8 @@ async fn propose(
 /// Records a peer's new address from its registration command. The command cannot be committed without a
 /// controller, and electing one may require this node to reach the peer at the new address.
 fn note_address(core: &Core, known: &NodeRegistration, command: &Payload) {
-    if let Ok((_, Command::RegisterNode { node, .. })) = floe_metadata::decode(&command.0)
+    if let Ok((_, Command::RegisterNode { node, .. } | Command::ReportRestored { node, .. })) =
+        floe_metadata::decode(&command.0)
         && core.lifecycle.relocations.note(known, node)
     {
         core.replicas.changed.notify_one();
@@ -172,7 +189,7 @@ fn seed_state(core: &Core, asked_seeds: &[(floe_model::NodeId, String)]) -> Seed
 /// Returns the record that describes how this node's cluster was created. The record is taken from memory, from the
 /// metadata, or from the metadata replica on disk. It must be available even while this node is restarting, so that
 /// another seed node does not create a second cluster.
-fn founding(core: &Core) -> Option<FoundingRecord> {
+pub(super) fn founding(core: &Core) -> Option<FoundingRecord> {
     let told = core.lifecycle.founding.lock().clone();
     if told.is_some() {
         return told;

@@ -48,6 +48,8 @@ pub struct NodeConfig {
     /// Nodes that may have joined later. If this node is the only seed and has an empty disk, it asks them for their
     /// cluster before it creates a new one.
     pub possible_members: Vec<Seed>,
+    /// When nodes with empty disks create a cluster.
+    pub bootstrap: Bootstrap,
     /// The Git commit that the binary was built from, which the metrics report.
     pub commit: &'static str,
     /// The node's rack. Replicas of a partition are placed in different racks where possible.
@@ -121,6 +123,17 @@ pub struct NodeConfig {
     /// The settings from which this configuration was made, as the node reports them to clients. They must not contain
     /// secrets.
     pub settings: Vec<NodeSetting>,
+}
+
+/// When seed nodes with empty disks create a cluster. In every mode, they join an existing cluster if they find one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bootstrap {
+    /// As soon as every seed has responded.
+    AtOnce,
+    /// Like `AtOnce`, but only after the members of an existing cluster have had time to contact the node.
+    UnlessContacted,
+    /// Only on request (`floe cluster init`).
+    Manual,
 }
 
 /// One of the nodes that form a new cluster.
@@ -217,6 +230,7 @@ impl NodeConfig {
             http_advertised: None,
             seeds: Vec::new(),
             possible_members: Vec::new(),
+            bootstrap: Bootstrap::AtOnce,
             commit: "unknown",
             rack: None,
             auto_create_topics: None,

@@ -113,7 +113,14 @@ pub async fn survive(dir: &Path, env: &Env, is_dry_run: bool) -> Result<Survival
         journal.shutdown().await?;
         journal = open_stopped(dir, env).await?;
     }
-    let survived = survive_in(&journal, env.clock.wall_ms(), is_dry_run).await;
+    let mut survived = survive_in(&journal, env.clock.wall_ms(), is_dry_run).await;
+    // If the disk was restored, no other node is left to rebuild it from.
+    if survived.is_ok()
+        && !is_dry_run
+        && let Err(error) = journal.accept_restore().await
+    {
+        survived = Err(error.into());
+    }
     journal.shutdown().await?;
     survived
 }
@@ -236,7 +243,7 @@ async fn take_over(
 }
 
 /// The newest term of a Raft group that was reported to the metadata.
-fn newest_term(state: &State, group: RaftGroupId) -> Term {
+pub(super) fn newest_term(state: &State, group: RaftGroupId) -> Term {
     let set = state.replica_set(group);
     let led = set.and_then(|set| set.leader).map(|report| report.epoch);
     let changed = set.and_then(|set| set.membership.as_ref());

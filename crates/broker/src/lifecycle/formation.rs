@@ -3,8 +3,11 @@
 //! Invariants:
 //! - Only the seed with the lowest node id founds a cluster. It does so only after every other seed has confirmed
 //!   that it belongs to no cluster and has the same cluster name and seeds.
-//! - A node that finds a seed with a cluster joins that cluster.
+//! - With `Bootstrap::Manual`, it does so only on request.
+//! - A node that finds a member of a cluster, or is contacted by one, joins that cluster and founds none.
 //! - The cluster id is durable on the founder before any other node learns it.
+
+pub(crate) mod init;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +18,9 @@ use floe_raft::{CallError, RaftGroupSpec, Voter};
 use floe_rpc::{ClusterReply, ClusterRequest, Founder, FoundingRecord, Payload, SeedState};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
-use crate::NodeFailure;
-use crate::core::Core;
+use crate::core::{Core, Evidence};
 use crate::lifecycle::{cluster_check, seeds};
+use crate::{Bootstrap, NodeFailure};
 
 /// The maximum number of voters in the metadata quorum. If there are fewer seed nodes than this, the number of voters
 /// is the largest odd number that the seeds can provide.
@@ -26,37 +29,127 @@ const VOTERS_MAX: usize = 5;
 const POLL: Duration = Duration::from_millis(10);
 /// The timeout of a request to one node.
 const ANSWER: Duration = Duration::from_secs(1);
-/// How long a node that is configured without other seed nodes waits to be contacted by an existing cluster. After this
-/// time, the node creates a new cluster.
+/// The interval between rounds of seed probes while the node waits for `floe cluster init`, which can take days.
+const MANUAL_POLL: Duration = Duration::from_millis(100);
+/// The interval at which such a node asks the possible members for their cluster.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(2);
+/// How long after its start a node waits to be contacted by an existing cluster, before it may create a new one.
 const CALL_LIMIT: Duration = Duration::from_secs(2);
 /// How long the node that creates a new cluster waits for the other seed nodes to be ready to vote in the first
 /// election.
 const READY: Duration = Duration::from_secs(1);
 
-/// Founds or joins the cluster, and returns this node's replica of the metadata group.
-pub(crate) async fn form_or_join(core: &Core) -> Result<RaftGroupSpec, NodeFailure> {
-    loop {
-        if let Some(spec) = round(core).await? {
-            return Ok(spec);
+/// What the other seeds, and the members that this node knows of, have reported.
+enum Seeds {
+    /// `member` belongs to this cluster.
+    InCluster {
+        member: NodeId,
+        founding: FoundingRecord,
+    },
+    /// The given node belongs to a cluster, which cannot be joined yet.
+    KnownMember(NodeId),
+    /// This seed has not responded, and no other belongs to a cluster.
+    Missing(NodeId),
+    /// Every seed has responded, and none belongs to a cluster.
+    Empty(Vec<(NodeId, SeedState)>),
+}
+
+/// Founds or joins the cluster, and returns this node's replica of the metadata group. Returns `None` if the disk was
+/// restored, because the node then needs a new replica.
+pub(crate) async fn form_or_join(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
+    if core.config.bootstrap != Bootstrap::Manual {
+        wait_for_caller(core).await;
+        return rounds(core, POLL).await;
+    }
+    if seeds::awaits_init(core) {
+        tracing::info!(
+            "this node belongs to no cluster; it joins one that it finds, or waits for floe cluster init"
+        );
+    }
+    let members = async {
+        loop {
+            ask_possible_members(core).await;
+            tokio::time::sleep(MEMBERS_INTERVAL).await;
         }
-        tokio::time::sleep(core.env.rng.jitter(POLL, POLL)).await;
+    };
+    tokio::select! {
+        joined = rounds(core, MANUAL_POLL) => joined,
+        never = members => never,
+    }
+}
+
+async fn rounds(core: &Core, pause: Duration) -> Result<Option<RaftGroupSpec>, NodeFailure> {
+    loop {
+        let is_restored = core.journal.starts().outdated_below().is_some();
+        if is_restored && core.journal.identity().cluster_id.is_some() {
+            return Ok(None);
+        }
+        if let Some(spec) = round(core).await? {
+            return Ok(Some(spec));
+        }
+        tokio::time::sleep(core.env.rng.jitter(pause, pause)).await;
     }
 }
 
 async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
-    if core.other_seeds().is_empty() && !is_local(&core.lifecycle.registration.peer_addr) {
-        wait_for_caller(core).await;
-    }
-    if core.other_seeds().is_empty() && !core.config.possible_members.is_empty() {
+    let is_automatic = core.config.bootstrap != Bootstrap::Manual;
+    if is_automatic {
         ask_possible_members(core).await;
     }
+    let _turn = core.lifecycle.formation_turn.lock().await;
+    if core.lifecycle.founding.lock().is_none() {
+        match survey(core).await? {
+            Seeds::InCluster { founding, .. } => return join(core, founding).await,
+            Seeds::Empty(answers) if is_automatic && may_found(core) => {
+                found(core, &answers).await?;
+            }
+            Seeds::Empty(_) | Seeds::KnownMember(_) | Seeds::Missing(_) => {}
+        }
+    }
+    let Some(founding) = core.lifecycle.founding.lock().clone() else {
+        return Ok(None);
+    };
+    // Wait until the other seed nodes have learned of the new cluster, which they do the next time they probe this
+    // node. An election that starts before they can vote wastes one election timeout, so this wait is limited to that
+    // same time.
+    drop(tokio::time::timeout(READY, others_ready(core, &founding)).await);
+    Ok(Some(spec(core, ReplicaId(1), &founding)))
+}
+
+/// An only seed that has begun to join a cluster must not found a second one with the same id after a restart.
+fn may_found(core: &Core) -> bool {
+    let is_joining = core
+        .journal
+        .identity()
+        .cluster_id
+        .is_some_and(|id| !is_own(core, id));
+    core.is_lowest_seed() && !(is_joining && core.lifecycle.seeds.len() == 1)
+}
+
+/// A new cluster id. Its first half comes from the id of this disk, so that the node recognizes it after a restart.
+fn new_cluster_id(core: &Core) -> ClusterId {
+    let mut id = core.env.rng.bytes16();
+    id[..8].copy_from_slice(&core.lifecycle.identity.node_uuid.0[..8]);
+    ClusterId(id)
+}
+
+/// Whether this node generated the cluster id.
+pub(crate) fn is_own(core: &Core, cluster_id: ClusterId) -> bool {
+    cluster_id.0[..8] == core.lifecycle.identity.node_uuid.0[..8]
+}
+
+async fn survey(core: &Core) -> Result<Seeds, NodeFailure> {
     let others = core.other_seeds();
     let answers = probe(core, &others).await;
     if let Some(failure) = seeds::verdict(core) {
         return Err(failure);
     }
-    if core.lifecycle.objections.is_disk_unmarked() {
-        return Ok(None);
+    let missing = others
+        .iter()
+        .copied()
+        .find(|seed| answers.iter().all(|(peer, _)| peer != seed));
+    if let Some(seed) = missing.filter(|_| core.lifecycle.objections.is_disk_unmarked()) {
+        return Ok(Seeds::Missing(seed));
     }
     for (peer, answer) in &answers {
         if answer.cluster_name != core.config.cluster_name {
@@ -67,54 +160,101 @@ async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
             });
         }
     }
-    if let Some(founding) = agreed_founding(&answers)? {
-        return match core.lifecycle.objections.is_id_taken(core.config.node_id) {
-            // Joining would replace the disk of a running node that has the same node id.
-            true => Ok(None),
-            false => join(core, founding).await,
-        };
+    if let Some((member, founding)) = agreed_founding(&answers)? {
+        return Ok(
+            match core.lifecycle.objections.is_id_taken(core.config.node_id) {
+                // Joining would replace the disk of a running node that has the same node id.
+                true => Seeds::KnownMember(member),
+                false => Seeds::InCluster { member, founding },
+            },
+        );
+    }
+    note_caller(core);
+    if let Some(&member) = core.lifecycle.callers.lock().keys().next() {
+        return Ok(Seeds::KnownMember(member));
     }
     if let Some((peer, _)) = answers.iter().find(|(_, answer)| !answer.seeds_agree) {
         return Err(NodeFailure::SeedsDiffer { peer: *peer });
     }
-    if core.is_lowest_seed() && answers.len() == others.len() {
-        return found(core, &answers).await.map(Some);
-    }
-    Ok(None)
+    Ok(missing.map_or(Seeds::Empty(answers), Seeds::Missing))
 }
 
 /// Waits briefly for a member of an existing cluster to contact this node.
 ///
-/// A node that is configured without other seed nodes may have belonged to a cluster before it lost its disk. The
-/// members of that cluster try to reconnect at least once a second, so waiting lets the node rejoin instead of creating
-/// a second cluster.
+/// The seeds may have belonged to a cluster before they lost their disks. The members of that cluster try to reconnect
+/// at least once a second, so waiting lets the seeds rejoin instead of creating a second cluster.
 async fn wait_for_caller(core: &Core) {
-    let mut caller = core.raft.caller();
-    let called = caller.wait_for(Option::is_some);
-    let called = tokio::time::timeout(CALL_LIMIT, called).await;
-    if let Ok(Ok(caller)) = called
-        && let Some(caller) = &*caller
-        && !caller.peer_addr.is_empty()
-    {
-        tracing::info!(node = %caller.node_id, "contacted by a member of an existing cluster; joining that cluster");
-        core.lifecycle
-            .callers
-            .lock()
-            .insert(caller.node_id, caller.peer_addr.clone());
+    let is_wanted = match core.config.bootstrap {
+        Bootstrap::AtOnce => {
+            core.other_seeds().is_empty() && !is_local(&core.lifecycle.registration.peer_addr)
+        }
+        Bootstrap::UnlessContacted | Bootstrap::Manual => true,
+    };
+    if is_wanted && core.is_lowest_seed() {
+        let running_for = core
+            .env
+            .clock
+            .now()
+            .saturating_sub(core.lifecycle.started_at);
+        let mut caller = core.raft.caller();
+        let mut wait = async |limit| {
+            // A timeout is expected here.
+            drop(tokio::time::timeout(limit, caller.wait_for(Option::is_some)).await);
+        };
+        wait(CALL_LIMIT.saturating_sub(running_for)).await;
+        // A member's first attempt is refused until this node has recorded the cluster's feature level.
+        if *core.raft.level_met().borrow() > floe_model::Level::FIRST {
+            wait(2 * CALL_LIMIT).await;
+        }
     }
-    core.raft.set_peers(core.seed_peers());
+}
+
+/// Treats the member of a cluster that contacted this node last like a seed.
+fn note_caller(core: &Core) {
+    let caller = core.raft.caller().borrow().clone();
+    let Some(caller) = caller.filter(|caller| !caller.peer_addr.is_empty()) else {
+        return;
+    };
+    if caller.cluster_id.is_some_and(|id| !is_own(core, id)) {
+        note_member(core, caller.node_id, &caller.peer_addr);
+    }
+}
+
+fn note_member(core: &Core, node: NodeId, peer_addr: &str) {
+    if core.lifecycle.seeds.iter().any(|(seed, _)| *seed == node) {
+        return;
+    }
+    let before = core
+        .lifecycle
+        .callers
+        .lock()
+        .insert(node, peer_addr.to_owned());
+    if before.as_deref() != Some(peer_addr) {
+        tracing::info!(%node, "found a member of an existing cluster; joining that cluster");
+        core.raft.set_peers(core.seed_peers());
+    }
 }
 
 /// Looks for an existing cluster whose members cannot contact this node, because DNS still has its previous address.
 async fn ask_possible_members(core: &Core) {
-    let unused = || ClusterId(core.env.rng.bytes16());
-    let ours = core.journal.identity().cluster_id.unwrap_or_else(unused);
-    for member in cluster_check::existing_members(&core.config, &core.env, ours).await {
-        tracing::info!(node = %member.node_id, "found a member of an existing cluster; joining that cluster");
-        let mut known = core.lifecycle.callers.lock();
-        known.insert(member.node_id, member.peer_addr.clone());
+    if !core.other_seeds().is_empty() || core.config.possible_members.is_empty() {
+        return;
     }
-    core.raft.set_peers(core.seed_peers());
+    // The members refuse a client that expects another cluster, and so reveal that they have one.
+    let unused = || ClusterId(core.env.rng.bytes16());
+    let own = core
+        .journal
+        .identity()
+        .cluster_id
+        .filter(|&id| is_own(core, id));
+    let members =
+        cluster_check::existing_members(&core.config, &core.env, own.unwrap_or_else(unused)).await;
+    // A cluster that this node has founded meanwhile is no other cluster.
+    if core.lifecycle.founding.lock().is_none() {
+        for member in members {
+            note_member(core, member.node_id, &member.peer_addr);
+        }
+    }
 }
 
 /// Stops this node if it has just created a single-node cluster and members of another cluster try to reach it. Such
@@ -156,8 +296,10 @@ fn is_local(addr: &str) -> bool {
     matches!(host, "localhost" | "[::1]") || host.starts_with("127.")
 }
 
-/// The cluster that the seeds already belong to, if any. Fails if they belong to different clusters.
-fn agreed_founding(answers: &[(NodeId, SeedState)]) -> Result<Option<FoundingRecord>, NodeFailure> {
+/// The cluster that the seeds already belong to, if any, with one of its members. Fails if they belong to different clusters.
+fn agreed_founding(
+    answers: &[(NodeId, SeedState)],
+) -> Result<Option<(NodeId, FoundingRecord)>, NodeFailure> {
     let known = answers
         .iter()
         .filter_map(|(peer, answer)| Some((*peer, answer.founding.as_ref()?)));
@@ -171,7 +313,7 @@ fn agreed_founding(answers: &[(NodeId, SeedState)]) -> Result<Option<FoundingRec
             None => agreed = Some((peer, founding)),
         }
     }
-    Ok(agreed.map(|(_, founding)| founding.clone()))
+    Ok(agreed.map(|(member, founding)| (member, founding.clone())))
 }
 
 /// Probes the given seeds, and returns the responses ordered by node id. Seeds that do not respond are omitted.
@@ -188,7 +330,8 @@ async fn probe(core: &Core, others: &[NodeId]) -> Vec<(NodeId, SeedState)> {
     answers
 }
 
-async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<RaftGroupSpec, NodeFailure> {
+/// Creates the cluster id and the record from which the other seeds learn of the new cluster.
+async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<ClusterId, NodeFailure> {
     let mut disks = vec![(core.config.node_id, core.lifecycle.identity.node_uuid)];
     disks.extend(
         answers
@@ -206,7 +349,7 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<RaftGroup
         node_uuid,
     };
     let founders: Vec<Founder> = (0..).zip(disks).take(voters).map(founder).collect();
-    let fresh = || ClusterId(core.env.rng.bytes16());
+    let fresh = || new_cluster_id(core);
     let cluster_id = core.journal.identity().cluster_id.unwrap_or_else(fresh);
     adopt(core, cluster_id).await?;
     tracing::info!(%cluster_id, voters, "creating a new cluster");
@@ -214,12 +357,8 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<RaftGroup
         cluster_id,
         founders,
     };
-    *core.lifecycle.founding.lock() = Some(founding.clone());
-    // Wait until the other seed nodes have learned of the new cluster, which they do the next time they probe this
-    // node. An election that starts before they can vote wastes one election timeout, so this wait is limited to that
-    // same time.
-    drop(tokio::time::timeout(READY, others_ready(core, &founding)).await);
-    Ok(spec(core, ReplicaId(1), &founding))
+    *core.lifecycle.founding.lock() = Some(founding);
+    Ok(cluster_id)
 }
 
 async fn others_ready(core: &Core, founding: &FoundingRecord) {
@@ -273,6 +412,10 @@ pub(crate) async fn ask_for_replica(core: &Core) -> Result<Option<ReplicaId>, No
     };
     let command = Payload::from(floe_metadata::encode(&command));
     for peer in core.other_seeds() {
+        // The registration overwrites the start that the cluster knows, so that must be checked first.
+        if core.raft.is_held() || core.raft.must_check_start(peer) {
+            continue;
+        }
         let request = ClusterRequest::ProposeMetadata {
             command: command.clone(),
         };
@@ -289,12 +432,17 @@ pub(crate) async fn ask_for_replica(core: &Core) -> Result<Option<ReplicaId>, No
             Ok(Ok(floe_metadata::MetadataEffect::NodeRegistered {
                 metadata_replica, ..
             })) => {
+                let stored = core
+                    .raft
+                    .stored_spec(RaftGroupId::METADATA)
+                    .map(|spec| spec.replica_id);
+                if stored.is_some_and(|stored| stored < metadata_replica) && !core.raft.is_held() {
+                    core.note_restored(Evidence::MetadataReplica);
+                }
                 return Ok(Some(metadata_replica));
             }
             Ok(Err(floe_metadata::MetadataRefusal::NotFormed)) => {}
-            Ok(Err(refusal)) => {
-                return Err(seeds::rejected(core, refusal));
-            }
+            Ok(Err(refusal)) => seeds::handle_refusal(core, refusal)?,
             Ok(Ok(applied)) => tracing::error!(?applied, "unexpected result of a registration"),
             Err(error) => tracing::error!(%error, "could not decode the result of a registration"),
         }

@@ -11,4 +11,5 @@ pub(crate) mod formation;
 pub(crate) mod memory;
 pub(crate) mod node;
 pub(crate) mod removal;
+pub(crate) mod restore;
 pub(crate) mod seeds;

@@ -92,7 +92,7 @@ pub fn start_node(
             ..env.clone()
         };
         let raft = RaftNode::start(
-            raft_config(&config),
+            raft_config(&config, &journal),
             stamping,
             journal.clone(),
             identity.clone(),
@@ -357,8 +357,9 @@ fn identity(
     }
 }
 
-fn raft_config(config: &NodeConfig) -> RaftConfig {
+fn raft_config(config: &NodeConfig, journal: &Journal) -> RaftConfig {
     RaftConfig {
+        checks_start: config.level_newest >= Level::SAFETY && !journal.starts().is_first_start(),
         beat_interval: config.raft.beat_interval,
         suspect_after: config.raft.suspect_after,
         fence_after: config.raft.fence_after,

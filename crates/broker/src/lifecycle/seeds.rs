@@ -11,8 +11,8 @@ use floe_raft::CallError;
 use floe_rpc::{ClusterReply, ClusterRequest, Refusal, SeedState};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
-use crate::core::{Core, MissingSeed, Objection};
-use crate::{NodeFailure, NotReadyReason};
+use crate::core::{Core, Evidence, MissingSeed, Objection};
+use crate::{Bootstrap, NodeFailure, NotReadyReason};
 
 /// The timeout of a probe.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -97,7 +97,7 @@ pub(crate) fn awaited(core: &Core) -> Vec<AwaitedSeed> {
         .now()
         .saturating_sub(core.lifecycle.started_at)
         >= MISSING_LOGGED_AFTER;
-    if missing.is_empty() && has_waited && !core.is_lowest_seed() {
+    if missing.is_empty() && has_waited && !core.is_lowest_seed() && !awaits_init(core) {
         let why = "it founds the cluster once it reaches every other seed; see its log";
         let founder = core.lifecycle.seeds.first();
         return Vec::from_iter(founder.map(|founder| describe(founder, why.to_owned())));
@@ -110,6 +110,22 @@ pub(crate) fn awaited(core: &Core) -> Vec<AwaitedSeed> {
     seeds
         .map(|seed| describe(seed, core.link_fault(seed.0)))
         .collect()
+}
+
+/// Whether this node has found no cluster, and creates one only on request.
+pub(crate) fn awaits_init(core: &Core) -> bool {
+    core.config.bootstrap == Bootstrap::Manual
+        && core
+            .journal
+            .group(floe_model::RaftGroupId::METADATA)
+            .is_none()
+        && core.lifecycle.founding.lock().is_none()
+        && core.lifecycle.callers.lock().is_empty()
+        && core
+            .journal
+            .identity()
+            .cluster_id
+            .is_none_or(|id| super::formation::is_own(core, id))
 }
 
 /// Probes the other seeds until it is clear whether a majority refuses this node.
@@ -159,7 +175,11 @@ pub(crate) fn reasons(core: &Core) -> Vec<NotReadyReason> {
     let mut awaited = awaited(core);
     awaited.retain(|one| !by_seed.contains_key(&one.seed));
     let refusals = by_seed.into_iter().map(reason);
-    refusals.chain(awaited.into_iter().map(waiting)).collect()
+    let init = awaits_init(core).then_some(NotReadyReason::WaitingForInit);
+    refusals
+        .chain(awaited.into_iter().map(waiting))
+        .chain(init)
+        .collect()
 }
 
 /// Converts a refused handshake between this node and `seed` into the error with which this node should stop. Returns
@@ -221,6 +241,20 @@ fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> 
         | Refusal::Untrusted { .. }
         | Refusal::Http => None,
     }
+}
+
+/// Fails unless the refusal of this node's registration shows a restored disk, from which the node recovers.
+pub(crate) fn handle_refusal(
+    core: &Core,
+    refusal: floe_metadata::MetadataRefusal,
+) -> Result<(), NodeFailure> {
+    let floe_metadata::MetadataRefusal::StaleIncarnation { known, .. } = refusal else {
+        return Err(rejected(core, refusal));
+    };
+    if !core.journal.starts().remembers(known) {
+        core.note_restored(Evidence::Registration(known));
+    }
+    Ok(())
 }
 
 /// Converts the controller's refusal of this node's registration into a node failure.

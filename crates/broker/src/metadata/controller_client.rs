@@ -8,7 +8,6 @@
 //!   is conditional and its caller treats the refusal of a repetition as success.
 //! - When a call succeeds, the command has also been applied on this node.
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use floe_raft::{CallError, Member, Proposal, ProposeError, RaftGroup, RaftNode, 
 use floe_rpc::{
     ClusterReply, ClusterRequest, LeaderHint, MetadataGroup, MetadataReplica, Payload, WaitTarget,
 };
+use parking_lot::RwLock;
 
 use super::view::{MetadataView, MetadataWatch};
 use crate::error::{Error, timed_out};
@@ -52,8 +52,8 @@ pub(crate) struct ControllerClient {
     node_id: NodeId,
     raft: RaftNode,
     view: MetadataWatch,
-    /// This node's replica of the metadata group, once it has one.
-    group: OnceLock<RaftGroup>,
+    /// This node's replica of the metadata group, while one is running.
+    group: RwLock<Option<RaftGroup>>,
 }
 
 impl ControllerClient {
@@ -62,28 +62,22 @@ impl ControllerClient {
             node_id,
             raft,
             view,
-            group: OnceLock::new(),
+            group: RwLock::default(),
         }
     }
 
-    /// Sets this node's replica of the metadata group once it is open.
-    pub(crate) fn set_group(&self, group: RaftGroup) {
-        assert_eq!(
-            group.id(),
-            RaftGroupId::METADATA,
-            "only metadata has a controller"
-        );
-        // A second call can be ignored, because a node has only one metadata replica.
-        drop(self.group.set(group));
+    /// Sets this node's replica of the metadata group. It changes only if the disk was restored.
+    pub(crate) fn set_group(&self, group: Option<RaftGroup>) {
+        *self.group.write() = group;
     }
 
-    pub(crate) fn group(&self) -> Option<&RaftGroup> {
-        self.group.get()
+    pub(crate) fn group(&self) -> Option<RaftGroup> {
+        self.group.read().clone()
     }
 
     /// The node that leads the metadata group, if known.
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        let role = self.group.get()?.role();
+        let role = self.group()?.role();
         // On a slow disk, the local replica records a new controller long after the election.
         let claim = self.raft.claimant(RaftGroupId::METADATA);
         let successor = claim.filter(|&(_, epoch)| epoch > role.epoch);
@@ -92,8 +86,7 @@ impl ControllerClient {
 
     /// Whether this node is the controller and can serve requests.
     pub(crate) fn is_here(&self) -> bool {
-        self.group
-            .get()
+        self.group()
             .is_some_and(|group| group.role().serving_epoch().is_some())
     }
 
@@ -188,7 +181,7 @@ impl ControllerClient {
     /// Serves a proposal on the controller. Commands above the cluster's feature level are refused.
     pub(crate) async fn propose_here(&self, command: Bytes) -> Result<(LogIndex, Bytes), Error> {
         self.check_readable(&command)?;
-        let group = self.group.get().ok_or(Error::NotController(None))?;
+        let group = self.group().ok_or(Error::NotController(None))?;
         let role = group.role();
         let epoch = role.serving_epoch().ok_or_else(|| self.not_controller())?;
         match group.propose(epoch, Proposal::Control(command)).await {
@@ -213,7 +206,7 @@ impl ControllerClient {
     /// Serves a read index request on the controller: returns the log index that the caller must apply before it
     /// reads.
     pub(crate) async fn read_index_here(&self) -> Result<Option<LogIndex>, Error> {
-        let group = self.group.get().ok_or(Error::NotController(None))?;
+        let group = self.group().ok_or(Error::NotController(None))?;
         match group.read_index().await {
             Ok(()) => Ok(self.view.view().applied),
             Err(ReadIndexError::NotLeader { .. }) => Err(self.not_controller()),
@@ -237,7 +230,7 @@ impl ControllerClient {
 
     /// Describes the metadata quorum. Only the controller serves this request.
     pub(crate) fn describe_here(&self) -> Result<MetadataGroup, Error> {
-        let group = self.group.get().ok_or(Error::NotController(None))?;
+        let group = self.group().ok_or(Error::NotController(None))?;
         let epoch = group.role().serving_epoch();
         let epoch = epoch.ok_or_else(|| self.not_controller())?;
         let end = |last: Option<LogId>| last.map_or(LogIndex(0), |last| last.index.next());
@@ -306,7 +299,7 @@ impl ControllerClient {
     /// Waits for the next role change of the local metadata replica. It never completes if the replica is missing
     /// or closed, so callers must also wait for something else.
     pub(crate) async fn role_changed(&self) {
-        let Some(group) = self.group.get() else {
+        let Some(group) = self.group() else {
             return std::future::pending().await;
         };
         let mut role = group.watch_role();
@@ -317,7 +310,7 @@ impl ControllerClient {
     }
 
     fn not_controller(&self) -> Error {
-        let role = self.group.get().map(RaftGroup::role);
+        let role = self.group().map(|group| group.role());
         let hint = role.and_then(|role| {
             role.leader.map(|node| LeaderHint {
                 node,

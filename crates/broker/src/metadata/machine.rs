@@ -61,6 +61,7 @@ impl MetadataMachine {
 impl StateMachine for MetadataMachine {
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry> {
         let (mut revocations, access_version) = (Vec::new(), self.state.access().version());
+        let is_replay = self.publisher.is_beyond(&self.state);
         let outcome = match &entry.body {
             EntryBody::Control(bytes) => match floe_metadata::decode(bytes) {
                 Ok((_, Command::RaiseLevel { level, .. })) if level > Level::NEWEST => {
@@ -90,6 +91,13 @@ impl StateMachine for MetadataMachine {
             },
             EntryBody::Data(_) | EntryBody::Blank | EntryBody::Membership(_) => Bytes::new(),
         };
+        // The entry that reaches the published state is not new either, but a snapshot may have left its index unpublished.
+        if is_replay {
+            if !self.publisher.is_beyond(&self.state) {
+                self.publisher.applied(entry.index, Arc::clone(&self.state));
+            }
+            return Ok(outcome);
+        }
         let publish = || self.publisher.applied(entry.index, Arc::clone(&self.state));
         // The version of the users and ACLs is unchanged if the command was refused or was a repetition.
         if self.state.access().version() == access_version {
@@ -115,8 +123,12 @@ impl StateMachine for MetadataMachine {
             })?,
             None => State::new(),
         };
-        let revocations = snapshot_revocations(self.state.access(), restored.access());
         self.state = Arc::new(restored);
+        if self.publisher.is_beyond(&self.state) {
+            return Ok(());
+        }
+        let published = self.publisher.published();
+        let revocations = snapshot_revocations(published.access(), self.state.access());
         let publish = || self.publisher.restored(Arc::clone(&self.state));
         self.publisher.sessions.revoke(&revocations, publish);
         Ok(())

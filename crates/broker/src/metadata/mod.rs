@@ -12,7 +12,7 @@ pub(crate) use confirmer::Confirmer;
 pub(crate) use controller_client::{ControllerClient, ProposalError};
 pub(crate) use machine::{MetadataMachine, skip_or_stop};
 pub(crate) use sessions::TrackedSession;
-pub(crate) use view::{MetadataPublisher, MetadataWatch, publisher};
+pub(crate) use view::{MetadataPublisher, MetadataView, MetadataWatch, publisher};
 
 /// The timeout of a metadata change that the node proposes on its own behalf.
 pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_secs(10);

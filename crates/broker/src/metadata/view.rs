@@ -1,6 +1,8 @@
 //! Publishes the locally applied metadata, so that other tasks can read it and wait for changes.
 //!
-//! Invariant: a view is an immutable, consistent snapshot. A change replaces the whole view.
+//! Invariants:
+//! - A view is an immutable, consistent snapshot. A change replaces the whole view.
+//! - The view never goes back, even while a new replica on a restored disk replays the log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -20,7 +22,8 @@ pub(crate) struct MetadataView {
 }
 
 /// The sending side of the channel that publishes the local metadata to other tasks. The metadata state machine owns
-/// this value.
+/// this value. A clone is for the state machine of a successor replica.
+#[derive(Clone)]
 pub(crate) struct MetadataPublisher {
     view: watch::Sender<MetadataView>,
     access: Arc<KnownPhase>,
@@ -107,8 +110,18 @@ impl MetadataPublisher {
     /// Publishes the state after the entry `applied`.
     pub(crate) fn applied(&self, applied: LogIndex, state: Arc<State>) {
         self.access.set(&state);
-        let applied = Some(applied);
+        let applied = self.view.borrow().applied.max(Some(applied));
         self.view.send_replace(MetadataView { applied, state });
+    }
+
+    /// The state that was published last.
+    pub(super) fn published(&self) -> Arc<State> {
+        Arc::clone(&self.view.borrow().state)
+    }
+
+    /// Whether a newer state than `state` is already published.
+    pub(super) fn is_beyond(&self, state: &State) -> bool {
+        self.view.borrow().state.version() > state.version()
     }
 
     /// Publishes metadata that was restored from a Raft snapshot. The published applied index is updated only when the

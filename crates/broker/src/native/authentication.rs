@@ -10,7 +10,7 @@ use floe_access::{
     Credential, FoundRecord, Mechanism, Phase, Principal, Protocol, ScramRecord, Secret,
     TokenError, UserName, VerifiedToken,
 };
-use floe_env::{Tls, TlsError};
+use floe_env::{Tls, TlsError, node_uri};
 use floe_model::NodeId;
 use floe_rpc::{
     Caller, ClientGate, ConnectionError, HandshakeError, LoginClaim, LoginKind, Refusal,
@@ -36,6 +36,8 @@ pub(crate) struct ConnectionGate {
     /// The credential against which the client's proof is checked.
     credential: OnceLock<Credential>,
     is_plaintext: AtomicBool,
+    /// Whether the client presented the certificate of a seed node.
+    is_seed: AtomicBool,
 }
 
 impl ConnectionGate {
@@ -45,6 +47,7 @@ impl ConnectionGate {
             address,
             credential: OnceLock::new(),
             is_plaintext: AtomicBool::new(false),
+            is_seed: AtomicBool::new(false),
         }
     }
 
@@ -60,7 +63,8 @@ impl ConnectionGate {
         let credential = self.credential.get().filter(|_| has_password).cloned();
         let has_login = has_password || matches!(caller, Caller::Token(_));
         let unused_tls = tls.filter(|_| has_login && !self.is_encrypted());
-        let service = ClientService::new(self.broker.clone(), caller, self.address);
+        let mut service = ClientService::new(self.broker.clone(), caller, self.address);
+        service.is_seed = self.is_seed.load(Ordering::Relaxed);
         service.in_session(credential, unused_tls.cloned(), ended)
     }
 
@@ -157,6 +161,14 @@ impl ClientGate for ConnectionGate {
 
     fn note_plaintext(&self) {
         self.is_plaintext.store(true, Ordering::Relaxed);
+    }
+
+    fn note_certificate_uris(&self, uris: &[String]) {
+        let core = &self.broker.core;
+        let mut seeds = core.lifecycle.seeds.iter();
+        let is_seed =
+            seeds.any(|(seed, _)| uris.contains(&node_uri(&core.config.cluster_name, *seed)));
+        self.is_seed.store(is_seed, Ordering::Relaxed);
     }
 
     fn check_token_login(&self) -> Result<(), TokenError> {

@@ -34,6 +34,8 @@ pub(crate) struct ClientService {
     principal: Principal,
     /// Whether the user must still exist in the metadata. A user identified by a certificate need not.
     must_exist: bool,
+    /// Whether the client presented the certificate of a seed node.
+    pub(super) is_seed: bool,
     /// When the client must authenticate again, if sessions have a limited lifetime.
     ends_at: Option<Duration>,
     pub(crate) producer: Arc<ProducerAccount>,
@@ -63,6 +65,7 @@ impl ClientService {
             broker,
             principal,
             must_exist,
+            is_seed: false,
             ends_at,
             producer: Arc::default(),
             read_gate: ReadGate::default(),

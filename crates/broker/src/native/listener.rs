@@ -194,6 +194,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::Readiness(answer) => answer.as_ref().err(),
         R::NodeSettings(answer) => answer.as_ref().err(),
         R::NodeTraffic(answer) => answer.as_ref().err(),
+        R::InitCluster(answer) => answer.as_ref().err(),
         R::Trim(answer)
         | R::StageOffsets(answer)
         | R::AlterAcls(answer)

@@ -4,6 +4,7 @@ pub(crate) mod accept;
 pub(crate) mod authentication;
 pub(crate) mod authorization;
 mod errors;
+mod init;
 pub(crate) mod listener;
 mod probes;
 mod produce;

@@ -11,13 +11,14 @@ use floe_rpc::{
     AbortInPartition, AccessEdits, AccessQuestion, AccessReport, AclListing, AlterTopic,
     ChaosRequest, ChaosState, ClientApi, ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset,
     CreateTopic, ElectLeaders, EndTransaction, Failure, Fetch, FetchOffsets, FetchPartReply,
-    GroupDescription, GroupHeartbeat, GroupHeartbeatReply, GroupListing, InitTransactions,
-    JoinGroup, JoinGroupReply, Latest, LatestPage, LeaveGroup, ListOffsets, ListTransactions,
-    ListedOffset, MoveOrder, MovePlan, NodeFindings, NodeOrder, NodeSetting, NodeState, NodeStats,
-    OpenTransaction, OrderMoves, PositionsPage, PositionsRequest, Produce, ProducePartReply,
-    ProducerIdentity, RecordTime, RecordTimes, ReplicaSize, SetReplication, StageOffsets,
-    StopVerdict, TopicInfo, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest,
-    TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UpgradeCluster,
+    GroupDescription, GroupHeartbeat, GroupHeartbeatReply, GroupListing, InitOutcome,
+    InitTransactions, JoinGroup, JoinGroupReply, Latest, LatestPage, LeaveGroup, ListOffsets,
+    ListTransactions, ListedOffset, MoveOrder, MovePlan, NodeFindings, NodeOrder, NodeSetting,
+    NodeState, NodeStats, OpenTransaction, OrderMoves, PositionsPage, PositionsRequest, Produce,
+    ProducePartReply, ProducerIdentity, RecordTime, RecordTimes, ReplicaSize, SetReplication,
+    StageOffsets, StopVerdict, TopicInfo, TopicSetting, TopicSettingsRequest, Topics,
+    TopicsRequest, TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim,
+    UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -496,5 +497,9 @@ impl ClientApi for ClientService {
 
     async fn node_traffic(self, _: Context) -> Result<Vec<TrafficSample>, Failure> {
         Ok(self.with(Operation::Describe, CLUSTER).await?.traffic())
+    }
+
+    async fn init_cluster(self, _: Context) -> Result<InitOutcome, Failure> {
+        Ok(self.create_cluster().await?)
     }
 }

@@ -154,7 +154,8 @@ impl Core {
         let mut behind: BTreeSet<_> = led
             .flat_map(|group| self.lacking_in(&state, &group))
             .collect();
-        let is_opening = *self.replicas.unopened.borrow() != Some(0);
+        let is_opening =
+            *self.replicas.unopened.borrow() != Some(0) || self.outdated_count(&state) > 0;
         if is_opening || self.draining.is_cancelled() || !self.journal.damaged_groups().is_empty() {
             behind.insert(self.config.node_id);
         }

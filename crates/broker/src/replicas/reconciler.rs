@@ -34,6 +34,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         core,
         opened: BTreeMap::new(),
         reported_damaged: BTreeMap::new(),
+        outdated_below: None,
     };
     let node = Arc::clone(&reconciler.core);
     let mut metadata = reconciler.core.metadata.clone();
@@ -101,9 +102,12 @@ struct Reconciler {
     opened: BTreeMap<RaftGroupId, ReplicaId>,
     /// The damaged replicas that this process has reported to the controller.
     reported_damaged: BTreeMap<RaftGroupId, ReplicaId>,
+    /// Changes when the disk turns out to be restored, which closes all replicas.
+    outdated_below: Option<ReplicaId>,
 }
 
-fn follow_peers(core: &Core) {
+/// Connects to the nodes that the metadata lists.
+pub(crate) fn follow_peers(core: &Core) {
     let state = core.metadata.state();
     if state.formation().is_some() {
         core.raft.set_peers(peers_of(core, &state));
@@ -181,6 +185,13 @@ impl Reconciler {
     fn wanted(&mut self, state: &State, groups: &BTreeSet<RaftGroupId>) -> Vec<AssignedReplica> {
         let core = &self.core;
         let (node_id, disk) = (core.config.node_id, core.lifecycle.identity.node_uuid);
+        let starts = core.journal.starts();
+        if std::mem::replace(&mut self.outdated_below, starts.outdated_below())
+            != self.outdated_below
+        {
+            self.opened.clear();
+            self.reported_damaged.clear();
+        }
         for &group in groups {
             let log = core.journal.group(group);
             if log.is_none_or(|log| log.is_damaged().is_some()) {
@@ -191,7 +202,8 @@ impl Reconciler {
         let sets = partitions.filter_map(|&group| state.replica_set(group));
         let placed = sets.filter_map(|set| {
             let replica = set.kept_on(node_id)?;
-            (replica.node_uuid == disk).then_some((set.raft_group, replica.replica_id))
+            let may_run = replica.node_uuid == disk && !starts.is_outdated(replica.replica_id);
+            may_run.then_some((set.raft_group, replica.replica_id))
         });
         let missing = placed.filter(|(group, replica)| {
             let known = [self.opened.get(group), self.reported_damaged.get(group)];

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod availability;
+mod bootstrap;
 mod classic_groups;
 mod clocks;
 mod compaction;
@@ -30,6 +31,7 @@ mod offset_expiry;
 mod overload;
 mod released;
 mod restarts;
+mod restored;
 mod retention;
 mod scale;
 mod sessions;

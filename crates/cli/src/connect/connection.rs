@@ -75,7 +75,8 @@ impl Unconnected {
             tokio::time::sleep(pause).await;
             let findings = self.diagnose_unformed().await.map(|found| found.findings);
             let mut findings = findings.into_iter().flatten();
-            let found = findings.find(|row| row.finding == "waiting_for_seed");
+            let found = findings
+                .find(|row| matches!(&*row.finding, "waiting_for_seed" | "waiting_for_init"));
             if let (Some(finding), None) = (&found, &missing_seed) {
                 say(&finding.what);
             }

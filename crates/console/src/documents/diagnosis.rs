@@ -214,7 +214,9 @@ impl Diagnosis {
         let asked = addrs.iter().map(|addr| admin.findings(addr));
         let told = futures::future::join_all(asked).await;
         let diagnosis = Self::of(told.into_iter().flatten().collect(), Vec::new(), here);
-        diagnosis.has(&["waiting_for_seed"]).then_some(diagnosis)
+        diagnosis
+            .has(&["waiting_for_seed", "waiting_for_init"])
+            .then_some(diagnosis)
     }
 
     /// The result for a principal that is not authorized to check these nodes.

@@ -20,8 +20,10 @@ use crate::background::segment_write::WriteOutcome;
 use crate::background::worker::BackgroundWorker;
 use crate::compacted::OpenSegments;
 use crate::crash_recovery::segments::RecoveryMode;
+use crate::crash_recovery::starts::{INCARNATION_STEP_MAX, StartHistory, StartsFile};
 use crate::crash_recovery::store::{RecoveredRaftGroup, RecoveredStore, recover};
 use crate::health::Health;
+use crate::io_failure::IoFailure;
 use crate::journal::Machines;
 use crate::log::core::RaftGroupCore;
 use crate::log::table::RaftGroupTable;
@@ -70,11 +72,12 @@ impl Journal {
             .blocking(move || prepare(&blocking_env, &blocking_config, node_id, mode))
             .await
             .map_err(io)??;
-        let (lock, meta, recovered) = prepared;
+        let (lock, meta, starts, recovered) = prepared;
         let segments_max = (config.journal_bytes / config.journal_segment_bytes).max(SEGMENTS_MIN);
         let node = Arc::new(Node {
             node_uuid: meta.identity.node_uuid,
             meta: MetaFile::new(meta),
+            starts: StartsFile::new(starts),
             vfs: env.vfs.clone(),
             clock: env.clock.clone(),
             spawn: env.spawn.clone(),
@@ -146,11 +149,7 @@ fn check(config: &JournalConfig) -> Result<(), OpenError> {
     Ok(())
 }
 
-type PreparedStore = (Box<dyn DirLock>, NodeMeta, RecoveredStore);
-
-/// The maximum amount by which a restart increases the incarnation number, which identifies one run of the node.
-/// The amount is random, so that peers can tell apart two processes started from copies of the same directory.
-const INCARNATION_STEP_MAX: u64 = 1 << 32;
+type PreparedStore = (Box<dyn DirLock>, NodeMeta, StartHistory, RecoveredStore);
 
 /// Locks the directory, reads its identity and recovers its contents. A new directory is assigned a
 /// new identity.
@@ -196,8 +195,7 @@ fn prepare(
         vfs.create_dir_all(&made).map_err(io)?;
     }
     let recovered = recover(vfs, dir, &meta, config.journal_segment_bytes, mode)?;
-    let step = 1 + env.rng.below(INCARNATION_STEP_MAX);
-    meta.identity.incarnation.0 = meta.identity.incarnation.0.saturating_add(step);
+    let starts = begin_start(env, config, &mut meta.identity)?;
     meta.note_segment(recovered.end.next_seg_seq - 1);
     node_meta::write(vfs, dir, &meta).map_err(|failure| OpenError::failure(dir, failure))?;
     // Sync the ancestor directories, so that a power failure cannot lose the data directory itself.
@@ -206,7 +204,24 @@ fn prepare(
             break;
         }
     }
-    Ok((lock, meta, recovered))
+    Ok((lock, meta, starts, recovered))
+}
+
+/// Chooses the incarnation of this start, and adds it to the starts that the disk remembers.
+fn begin_start(
+    env: &Env,
+    config: &JournalConfig,
+    identity: &mut NodeIdentity,
+) -> Result<StartHistory, OpenError> {
+    let (vfs, dir, disk) = (&*env.vfs, &config.dir, identity.node_uuid);
+    let mut starts = StartHistory::read(vfs, dir, disk)?;
+    let step = 1 + env.rng.below(INCARNATION_STEP_MAX);
+    identity.incarnation = starts.begin(identity.incarnation, step);
+    match starts.write(vfs, dir, disk) {
+        // A node must start on a full disk. Its next start then finds this incarnation in `node.meta`.
+        Ok(()) | Err(IoFailure::Space) => Ok(starts),
+        Err(failure) => Err(OpenError::failure(dir, failure)),
+    }
 }
 
 /// Validates a directory that has no `node.meta`. Fails if it already contains data, or if the disk

@@ -9,6 +9,8 @@
 //! Invariant: every replica that is marked as damaged belongs to its group's replica set, either as
 //! an assigned or as a leaving replica.
 
+use std::sync::Arc;
+
 use floe_model::{Incarnation, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 
 use super::nodes::{check_process, reserve_replicas};
@@ -36,16 +38,25 @@ pub(super) fn report(
     }
     let mut changed = state.clone();
     for (raft_group, replica) in fresh {
-        changed.damaged_replicas.insert_mut(replica, raft_group);
-        changed.log_group(raft_group);
-        replace_removed(&mut changed, raft_group, None)?;
+        mark(&mut changed, raft_group, replica)?;
     }
     *state = changed;
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
+/// Marks one replica as damaged, and replaces it if its Raft group has already removed it.
+pub(super) fn mark(
+    state: &mut State,
+    raft_group: RaftGroupId,
+    replica: ReplicaId,
+) -> Result<(), MetadataRefusal> {
+    state.damaged_replicas.insert_mut(replica, raft_group);
+    state.log_group(raft_group);
+    replace_removed(state, raft_group, None)
+}
+
 /// Whether `replica` can be replaced when it is reported as damaged. It must be the Raft group's current replica on
-/// `node_id`. Replicas of the metadata group are excluded, because a node cannot run without readable metadata.
+/// `node_id`. Replicas of the metadata group are excluded, because only `ReportRestored` marks them.
 fn is_replaceable(
     state: &State,
     node_id: NodeId,
@@ -90,6 +101,12 @@ pub(super) fn replace_removed(
                 replica.replica_id = successor;
             }
         });
+        let mut nodes = state.nodes.values_mut();
+        if let Some(node) = nodes.find(|node| node.metadata_replica == removed)
+            && raft_group == RaftGroupId::METADATA
+        {
+            Arc::make_mut(node).metadata_replica = successor;
+        }
     }
     Ok(())
 }

@@ -75,17 +75,7 @@ pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) ->
     if !is_node_id(node_id) {
         return Err(MetadataRefusal::InvalidNodeId { node_id });
     }
-    if state.retired_disks.contains(&node_uuid) {
-        return Err(match state.node(node_id) {
-            Some(now) => MetadataRefusal::DiskReplaced {
-                node_id,
-                node_uuid,
-                current: now.registration.node_uuid,
-                since_ms: now.registered_at_ms,
-            },
-            None => MetadataRefusal::RetiredDisk { node_uuid },
-        });
-    }
+    check_not_retired(state, node_id, node_uuid)?;
     let has_disk = move |other: &&NodeRecord| other.registration.node_uuid == node_uuid;
     let owner = state.nodes().find(has_disk).cloned();
     match owner {
@@ -111,6 +101,71 @@ pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) ->
         },
         Reach::Layout,
     ))
+}
+
+fn check_not_retired(
+    state: &State,
+    node_id: NodeId,
+    node_uuid: NodeUuid,
+) -> Result<(), MetadataRefusal> {
+    if !state.retired_disks.contains(&node_uuid) {
+        return Ok(());
+    }
+    Err(match state.node(node_id) {
+        Some(now) => MetadataRefusal::DiskReplaced {
+            node_id,
+            node_uuid,
+            current: now.registration.node_uuid,
+            since_ms: now.registered_at_ms,
+        },
+        None => MetadataRefusal::RetiredDisk { node_uuid },
+    })
+}
+
+/// Registers a node on a restored disk, whose incarnation may be lower than the registered one, and marks its metadata
+/// replica as damaged. The node reports its other replicas once it has current metadata.
+pub(super) fn report_restored(
+    state: &mut State,
+    node: NodeRegistration,
+    forgotten_max: Incarnation,
+    outdated: Option<ReplicaId>,
+) -> Change {
+    let node_id = node.node_id;
+    check_not_retired(state, node_id, node.node_uuid)?;
+    let known = state.node(node_id);
+    let known = known.filter(|known| known.registration.node_uuid == node.node_uuid);
+    let known = known
+        .ok_or(MetadataRefusal::UnknownNode { node_id })?
+        .clone();
+    if known.registration.incarnation > forgotten_max {
+        return Err(MetadataRefusal::StaleIncarnation {
+            node_id,
+            known: known.registration.incarnation,
+            given: node.incarnation,
+        });
+    }
+    let mut changed = state.clone();
+    let mut reach = Reach::Nothing;
+    if node != known.registration {
+        let record = NodeRecord {
+            registration: node,
+            ..known
+        };
+        changed.nodes.insert(node_id, Arc::new(record));
+        reach = Reach::Facts;
+    }
+    if outdated == Some(known.metadata_replica) && !state.is_damaged(known.metadata_replica) {
+        damage::mark(&mut changed, RaftGroupId::METADATA, known.metadata_replica)?;
+        reach = Reach::Layout;
+    }
+    *state = changed;
+    let current = state.node(node_id).map(|node| node.metadata_replica);
+    let metadata_replica = current.unwrap_or(known.metadata_replica);
+    let effect = MetadataEffect::NodeRegistered {
+        metadata_replica,
+        new_disk: false,
+    };
+    Ok((effect, reach))
 }
 
 /// Replaces the named listeners of a node. They outlive a restart of the node, so that its clients see no gap.

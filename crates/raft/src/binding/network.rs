@@ -59,6 +59,7 @@ const PARKED_CHECK: Duration = Duration::from_secs(3);
 
 /// A condition on the local replica that is evaluated on demand.
 pub(crate) type Predicate = Arc<dyn Fn() -> bool + Send + Sync>;
+pub(crate) type NodePredicate = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 /// Reports how much the group's commits depend on the replica on a given node.
 pub(crate) type NeedOf = Arc<dyn Fn(NodeId) -> Need + Send + Sync>;
@@ -76,8 +77,8 @@ pub(crate) struct RaftGroupNetwork {
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) store: LogStore,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Whether the local replica may request votes.
-    pub(crate) may_request_votes: Predicate,
+    /// Whether the local replica may request a vote from this node.
+    pub(crate) may_request_votes: NodePredicate,
     pub(crate) need_of: NeedOf,
     /// Whether the local log holds entries that should have been purged by now.
     pub(crate) purge_overdue: Predicate,
@@ -128,7 +129,7 @@ pub(crate) struct ReplicaClient {
     /// Set when the follower reports a log conflict. The leader then no longer trusts the follower's earlier
     /// acknowledgements.
     is_doubted: AtomicBool,
-    may_request_votes: Predicate,
+    may_request_votes: NodePredicate,
     need_of: NeedOf,
     purge_overdue: Predicate,
 }
@@ -251,7 +252,7 @@ impl ReplicaClient {
         };
         // A restarted replica may request votes only after its peers have checked that its log has lost no data.
         // Openraft's election timer does not know this rule, so enforce it here.
-        if !(self.may_request_votes)() {
+        if !(self.may_request_votes)(self.location.node_id) {
             return Err(unreachable(&AnyError::error("log check pending")));
         }
         let timeout = option.hard_ttl().max(CONTROL_TIMEOUT) + disk_patience();

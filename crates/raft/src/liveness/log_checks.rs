@@ -25,11 +25,20 @@ impl Liveness {
     /// that one wrong address does not block all elections.
     pub(crate) fn may_vote(&self, group: RaftGroupId) -> bool {
         let unchecked_by = |(node, groups): (&NodeId, &BTreeSet<RaftGroupId>)| {
-            groups.contains(&group) && !self.suspects(*node) && !self.detector.is_answerless(*node)
+            groups.contains(&group) && self.can_check(*node)
         };
         // A vote must be written to disk before it is sent, so a node cannot vote while its disk hangs.
         let can_persist = !self.is_disk_hanging;
-        can_persist && self.groups.contains_key(&group) && !self.unchecked.iter().any(unchecked_by)
+        let is_trusted = !self.is_held() && self.is_start_checked();
+        can_persist
+            && is_trusted
+            && self.groups.contains_key(&group)
+            && !self.unchecked.iter().any(unchecked_by)
+    }
+
+    /// Whether a check by `node` is worth waiting for.
+    pub(super) fn can_check(&self, node: NodeId) -> bool {
+        !self.suspects(node) && !self.detector.is_answerless(node)
     }
 
     /// Whether this replica may vote for a candidate on `node`. After a restart, `node` must first check this replica's
@@ -45,6 +54,9 @@ impl Liveness {
     /// that. The metadata group is an exception: it also accepts messages from unknown nodes, without a check, because
     /// this node learns its peers from the metadata.
     pub(crate) fn may_accept_from(&mut self, group: RaftGroupId, node: NodeId) -> bool {
+        if self.is_held() || self.must_check_start(node) {
+            return false;
+        }
         if self.met.contains(&node) {
             return !self.is_unchecked(group, node);
         }

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::NodeId;
+use floe_model::{NodeId, RaftGroupId};
 use floe_rpc::{BeatReply, Claim, LastLogIds, LinkState, PeerLink};
 use futures::FutureExt as _;
 use tokio::sync::watch;
@@ -63,7 +63,9 @@ pub(crate) async fn run_ticks(core: Arc<NodeCore>) {
 /// call. The timer thus resumes within two heartbeat intervals of the leader's last message, before the leader's lease
 /// ends.
 fn tick_timed_groups(core: &NodeCore) {
+    let is_held = core.liveness.lock().is_held();
     for replica in core.timed() {
+        replica.raft.runtime_config().elect(!is_held);
         let leads = matches!(
             replica.role.borrow().state,
             RoleState::Leader { .. } | RoleState::Fenced
@@ -192,6 +194,12 @@ async fn check_logs(core: &NodeCore, node: NodeId, link: &PeerLink) {
     });
     let Ok(reply) = call.await else { return };
     let answered = core.liveness.lock().still_unchecked(node, &open);
+    let is_lost = |group| reply.damaged.contains(group) && answered.contains(group);
+    if core.config.checks_start && is_lost(&RaftGroupId::METADATA) {
+        // All logs stay unchecked until the owner has stopped their replicas.
+        core.metadata_lost.notify_one();
+        return;
+    }
     for group in reply
         .damaged
         .iter()

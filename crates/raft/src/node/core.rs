@@ -50,6 +50,8 @@ pub(crate) struct NodeCore {
     pub(crate) changed_wake: Notify,
     /// Wakes the election task when the election queue may have changed.
     pub(crate) queue_wake: Notify,
+    /// Notified when a peer reports that the local metadata log has lost acknowledged entries.
+    pub(crate) metadata_lost: Notify,
     /// Triggers a liveness beat ahead of the regular interval.
     pub(crate) beat_early: watch::Sender<()>,
     /// Changes when beats are due.
@@ -109,6 +111,7 @@ impl NodeCore {
             changed: Mutex::default(),
             changed_wake: Notify::new(),
             queue_wake: Notify::new(),
+            metadata_lost: Notify::new(),
             beat_early: watch::Sender::new(()),
             beat_turn: watch::Sender::new(()),
             waiting: Mutex::default(),
@@ -140,7 +143,17 @@ impl NodeCore {
     }
 
     pub(crate) fn openraft_config(&self, kind: LogKind, timers: bool) -> Arc<openraft::Config> {
-        self.openraft_configs[&(kind, timers)].clone()
+        let mut config = self.openraft_configs[&(kind, timers)].clone();
+        // An only voter needs no vote request, so its election timer must be off while the node is held.
+        if timers && self.liveness.lock().is_held() {
+            Arc::make_mut(&mut config).enable_elect = false;
+        }
+        config
+    }
+
+    pub(crate) fn may_ask_for_vote(&self, group: RaftGroupId, node: NodeId) -> bool {
+        let liveness = self.liveness.lock();
+        liveness.may_vote(group) && !liveness.must_check_start(node)
     }
 
     // -- replicas

@@ -160,9 +160,9 @@ impl NodeCore {
         })?;
         let acknowledged = Arc::new(Acknowledgements::default());
         let core = Arc::downgrade(self);
-        let may_request_votes = move || {
-            let core = core.upgrade();
-            core.is_some_and(|core| core.liveness.lock().may_vote(group))
+        let may_request_votes = move |node| {
+            core.upgrade()
+                .is_some_and(|core| core.may_ask_for_vote(group, node))
         };
         let core = Arc::downgrade(self);
         let need_of = move |node| match core.upgrade() {

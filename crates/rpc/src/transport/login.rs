@@ -129,6 +129,9 @@ pub trait ClientGate: Send + Sync {
     /// Called before the handshake if the connection does not use TLS.
     fn note_plaintext(&self) {}
 
+    /// Receives the URIs in the client's verified TLS certificate, if the client connected with TLS.
+    fn note_certificate_uris(&self, _uris: &[String]) {}
+
     /// Returns a new nonce: at least 128 random bits, as printable characters without a comma.
     fn nonce(&self) -> String;
 

@@ -2,6 +2,7 @@
 
 pub(super) mod objections;
 pub(super) mod relocations;
+pub(super) mod restore;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -14,6 +15,7 @@ use floe_rpc::{FoundingRecord, PeerIdentity};
 use parking_lot::Mutex;
 
 use self::relocations::Relocations;
+use self::restore::RestoreState;
 use super::Objections;
 use crate::NodeConfig;
 
@@ -29,6 +31,9 @@ pub(crate) struct LifecycleState {
     pub(crate) callers: Mutex<BTreeMap<NodeId, String>>,
     /// The record of the cluster's formation, which this node returns to peers that probe it.
     pub(crate) founding: Mutex<Option<FoundingRecord>>,
+    /// Held while this node decides whether to create or join a cluster.
+    pub(crate) formation_turn: tokio::sync::Mutex<()>,
+    pub(crate) restore: RestoreState,
     pub(crate) objections: Objections,
     pub(crate) relocations: Relocations,
     /// How long it took to open the node's storage at startup.
@@ -53,6 +58,8 @@ impl LifecycleState {
             registration,
             callers: Mutex::default(),
             founding: Mutex::default(),
+            formation_turn: tokio::sync::Mutex::default(),
+            restore: RestoreState::default(),
             objections: Objections::default(),
             relocations: Relocations::default(),
             recovered_in,

@@ -17,7 +17,7 @@ impl MetadataVotes {
     /// Returns the voters of the metadata quorum and which of them are unreachable. Returns `None` if this node has no
     /// replica of the metadata yet.
     pub(crate) fn of(core: &Core) -> Option<Self> {
-        let voters = core.controller.group().map(RaftGroup::voters)?;
+        let voters = core.controller.group().as_ref().map(RaftGroup::voters)?;
         let voters: Vec<_> = voters.iter().map(|voter| voter.node_id).collect();
         let unreachable = voters.iter().filter(|&&node| !core.is_running(node));
         Some(Self {

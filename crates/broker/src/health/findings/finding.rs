@@ -6,6 +6,7 @@ use floe_model::{Level, NodeId};
 use floe_rpc::{DiskSpeed, Severity};
 
 use super::listeners::ListenerGap;
+use super::restore::RestoreStage;
 use crate::core::{ClockDifference, UnresolvedName};
 use crate::health::budgets::BudgetUsage;
 use crate::lifecycle::seeds::AwaitedSeed;
@@ -26,6 +27,10 @@ pub(crate) enum Finding {
         /// The seed.
         awaited: AwaitedSeed,
     },
+    /// This node has found no cluster, and creates one only on request.
+    WaitingForInit(NodeId),
+    /// This node's data directory was restored to an older state.
+    Restored { node: NodeId, stage: RestoreStage },
     /// Two running nodes, of which at least one cannot reach the other.
     LinkDown(NodeId, NodeId),
     /// This node cannot resolve the host name of a peer.
@@ -218,10 +223,12 @@ impl Finding {
     /// How bad it is.
     pub(crate) fn severity(&self) -> Severity {
         match self {
+            Self::Restored { stage, .. } => stage.severity(),
             Self::WithoutController(_)
             | Self::WithoutLeader(_)
             | Self::CannotCommit(_)
             | Self::WaitingForSeed { .. }
+            | Self::WaitingForInit(_)
             | Self::ControllerUnreachable { .. }
             | Self::OffsetsBeyondEnd { .. }
             | Self::StoreFailed(_)
@@ -270,6 +277,8 @@ impl Finding {
             Self::WithoutLeader(_) => "without_leader",
             Self::CannotCommit(_) => "cannot_commit",
             Self::WaitingForSeed { .. } => "waiting_for_seed",
+            Self::WaitingForInit(_) => "waiting_for_init",
+            Self::Restored { .. } => "node_restored",
             Self::LinkDown(..) => "link_down",
             Self::PeerUnresolved { .. } => "peer_unresolved",
             Self::ControllerUnreachable { .. } => "controller_unreachable",
@@ -316,6 +325,8 @@ impl Finding {
             | Self::DiskHangs { node, .. }
             | Self::DiskSlow { node, .. }
             | Self::WaitingForSeed { node, .. }
+            | Self::WaitingForInit(node)
+            | Self::Restored { node, .. }
             | Self::PeerUnresolved { node, .. }
             | Self::ControllerUnreachable { node, .. }
             | Self::OffsetsBeyondEnd { node, .. }

@@ -45,6 +45,7 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
     findings.extend(check_offsets(core));
     let awaited = seeds::awaited(core).into_iter();
     findings.extend(awaited.map(|awaited| Finding::WaitingForSeed { node, awaited }));
+    findings.extend(seeds::awaits_init(core).then_some(Finding::WaitingForInit(node)));
     let unresolved = core.health.unresolved_peers.lock().clone().into_iter();
     findings.extend(unresolved.map(|(peer, name)| Finding::PeerUnresolved { node, peer, name }));
     let has_back_pressure = core.health.has_back_pressure.load(Ordering::Relaxed);

@@ -33,7 +33,7 @@ pub(super) struct Message {
 }
 
 impl Message {
-    fn new(what: String, advice: impl Into<String>) -> Self {
+    pub(super) fn new(what: String, advice: impl Into<String>) -> Self {
         Self {
             what,
             advice: advice.into(),
@@ -41,7 +41,7 @@ impl Message {
         }
     }
 
-    fn command(self, command: impl Into<String>) -> Self {
+    pub(super) fn command(self, command: impl Into<String>) -> Self {
         Self {
             command: Some(command.into()),
             ..self
@@ -57,6 +57,8 @@ pub(super) fn of(finding: &Finding) -> Message {
         Finding::WithoutLeader(shortage) => without_leader(shortage),
         Finding::CannotCommit(shortage) => cannot_commit(shortage),
         Finding::WaitingForSeed { node, awaited } => waiting_for_seed(*node, awaited),
+        Finding::WaitingForInit(node) => waiting_for_init(*node),
+        Finding::Restored { node, stage } => stage.message(*node),
         Finding::PeerUnresolved { node, peer, name } => peer_unresolved(*node, *peer, name),
         Finding::LinkDown(one, other) => link_down(*one, *other),
         Finding::ControllerUnreachable { node, controller } => cut_off(*node, *controller),
@@ -143,6 +145,13 @@ fn waiting_for_seed(node: NodeId, AwaitedSeed { seed, address, why }: &AwaitedSe
     Message::new(
         format!("node {node} is waiting for seed {seed} at {address}: {why}"),
         "creating a new cluster needs every node in cluster.seeds; start that node, or correct its address",
+    )
+}
+
+fn waiting_for_init(node: NodeId) -> Message {
+    Message::new(
+        format!("node {node} belongs to no cluster, and cluster.bootstrap is manual"),
+        "if the cluster already exists, start its other nodes; only if it is new, create it:  floe cluster init",
     )
 }
 

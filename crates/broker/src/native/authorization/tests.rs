@@ -38,7 +38,7 @@ enum Answer {
 /// The match is exhaustive, so a new request needs an expected response for a user without permissions.
 fn expected(request: &Request) -> Answer {
     match request {
-        Request::DescribeCluster { .. } => Answer::Anything,
+        Request::DescribeCluster { .. } | Request::InitCluster { .. } => Answer::Anything,
         Request::ListGroups { .. }
         | Request::GroupPositions { .. }
         | Request::ListTransactions { .. }
@@ -285,6 +285,7 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         Request::Readiness {},
         Request::NodeSettings {},
         Request::NodeTraffic {},
+        Request::InitCluster {},
         Request::ReplicaSizes { topic: None },
         Request::TopicSettings {
             request: floe_rpc::TopicSettingsRequest {

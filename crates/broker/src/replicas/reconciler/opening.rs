@@ -57,7 +57,7 @@ pub(super) async fn open(
                 core.due.clone(),
                 core.metadata.clone(),
             );
-            let raft = run(core, assigned, spec, Box::new(machine)).await?;
+            let raft = run_unless_outdated(core, assigned, spec, Box::new(machine)).await?;
             let (segment_bytes, segment_ms) = roll_of(topic);
             raft.log().set_roll(segment_bytes, segment_ms);
             let name = topic.name.clone();
@@ -79,7 +79,7 @@ pub(super) async fn open(
             };
             let applied = OffsetsPartitionState::default();
             let machine = OffsetsMachine::new(applied.clone(), core.metadata.clone());
-            let raft = run(core, assigned, spec, Box::new(machine)).await?;
+            let raft = run_unless_outdated(core, assigned, spec, Box::new(machine)).await?;
             let replica = core.offsets_partitions.insert(index, raft);
             coordinator::start(core, Arc::clone(&replica), Arc::clone(&applied.groups));
             transactions::coordinator::start(core, replica, applied);
@@ -87,6 +87,24 @@ pub(super) async fn open(
         }
         Some(RaftGroupOwner::Metadata) | None => Ok(()),
     }
+}
+
+/// Like `run`, but stops the replica again if the disk turns out to be restored meanwhile.
+async fn run_unless_outdated(
+    core: &Core,
+    assigned: AssignedReplica,
+    spec: RaftGroupSpec,
+    machine: Box<dyn StateMachine>,
+) -> Result<RaftGroup, OpenRaftGroupError> {
+    let is_outdated = || core.journal.starts().is_outdated(assigned.replica);
+    if !is_outdated() {
+        let raft = run(core, assigned, spec, machine).await?;
+        if !is_outdated() {
+            return Ok(raft);
+        }
+        core.raft.close_group(assigned.group).await;
+    }
+    Err(OpenRaftGroupError::ShuttingDown)
 }
 
 /// Starts the Raft group of a replica. Fails if the replica is damaged.

@@ -2,6 +2,7 @@
 
 mod balance;
 mod elect;
+mod init;
 mod upgrade;
 
 use clap::{Args, Subcommand};
@@ -29,6 +30,11 @@ pub(crate) enum ClusterCommand {
     /// A node transfers its leaderships away again if it is being drained, or if its disk is full or was full
     /// in the last five minutes. A node with a slow disk receives none.
     Elect(elect::ElectArgs),
+    /// Create a new cluster from nodes that have cluster.bootstrap = "manual"
+    ///
+    /// Run this once, after starting all seed nodes. It creates the cluster only if every seed node responds and
+    /// none belongs to a cluster. Nodes with access.closed require --local, or a seed's certificate in --cert.
+    Init(init::InitArgs),
     /// Raise the feature level after all nodes have been upgraded
     Upgrade(upgrade::UpgradeArgs),
     /// Rebalance replicas and leaders across racks, disks and nodes
@@ -69,6 +75,7 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
         ClusterCommand::Nodes(args) => nodes(args).await,
         ClusterCommand::Partitions(args) => partitions(args).await,
         ClusterCommand::Elect(args) => elect::elect(args).await,
+        ClusterCommand::Init(args) => init::init(args).await,
         ClusterCommand::Upgrade(args) => upgrade::upgrade(args).await,
         ClusterCommand::Balance(args) => balance::balance(args).await,
     }

@@ -1,5 +1,6 @@
 //! `floe log`: inspects and repairs the data directory of a stopped node.
 
+mod accept_restore;
 mod survive;
 
 use std::io;
@@ -37,6 +38,10 @@ pub(crate) enum LogCommand {
     ///
     /// Use this only after a majority of the disks is permanently lost.
     Survive(survive::SurviveArgs),
+    /// Let the outdated replicas of a restored data directory vote again
+    ///
+    /// Use this only if the other replicas can never form a majority. Otherwise the node rebuilds itself.
+    AcceptRestore(accept_restore::AcceptRestoreArgs),
 }
 
 /// Arguments of `floe log repair`.
@@ -125,6 +130,7 @@ pub(crate) async fn run(command: LogCommand) -> Result<(), CommandError> {
         LogCommand::Verify(args) => verify(&args),
         LogCommand::Repair(args) => repair(&args).await,
         LogCommand::Survive(args) => survive::survive(args).await,
+        LogCommand::AcceptRestore(args) => accept_restore::accept_restore(args).await,
     }
 }
 

@@ -82,6 +82,11 @@ keys! {
         "The nodes that form the new cluster, with their peer addresses. All of them must have \
          the same list. A node that is not in the list joins the cluster. If empty, the node \
          forms a single-node cluster.";
+    BOOTSTRAP = "cluster.bootstrap", Kind::Choice(&["auto", "manual"]), "auto",
+        "How a new cluster is created. With `auto`, the seed nodes create one as soon as all of \
+         them run with empty disks and no member of an existing cluster contacts them. With \
+         `manual`, empty nodes only join, and you run `floe cluster init` once. Use `manual` in \
+         production, so that seed nodes that lose their disks never create a second cluster.";
     UPGRADE = "cluster.upgrade", Kind::Choice(&["auto", "manual"]), "auto",
         "How a rolling upgrade is finalized. Finalizing raises the cluster's feature level, \
          which enables new features and data formats, and prevents a rollback. With `auto`, the \

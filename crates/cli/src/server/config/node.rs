@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use floe_broker::{
-    ClassicGroupLimits, ConsumerGroupLimits, ControllerTimings, MemoryBound, NodeConfig,
+    Bootstrap, ClassicGroupLimits, ConsumerGroupLimits, ControllerTimings, MemoryBound, NodeConfig,
     RaftTimings, Seed,
 };
 use floe_journal::JournalConfig;
@@ -35,6 +35,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         http_advertised: http.or_else(|| settings.optional(&keys::HTTP)),
         seeds: seeds(settings),
         possible_members: settings.siblings.clone(),
+        bootstrap: bootstrap(settings),
         commit: version::COMMIT,
         rack: settings.optional(&keys::NODE_RACK),
         auto_create_topics: settings.optional_flag(&keys::AUTO_CREATE),
@@ -85,6 +86,20 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
     memory::bound(settings, &mut config)?;
     config.settings = effective::settings(settings, &config);
     Ok(config)
+}
+
+/// Development clusters on the loopback interface start without a delay, unless a single seed suggests that other nodes
+/// have joined it.
+fn bootstrap(settings: &Settings) -> Bootstrap {
+    let is_local = |addr: &str| {
+        addr.starts_with("127.") || addr.starts_with("localhost:") || addr.starts_with("[::1]:")
+    };
+    let seeds = settings.seeds(&keys::CLUSTER_SEEDS);
+    match settings.text(&keys::BOOTSTRAP) {
+        "manual" => Bootstrap::Manual,
+        _ if seeds.len() != 1 && seeds.iter().all(|(_, addr)| is_local(addr)) => Bootstrap::AtOnce,
+        _ => Bootstrap::UnlessContacted,
+    }
 }
 
 fn seeds(settings: &Settings) -> Vec<Seed> {

@@ -169,3 +169,54 @@ fn a_new_process_a_new_disk_and_the_end_of_the_topic_end_the_damage() {
         assert!(state.layout_version() > version, "case {case}");
     }
 }
+
+pub(super) fn restored(outdated: Option<ReplicaId>) -> Command {
+    Command::ReportRestored {
+        node: node(2, 2),
+        forgotten_max: Incarnation(90),
+        outdated,
+    }
+}
+
+fn restart_node_2(state: &mut State, incarnation: u64) {
+    let node = NodeRegistration {
+        incarnation: Incarnation(incarnation),
+        ..node(2, 2)
+    };
+    apply(state, Command::RegisterNode { node, at_ms: 3 }).unwrap();
+}
+
+#[test]
+fn the_metadata_replica_of_a_restored_node_is_replaced_only_after_its_removal() {
+    let (mut state, group) = (formed(3), RaftGroupId::METADATA);
+    let refused = apply(&mut state, restored(None));
+    assert!(matches!(refused, Err(MetadataRefusal::BelowLevel { .. })));
+    let (level, at_ms) = (floe_model::Level::SAFETY, 2);
+    apply(&mut state, Command::RaiseLevel { level, at_ms }).unwrap();
+    restart_node_2(&mut state, 50);
+    let report = |state: &mut State, outdated| match apply(state, restored(outdated)) {
+        Ok(MetadataEffect::NodeRegistered {
+            metadata_replica, ..
+        }) => metadata_replica,
+        other => panic!("{other:?}"),
+    };
+    let old = report(&mut state, None);
+    assert_eq!(state.node(NodeId(2)).unwrap().registration, node(2, 2));
+    assert!(!state.is_damaged(old));
+    assert_eq!(report(&mut state, Some(old)), old);
+    members_without(&mut state, group, 5, &[]);
+    assert!(state.is_damaged(old) && report(&mut state, Some(old)) == old);
+    assert_eq!(State::from_snapshot(&state.snapshot()).unwrap(), state);
+
+    members_without(&mut state, group, 6, &[old]);
+    let new = report(&mut state, Some(old));
+    assert!(new > old && new == replica_on(&state, group, 2));
+    assert_eq!(state.damaged_replicas().count(), 0);
+    // A delayed report does not undo the registration of a later start.
+    restart_node_2(&mut state, 91);
+    let delayed = apply(&mut state, restored(Some(new)));
+    assert!(matches!(
+        delayed,
+        Err(MetadataRefusal::StaleIncarnation { .. })
+    ));
+}

@@ -138,7 +138,7 @@ async fn client(env: &Env, addr: String, log: RaftGroupLog) -> ReplicaClient {
         acknowledged: Arc::default(),
         store,
         clock: env.clock.clone(),
-        may_request_votes: Arc::new(|| true),
+        may_request_votes: Arc::new(|_| true),
         need_of: Arc::new(|_| Need::Voter),
         purge_overdue: Arc::new(|| false),
     };

@@ -1,0 +1,41 @@
+//! `floe log accept-restore`: lets the outdated replicas of a restored data directory vote again.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use floe_journal::repair::open_stopped;
+
+use super::explain;
+use crate::process::real_env;
+use crate::ui::failure::CommandError;
+use crate::ui::stderr::say;
+
+/// Arguments of `floe log accept-restore`.
+#[derive(Args, Debug)]
+pub(crate) struct AcceptRestoreArgs {
+    /// Data directory of the stopped node
+    dir: PathBuf,
+    /// Confirm that records acknowledged after the snapshot or backup can be lost
+    #[arg(long)]
+    accept_loss: bool,
+}
+
+/// Runs `floe log accept-restore`.
+pub(super) async fn accept_restore(args: AcceptRestoreArgs) -> Result<(), CommandError> {
+    if !args.accept_loss {
+        let dir = args.dir.display();
+        return Err(CommandError::usage("outdated replicas that vote can erase acknowledged records")
+            .at("this is not needed if the other replicas can form a majority: the node then rebuilds itself")
+            .next(format!("to accept the loss:  floe log accept-restore {dir} --accept-loss")));
+    }
+    let opened = open_stopped(&args.dir, &real_env()?).await;
+    let journal = opened.map_err(|error| explain(&error, &args.dir))?;
+    let accepted = journal.accept_restore().await;
+    let accepted = accepted.and(journal.shutdown().await);
+    accepted.map_err(|error| CommandError::failed(error.to_string()))?;
+    say("the replicas in this directory may vote again");
+    say(
+        "restart the other nodes before you start this one; otherwise they report its missing entries as damage",
+    );
+    Ok(())
+}

@@ -1,0 +1,44 @@
+//! The operations with which the broker keeps a restored disk out of all Raft groups (ADR 63).
+
+use floe_model::NodeId;
+
+use super::RaftNode;
+
+impl RaftNode {
+    /// While a node is held, its replicas neither vote nor campaign, and accept no entries.
+    pub fn set_held(&self, is_held: bool) {
+        self.core.liveness.lock().set_held(is_held);
+        for replica in self.core.timed() {
+            replica.raft.runtime_config().elect(!is_held);
+        }
+    }
+
+    /// Whether the node is [held](Self::set_held).
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.core.liveness.lock().is_held()
+    }
+
+    /// Records that `node` knows of no start that this disk has forgotten.
+    pub fn note_start_checked(&self, node: NodeId) {
+        self.core.liveness.lock().note_start_checked(node);
+    }
+
+    /// Whether `node` is a peer that has yet to check this start.
+    #[must_use]
+    pub fn must_check_start(&self, node: NodeId) -> bool {
+        self.core.liveness.lock().must_check_start(node)
+    }
+
+    /// Whether every reachable peer has checked this start.
+    #[must_use]
+    pub fn is_start_checked(&self) -> bool {
+        self.core.liveness.lock().is_start_checked()
+    }
+
+    /// Resolves when a peer has reported that the local metadata log lacks entries that this node had acknowledged.
+    /// Only one task may call this.
+    pub async fn metadata_lost(&self) {
+        self.core.metadata_lost.notified().await;
+    }
+}

@@ -1,0 +1,47 @@
+//! `floe cluster init` on a node that starts with authentication.
+
+use tempfile::TempDir;
+
+use crate::process::{Node, refused};
+use crate::tls::{ca, cert, settings};
+
+#[test]
+fn only_a_seed_certificate_or_the_local_administrator_creates_a_closed_cluster() {
+    let certs = TempDir::new().unwrap();
+    cert(certs.path(), &["ca"]);
+    cert(certs.path(), &["client", "alice"]);
+    let mut set = settings(&cert(certs.path(), &["node"]));
+    let seed = set.iter().find_map(|one| one.strip_prefix("tls.cert="));
+    let seed = seed.unwrap().to_owned();
+    let (trusted, alice) = (ca(certs.path()), certs.path().join("client-alice.pem"));
+    set.extend(["access.closed=true", "cluster.bootstrap=manual"].map(String::from));
+
+    for is_local in [false, true] {
+        let home = TempDir::new().unwrap();
+        let node = Node::start_set(home.path(), &set);
+        let init = |arguments: &[&str]| node.floe(&[&["cluster", "init"], arguments].concat(), b"");
+        let data = home.path().join("data");
+        let allowed = match is_local {
+            true => vec!["--local", data.to_str().unwrap()],
+            false => vec!["--ca", &trusted, "--cert", &seed],
+        };
+        if !is_local {
+            refused(
+                &init(&["--ca", &trusted, "--timeout", "3s"]),
+                4,
+                &["--local DIR"],
+            );
+            let as_alice = init(&["--ca", &trusted, "--cert", alice.to_str().unwrap()]);
+            refused(&as_alice, 1, &["seed node's certificate", "--local DIR"]);
+        }
+        refused(&init(&allowed), 0, &["created the cluster"]);
+        refused(&init(&allowed), 1, &["already belongs to a cluster"]);
+        refused(
+            &init(&[&allowed[..], &["--if-not-exists"]].concat()),
+            0,
+            &["already belongs"],
+        );
+        let anonymous = node.floe(&["topic", "list", "--ca", &trusted], b"");
+        refused(&anonymous, 1, &["requires authentication"]);
+    }
+}
