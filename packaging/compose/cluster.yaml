@@ -3,6 +3,8 @@
 #                     Kafka                 floe command          web console
 # from the host       127.0.0.1:9092-9094   127.0.0.1:9192-9194   http://127.0.0.1:9392
 # from a container    floe-N:9092           floe-N:9192           http://floe-N:9392
+#
+# Create the cluster once with `docker compose run --rm init`, which also starts the nodes.
 name: floe-cluster
 
 x-node: &node
@@ -22,6 +24,7 @@ x-node: &node
 
 x-settings: &settings
   FLOE_CLUSTER__SEEDS: 1@floe-1:9292,2@floe-2:9292,3@floe-3:9292
+  FLOE_CLUSTER__BOOTSTRAP: manual
   FLOE_STORAGE__DATA_DIR: /var/lib/floe
   # A quarter of the default size, because all nodes share one disk.
   FLOE_STORAGE__JOURNAL_SIZE: 256 MiB
@@ -89,6 +92,15 @@ services:
       - 127.0.0.1:9394:9392
     volumes:
       - data-3:/var/lib/floe
+
+  # The profile keeps `docker compose up` from running this service.
+  init:
+    profiles: [init]
+    image: ${FLOE_IMAGE:-floe}
+    pull_policy: never
+    command: [cluster, init, --wait, 2m, --server, "floe-1:9192"]
+    read_only: true
+    depends_on: [floe-1, floe-2, floe-3]
 
 volumes:
   data-1:

@@ -43,8 +43,8 @@ VARIANTS: dict[str, Values] = {
 }
 
 
-def render(values: Values, release: str = "floe") -> list[Any]:
-    text = run("helm", "template", release, CHART, "--namespace", NAMESPACE, "--values", "-", text=json.dumps(IMAGE | values))
+def render(values: Values, release: str = "floe", is_upgrade: bool = False) -> list[Any]:
+    text = run("helm", "template", release, CHART, "--namespace", NAMESPACE, f"--is-upgrade={is_upgrade}", "--values", "-", text=json.dumps(IMAGE | values))
     return [document for document in yaml.safe_load_all(text) if document]
 
 

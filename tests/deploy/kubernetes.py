@@ -1,4 +1,4 @@
-"""The parts of Kubernetes that run the rendered chart: the StatefulSet controller, the kubelet, Services and their names.
+"""The parts of Kubernetes that run the rendered chart: the StatefulSet controller, Jobs, the kubelet, Services and their names.
 
 Everything about a pod comes from the rendered objects. Where Kubernetes would kill or restart a container, this model records
 a fault instead."""
@@ -137,13 +137,18 @@ class Kubernetes:
 
     def apply(self, values: Values) -> None:
         """Does what `helm upgrade --install --wait` does."""
-        self.define(values)
+        jobs = of_kind(self.define(values), "Job")
         spec = self.stateful_set["spec"]
-        for ordinal in range(spec["replicas"]):
-            if ordinal not in self.pods:
-                self._start(ordinal)
-                if spec.get("podManagementPolicy") != "Parallel":
-                    self.await_ready()
+        with ThreadPoolExecutor() as pool:
+            # A Job can start before the pods do.
+            running = [pool.submit(self._run_job, self._create_job(job), job) for job in jobs]
+            for ordinal in range(spec["replicas"]):
+                if ordinal not in self.pods:
+                    self._start(ordinal)
+                    if spec.get("podManagementPolicy") != "Parallel":
+                        self.await_ready()
+            for job in running:
+                job.result()
         with ThreadPoolExecutor() as pool:
             list(pool.map(self._delete, [ordinal for ordinal in self.pods if ordinal >= spec["replicas"]]))
         self.await_ready()
@@ -152,15 +157,26 @@ class Kubernetes:
                 self.replace(ordinal)
                 self.await_ready()
 
-    def define(self, values: Values) -> None:
-        """Stores the objects and creates the Services, but leaves the pods as they are."""
-        objects = render(values)
+    def uninstall(self) -> None:
+        """Removes the pods without waiting for their stop hooks, and keeps the volume claims."""
+        for pod in self.pods.values():
+            pod.ignore_probes()
+        for pod in self.pods.values():
+            self.network.name(self._name_of(pod), None)
+            pod.container.remove()
+        self.pods.clear()
+        self.stateful_set = None
+
+    def define(self, values: Values) -> list[Any]:
+        """Stores the objects and creates the Services, but leaves the pods as they are. Returns the objects."""
+        objects = render(values, is_upgrade=self.stateful_set is not None)
         [self.stateful_set] = of_kind(objects, "StatefulSet")
         self._services = {service["metadata"]["name"]: service["spec"] for service in of_kind(objects, "Service")}
         for name in self._forwarders.keys() - self._services.keys():
             self._forwarders.pop(name).close()
         for name in self._services.keys() - self._forwarders.keys():
             self._expose(name)
+        return objects
 
     def replace(self, ordinal: int, deletes_claim: bool = False) -> tuple[float, float]:
         """Deletes a pod, and creates it again at a new address. Returns the interval in which its node was down."""
@@ -207,6 +223,22 @@ class Kubernetes:
         for forwarders in self._forwarders.values():
             forwarders.close()
         self.network.close()
+
+    def _create_job(self, job: Any) -> Container:
+        name, pod = job["metadata"]["name"], job["spec"]["template"]["spec"]
+        [container] = pod["containers"]
+        of_nodes = [volume for volume in self.stateful_set["spec"]["template"]["spec"].get("volumes", []) if volume["name"] == "tls"]
+        assert pod.get("volumes", []) == of_nodes, "the Job shares the nodes' certificate"
+        mounts = [Mount(self.volume(name, mount["name"]), mount["mountPath"], mount["readOnly"]) for mount in container.get("volumeMounts", [])]
+        user = f"{pod['securityContext']['runAsUser']}:{pod['securityContext']['runAsGroup']}"
+        spec = Spec(self.images[container["image"]], name, user, {}, mounts, container["securityContext"]["readOnlyRootFilesystem"])
+        return Container(spec, self.network, self.directory / name)
+
+    def _run_job(self, container: Container, job: Any) -> None:
+        try:
+            container.execute(*job["spec"]["template"]["spec"]["containers"][0]["command"])
+        finally:
+            container.remove()
 
     def _start(self, ordinal: int) -> None:
         pod = self.pods[ordinal] = Pod(self, ordinal)

@@ -122,6 +122,23 @@ class ApiServer(DeployTest):
         until(lambda: self.evict("floe-0") == 201, "the first pod is evicted", pause_s=0.5)
         self.assertEqual(self.evict("floe-1"), 429)
 
+    def test_an_upgrade_keeps_the_bootstrap_mode_and_removes_the_job(self) -> None:
+        def state() -> tuple[bool, bool]:
+            stateful_set = self.request(f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/floe")[1]
+            jobs = json.loads(self.request(f"/apis/batch/v1/namespaces/{NAMESPACE}/jobs")[1])["items"]
+            return "FLOE_CLUSTER__BOOTSTRAP" in stateful_set, any("deletionTimestamp" not in job["metadata"] for job in jobs)
+
+        self.install({})
+        self.assertEqual(state(), (True, True))
+        self.install({})
+        self.assertEqual(state(), (True, False))
+        # A release of an older chart lacks the variable too.
+        self.install({"settings": {"cluster.bootstrap": "auto"}})
+        self.install({})
+        self.assertEqual(state(), (False, False))
+        self.install({"settings": {"cluster.bootstrap": "manual"}})
+        self.assertEqual(state(), (True, False))
+
     def test_the_objects_are_valid_and_the_pods_meet_the_restricted_standard(self) -> None:
         metadata = {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}
         self.assertEqual(self.request("/api/v1/namespaces", {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})[0], 201)
@@ -132,7 +149,9 @@ class ApiServer(DeployTest):
             claim = {"name": "data", "persistentVolumeClaim": {"claimName": "data-floe-0"}}
             pod: Any = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "floe-0"}, "spec": {**spec, "volumes": [*spec.get("volumes", []), claim]}}
             # PodMonitor is a custom resource of the Prometheus Operator.
-            for one in [pod, *(one for one in objects if one["kind"] != "PodMonitor")]:
+            [job] = of_kind(objects, "Job")
+            init = {**pod, "metadata": {"name": "floe-init"}, "spec": job["spec"]["template"]["spec"]}
+            for one in [pod, init, *(one for one in objects if one["kind"] != "PodMonitor")]:
                 with self.subTest(variant=name, kind=one["kind"]):
                     status, answer = self.create(one)
                     self.assertEqual(status, 201, answer)

@@ -83,11 +83,27 @@ class Chart(unittest.TestCase):
         values = VARIANTS["load-balancer"]
         objects = render(values)
         [own], [other] = of_kind(objects, "StatefulSet"), of_kind(render(values, "other"), "StatefulSet")
+        [job] = of_kind(objects, "Job")
+        objects.remove(job)
         for one in objects:
             selector = one["spec"]["selector"].get("matchLabels", one["spec"]["selector"])
             selector = {key: value for key, value in selector.items() if key != "statefulset.kubernetes.io/pod-name"}
             self.assertLessEqual(selector.items(), own["spec"]["template"]["metadata"]["labels"].items())
-            self.assertFalse(selector.items() <= other["spec"]["template"]["metadata"]["labels"].items())
+            for unrelated in (other, job):
+                self.assertFalse(selector.items() <= unrelated["spec"]["template"]["metadata"]["labels"].items())
+
+    def test_only_an_installation_creates_the_cluster(self) -> None:
+        installed, upgraded = render({}), render({}, is_upgrade=True)
+        [job] = of_kind(installed, "Job")
+        self.assertNotIn("helm.sh/hook", job["metadata"].get("annotations", {}), "with --wait, a hook would wait for ready pods")
+        self.assertEqual([one for one in installed if one != job], upgraded)
+        self.assertEqual(render({"initJob": False}), upgraded)
+        self.assertIn('"FLOE_CLUSTER__BOOTSTRAP", "value": "manual"', json.dumps(upgraded))
+
+    def test_automatic_bootstrap_needs_neither_the_job_nor_a_recent_image(self) -> None:
+        objects = render({"settings": {"cluster.bootstrap": "auto"}})
+        self.assertEqual(of_kind(objects, "Job"), [])
+        self.assertNotIn("BOOTSTRAP", json.dumps(objects))
 
     def test_settings_become_environment_variables(self) -> None:
         [stateful_set] = of_kind(render(VARIANTS["load-balancer"]), "StatefulSet")

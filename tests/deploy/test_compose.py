@@ -28,15 +28,28 @@ class Compose(DeployTest):
         self.services: dict[str, Any] = {}
         self.containers: dict[str, Container] = {}
 
-    def up(self, file: str) -> None:
-        """Does what `docker compose up --wait` does."""
+    def parse(self, file: str, *options: str) -> Any:
         # Compose only parses the file. It is kept away from any container engine that this machine has.
         compose = ["env", f"DOCKER_HOST=unix://{self.directory}/no-engine", "docker-compose", "--file", PACKAGING / "compose" / file]
-        self.services = json.loads(run(*compose, "config", "--format", "json"))["services"]
+        return json.loads(run(*compose, *options, "config", "--format", "json"))["services"]
+
+    def up(self, file: str) -> None:
+        """Does what `docker compose up --detach` does."""
+        self.services = self.parse(file)
         for name in self.services:
             self.create(name)
             self.start(name)
-        self.await_healthy()
+
+    def run_init(self, file: str) -> None:
+        """Does what `docker compose run --rm init` does while the nodes run."""
+        service = self.parse(file, "--profile", "init")["init"]
+        self.assertEqual({name: "service_started" for name in self.services}, {name: on["condition"] for name, on in service["depends_on"].items()})
+        spec = Spec(self.image, "init", f"{IMAGE_USER_ID}:{IMAGE_USER_ID}", {}, [], service["read_only"])
+        container = Container(spec, self.network, self.directory / "init")
+        try:
+            container.execute(ENTRYPOINT, *service["command"])
+        finally:
+            container.remove()
 
     def create(self, name: str) -> None:
         service = self.services[name]
@@ -95,8 +108,14 @@ class Compose(DeployTest):
 
     def test_one_node(self) -> None:
         self.up("single.yaml")
+        self.await_healthy()
         self.check_clients({"127.0.0.1:9092"})
 
     def test_three_nodes(self) -> None:
         self.up("cluster.yaml")
+        self.assertNotIn("init", self.services, "docker compose up must not run it")
+        self.run_init("cluster.yaml")
+        self.await_healthy()
+        with self.assertRaisesRegex(AssertionError, "already belongs to a cluster"):
+            self.run_init("cluster.yaml")
         self.check_clients({"127.0.0.1:9092", "127.0.0.1:9093", "127.0.0.1:9094"})

@@ -106,7 +106,8 @@ class Pods(DeployTest):
 
     def test_a_rolling_upgrade_of_a_closed_cluster_fails_no_write(self) -> None:
         values = {**SECURED, "external": {"enabled": True, "host": HOST_ADDRESS}, "settings": SMALL}
-        self.install({**values, "image": {"repository": "floe", "tag": "previous"}})
+        # The previous image may be too old for `floe cluster init`.
+        self.install({**values, "settings": {**SMALL, "cluster.bootstrap": "auto"}, "image": {"repository": "floe", "tag": "previous"}})
         ca = str(self.certificates / "ca.pem")
         with self.assertRaisesRegex(AssertionError, "requires authentication"):
             run(floe_binary(), "topic", "list", "--server", f"{HOST_ADDRESS}:30192", "--ca", ca)
@@ -152,6 +153,27 @@ class Pods(DeployTest):
         self.install_with_one_seed()
         self.cluster.dns_delay_s = 8
         self.cluster.replace(0, deletes_claim=True)
+        self.check_one_cluster()
+
+    def test_the_only_seed_with_a_new_volume_creates_no_second_cluster(self) -> None:
+        self.install_with_one_seed()
+        for pod in self.cluster.pods.values():
+            pod.ignore_probes()
+            pod.container.stop(30)
+        # The first pod runs alone during this delay.
+        self.cluster.dns_delay_s = 8
+        self.cluster.replace(0, deletes_claim=True)
+        self.cluster.dns_delay_s = 0
+        with self.assertRaisesRegex(AssertionError, "floe cluster init"):
+            self.floe("node", "ready")
+        self.cluster.replace(1)
+        self.cluster.replace(2)
+        self.check_one_cluster()
+
+    def test_a_second_installation_keeps_the_cluster_on_the_old_volumes(self) -> None:
+        self.install(OPEN)
+        self.cluster.uninstall()
+        self.cluster.apply(OPEN)
         self.check_one_cluster()
 
     def test_with_more_seeds_the_first_pod_waits_for_the_others_on_a_new_volume(self) -> None:

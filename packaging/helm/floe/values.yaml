@@ -12,6 +12,9 @@ image:
 replicas: 3
 # The number of nodes that form the new cluster, starting at the first pod. Raise it from 1 to 3 after you have scaled a single node.
 seedNodes: 3
+# Whether `helm install` runs `floe cluster init` in a Job. Upgrades never run it. A tool that applies the output of
+# `helm template` always renders an installation, so with such a tool, set this to false once the cluster exists.
+initJob: true
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 

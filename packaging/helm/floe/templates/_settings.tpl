@@ -54,6 +54,22 @@ node.rack: "$(RACK)"
 http.hosts: "{{ $name }},{{ $name }}.{{ .Release.Namespace }},{{ $name }}.{{ .Release.Namespace }}.svc,{{ include "floe.bootstrapHost" . }}"
 {{- end -}}
 
+{{/* The value of cluster.bootstrap. An existing release keeps its value, because older images refuse the setting. */}}
+{{- define "floe.bootstrap" -}}
+{{- $mode := "manual" -}}
+{{- with and .Release.IsUpgrade (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "floe.name" .)) -}}
+{{- $mode = "auto" -}}
+{{- range .spec.template.spec.containers -}}
+{{- range .env -}}
+{{- if eq .name "FLOE_CLUSTER__BOOTSTRAP" -}}
+{{- $mode = .value -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- get .Values.settings "cluster.bootstrap" | default $mode -}}
+{{- end -}}
+
 {{- define "floe.env" -}}
 {{- $managed := include "floe.managedSettings" . | fromYaml -}}
 {{- $settings := include "floe.defaultSettings" . | fromYaml -}}
@@ -71,6 +87,10 @@ http.hosts: "{{ $name }},{{ $name }}.{{ .Release.Namespace }},{{ $name }}.{{ .Re
 {{- end -}}
 {{- range $key, $value := $managed -}}
 {{- $_ := set $settings $key $value -}}
+{{- end -}}
+{{- $_ := set $settings "cluster.bootstrap" (include "floe.bootstrap" .) -}}
+{{- if eq (get $settings "cluster.bootstrap") "auto" -}}
+{{- $_ := unset $settings "cluster.bootstrap" -}}
 {{- end -}}
 - name: HOST_IP
   valueFrom:
