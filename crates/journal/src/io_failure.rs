@@ -39,9 +39,14 @@ impl IoFailure {
     /// Classifies an error from a sync, or from opening a directory in order to sync it.
     pub(crate) fn sync(path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
-        match source.raw_os_error() {
-            Some(ENFILE | EMFILE) => Self::Unopened { path, source },
-            _ => Self::Fatal { path, source },
+        match is_out_of_descriptors(&source) {
+            true => Self::Unopened { path, source },
+            false => Self::Fatal { path, source },
         }
     }
+}
+
+/// Whether a file could not be opened only because too many are open.
+pub(crate) fn is_out_of_descriptors(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
 }
