@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Kafka's value for a missing timestamp.
-const NO_TIMESTAMP: i64 = -1;
+pub(crate) const NO_TIMESTAMP: i64 = -1;
 
 /// The fields of a record that decide whether compaction keeps it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,7 +133,7 @@ fn walk(
 }
 
 /// Encodes a batch from its header and payload, and computes its length and CRC.
-fn assemble(header: &BatchHeader, payload: &[u8]) -> StampedBatch {
+pub(crate) fn assemble(header: &BatchHeader, payload: &[u8]) -> StampedBatch {
     let mut body = Vec::with_capacity(BATCH_HEADER_BYTES - BATCH_PREFIX_BYTES + payload.len());
     body.put_i16(header.attributes);
     body.put_i32(header.last_offset_delta);

@@ -9,6 +9,9 @@ use floe_model::{LeaderEpoch, Sequence, TransactionMarker, TransactionNumber, Tr
 
 use crate::{BatchBuilder, Compression, Limits, Record, StampedBatch, records};
 
+/// The size of every marker.
+pub const MARKER_BYTES: usize = 86;
+
 const ABORT_KEY: &[u8] = &[0, 0, 0, 0];
 const COMMIT_KEY: &[u8] = &[0, 0, 0, 1];
 const VALUE_VERSION: i16 = 0;
@@ -113,6 +116,7 @@ mod tests {
         assert_eq!(to_hex(batch.body()), body.concat());
         assert!(batch.crc_is_valid());
         assert_eq!(batch.offset_count(), 1);
+        assert_eq!(batch.size_bytes(), MARKER_BYTES);
     }
 
     #[test]
