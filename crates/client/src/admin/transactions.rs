@@ -35,28 +35,58 @@ pub struct TransactionList {
     pub is_complete: bool,
 }
 
+/// An open transaction that may be orphaned.
+struct Suspect {
+    open: OpenTransaction,
+    /// The transactions that may own it under another producer id, each by its transactional id and its start.
+    possible_owners: BTreeSet<(String, Option<i64>)>,
+}
+
 impl TransactionList {
-    /// The open transactions that belong to no unfinished transaction of a coordinator. This includes those that
+    /// The open transactions whose producer id no coordinator has listed for their partition. This includes those that
     /// ended while the list was being read.
-    fn without_coordinator(&self) -> Vec<OpenTransaction> {
-        let (mut known, mut ending) = (BTreeSet::new(), BTreeSet::new());
+    fn suspects(&self) -> Vec<Suspect> {
+        let (mut known, mut ending) = (BTreeSet::new(), BTreeMap::<_, BTreeSet<_>>::new());
         for transaction in &self.transactions {
-            let keys = transaction.partitions.iter();
-            match transaction.phase {
-                TransactionPhase::Ongoing => {
-                    known.extend(keys.map(|key| (transaction.producer_id, *key)))
-                }
-                // The end of a transaction may have given the id a new producer id, so any producer may be meant.
-                _ => ending.extend(keys.copied()),
+            // The end of a transaction may have given its id a new producer id, which starts at epoch 0.
+            let may_have_new_id =
+                transaction.phase != TransactionPhase::Ongoing && transaction.producer_epoch.0 == 0;
+            for key in &transaction.partitions {
+                known.insert((transaction.producer_id, *key));
+                let owner = may_have_new_id.then(|| {
+                    (
+                        transaction.transactional_id.clone(),
+                        transaction.began_at_ms,
+                    )
+                });
+                ending.entry(*key).or_default().extend(owner);
             }
         }
         let is_unknown = |one: &&OpenTransaction| {
-            !known.contains(&(one.producer_id, one.key)) && !ending.contains(&one.key)
+            self.is_complete && !known.contains(&(one.producer_id, one.key))
         };
-        match self.is_complete {
-            true => self.open.iter().filter(is_unknown).cloned().collect(),
-            false => Vec::new(),
-        }
+        let suspect = |open: &OpenTransaction| Suspect {
+            open: open.clone(),
+            possible_owners: ending.get(&open.key).cloned().unwrap_or_default(),
+        };
+        self.open.iter().filter(is_unknown).map(suspect).collect()
+    }
+
+    /// Keeps the `suspects` that this later list suspects too. A transaction that is still open has the same owner as
+    /// before, so only the owners in both lists remain possible.
+    fn confirm(&self, suspects: &mut Vec<Suspect>) {
+        let start = |one: &Suspect| (one.open.key, one.open.first_offset);
+        let again: BTreeMap<_, _> = self
+            .suspects()
+            .into_iter()
+            .map(|one| (start(&one), one))
+            .collect();
+        suspects.retain_mut(|one| {
+            let later = again.get(&start(one));
+            one.possible_owners
+                .retain(|owner| later.is_some_and(|it| it.possible_owners.contains(owner)));
+            later.is_some()
+        });
     }
 }
 
@@ -68,19 +98,22 @@ impl Admin {
     /// `Incompatible` if a node's release does not support transactions; `Unavailable` if no node responds in time.
     pub async fn transactions(&self, includes_idle: bool) -> Result<TransactionList, Error> {
         let mut list = Box::pin(self.list_transactions(includes_idle)).await?;
-        list.orphaned = list.without_coordinator();
-        // A transaction that has just ended is gone from the next listing, or at the latest after a leader change.
-        for pause in [Duration::ZERO, LEADER_CHANGE] {
-            if list.orphaned.is_empty() {
+        let mut suspects = list.suspects();
+        // A transaction that has just ended is gone from the next listing, or at the latest after a leader change. The
+        // last listing clears those whose owner finished during the one before.
+        for pause in [Duration::ZERO, LEADER_CHANGE, Duration::ZERO] {
+            if suspects.is_empty() {
                 break;
             }
             tokio::time::sleep(pause).await;
-            let again = Box::pin(self.list_transactions(false)).await?;
-            let again = again.without_coordinator();
-            let start = |one: &OpenTransaction| (one.key, one.first_offset);
-            let again: BTreeSet<_> = again.iter().map(start).collect();
-            list.orphaned.retain(|one| again.contains(&start(one)));
+            Box::pin(self.list_transactions(false))
+                .await?
+                .confirm(&mut suspects);
         }
+        let orphaned = suspects
+            .into_iter()
+            .filter(|one| one.possible_owners.is_empty());
+        list.orphaned = orphaned.map(|one| one.open).collect();
         Ok(list)
     }
 
@@ -286,19 +319,58 @@ mod tests {
         }
     }
 
+    /// The orphans according to two lists that have the same open transactions.
+    fn orphaned(
+        open: &[OpenTransaction],
+        lists: [Vec<TransactionInfo>; 2],
+        is_complete: bool,
+    ) -> Vec<OpenTransaction> {
+        let [first, second] = lists.map(|transactions| TransactionList {
+            transactions,
+            open: open.to_vec(),
+            orphaned: Vec::new(),
+            is_complete,
+        });
+        let mut suspects = first.suspects();
+        second.confirm(&mut suspects);
+        suspects.retain(|one| one.possible_owners.is_empty());
+        suspects.into_iter().map(|one| one.open).collect()
+    }
+
     #[test]
     fn a_transaction_is_orphaned_only_if_no_coordinator_can_own_it() {
-        let mut list = TransactionList {
-            transactions: vec![
-                known(TransactionPhase::Ongoing, 1, 0),
-                known(TransactionPhase::PrepareCommit, 9, 2),
-            ],
-            open: vec![open(1, 0), open(2, 0), open(1, 1), open(3, 2)],
-            orphaned: Vec::new(),
-            is_complete: true,
+        let list = vec![
+            known(TransactionPhase::Ongoing, 1, 0),
+            known(TransactionPhase::PrepareCommit, 9, 2),
+        ];
+        let all = [open(1, 0), open(2, 0), open(1, 1), open(3, 2)];
+        assert_eq!(
+            orphaned(&all, [list.clone(), list.clone()], true),
+            [open(2, 0), open(1, 1)]
+        );
+        assert_eq!(orphaned(&all, [list.clone(), list], false), []);
+    }
+
+    #[test]
+    fn busy_producers_do_not_hide_an_orphan() {
+        let ending = |began_at_ms, epoch| {
+            vec![TransactionInfo {
+                began_at_ms: Some(began_at_ms),
+                producer_epoch: ProducerEpoch(epoch),
+                ..known(TransactionPhase::PrepareCommit, 9, 0)
+            }]
         };
-        assert_eq!(list.without_coordinator(), [open(2, 0), open(1, 1)]);
-        list.is_complete = false;
-        assert_eq!(list.without_coordinator(), []);
+        assert_eq!(
+            orphaned(&[open(3, 0)], [ending(1, 0), ending(2, 0)], true),
+            [open(3, 0)]
+        );
+        assert_eq!(
+            orphaned(&[open(3, 0)], [ending(1, 5), ending(1, 5)], true),
+            [open(3, 0)]
+        );
+        assert_eq!(
+            orphaned(&[open(9, 0)], [ending(1, 5), ending(1, 5)], true),
+            []
+        );
     }
 }
