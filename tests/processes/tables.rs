@@ -171,3 +171,64 @@ fn watches_and_event_streams_continue_after_a_failover_and_a_restart() {
     }
     assert_eq!(idle.lines.next(), "late=1");
 }
+
+#[test]
+fn a_repair_reports_its_gap_and_restarts_watches() {
+    let cluster = cluster_with_table(1, "1");
+    for line in ["a=old\n", "a=rotten\n", "b=kept\n"] {
+        put(&cluster, line);
+    }
+    let named = Watcher::start(&cluster, &["a"]);
+    assert_eq!(named.lines.next(), "a=rotten");
+    // The first event of a stream that is resumed from `id`, and the id of the event with the newest record.
+    let resume = |id: &str, newest: &str| {
+        let addr = cluster.http_addr(1);
+        let mut socket = TcpStream::connect(&addr).unwrap();
+        let request = format!(
+            "GET /api/v1/topics/t/latest?prefix= HTTP/1.0\r\nHost: {addr}\r\nAccept: text/event-stream\r\n\
+             Last-Event-ID: {id}\r\n\r\n"
+        );
+        socket.write_all(request.as_bytes()).unwrap();
+        let (lines, mut text) = (Lines::of(socket), String::new());
+        while !(text.contains(newest) && text.contains("\nid: ") && text.ends_with("\n\n")) {
+            text += &(lines.next() + "\n");
+        }
+        let id = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("id: "))
+            .next_back();
+        (text.contains("event: restart"), id.unwrap().to_owned())
+    };
+    let (_, before) = resume("", "kept");
+    cluster.stop(1);
+    let dir = cluster.data_dir(1);
+    let segment = dir.join("p/00000000000003e8/00000000000000000000.log");
+    let mut bytes = std::fs::read(&segment).unwrap();
+    let position = bytes.windows(6).position(|found| found == b"rotten");
+    bytes[position.unwrap()] ^= 1;
+    std::fs::write(segment, bytes).unwrap();
+    let repair = [
+        "log",
+        "repair",
+        dir.to_str().unwrap(),
+        "--accept-loss",
+        "-o",
+        "json",
+    ];
+    let rows: serde_json::Value = serde_json::from_str(&stdout(&cluster.floe(&repair))).unwrap();
+    let gap = serde_json::json!([{"first_offset": 1, "last_offset": 1}]);
+    assert_eq!(
+        (rows[0]["topic"].as_str(), &rows[0]["gaps"]),
+        (Some("t"), &gap)
+    );
+    cluster.start(1);
+    put(&cluster, "c=new\n");
+
+    assert_eq!(named.lines.next(), "a=old");
+    let (is_restarted, after) = resume(&before, "new");
+    assert!(is_restarted);
+    put(&cluster, "d=newest\n");
+    assert!(!resume(&after, "newest").0);
+    let read = cluster.floe(&["consume", "t", "--until-end"]);
+    assert_eq!(stdout(&read), "old\nkept\nnew\nnewest\n");
+}

@@ -43,7 +43,8 @@ pub use health::inspection::ReplicatedState;
 pub use health::status::{NodeStatus, NotReadyReason, PartitionStatus};
 pub use lifecycle::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};
 pub use lifecycle::disaster_recovery::{
-    KeptPartition, ResetOffset, Survival, SurvivalError, survive,
+    HiddenTransaction, KeptPartition, Repair, RepairError, RepairedGroup, ResetOffset, Survival,
+    SurvivalError, repair, survive,
 };
 pub use lifecycle::failure::{NodeFailure, ShutdownError, StartError};
 pub use lifecycle::memory::MemoryBound;

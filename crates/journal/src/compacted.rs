@@ -15,7 +15,7 @@
 pub(crate) mod cleaner;
 mod filter;
 mod key_map;
-mod manifest;
+pub(crate) mod manifest;
 mod output;
 mod read;
 pub(crate) mod recovery;

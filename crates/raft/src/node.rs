@@ -8,6 +8,7 @@ mod elections;
 mod opening;
 mod peer_listener;
 mod progress;
+pub(crate) mod rejoin;
 mod service;
 pub(crate) mod snapshot_inbox;
 mod start_checks;
@@ -88,6 +89,8 @@ impl RaftNode {
         core.spawn(beats::run_ticks(core.clone()));
         core.spawn(elections::elect_leaders(core.clone()));
         core.spawn(progress::watch_progress(core.clone()));
+        let (stop, rejoining) = (core.stop.clone(), rejoin::rejoin_all(core.clone()));
+        core.spawn(async move { stop.run_until_cancelled(rejoining).await.unwrap_or(()) });
         let (stop, wake_queue) = (core.stop.clone(), core.wake_queue.clone());
         core.spawn(async move {
             stop.run_until_cancelled(wake_queue.run())
@@ -241,6 +244,18 @@ impl RaftNode {
         replicas
             .map(|replica| RaftGroup::new(self.core.clone(), replica))
             .collect()
+    }
+
+    /// The repaired replicas that do not vote yet, because they wait for the answers of other members.
+    #[must_use]
+    pub fn held_groups(&self) -> Vec<RaftGroupId> {
+        let repaired: Vec<_> = self.core.repaired.lock().keys().copied().collect();
+        let is_held = |group: &RaftGroupId| {
+            self.core
+                .replica(*group)
+                .is_none_or(|one| one.signals.restraint.is_held())
+        };
+        repaired.into_iter().filter(is_held).collect()
     }
 
     /// An open group.

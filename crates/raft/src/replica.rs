@@ -22,6 +22,7 @@ use crate::binding::apply::{Applier, ApplyWatch};
 use crate::binding::direct_appends::{DirectAppends, Pause};
 use crate::binding::type_config::{StoredMembership, Types};
 use crate::liveness::RaftGroupFacts;
+use crate::node::rejoin::Restraint;
 use crate::node::snapshot_inbox::SnapshotInbox;
 use crate::{RaftGroupSpec, Role, RoleState, Voter};
 
@@ -38,6 +39,7 @@ pub(crate) struct Signals {
     stopped: AtomicBool,
     /// Whether an append from the leader has arrived since the last call of `take_led`.
     led: AtomicBool,
+    pub(crate) restraint: Restraint,
     pub(crate) wake: Notify,
 }
 
@@ -109,6 +111,11 @@ impl Replica {
 
     pub(crate) fn is_stopped(&self) -> bool {
         self.signals.stopped.load(Ordering::Acquire) || self.signals.is_damaged()
+    }
+
+    /// Whether the replica may start an election. A repaired one may not until its log is the longest.
+    pub(crate) fn may_campaign(&self) -> bool {
+        self.signals.restraint.may_elect(self.log.last_log_id())
     }
 
     /// Whether this kind of replica may store entries without openraft. A replica with election timers may not,

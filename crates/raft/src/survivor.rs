@@ -14,25 +14,65 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
+use floe_journal::repair::ReadableLog;
 use floe_journal::{Journal, LogKind, RaftGroupLog, StoreError};
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId, ReplicaId, Term};
-use floe_record::EntryBody;
+use floe_record::{Entry, EntryBody, StampedBatch};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use openraft::vote::RaftLeaderId as _;
 use tokio::sync::oneshot;
 
-use crate::StateMachine;
 use crate::binding::layout::{self, RaftGroupMeta, RaftGroupState};
 use crate::binding::type_config::{
     LogEntry, RaftMembership, RaftVote, ReplicaLocation, StoredMembership, invalid_data, to_raft,
 };
+use crate::{StateMachine, Voter};
 
 /// The amount by which disaster recovery raises the Raft term. It exceeds the number of elections that the lost
 /// replicas can have held.
 pub const TERMS_AHEAD: u64 = 100_000;
+/// The amount by which a repaired replica raises the term if committed entries may be lost on all replicas.
+pub const TERMS_AFTER_LOSS: u64 = 1_000_000;
 /// Bytes of entries that are read at once.
 const REPLAY_BYTES: usize = 4 << 20;
+
+/// Whether a repaired replica has announced a loss between two terms.
+#[must_use]
+pub fn is_after_loss(earlier: Term, later: Term) -> bool {
+    later.0.saturating_sub(earlier.0) >= TERMS_AFTER_LOSS / 2
+}
+
+/// A number that is equal for two terms only if no repair or disaster recovery lies between them. It is 0 at first.
+#[must_use]
+pub fn history_of(term: Term) -> u32 {
+    u32::try_from(term.0 / (TERMS_AHEAD / 2)).unwrap_or(u32::MAX)
+}
+
+/// Encodes the content of a state file for the entry `id`. Returns `None` if there are no voters.
+#[must_use]
+pub fn state_with_voters(
+    id: LogId,
+    next_offset: Offset,
+    voters: &[Voter],
+    machine: Bytes,
+) -> Option<Bytes> {
+    let location = |voter: &Voter| ReplicaLocation {
+        node_id: voter.node_id,
+        node_uuid: voter.node_uuid,
+    };
+    let locations: BTreeMap<_, _> = voters
+        .iter()
+        .map(|one| (one.replica_id.0, location(one)))
+        .collect();
+    let membership =
+        RaftMembership::new(vec![locations.keys().copied().collect()], locations).ok()?;
+    Some(layout::encode_state(&RaftGroupState {
+        membership: StoredMembership::new(Some(to_raft(id)), membership),
+        next_offset,
+        machine,
+    }))
+}
 
 /// The replica that a log belongs to.
 ///
@@ -86,6 +126,30 @@ pub async fn make_only_member(
 ) -> io::Result<()> {
     let (id, membership) = take_over(journal, log, known).await?;
     let entry = LogEntry::new(to_raft(id), EntryPayload::Membership(membership)).into_entry()?;
+    append(log, entry).await
+}
+
+/// Durably appends record batches in the term of the last entry. Call [`make_only_member`] first.
+///
+/// # Errors
+/// The log cannot be written.
+pub async fn append_batches(
+    log: &RaftGroupLog,
+    batches: Vec<StampedBatch>,
+    at_ms: i64,
+) -> io::Result<()> {
+    let last = log.last_log_id().unwrap_or_default();
+    let entry = Entry {
+        term: last.term,
+        index: last.index.next(),
+        base_offset: Offset(-1),
+        appended_at_ms: at_ms,
+        body: EntryBody::Data(batches),
+    };
+    append(log, entry).await
+}
+
+async fn append(log: &RaftGroupLog, entry: Entry) -> io::Result<()> {
     let (done, appended) = oneshot::channel();
     log.append(vec![entry], Box::new(move |result| drop(done.send(result))))
         .map_err(io::Error::other)?;
@@ -156,23 +220,57 @@ async fn take_over(
 /// # Errors
 /// The log or its state cannot be read.
 pub async fn replay(log: &RaftGroupLog, machine: &mut dyn StateMachine) -> io::Result<()> {
-    let mut next = LogIndex(0);
+    let (mut next, mut term) = (LogIndex(0), Term(0));
     if let Some((id, bytes)) = log.latest_state() {
         let state = layout::decode_state(&bytes).map_err(invalid_data)?;
         machine
             .restore(Some(&state.machine))
             .map_err(invalid_data)?;
-        next = id.index.next();
+        (next, term) = (id.index.next(), id.term);
     }
     let end = log.last_log_id().map_or(next, |last| last.index.next());
     while next < end {
         let entries = log.read_entries(next..end, REPLAY_BYTES).await;
         for entry in entries.map_err(invalid_data)? {
             next = entry.index.next();
-            if matches!(entry.body, EntryBody::Data(_) | EntryBody::Control(_)) {
-                machine.apply(&entry).map_err(invalid_data)?;
-            }
+            apply(machine, std::mem::replace(&mut term, entry.term), &entry)?;
         }
+    }
+    Ok(())
+}
+
+/// Like [`replay`], for the part of a damaged log that a repair keeps. Returns the number of the group's members.
+///
+/// # Errors
+/// The state or an entry cannot be decoded.
+pub fn replay_readable(log: &ReadableLog, machine: &mut dyn StateMachine) -> io::Result<usize> {
+    let (mut membership, mut term) = (RaftMembership::default(), None);
+    if let Some(bytes) = &log.state {
+        let state = layout::decode_state(bytes).map_err(invalid_data)?;
+        machine
+            .restore(Some(&state.machine))
+            .map_err(invalid_data)?;
+        membership = state.membership.membership().clone();
+    }
+    for entry in &log.entries {
+        if let EntryBody::Membership(bytes) = &entry.body {
+            membership = layout::decode_membership(bytes).map_err(invalid_data)?;
+        }
+        apply(
+            machine,
+            term.replace(entry.term).unwrap_or(entry.term),
+            entry,
+        )?;
+    }
+    Ok(membership.nodes().count())
+}
+
+fn apply(machine: &mut dyn StateMachine, previous: Term, entry: &Entry) -> io::Result<()> {
+    if is_after_loss(previous, entry.term) {
+        machine.reconcile_after_loss(entry.appended_at_ms);
+    }
+    if matches!(entry.body, EntryBody::Data(_) | EntryBody::Control(_)) {
+        machine.apply(entry).map_err(invalid_data)?;
     }
     Ok(())
 }

@@ -255,7 +255,8 @@ mod tests {
             narrowed.verify_offsets(Offset(base)).unwrap();
             assert_eq!(narrowed.next_offset(), Offset(15));
         }
-        assert!(!entry.clone().narrow_gap(Offset(9)));
-        assert!(!entry.clone().narrow_gap(Offset(16)));
+        let mut entry = entry;
+        assert!(!entry.narrow_gap(Offset(9)));
+        assert!(!entry.narrow_gap(Offset(16)));
     }
 }

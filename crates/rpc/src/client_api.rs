@@ -270,4 +270,9 @@ pub trait ClientApi {
     async fn node_traffic() -> Result<Vec<TrafficSample>, Failure>;
     /// Creates the cluster, if every seed node responds and none belongs to a cluster.
     async fn init_cluster() -> Result<InitOutcome, Failure>;
+    /// Like `latest`, for a client whose offsets belong to the `history` of the partition. That number changes when a
+    /// repair or a disaster recovery may have lost records. The reply has the current number, and an expired page if
+    /// the two differ.
+    async fn latest_in_history(request: Latest, history: u32)
+    -> Result<(LatestPage, u32), Failure>;
 }

@@ -177,6 +177,9 @@ pub enum TransactionCall {
     Verify(Verification),
     /// Tells the leader of a participant to end a transaction.
     WriteMarker(Participant, TransactionMarker),
+    /// Asks the coordinator with this index about a transaction. It replies `Verified` if it has completed the commit,
+    /// `Concurrent` if the transaction is unfinished, and `UnknownProducer` otherwise. Requires feature level 10.
+    Inquire(u32, floe_model::ProducerId, TransactionNumber),
 }
 
 /// A participant's question whether it is part of a producer's open transaction.

@@ -34,6 +34,9 @@ pub trait PeerApi {
     async fn cluster(request: ClusterRequest) -> Result<ClusterReply, Failure>;
     /// Performs one step of the transfer of compacted segments that precedes a snapshot. Requires feature level 7.
     async fn compacted_transfer(request: CompactedTransfer) -> CompactedReply;
+    /// Asks where the receiver's logs of these groups end, on behalf of repaired replicas. The reply is in the same
+    /// order, with `None` for a group without a log. The receiver must support feature level 10.
+    async fn report_logs(groups: Vec<RaftGroupId>) -> Vec<Option<LogReport>>;
 }
 
 /// The sender and the recipient of a Raft message.
@@ -329,6 +332,26 @@ pub struct LogEnd {
     pub term: Term,
     /// Its last entry when it was started.
     pub last_log_id: Option<LogId>,
+}
+
+/// The present end of a replica's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogReport {
+    /// The replica, its term and its last entry.
+    pub end: LogEnd,
+    /// Whether the log has everything that the replica has acknowledged.
+    pub condition: LogCondition,
+}
+
+/// Whether a log has everything that its replica has acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LogCondition {
+    /// It has.
+    Intact,
+    /// It is damaged, or was repaired and has not caught up yet.
+    Incomplete,
+    /// The replica is not open, so its node cannot tell yet.
+    Unopened,
 }
 
 /// The answer to a [`LastLogIds`].

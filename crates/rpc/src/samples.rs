@@ -280,6 +280,10 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::NodeSettings {},
         R::NodeTraffic {},
         R::InitCluster {},
+        R::LatestInHistory {
+            request: crate::Latest::new(key(), crate::KeySelection::Prefix(Vec::new().into())),
+            history: 2,
+        },
     ]
 }
 

@@ -156,6 +156,14 @@ impl Record {
         Some((last.producer.producer_id, self.number))
     }
 
+    /// The epoch of the last transaction's records, if its end has incremented the epoch. The end of each of such a
+    /// producer's transactions does, so no other transaction has that epoch.
+    #[must_use]
+    pub fn exclusive_epoch(&self) -> Option<ProducerEpoch> {
+        let last = self.last?;
+        Some(last.producer.producer_epoch).filter(|epoch| *epoch != last.marker_epoch)
+    }
+
     /// Returns the number of the open transaction of `producer`, if `participant` is part of it.
     ///
     /// # Errors

@@ -136,6 +136,7 @@ impl Core {
         let outdated = self.outdated_replicas(&state).into_iter();
         damaged
             .chain(outdated.map(|(set, _)| set.raft_group))
+            .chain(self.raft.held_groups())
             .collect()
     }
 

@@ -9,7 +9,9 @@
 //! - The metadata is written last. Until then the node cannot serve, and an interrupted run can be repeated.
 
 mod compacted;
+mod gaps;
 mod offsets;
+mod repair;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -25,6 +27,8 @@ use floe_model::{
 };
 use floe_raft::survivor;
 
+pub use self::gaps::HiddenTransaction;
+pub use self::repair::{Repair, RepairError, RepairedGroup, repair};
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
 
@@ -42,6 +46,8 @@ pub struct Survival {
     pub coordinators_lost: usize,
     /// Committed offsets that were beyond the end of the surviving log, and are reset to that end.
     pub reset_offsets: Vec<ResetOffset>,
+    /// Open transactions that are aborted, because a commit of their producer may be that of a later transaction.
+    pub hidden: Vec<(TopicName, PartitionIndex, HiddenTransaction)>,
 }
 
 /// A committed offset that referred to lost records.
@@ -101,18 +107,10 @@ pub enum SurvivalError {
 /// # Errors
 /// See [`SurvivalError`]. An interrupted run can be repeated.
 pub async fn survive(dir: &Path, env: &Env, is_dry_run: bool) -> Result<Survival, SurvivalError> {
-    let mut journal = open_stopped(dir, env).await?;
-    if !is_dry_run
-        && journal
-            .damaged_groups()
-            .iter()
-            .any(|&(_, is_recorded)| !is_recorded)
-    {
-        // Shut the journal (the write-ahead log) down, which records any detected damage on disk. A damaged replica can
-        // be replaced only after its damage has been recorded.
-        journal.shutdown().await?;
-        journal = open_stopped(dir, env).await?;
-    }
+    let journal = match is_dry_run {
+        true => open_stopped(dir, env).await?,
+        false => reopen_with_recorded_damage(dir, env).await?,
+    };
     let mut survived = survive_in(&journal, env.clock.wall_ms(), is_dry_run).await;
     // If the disk was restored, no other node is left to rebuild it from.
     if survived.is_ok()
@@ -123,6 +121,20 @@ pub async fn survive(dir: &Path, env: &Env, is_dry_run: bool) -> Result<Survival
     }
     journal.shutdown().await?;
     survived
+}
+
+/// Opens the directory once all damage is recorded on disk, because only then can a damaged replica be replaced.
+async fn reopen_with_recorded_damage(dir: &Path, env: &Env) -> Result<Journal, SurvivalError> {
+    let journal = open_stopped(dir, env).await?;
+    if journal
+        .damaged_groups()
+        .iter()
+        .all(|&(_, is_recorded)| is_recorded)
+    {
+        return Ok(journal);
+    }
+    journal.shutdown().await?;
+    Ok(open_stopped(dir, env).await?)
 }
 
 async fn survive_in(
@@ -138,6 +150,13 @@ async fn survive_in(
     let stored = read_offsets(journal, &metadata).await?;
     state.skip_lost_ids();
     state.evict_all_members(&generations(&stored));
+    let aborts = transactions::doubtful_commits(journal, &metadata, &stored).await?;
+    for abort in &aborts {
+        let named = state.partition_of(abort.group);
+        let hidden = named
+            .map(|(topic, partition)| (topic.name.clone(), partition.index, abort.hidden.clone()));
+        survival.hidden.extend(hidden);
+    }
     let decided = transactions::reconcile(&stored, now_ms).map_err(io::Error::other);
     decided.map_err(in_group(RaftGroupId::OFFSETS_FIRST))?;
     let end_of =
@@ -154,10 +173,15 @@ async fn survive_in(
     for group in groups {
         let taken = take_over(journal, &metadata, &mut state, group, stored.get(&group)).await;
         taken.map_err(in_group(group))?;
+        transactions::write_aborts(journal, group, &aborts, now_ms)
+            .await
+            .map_err(in_group(group))?;
     }
     let snapshot = state.snapshot().into();
     let written = survivor::make_only_member_with_state(journal, &metadata_log, Term(0), snapshot);
     written.await.map_err(in_group(RaftGroupId::METADATA))?;
+    // Repaired replicas have no peers left to ask.
+    journal.set_repair_marks(BTreeMap::new()).await?;
     Ok(survival)
 }
 

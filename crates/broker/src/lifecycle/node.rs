@@ -136,6 +136,7 @@ fn start_background_tasks(core: &Arc<Core>) {
     core.spawn(key_index::run(Arc::clone(core)));
     core.spawn_until_stop(expiry::run(Arc::clone(core)));
     core.spawn_until_stop(transactions::expiry::run(Arc::clone(core)));
+    core.spawn_until_stop(transactions::lost_markers::run(Arc::clone(core)));
     core.spawn_until_stop(transactions::peers::run(Arc::clone(core)));
     core.spawn_until_stop(node_facts::run(Arc::clone(core)));
     core.spawn_until_stop(leases::run(Arc::clone(core)));

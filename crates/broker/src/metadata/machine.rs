@@ -109,6 +109,13 @@ impl StateMachine for MetadataMachine {
         Ok(outcome)
     }
 
+    fn reconcile_after_loss(&mut self, _at_ms: i64) {
+        // The next command publishes the change. Nothing has to act on it before.
+        let state = Arc::make_mut(&mut self.state);
+        state.skip_lost_ids();
+        state.evict_all_members(&std::collections::BTreeMap::new());
+    }
+
     fn snapshot(&mut self) -> Bytes {
         self.state.snapshot().into()
     }

@@ -183,6 +183,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::DescribeAccess(answer) | R::DescribeUser(answer) => answer.as_ref().err(),
         R::ReplicationThrottle(answer) => answer.as_ref().err(),
         R::Latest(answer) => answer.as_ref().err(),
+        R::LatestInHistory(answer) => answer.as_ref().err(),
         R::ListAcls(answer) => answer.as_ref().err(),
         R::ListTransactions(answer) => answer.as_ref().err(),
         R::DescribeTransaction(answer) => answer.as_ref().err(),

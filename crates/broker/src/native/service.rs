@@ -398,6 +398,20 @@ impl ClientApi for ClientService {
         Ok(page)
     }
 
+    async fn latest_in_history(
+        self,
+        _: Context,
+        request: Latest,
+        history: u32,
+    ) -> Result<(LatestPage, u32), Failure> {
+        let topic = [request.key.topic_id];
+        let broker = self.with_topics(Operation::Read, topic).await?;
+        let reply = Box::pin(broker.latest_in_history(request, history)).await?;
+        self.check_session()?;
+        self.with_topics(Operation::Read, topic).await?;
+        Ok(reply)
+    }
+
     async fn find_transaction_coordinator(
         self,
         _: Context,

@@ -76,6 +76,16 @@ pub(crate) async fn answer(
             }
             request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
         }
+        ClientApiRequest::LatestInHistory { request, .. } => {
+            let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
+            hold(wait).await;
+            if wait > HOLD_MAX {
+                return Ok(ClientApiResponse::LatestInHistory(Err(
+                    Error::AboveQuota.into()
+                )));
+            }
+            request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
+        }
         _ => {}
     }
     let answering = Box::pin(service.clone().serve().serve(context, request));
@@ -83,7 +93,10 @@ pub(crate) async fn answer(
     if let Ok(ClientApiResponse::Fetch(Ok(parts))) = &answer {
         let _of_the_next = charge(QuotaKey::ConsumerByteRate, read_bytes(parts) as f64);
     }
-    if let Ok(ClientApiResponse::Latest(Ok(page))) = &answer {
+    if let Ok(
+        ClientApiResponse::Latest(Ok(page)) | ClientApiResponse::LatestInHistory(Ok((page, _))),
+    ) = &answer
+    {
         let _of_the_next = charge(QuotaKey::ConsumerByteRate, page.size_bytes() as f64);
     }
     let wait = charge(QuotaKey::RequestPercentage, busy.as_secs_f64() * 100.0);

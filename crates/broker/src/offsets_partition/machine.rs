@@ -72,6 +72,11 @@ impl StateMachine for OffsetsMachine {
         }
     }
 
+    fn reconcile_after_loss(&mut self, _at_ms: i64) {
+        // Staged offsets depend on other coordinators, so their leader resolves them with commands.
+        self.state.transactions.lock().retire_producers();
+    }
+
     fn snapshot(&mut self) -> Bytes {
         self.state.snapshot().into()
     }

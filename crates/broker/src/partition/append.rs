@@ -186,6 +186,7 @@ impl Partition {
     pub(super) fn enter(&self, sequencer: &mut Sequencer) -> Result<LeaderEpoch, Error> {
         let epoch = self.serving_epoch()?;
         sequencer.enter(epoch, self.env.clock.now())?;
+        self.skip_lost_end(sequencer, epoch);
         Ok(epoch)
     }
 
@@ -196,9 +197,11 @@ impl Partition {
         verification: Verification,
     ) -> Sequenced {
         let now = self.env.clock.now();
-        let entered = self
-            .serving_epoch()
-            .and_then(|epoch| sequencer.enter(epoch, now));
+        let entered = self.serving_epoch().and_then(|epoch| {
+            sequencer
+                .enter(epoch, now)
+                .map(|()| self.skip_lost_end(sequencer, epoch))
+        });
         if let Err(error) = entered {
             for identity in batches.iter().filter_map(|batch| batch.identity) {
                 sequencer.remember_refused(identity, now);

@@ -56,6 +56,7 @@ impl StateMachine for PartitionMachine {
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry> {
         if let EntryBody::Control(bytes) = &entry.body
             && Control::decode(bytes).is_none()
+            && !entry.is_gap()
         {
             skip_or_stop(&self.metadata, entry, "unknown control entry")?;
         }

@@ -11,6 +11,7 @@
 mod append;
 mod control;
 mod due_queue;
+mod gaps;
 mod machine;
 mod markers;
 mod missing;
@@ -47,6 +48,7 @@ use crate::partition::produce_policy::ProducePolicy;
 pub(crate) use append::PendingAppend;
 pub(crate) use control::{CompactionMarks, Control};
 pub(crate) use due_queue::DueQueue;
+pub(crate) use gaps::end_at_gap;
 pub(crate) use machine::PartitionMachine;
 pub(crate) use parking::Verifier;
 pub(crate) use produce_memory::ProduceMemory;

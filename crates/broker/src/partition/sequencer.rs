@@ -118,6 +118,8 @@ pub(crate) struct Sequencer {
     queued_bytes: usize,
     unapplied: BTreeMap<ProducerId, VecDeque<UnappliedBatch<BatchId>>>,
     markers: BTreeMap<ProducerId, PendingMarker>,
+    /// The gap that this epoch began with, if the end of the log was lost.
+    gap: Option<BatchId>,
     /// Until a transactional batch or a marker arrives, the checks for transactions are skipped.
     has_seen_transactions: bool,
     missing: MissingBatches,
@@ -142,6 +144,7 @@ impl Sequencer {
             self.refuse_queue(&Error::NotLeader(None), now);
             self.unapplied.clear();
             self.markers.clear();
+            self.gap = None;
             self.epoch = epoch;
             self.closed = false;
             self.entries_in_flight = 0;
@@ -189,6 +192,16 @@ impl Sequencer {
             }
         }
         Ok(SequencedBatch::Pending(self.accept(new)))
+    }
+
+    /// Queues a gap batch, for which nobody waits. Call [`Sequencer::enter`] first.
+    pub(super) fn append_gap(&mut self, batch: StampedBatch) {
+        self.gap = Some(self.enqueue(batch, None, Acks::Quorum, None).0);
+    }
+
+    /// Whether a gap batch is queued or being replicated.
+    pub(super) fn has_pending_gap(&self) -> bool {
+        self.gap.is_some_and(|id| self.accepted.contains_key(&id))
     }
 
     /// Records that a batch was refused with a retriable error, so that later batches wait for its retry.

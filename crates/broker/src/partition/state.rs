@@ -10,7 +10,7 @@
 //! - Log time, the latest timestamp of an applied entry, never decreases.
 
 use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use floe_record::{Entry, EntryBody, StampedBatch, read_marker};
+use floe_record::{Entry, EntryBody, StampedBatch, read_gap, read_marker};
 
 use super::control::{CompactionMarks, Control};
 use super::producer::{BatchIdentity, IDLE_STEP_MAX_MS, Producers};
@@ -68,6 +68,9 @@ impl PartitionState {
             if let Some(marker) = read_marker(batch) {
                 self.producers.record_marker(&marker, at_ms);
                 self.transactions.end(&marker, header.base_offset);
+            } else if let Some(markers) = read_gap(batch) {
+                self.transactions
+                    .pass_gap(batch.base_offset()..batch.next_offset(), &markers);
             }
         } else if let Some(identity) = BatchIdentity::of(&header) {
             let first_offset = header.base_offset;

@@ -15,10 +15,12 @@ mod encoding;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use floe_model::{
     LeaderEpoch, Offset, ProducerId, TransactionMarker, TransactionNumber, TransactionOutcome,
 };
+use floe_record::{LostMarkers, UncommittedTransaction};
 
 pub(crate) use aborted::AbortedList;
 pub use aborted::AbortedTransaction;
@@ -113,6 +115,58 @@ impl Transactions {
                 marker_offset,
             });
         }
+    }
+
+    /// Ends the open transactions whose markers were lost in the gap at `offsets`, or may have been.
+    pub(super) fn pass_gap(&mut self, offsets: Range<Offset>, markers: &LostMarkers) {
+        let mut aborted = Vec::new();
+        for (producer_id, Opening { first_offset, .. }) in self.open.clone() {
+            let aborted_at = match markers {
+                LostMarkers::None => return,
+                LostMarkers::Unknown => Some(offsets.start),
+                LostMarkers::Known(listed) => {
+                    let found = listed.iter().find(|one| one.producer_id == producer_id);
+                    found.map(|one| one.marker_offset)
+                }
+            };
+            if aborted_at >= Some(offsets.end) {
+                continue;
+            }
+            self.open.remove(&producer_id);
+            self.first_offsets.remove(&first_offset);
+            aborted.extend(aborted_at.map(|marker_offset| AbortedTransaction {
+                producer_id,
+                first_offset,
+                marker_offset,
+            }));
+        }
+        aborted.sort_by_key(|one| one.marker_offset);
+        for one in aborted {
+            self.aborted.push(one);
+        }
+    }
+
+    /// The transactions that were open just before `offset`, and that were aborted later or have not ended.
+    pub(crate) fn uncommitted_at(&self, offset: Offset) -> Vec<UncommittedTransaction> {
+        let aborted = self
+            .aborted
+            .iter()
+            .map(|one| (one.producer_id, one.first_offset, one.marker_offset));
+        let open = self
+            .open()
+            .map(|(id, opening)| (id, opening.first_offset, Offset(i64::MAX)));
+        let spanning = aborted
+            .chain(open)
+            .filter(|&(_, first, end)| first < offset && offset <= end);
+        spanning
+            .map(
+                |(producer_id, first_offset, marker_offset)| UncommittedTransaction {
+                    producer_id,
+                    first_offset,
+                    marker_offset,
+                },
+            )
+            .collect()
     }
 
     /// Forgets an idle producer. Returns false, and changes nothing, if the producer has an open transaction.

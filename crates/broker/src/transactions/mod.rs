@@ -12,6 +12,7 @@
 pub(crate) mod coordinator;
 pub(crate) mod expiry;
 pub(crate) mod inspection;
+pub(crate) mod lost_markers;
 mod markers;
 pub(crate) mod peers;
 pub(crate) mod requests;

@@ -116,4 +116,14 @@ impl Client {
         older_until.lock().insert(known, until);
         Err(older())
     }
+
+    /// Whether [`Client::ask_newer`] has recently found that the node does not support `method`.
+    pub(crate) fn is_known_to_lack(&self, addr: &str, method: &'static str) -> bool {
+        let newer = &self.core.newer;
+        let older_until = newer.older_until.lock();
+        let mut lacking = older_until
+            .iter()
+            .filter(|((at, of), _)| at == addr && *of == method);
+        lacking.any(|(_, until)| newer.connections.now() < *until)
+    }
 }

@@ -49,14 +49,27 @@ impl TableConnections {
 impl Table {
     /// Sends a request until it succeeds, fails permanently or the table's timeout expires.
     pub(super) async fn ask(&self, request: &Latest) -> Result<LatestPage, Error> {
-        let asked = Box::pin(self.ask_with_retries(request)).await;
+        Ok(self.ask_in_history(request, None).await?.0)
+    }
+
+    /// Like [`Table::ask`]. If the client's offsets belong to a `history`, also returns the partition's current one.
+    pub(super) async fn ask_in_history(
+        &self,
+        request: &Latest,
+        history: Option<u32>,
+    ) -> Result<(LatestPage, u32), Error> {
+        let asked = Box::pin(self.ask_with_retries(request, history)).await;
         asked.map_err(|error| match error.topic() {
             Some(_) => error,
             None => error.in_partition(&self.topic, request.key.partition),
         })
     }
 
-    async fn ask_with_retries(&self, request: &Latest) -> Result<LatestPage, Error> {
+    async fn ask_with_retries(
+        &self,
+        request: &Latest,
+        history: Option<u32>,
+    ) -> Result<(LatestPage, u32), Error> {
         let (client, gone) = (&self.client, ErrorCode::UnknownTopicOrPartition);
         let wait = Duration::from_millis(request.wait_ms_max.into());
         let mut retry = RetryState::new(client, self.timeout + wait);
@@ -64,7 +77,10 @@ impl Table {
             let timeout = retry.left().min(wait + ATTEMPT_TIMEOUT);
             let leader = client.core.layouts.leader(request.key);
             let attempted = match &leader {
-                Some((_, _, addr)) => self.attempt(addr, request, timeout).await,
+                Some((_, _, addr)) => {
+                    self.attempt_in_history(addr, request, history, timeout)
+                        .await
+                }
                 None => Err(client.core.layouts.missing_leader(request.key)),
             };
             let error = match attempted {
@@ -95,6 +111,53 @@ impl Table {
                 Ok(_) | Err(_) => {}
             }
         }
+    }
+
+    async fn attempt_in_history(
+        &self,
+        addr: &str,
+        request: &Latest,
+        history: Option<u32>,
+        timeout: Duration,
+    ) -> Result<(LatestPage, u32), Error> {
+        const METHOD: &str = "latest_in_history";
+        let (client, core) = (&self.client, &self.client.core);
+        if let Some(history) = history.filter(|_| !client.is_known_to_lack(addr, METHOD)) {
+            let ask = |wait_ms_max| {
+                move |call: Call| {
+                    let request = Latest {
+                        wait_ms_max,
+                        ..request.clone()
+                    };
+                    async move {
+                        call.api
+                            .latest_in_history(call.context, request, history)
+                            .await
+                    }
+                }
+            };
+            let connections = core.tables.lease(&core.dialler);
+            let mut outcome = connections
+                .ask(addr, timeout, false, ask(request.wait_ms_max))
+                .await;
+            if outcome
+                .as_ref()
+                .is_err_and(|error| matches!(error.cause(), Cause::ConnectionLost { .. }))
+            {
+                outcome = Box::pin(client.ask_newer(addr, METHOD, timeout, ask(0))).await;
+            }
+            if !outcome
+                .as_ref()
+                .is_err_and(|error| matches!(error.cause(), Cause::OlderBuild { .. }))
+            {
+                return outcome;
+            }
+        }
+        // An older release does not know histories.
+        Ok((
+            self.attempt(addr, request, timeout).await?,
+            history.unwrap_or(0),
+        ))
     }
 
     async fn attempt(

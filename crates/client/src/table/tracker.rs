@@ -166,6 +166,27 @@ impl Tracker {
         })
     }
 
+    /// Forgets what was read from a partition, because it may have lost any record since and used the offset again.
+    /// Returns true if the watch starts again, like [`Tracker::accept`].
+    pub(super) fn forget(&mut self, partition: u32) -> bool {
+        let state = &mut self.partitions[partition as usize];
+        if state
+            .from
+            .or(state.next_from)
+            .or(state.reported_before)
+            .is_none()
+        {
+            return false;
+        }
+        (state.from, state.delivered, state.returned) =
+            (Some(Offset::ZERO), BTreeMap::new(), BTreeSet::new());
+        let expired = LatestPage {
+            is_expired: true,
+            ..LatestPage::default()
+        };
+        self.accept(partition, expired)
+    }
+
     /// Processes the response to a partition's question. Returns true if the watch starts again, in which case the
     /// responses to all earlier questions must be ignored.
     pub(super) fn accept(&mut self, partition: u32, page: LatestPage) -> bool {

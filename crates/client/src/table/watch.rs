@@ -7,6 +7,7 @@
 //!   the changes of the previous one.
 //! - Requests run in their own tasks, so a watch that is not polled does not block the shared connections.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -113,12 +114,13 @@ impl WatchBuilder {
             failure,
             table,
             tracker,
+            histories: cursor.histories.clone(),
             cursor,
         }
     }
 }
 
-type Response = (u32, Result<LatestPage, Error>);
+type Response = (u32, Result<(LatestPage, u32), Error>);
 
 /// The current record of each watched key, followed by changes as they are committed.
 ///
@@ -133,6 +135,8 @@ pub struct Watch {
     table: Table,
     tracker: Tracker,
     cursor: WatchCursor,
+    /// The history of each partition to which the tracker's offsets belong, unless it is 0.
+    histories: BTreeMap<u32, u32>,
     interval: Duration,
     /// The partitions that have no request in progress, each with the delay before its next request.
     due: Vec<(u32, Duration)>,
@@ -166,7 +170,7 @@ impl Watch {
                 self.ask(partition, delay);
             }
             match ready!(self.requests.poll_next_unpin(context)) {
-                Some(Ok((partition, Ok(page)))) => self.accept(partition, page),
+                Some(Ok((partition, Ok((page, history))))) => self.accept(partition, page, history),
                 Some(Ok((partition, Err(error)))) if error.is_retriable() => {
                     self.due.push((partition, Duration::ZERO));
                     self.failure = Some(error);
@@ -193,20 +197,29 @@ impl Watch {
                 Step::Deleted(key) => change = Some(Change::Deleted(key)),
                 Step::Restart => {
                     self.cursor.offsets.clear();
+                    self.cursor.histories.clear();
                     change = Some(Change::Restart);
                 }
                 Step::Advance(partition, offset) => {
                     self.cursor.offsets.insert(partition, offset);
+                    match self.history(partition) {
+                        0 => self.cursor.histories.remove(&partition),
+                        history => self.cursor.histories.insert(partition, history),
+                    };
                 }
             }
         }
+    }
+
+    fn history(&self, partition: u32) -> u32 {
+        self.histories.get(&partition).copied().unwrap_or(0)
     }
 
     fn ask(&mut self, partition: u32, delay: Duration) {
         let Some(question) = self.tracker.question(partition) else {
             return;
         };
-        let table = self.table.clone();
+        let (table, history) = (self.table.clone(), self.history(partition));
         let request = Latest {
             from: question.from,
             after: question.after,
@@ -220,19 +233,29 @@ impl Watch {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
-            (partition, table.ask(&request).await)
+            (
+                partition,
+                table.ask_in_history(&request, Some(history)).await,
+            )
         });
         self.requests.push(AbortOnDropHandle::new(task));
     }
 
-    fn accept(&mut self, partition: u32, page: LatestPage) {
+    fn accept(&mut self, partition: u32, page: LatestPage, history: u32) {
         let ends_changes = page.resume_after.is_none() && !page.records.is_empty();
         let delay = if ends_changes {
             self.interval
         } else {
             Duration::ZERO
         };
-        if self.tracker.accept(partition, page) {
+        let starts_again = match history == self.history(partition) {
+            true => self.tracker.accept(partition, page),
+            false => {
+                self.histories.insert(partition, history);
+                self.tracker.forget(partition)
+            }
+        };
+        if starts_again {
             self.requests.clear();
             let all = 0..self.table.partition_count;
             self.due = all.map(|one| (one, self.interval)).collect();

@@ -59,7 +59,7 @@ impl SegmentSummary {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Coverage {
     /// The compacted segments replace the Raft log for the offsets `first_offset..end`.
-    pub(super) first_offset: Offset,
+    pub(crate) first_offset: Offset,
     pub(super) end: Offset,
     /// Below this offset, each key has at most one record. It is at most `end`.
     pub(super) clean_before: Offset,
@@ -115,7 +115,7 @@ impl Coverage {
 /// The content of a manifest file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Manifest {
-    pub(super) coverage: Coverage,
+    pub(crate) coverage: Coverage,
     /// The segments in offset order. Offsets between two segments have no records.
     pub(crate) segments: Vec<SegmentSummary>,
 }
@@ -162,7 +162,7 @@ impl Manifest {
     }
 
     /// Returns `None` if the bytes are corrupt or belong to another group.
-    pub(super) fn decode(group: RaftGroupId, bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(group: RaftGroupId, bytes: &[u8]) -> Option<Self> {
         let (mut fields, crc) = bytes.split_last_chunk::<4>()?;
         if fields.len() < FIXED_BYTES || crc32c::crc32c(fields).to_le_bytes() != *crc {
             return None;

@@ -17,42 +17,54 @@ use crate::compacted::segment_file::{FileError, SegmentFile, file_name, parse_na
 use crate::compacted::store::{CompactionError, ManifestState, SegmentSet};
 use crate::io_failure::IoFailure;
 use crate::log::core::RaftGroupCore;
+use crate::tools::repair::is_unreadable;
 
 impl RaftGroupLog {
     /// Discards the parts of the compacted segments that are damaged or lie beyond the end of the Raft log. Nothing
-    /// else may use the log during the call.
+    /// else may use the log during the call. Returns the offsets of the damaged parts.
     ///
     /// # Errors
     /// A file cannot be read or written for another reason than damage.
-    pub async fn salvage_compacted(&self) -> Result<(), CompactionError> {
+    pub async fn salvage_compacted(&self) -> Result<Vec<Range<Offset>>, CompactionError> {
         let group = self.core();
         let Some(set) = group.stored_set() else {
-            return Ok(());
+            return Ok(Vec::new());
         };
         let (start, end) = {
             let state = group.lock();
             (state.start, state.tail.end())
         };
         let (mut coverage, mut segments) = (set.coverage.clone(), Vec::new());
+        let mut lost = Vec::new();
         if group.compacted_log().files.lock().manifest == ManifestState::Lost {
             coverage = Coverage::starting_at(Offset::ZERO);
             coverage.end = start.next_offset;
             let appended_ms = end.appended_at_ms..end.appended_at_ms;
+            let mut covered = None;
             for file in newest_files(group).await? {
+                lost.extend(
+                    covered
+                        .replace(file.offsets.end)
+                        .map(|from| from..file.offsets.start),
+                );
                 coverage.end = coverage.end.max(file.offsets.end);
-                segments.extend(copy(group, file, appended_ms.clone(), end.next_offset).await?);
+                segments.extend(
+                    copy(group, file, appended_ms.clone(), end.next_offset, &mut lost).await?,
+                );
             }
+            lost.push(covered.unwrap_or_default()..coverage.end);
         }
         for segment in &set.segments {
             let summary = segment.summary;
             let Some(file) = load(group, summary.id).await? else {
+                lost.push(summary.base_offset..summary.next_offset);
                 continue;
             };
             if summary.next_offset <= end.next_offset && is_intact(group, file.clone()).await? {
                 segments.push(segment.clone());
             } else {
                 let appended_ms = summary.first_appended_at_ms..summary.last_appended_at_ms;
-                segments.extend(copy(group, file, appended_ms, end.next_offset).await?);
+                segments.extend(copy(group, file, appended_ms, end.next_offset, &mut lost).await?);
             }
         }
         coverage.end = coverage.end.min(end.next_offset);
@@ -63,8 +75,9 @@ impl RaftGroupLog {
             .retain(|pass| pass.clean_before <= end.next_offset);
         group
             .commit_set(&set, SegmentSet { coverage, segments })
-            .await
-            .map(drop)
+            .await?;
+        lost.retain(|offsets| !offsets.is_empty());
+        Ok(lost)
     }
 }
 
@@ -79,8 +92,10 @@ async fn load(group: &RaftGroupCore, id: u64) -> Result<Option<Arc<SegmentFile>>
             .map_err(FileError::from);
         match opened.and_then(|file| SegmentFile::load(file, group_id)) {
             Ok(file) => Ok(Some(Arc::new(file))),
-            Err(FileError::Damage(_)) => Ok(None),
-            Err(FileError::Io(error)) => Err(IoFailure::sync(&path, error)),
+            Err(FileError::Io(error)) if !is_unreadable(&error) => {
+                Err(IoFailure::sync(&path, error))
+            }
+            Err(FileError::Damage(_) | FileError::Io(_)) => Ok(None),
         }
     });
     loaded.await
@@ -121,20 +136,27 @@ async fn is_intact(group: &RaftGroupCore, file: Arc<SegmentFile>) -> Result<bool
     verified.await
 }
 
-/// Copies the readable batches of `file` that end at or before `upto` to a new segment.
+/// Copies the readable batches of `file` that end at or before `upto` to a new segment, and adds the
+/// offsets of the other blocks to `lost`.
 async fn copy(
     group: &Arc<RaftGroupCore>,
     file: Arc<SegmentFile>,
     appended_ms: Range<i64>,
     upto: Offset,
+    lost: &mut Vec<Range<Offset>>,
 ) -> Result<Option<Arc<Segment>>, CompactionError> {
     let mut output = Output::new(file.offsets.start, appended_ms);
     // Any record may be a tombstone. The next pass of the cleaner finds out.
     output.first_tombstone = file.offsets.start;
+    let mut from = file.offsets.start;
     for block in file.blocks.clone() {
         let source = file.clone();
-        let batches = group.run_blocking(move |_| Ok(source.batches(&block).unwrap_or_default()));
-        let mut batches = batches.await?;
+        let batches = group.run_blocking(move |_| Ok(source.batches(&block).ok()));
+        let offsets = std::mem::replace(&mut from, block.next_offset)..block.next_offset;
+        let Some(mut batches) = batches.await? else {
+            lost.push(offsets);
+            continue;
+        };
         batches.retain(|batch| batch.next_offset() <= upto);
         output = output.extend(group, batches, WRITE_BYTES).await?;
     }

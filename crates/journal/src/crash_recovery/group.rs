@@ -108,8 +108,8 @@ pub(crate) fn recover_group(
         // snapshot that is stored in this directory.
         vfs.sync_dir(dir).map_err(io)?;
     }
-    if accept_loss && state.written.next_index() < state.synced.next_index() {
-        // The discarded entries may have been synced earlier, so reset the synced position.
+    if accept_loss {
+        // The repair may have discarded or rewritten synced entries, so reset the synced position.
         state.synced = state.start;
         state.synced_growing = None;
     }

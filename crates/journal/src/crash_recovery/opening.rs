@@ -189,6 +189,9 @@ fn prepare(
             found: meta.identity.node_id,
         });
     }
+    if mode != RecoveryMode::AcceptLoss {
+        crate::repair::check_finished(vfs, dir)?;
+    }
     // Create the lock file only after validation, so that a rejected directory stays unchanged.
     lock.create_lock_file().map_err(not_locked)?;
     for made in [journal_dir(dir), groups_dir(dir)] {

@@ -21,7 +21,7 @@ use crate::crash_recovery::replay::RaftGroupReplay;
 use crate::node_meta::replace_file;
 use crate::segment::state_file::read_whole;
 
-const RESCUE_FILE: &str = "rescue";
+pub(crate) const RESCUE_FILE: &str = "rescue";
 
 /// Copies a damaged Raft group's entries from the journal to a separate file (the rescue file), so that the
 /// journal's space can be reused. Does nothing if that file already exists.

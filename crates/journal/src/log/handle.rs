@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use floe_model::{LogId, LogIndex, Offset, RaftGroupId};
+use floe_model::{Level, LogId, LogIndex, Offset, RaftGroupId};
 use floe_record::{Entry, StampedBatch};
 use tokio::sync::watch;
 
@@ -73,6 +73,13 @@ impl RaftGroupLog {
     #[must_use]
     pub fn kind(&self) -> LogKind {
         self.core.kind
+    }
+
+    /// The highest feature level whose data the log may contain.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        let node = self.core.node();
+        node.map_or(Level::FIRST, |node| node.meta.now().level)
     }
 
     /// The opaque meta data that the group was created with.

@@ -167,7 +167,7 @@ impl LogState {
             let expected = position.next_offset;
             if entry.base_offset == Offset(-1) {
                 entry.stamp_offsets(expected);
-            } else if entry.verify_offsets(expected).is_err() {
+            } else if entry.verify_offsets(expected).is_err() && !entry.narrow_gap(expected) {
                 return Err(AppendError::OffsetMismatch {
                     index,
                     expected,

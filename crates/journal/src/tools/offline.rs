@@ -21,6 +21,7 @@ use crate::crash_recovery::group::{SlotFiles, recover_group};
 use crate::crash_recovery::segments::RecoveryMode;
 use crate::crash_recovery::store::{JournalReplay, replay_journal};
 use crate::log::state::LogState;
+use crate::node_meta::NodeMeta;
 use crate::segment::format::{FileKind, SEGMENT_HEADER_BYTES, file_name};
 use crate::segment::reader::{ScanError, scan};
 use crate::segment::state_file;
@@ -29,10 +30,10 @@ use crate::{Damage, LogKind, NodeIdentity, OpenError, node_meta};
 
 /// A read-only view of a stopped node's data directory.
 pub struct OfflineStore {
-    vfs: Arc<dyn Vfs>,
-    dir: PathBuf,
-    identity: NodeIdentity,
-    journal: JournalReplay,
+    pub(super) vfs: Arc<dyn Vfs>,
+    pub(super) dir: PathBuf,
+    pub(super) meta: NodeMeta,
+    pub(super) journal: JournalReplay,
     _lock: Box<dyn DirLock>,
 }
 
@@ -93,7 +94,7 @@ impl OfflineStore {
         Ok(Self {
             vfs,
             dir: dir.to_owned(),
-            identity: meta.identity,
+            meta,
             journal,
             _lock: lock,
         })
@@ -102,7 +103,7 @@ impl OfflineStore {
     /// Whose data it is.
     #[must_use]
     pub fn identity(&self) -> NodeIdentity {
-        self.identity
+        self.meta.identity
     }
 
     /// Returns the damage if a journal segment is missing. A node cannot start in that state.
@@ -122,23 +123,6 @@ impl OfflineStore {
     pub(crate) fn journal_segment_bytes(&self) -> Option<u64> {
         let headers = self.journal.files.iter().filter_map(|file| file.header);
         headers.map(|header| u64::from(header.segment_bytes)).max()
-    }
-
-    /// Lists the lost and damaged groups by reading every group completely.
-    pub(crate) fn damages(&self) -> Result<Vec<(RaftGroupId, Damage)>, OpenError> {
-        let mut damages: Vec<_> = self
-            .journal
-            .replay
-            .lost
-            .iter()
-            .map(|(id, at)| (*id, *at))
-            .collect();
-        for id in self.groups() {
-            let all = &mut |_: &Entry, _: &EntryLocation| ControlFlow::Continue(());
-            let damage = self.read_group(id, all)?.and_then(|group| group.damage);
-            damages.extend(damage.map(|(_, damage)| (id, damage)));
-        }
-        Ok(damages)
     }
 
     /// Calls `visit` for each entry of a Raft group in order, until `visit` returns `Break`. Returns a summary of
@@ -265,6 +249,16 @@ impl LogPass<'_> {
     }
 
     fn states(&mut self, state: &LogState) -> io::Result<()> {
+        let index = state.start.next_index();
+        let mut saved = state.segments.states.iter();
+        // A new replica of a partition needs this state, although a restart does not.
+        if self.group.kind == LogKind::Data
+            && index > LogIndex(0)
+            && !saved.any(|at| at.next_index() == index)
+        {
+            let path = self.dir.join(file_name(index, FileKind::State));
+            self.damaged(path, Damage::StateMissing { index });
+        }
         for position in &state.segments.states {
             let path = self
                 .dir
@@ -283,7 +277,10 @@ impl LogPass<'_> {
 
     fn take(&mut self, entry: &Entry, found: &EntryLocation) -> ControlFlow<()> {
         self.group.entries += 1;
-        self.group.records += entry.offset_count();
+        let intact = entry.batches().iter().filter(|batch| !batch.is_gap());
+        self.group.records += intact
+            .map(|batch| u64::from(batch.offset_count()))
+            .sum::<u64>();
         (self.visit)(entry, found)
     }
 }

@@ -8,6 +8,7 @@ mod damage;
 mod deletion;
 mod direct_writes;
 mod emptied;
+mod gaps;
 mod lagging_consumer;
 mod lost_journal;
 mod point_reads;

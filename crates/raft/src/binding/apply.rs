@@ -26,6 +26,7 @@ use super::layout::{self, RaftGroupState};
 use super::type_config::{
     LogEntry, RaftLogId, StoredMembership, Types, from_raft, invalid_data, to_raft,
 };
+use crate::survivor::is_after_loss;
 use crate::{AppliedEntry, CorruptState, StateMachine};
 
 /// The maximum bytes of entries per read when the log is replayed.
@@ -123,6 +124,14 @@ impl Applier {
     /// Applies one entry and reports it to the journal. Returns the state machine's result.
     fn apply_one(&mut self, entry: &Entry) -> io::Result<Bytes> {
         let id = entry.log_id();
+        if self
+            .applied
+            .is_some_and(|applied| is_after_loss(applied.term, id.term))
+        {
+            self.machine
+                .get_mut()
+                .reconcile_after_loss(entry.appended_at_ms);
+        }
         // If all records of the partition have been deleted, close the active segment so that its file can be deleted
         // too. Closing had to wait for this new entry, because a log always keeps the segment that holds its last
         // entry.

@@ -92,7 +92,7 @@ fn begin(
         return AppendAttempt::Answered(AppendOutcome::Damaged);
     }
     let group = request.route.group;
-    if !core.liveness.lock().may_accept_from(group, sender) {
+    if replica.signals.restraint.is_held() || !core.liveness.lock().may_accept_from(group, sender) {
         return AppendAttempt::Answered(AppendOutcome::Busy);
     }
     // When the store has no capacity, drop the entries but still process the term and commit

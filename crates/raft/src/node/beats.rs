@@ -80,7 +80,7 @@ fn tick_timed_groups(core: &NodeCore) {
         replica
             .raft
             .runtime_config()
-            .tick(!leads && !led && is_prompt);
+            .tick(!leads && !led && is_prompt && replica.may_campaign());
         // Do not wait for a group whose queue is full. The next call sends another heartbeat.
         if leads && let Some(Err(error)) = replica.raft.trigger().heartbeat().now_or_never() {
             tracing::debug!(group = %replica.spec.group, %error, "cannot send a heartbeat");

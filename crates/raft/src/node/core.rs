@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use floe_env::Env;
+use floe_journal::repair::RepairMarks;
 use floe_journal::{Journal, LogKind, StoreStatus};
 use floe_model::{NodeId, RaftGroupId};
 use floe_rpc::Route;
@@ -44,6 +45,8 @@ pub(crate) struct NodeCore {
     pub(crate) cluster: Arc<dyn ClusterHandler>,
     pub(crate) liveness: Mutex<Liveness>,
     replicas: Mutex<BTreeMap<RaftGroupId, Arc<Replica>>>,
+    /// The replicas that an offline repair has changed, and that have not caught up since.
+    pub(crate) repaired: Mutex<RepairMarks>,
     /// The replicas of the groups that use election timers.
     timed: Mutex<BTreeMap<RaftGroupId, Arc<Replica>>>,
     changed: Mutex<BTreeSet<RaftGroupId>>,
@@ -104,6 +107,7 @@ impl NodeCore {
             config,
             env,
             store_status: journal.status(),
+            repaired: Mutex::new(journal.repair_marks()),
             journal,
             cluster,
             replicas: Mutex::default(),

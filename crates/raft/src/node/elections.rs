@@ -148,7 +148,7 @@ async fn candidates(core: &NodeCore, mut groups: Vec<RaftGroupId>) -> Vec<RaftGr
 
 /// Starts an election and waits until the group has a leader that is ready to serve.
 async fn elect(core: &NodeCore, group: RaftGroupId) {
-    let Some(replica) = core.replica(group) else {
+    let Some(replica) = core.replica(group).filter(|replica| replica.may_campaign()) else {
         return;
     };
     let mut role = replica.role.subscribe();

@@ -91,6 +91,7 @@ impl NodeCore {
         let log = log.await;
         let log = log.map_err(|source| OpenRaftGroupError::Store { group, source })?;
         tracing::info!(%group, replica = %spec.replica_id, "replacing the replica with an empty one");
+        self.repaired.lock().remove(&group);
         self.run(spec, log, false, machine).await
     }
 
@@ -103,7 +104,8 @@ impl NodeCore {
         machine: Box<dyn StateMachine>,
     ) -> Result<Arc<Replica>, OpenRaftGroupError> {
         let group = spec.group;
-        let restarted_with = if existed {
+        // A repaired replica is known to have lost data, and asks its peers in its own way.
+        let restarted_with = if existed && !self.repaired.lock().contains_key(&group) {
             Some(end_of(&spec, &log)?)
         } else {
             None
@@ -153,15 +155,19 @@ impl NodeCore {
     ) -> Result<Replica, OpenRaftGroupError> {
         let group = spec.group;
         let signals = Arc::new(Signals::default());
+        if self.repaired.lock().contains_key(&group) {
+            signals.restraint.hold();
+        }
         let applier = Applier::restore(log.clone(), machine, signals.clone()).await;
         let applier = applier.map_err(|error| match error {
             RestoreError::State(source) => OpenRaftGroupError::State { group, source },
             RestoreError::Log(source) => OpenRaftGroupError::Log { group, source },
         })?;
         let acknowledged = Arc::new(Acknowledgements::default());
-        let core = Arc::downgrade(self);
+        let (core, own_signals, own_log) = (Arc::downgrade(self), signals.clone(), log.clone());
         let may_request_votes = move |node| {
             core.upgrade()
+                .filter(|_| own_signals.restraint.may_elect(own_log.last_log_id()))
                 .is_some_and(|core| core.may_ask_for_vote(group, node))
         };
         let core = Arc::downgrade(self);
@@ -206,6 +212,10 @@ impl NodeCore {
             group,
             reason: error.to_string().into(),
         })?;
+        if signals.restraint.is_held() {
+            // The only voter of a group would elect itself without asking anyone.
+            raft.runtime_config().tick(false);
+        }
         Ok(Replica {
             spec,
             log,

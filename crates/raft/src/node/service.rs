@@ -67,7 +67,7 @@ impl PeerService {
             .liveness
             .lock()
             .may_vote_for(route.group, self.peer.node_id);
-        if checked && !replica.is_stopped() {
+        if checked && !replica.is_stopped() && !replica.signals.restraint.is_held() {
             Ok(replica)
         } else {
             Err(VoteReply::MayNotVote)
@@ -79,6 +79,9 @@ impl PeerService {
             Ok(replica) => replica,
             Err(refusal) => return refusal,
         };
+        if !replica.signals.restraint.may_elect(request.last_log_id) {
+            return VoteReply::MayNotVote;
+        }
         let Ok(vote) = layout::decode_vote(&request.vote) else {
             return VoteReply::MayNotVote;
         };
@@ -155,7 +158,7 @@ impl PeerService {
         let (group, sender) = (chunk.route.group, self.peer.node_id);
         let unchecked = !self.core.liveness.lock().may_accept_from(group, sender);
         let full = matches!(*self.core.store_status.borrow(), StoreStatus::Full { .. });
-        if unchecked || full || replica.is_stopped() {
+        if unchecked || full || replica.is_stopped() || replica.signals.restraint.is_held() {
             return SnapshotReply::Failed;
         }
         let Ok(vote) = layout::decode_vote(&chunk.vote) else {
@@ -266,5 +269,16 @@ impl PeerApi for PeerService {
 
     async fn compacted_transfer(self, _: Context, request: CompactedTransfer) -> CompactedReply {
         Box::pin(super::compacted::receive(&self.core, request)).await
+    }
+
+    async fn report_logs(
+        self,
+        _: Context,
+        groups: Vec<RaftGroupId>,
+    ) -> Vec<Option<floe_rpc::LogReport>> {
+        groups
+            .into_iter()
+            .map(|group| super::rejoin::report(&self.core, group))
+            .collect()
     }
 }

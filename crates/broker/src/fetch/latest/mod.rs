@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::Offset;
+use floe_raft::survivor::history_of;
 use floe_rpc::{KeySelection, Latest, LatestPage};
 
 use super::WAIT_MAX;
@@ -69,6 +70,34 @@ impl Broker {
                 () = &mut waited => may_wait = false,
                 changed = changed => changed?,
             }
+        }
+    }
+
+    /// Like [`Broker::latest`], for a client whose offsets belong to the partition's `history`. Also returns the current
+    /// history. If that is another one, the page is expired.
+    ///
+    /// # Errors
+    /// The same as [`Broker::latest`].
+    pub async fn latest_in_history(
+        &self,
+        request: Latest,
+        history: u32,
+    ) -> Result<(LatestPage, u32), Error> {
+        self.check_serving()?;
+        let (partition, _) = self.led(request.key).await?;
+        let current = || {
+            partition
+                .serving_epoch()
+                .map(|epoch| history_of(epoch.term()))
+        };
+        if current()? != history {
+            return Ok((expired(), current()?));
+        }
+        let page = self.latest(request).await?;
+        // The node may have been elected again while the request waited.
+        match current()? {
+            same if same == history => Ok((page, same)),
+            other => Ok((expired(), other)),
         }
     }
 

@@ -77,6 +77,7 @@ fn expected(request: &Request) -> Answer {
         | Request::ListAcls { .. }
         | Request::ReplicationThrottle { .. }
         | Request::Latest { .. }
+        | Request::LatestInHistory { .. }
         | Request::FindTransactionCoordinator { .. }
         | Request::InitTransactions { .. }
         | Request::ProduceInTransaction { .. }
@@ -292,6 +293,10 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
                 topic: topic.clone(),
                 metadata_version: 0,
             },
+        },
+        Request::LatestInHistory {
+            request: floe_rpc::Latest::new(key, floe_rpc::KeySelection::Prefix(Vec::new().into())),
+            history: 0,
         },
         Request::Latest {
             request: floe_rpc::Latest::new(key, floe_rpc::KeySelection::Prefix(Vec::new().into())),

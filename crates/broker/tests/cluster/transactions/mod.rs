@@ -6,3 +6,4 @@ mod offsets;
 mod partitions;
 mod producer;
 mod released;
+mod repair;

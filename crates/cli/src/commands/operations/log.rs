@@ -1,6 +1,7 @@
 //! `floe log`: inspects and repairs the data directory of a stopped node.
 
 mod accept_restore;
+mod repair;
 mod survive;
 
 use std::io;
@@ -9,7 +10,6 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use floe_journal::offline::{EntryLocation, OfflineRaftGroup, OfflineStore};
-use floe_journal::repair::RepairError;
 use floe_journal::{LogKind, OpenError};
 use floe_model::RaftGroupId;
 use floe_record::{ENTRY_HEADER_BYTES, Entry, EntryKind};
@@ -29,11 +29,11 @@ pub(crate) enum LogCommand {
     Dump(DumpArgs),
     /// Verify all checksums and the consistency of the files, without changing anything
     Verify(DirArgs),
-    /// Truncate damaged Raft groups to their readable entries
+    /// Discard the unreadable data of damaged Raft groups
     ///
-    /// Use this only for the last remaining replica. If healthy replicas exist, the node restores the damaged
-    /// one from them.
-    Repair(RepairArgs),
+    /// A partition keeps all readable records, and gets a gap in its offsets. Use this only if the node cannot
+    /// restore the data from healthy replicas.
+    Repair(repair::RepairArgs),
     /// Recover a cluster from this one disk
     ///
     /// Use this only after a majority of the disks is permanently lost.
@@ -42,18 +42,6 @@ pub(crate) enum LogCommand {
     ///
     /// Use this only if the other replicas can never form a majority. Otherwise the node rebuilds itself.
     AcceptRestore(accept_restore::AcceptRestoreArgs),
-}
-
-/// Arguments of `floe log repair`.
-#[derive(Args, Debug)]
-pub(crate) struct RepairArgs {
-    /// Data directory of the stopped node
-    dir: PathBuf,
-    /// Confirm that all records after the damage are discarded
-    #[arg(long)]
-    accept_loss: bool,
-    #[command(flatten)]
-    output: OutputArgs,
 }
 
 /// Arguments of `floe log verify`.
@@ -114,75 +102,15 @@ struct RaftGroupRow {
     damaged_file: Option<String>,
 }
 
-#[derive(Serialize)]
-struct RepairRow {
-    group: u64,
-    damage: String,
-    from_index: u64,
-    repaired: bool,
-}
-
 /// Runs `floe log`. This async function uses blocking file reads, which is acceptable because no other task is
 /// running.
 pub(crate) async fn run(command: LogCommand) -> Result<(), CommandError> {
     match command {
         LogCommand::Dump(args) => dump(&args),
         LogCommand::Verify(args) => verify(&args),
-        LogCommand::Repair(args) => repair(&args).await,
+        LogCommand::Repair(args) => repair::repair(&args).await,
         LogCommand::Survive(args) => survive::survive(args).await,
         LogCommand::AcceptRestore(args) => accept_restore::accept_restore(args).await,
-    }
-}
-
-async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
-    let dir = args.dir.display();
-    if !args.accept_loss {
-        return Err(
-            CommandError::usage("a repair discards every record after the damage")
-                .at("no repair is needed if healthy replicas exist: the node restores the data from them")
-                .next(format!(
-                    "to accept the loss:  floe log repair {dir} --accept-loss"
-                )),
-        );
-    }
-    // Open the data directory only to check it, so that a directory that is missing or in use is refused before the
-    // repair writes anything.
-    drop(open(&args.dir)?);
-    let given_up = floe_journal::repair::repair(&args.dir, &real_env()?).await;
-    let given_up = given_up.map_err(|error| match error {
-        RepairError::Open(error) => explain(&error, &args.dir),
-        RepairError::Store(_) | RepairError::Compacted(_) => {
-            CommandError::failed(error.to_string())
-        }
-    })?;
-    floe_broker::remove_key_files(&*real_env()?.vfs, &args.dir)
-        .map_err(|error| CommandError::failed(format!("cannot remove the key files: {error}")))?;
-    let rows: Vec<_> = given_up
-        .iter()
-        .map(|of_group| RepairRow {
-            group: of_group.group.0,
-            damage: of_group.damage.to_string(),
-            from_index: of_group.from_index.0,
-            repaired: !of_group.is_beyond_repair,
-        })
-        .collect();
-    if rows.is_empty() {
-        say(format_args!("nothing in {dir} is damaged"));
-    }
-    let header = ["GROUP", "LOST FROM INDEX", "REPAIRED", "DAMAGE"];
-    Stdout::new().rows(args.output.output, &rows, &header, |row| {
-        vec![
-            row.group.to_string(),
-            row.from_index.to_string(),
-            if row.repaired { "yes" } else { "no" }.to_owned(),
-            row.damage.clone(),
-        ]
-    })?;
-    match rows.iter().filter(|row| !row.repaired).count() {
-        0 => Ok(()),
-        left => Err(CommandError::failed(format!(
-            "{left} groups cannot be repaired"
-        ))),
     }
 }
 
@@ -338,6 +266,7 @@ impl EntryRow {
             term: entry.term.0,
             index: entry.index.0,
             kind: match entry.kind() {
+                _ if entry.is_gap() => "gap",
                 EntryKind::Blank => "blank",
                 EntryKind::Membership => "membership",
                 EntryKind::Data if is_compacted => "compacted",

@@ -165,3 +165,22 @@ fn a_key_in_two_partitions_ends_with_the_record_that_a_get_returns() {
         );
     }
 }
+
+#[test]
+fn a_new_history_restarts_a_prefix_and_reports_named_keys_again() {
+    let mut tracker = Tracker::new(KeySelection::Prefix(name("")), 1, false);
+    assert!(!tracker.forget(0), "nothing was read yet");
+    tracker.resume(&[(0, Offset(5))].into());
+    assert!(tracker.forget(0));
+    assert_eq!(
+        (steps(&mut tracker), from(&tracker, 0)),
+        ("restart".to_owned(), None)
+    );
+
+    let mut tracker = Tracker::new(keys(&["a", "b"]), 1, false);
+    tracker.accept(0, page(&[("a", 3), ("b", 4)], 5));
+    assert_eq!(steps(&mut tracker), "a@3 b@4 0:5");
+    assert!(!tracker.forget(0));
+    tracker.accept(0, page(&[("a", 1)], 9));
+    assert_eq!(steps(&mut tracker), "a@1 -b 0:9");
+}

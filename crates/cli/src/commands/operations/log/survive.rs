@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use floe_broker::{Survival, SurvivalError, survive as survive_on};
+use floe_broker::{HiddenTransaction, ResetOffset, Survival, SurvivalError, survive as survive_on};
 use serde::Serialize;
 
 use super::explain;
@@ -97,7 +97,24 @@ fn report_losses(survival: &Survival) {
         "open transactions are aborted and their producers are fenced; a transaction that its coordinator has lost \
          stays open, so check after the restart:  floe doctor",
     );
-    for reset in &survival.reset_offsets {
+    for (topic, partition, hidden) in &survival.hidden {
+        report_hidden(&format!("{topic}/{partition}"), hidden);
+    }
+    report_resets(&survival.reset_offsets);
+}
+
+pub(super) fn report_hidden(partition: &str, hidden: &HiddenTransaction) {
+    say(format_args!(
+        "the transaction of producer {} at offsets {} to {} of {partition} counts as aborted, because its marker may \
+         be lost",
+        hidden.producer_id.0,
+        hidden.offsets.start,
+        hidden.offsets.end.0 - 1
+    ));
+}
+
+pub(super) fn report_resets(resets: &[ResetOffset]) {
+    for reset in resets {
         say(format_args!(
             "group {:?} had committed offset {} in {}/{} and continues at the log end, {}",
             reset.group.as_str(),

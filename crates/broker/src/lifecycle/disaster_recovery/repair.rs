@@ -1,0 +1,278 @@
+//! Gives up the unreadable data of a stopped node (`floe log repair`), and makes what remains safe to use (ADR 62).
+//!
+//! Invariants:
+//! - The states of a node that is the whole cluster are reconciled here, as after `floe log survive`.
+//! - On a node with peers no state is rewritten, because they may have what this node has lost. Its replicas keep their
+//!   repair marks, and settle the loss with the peers when the node runs.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use floe_env::Env;
+use floe_journal::repair::{self as storage, GapPolicy, GivenUp, Inspection, LogPlan, StartState};
+use floe_journal::{Damage, Journal, OpenError};
+use floe_metadata::{ReplicaSet, State};
+use floe_model::{Level, LogIndex, NodeId, Offset, PartitionIndex, RaftGroupId, TopicName};
+use floe_raft::{Voter, survivor};
+
+use super::gaps::{self, HiddenTransaction};
+use super::{
+    ResetOffset, SurvivalError, in_group, readable, reopen_with_recorded_damage, survive_in,
+};
+use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
+use crate::partition::{PartitionState, snapshot};
+
+/// What a repair has given up.
+#[derive(Clone, Debug, Default)]
+pub struct Repair {
+    /// The damaged Raft groups.
+    pub groups: Vec<RepairedGroup>,
+    /// Committed offsets that were beyond the end of a repaired log, and are reset to that end.
+    pub reset_offsets: Vec<ResetOffset>,
+    /// Whether the cluster has other nodes. They may still have some of what was given up.
+    pub has_peers: bool,
+    /// Whether the repair has marked the directory with a feature level that older releases refuse.
+    pub has_raised_format: bool,
+}
+
+/// The loss of one Raft group.
+#[derive(Clone, Debug)]
+pub struct RepairedGroup {
+    /// The group.
+    pub group: RaftGroupId,
+    /// Its partition. `None` for the metadata, a coordinator, or a group that the metadata does not know.
+    pub partition: Option<(TopicName, PartitionIndex)>,
+    /// What was damaged.
+    pub damage: Damage,
+    /// The first lost entry. A log without a partition has lost all later entries too.
+    pub from_index: LogIndex,
+    /// The offsets of the records that are lost within the log, ascending.
+    pub gaps: Vec<Range<Offset>>,
+    /// Where the partition's log ends now, if it may have been longer.
+    pub lost_from: Option<Offset>,
+    /// The transactions that now count as aborted, because their markers may be lost.
+    pub hidden: Vec<HiddenTransaction>,
+    /// Whether the replica can run again.
+    pub is_repaired: bool,
+}
+
+/// Why a repair did not finish.
+#[derive(Debug, thiserror::Error)]
+pub enum RepairError {
+    /// The logs could not be read or written.
+    #[error(transparent)]
+    Storage(#[from] storage::RepairError),
+    /// The states could not be reconciled.
+    #[error(transparent)]
+    Reconciliation(#[from] SurvivalError),
+    /// Nothing was changed, because only a truncation could repair the only replica of a partition.
+    #[error(
+        "the readable records of {0}/{1} can be kept only from feature level 10 on, which the cluster has not reached"
+    )]
+    LevelTooLow(TopicName, PartitionIndex),
+    /// Nothing was changed, because the node would take itself for the whole cluster.
+    #[error("the readable part of the metadata does not know the other nodes of the cluster")]
+    PeersForgotten,
+    /// The key files could not be removed.
+    #[error("cannot remove the key files: {0}")]
+    KeyFiles(#[source] io::Error),
+}
+
+impl From<OpenError> for RepairError {
+    fn from(error: OpenError) -> Self {
+        Self::Storage(error.into())
+    }
+}
+
+/// Repairs the data directory of a stopped node.
+///
+/// # Errors
+/// See [`RepairError`]. An interrupted repair can be repeated.
+pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
+    let found = storage::inspect(dir, env).await?;
+    let (publisher, metadata) = publisher();
+    let replayed = survivor::replay_readable(&found.metadata, &mut MetadataMachine::new(publisher));
+    let member_count = replayed.map_err(in_group(RaftGroupId::METADATA))?;
+    let state = metadata.state();
+    let has_peers = state.nodes().count().max(member_count) > 1;
+    if !has_peers && found.metadata.loses_membership {
+        return Err(RepairError::PeersForgotten);
+    }
+    let mut plans = plans(&found, &state, has_peers)?;
+    let (vfs, path) = (env.vfs.clone(), dir.to_owned());
+    let removed = env
+        .spawn
+        .blocking(move || crate::remove_key_files(&*vfs, &path))
+        .await;
+    removed
+        .and_then(|removed| removed)
+        .map_err(RepairError::KeyFiles)?;
+    let given_up = storage::repair_with(dir, env, found.damages.clone(), plans.clone()).await?;
+    let mut repair = Repair {
+        groups: given_up
+            .into_iter()
+            .map(|one| described(one, &state))
+            .collect(),
+        has_peers,
+        ..Repair::default()
+    };
+    if repair.groups.is_empty() {
+        return Ok(repair);
+    }
+    let journal = storage::open_stopped(dir, env).await?;
+    repair.has_raised_format = journal.level() > found.level;
+    let examined = examine_gaps(&journal, &metadata, &mut repair, &mut plans).await;
+    journal.shutdown().await.map_err(SurvivalError::from)?;
+    examined?;
+    let mut refined = found.damages;
+    refined.retain(|group, _| {
+        plans
+            .get(group)
+            .is_some_and(|plan| !plan.markers.is_empty())
+    });
+    if !refined.is_empty() {
+        storage::repair_with(dir, env, refined, plans).await?;
+    }
+    // A node that has lost the formation of its cluster has nothing to reconcile, and forms the cluster again.
+    if !has_peers && state.formation().is_some() {
+        let journal = reopen_with_recorded_damage(dir, env).await?;
+        let reconciled = reconcile(&journal, env, &mut repair).await;
+        journal.shutdown().await.map_err(SurvivalError::from)?;
+        reconciled?;
+    }
+    Ok(repair)
+}
+
+fn plans(
+    found: &Inspection,
+    state: &State,
+    has_peers: bool,
+) -> Result<BTreeMap<RaftGroupId, LogPlan>, RepairError> {
+    let mut plans = BTreeMap::new();
+    for (&group, damage) in &found.damages {
+        let Some((topic, partition)) = state.partition_of(group) else {
+            continue;
+        };
+        let set = &partition.replica_set;
+        let is_only = set.replicas.len() == 1 && set.moving.is_none();
+        // The peers could not read a gap, and marking the directory would cut this node off from them.
+        let is_mixed = has_peers && found.level < Level::SAFETY;
+        let gaps = match (is_mixed, is_only) {
+            (true, true) if damage.is_in_files() => {
+                return Err(RepairError::LevelTooLow(
+                    topic.name.clone(),
+                    partition.index,
+                ));
+            }
+            (true, _) => GapPolicy::Never,
+            (false, true) => GapPolicy::Anywhere,
+            (false, false) => GapPolicy::InSegments,
+        };
+        let plan = LogPlan {
+            gaps,
+            markers: BTreeMap::new(),
+            start_state: Some(start_state(set, found.node_id, is_only)),
+        };
+        plans.insert(group, plan);
+    }
+    Ok(plans)
+}
+
+/// Builds the state of a partition that remembers nothing from before the start of its log.
+fn start_state(set: &ReplicaSet, node_id: NodeId, is_only: bool) -> StartState {
+    let voter = |replica: &floe_metadata::Replica| Voter {
+        replica_id: replica.replica_id,
+        node_id: replica.node_id,
+        node_uuid: replica.node_uuid,
+    };
+    let voters: Vec<_> = set.replicas.iter().map(voter).collect();
+    let is_only = is_only && set.replica_on(node_id).is_some();
+    Arc::new(move |start: storage::LogStart| {
+        // Without a later state the replica itself would rely on these voters, but the metadata may be outdated.
+        if !is_only && !start.has_later_state {
+            return None;
+        }
+        let state = PartitionState {
+            log_start_offset: start.first_offset,
+            next_offset: start.next_offset,
+            ..PartitionState::default()
+        };
+        survivor::state_with_voters(
+            start.id,
+            start.next_offset,
+            &voters,
+            snapshot::encode(&state),
+        )
+    })
+}
+
+fn described(given_up: GivenUp, state: &State) -> RepairedGroup {
+    let partition = state.partition_of(given_up.group);
+    let mut gaps = given_up.gaps;
+    gaps.sort_by_key(|gap| gap.start);
+    gaps.dedup_by(|next, gap| {
+        let is_adjacent = next.start <= gap.end;
+        if is_adjacent {
+            gap.end = gap.end.max(next.end);
+        }
+        is_adjacent
+    });
+    RepairedGroup {
+        group: given_up.group,
+        damage: given_up.damage,
+        from_index: given_up.from_index,
+        gaps,
+        lost_from: given_up.lost_from.filter(|_| partition.is_some()),
+        partition: partition.map(|(topic, partition)| (topic.name.clone(), partition.index)),
+        hidden: Vec::new(),
+        is_repaired: !given_up.is_beyond_repair,
+    }
+}
+
+/// Finds the transactions that each partition's loss hides, and what its state knows about the lost markers.
+async fn examine_gaps(
+    journal: &Journal,
+    metadata: &MetadataWatch,
+    repair: &mut Repair,
+    plans: &mut BTreeMap<RaftGroupId, LogPlan>,
+) -> Result<(), SurvivalError> {
+    for one in &mut repair.groups {
+        let Some((log, plan)) = readable(journal, one.group).zip(plans.get_mut(&one.group)) else {
+            continue;
+        };
+        let (state, hidden) = gaps::replay(&log, metadata)
+            .await
+            .map_err(in_group(one.group))?;
+        let is_new = |hidden: &HiddenTransaction| {
+            one.gaps.iter().any(|gap| gap.contains(&hidden.offsets.end))
+        };
+        one.hidden = hidden.into_iter().filter(is_new).collect();
+        if repair.has_peers && one.lost_from.is_some() {
+            one.hidden.extend(gaps::all_open(&state, state.next_offset));
+        }
+        let known = gaps::known_markers(&log, &state, &one.gaps).await;
+        plan.markers = known.map_err(in_group(one.group))?;
+    }
+    Ok(())
+}
+
+/// Makes the ids, epochs, offsets and transactions of a cluster of one node safe.
+async fn reconcile(journal: &Journal, env: &Env, repair: &mut Repair) -> Result<(), SurvivalError> {
+    let survival = survive_in(journal, env.clock.wall_ms(), false).await?;
+    repair.reset_offsets = survival.reset_offsets;
+    for one in &mut repair.groups {
+        // A replica that could not be repaired has started again, empty.
+        one.is_repaired = true;
+        let hidden = survival.hidden.iter().filter(|(topic, partition, _)| {
+            one.partition
+                .as_ref()
+                .is_some_and(|named| (&named.0, &named.1) == (topic, partition))
+        });
+        let hidden: Vec<_> = hidden.map(|(.., hidden)| hidden.clone()).collect();
+        one.hidden.extend(hidden);
+    }
+    Ok(())
+}

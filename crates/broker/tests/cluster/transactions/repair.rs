@@ -1,0 +1,365 @@
+//! `floe log repair`: only unreadable data is lost, no aborted record appears, and nothing is lost afterwards.
+
+use std::os::unix::fs::FileExt as _;
+
+use floe_broker::api::{Claimant, Fetch, Isolation};
+use floe_broker::{Broker, NodeConfig, Repair, repair, survive};
+use floe_env::Env;
+use floe_metadata::{offsets_partition_of, transaction_partition_of};
+use floe_model::TransactionOutcome::{Abort, Commit};
+use floe_model::{Level, NodeId, Offset, RaftGroupId};
+use floe_rpc::PartitionKey;
+
+use super::failures::unreplicated;
+use super::producer::{Producer, Version, committed_values, id};
+use crate::harness::{Cluster, batch, create_topic, eventually, fetch_request, key_of};
+use crate::members::{commit, group, somewhere, stored};
+use crate::moves;
+use crate::retention::create;
+
+const PARTITION: RaftGroupId = RaftGroupId(1000);
+const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+/// The keys of the two markers, with their lengths and that of the value.
+const ABORT_MARKER: &[u8] = &[8, 0, 0, 0, 0, 28];
+const COMMIT_MARKER: &[u8] = &[8, 0, 0, 0, 1, 28];
+
+fn small_segments(config: &mut NodeConfig) {
+    config.journal.partition_segment_bytes = 64 << 10;
+}
+
+async fn started(count: u32) -> Cluster {
+    let cluster = Cluster::start_with(count, small_segments).await;
+    eventually("the newest feature level", async || {
+        let brokers = cluster.brokers();
+        brokers
+            .iter()
+            .all(|one| one.metadata_state().level() >= Level::SAFETY)
+    })
+    .await;
+    cluster
+}
+
+/// Stops all nodes once they have applied the same entries.
+async fn stop_all(cluster: &mut Cluster) {
+    eventually("equal replicas", async || {
+        let all: Vec<_> = cluster
+            .brokers()
+            .iter()
+            .flat_map(Broker::replicas)
+            .collect();
+        all.iter().all(|one| {
+            let mut same = all.iter().filter(|other| other.id() == one.id());
+            same.all(|other| other.log().progress().applied == one.log().last_log_id())
+        })
+    })
+    .await;
+    for node in cluster.ids() {
+        cluster.kill_node(node).await;
+    }
+}
+
+async fn start_all(cluster: &mut Cluster, nodes: &[NodeId]) {
+    for node in nodes {
+        cluster.start_node(*node).await;
+    }
+}
+
+/// Flips a bit in the first place at which the segments of a stopped node have `bytes`.
+fn damage(cluster: &Cluster, node: NodeId, group: RaftGroupId, bytes: &[u8]) {
+    for path in cluster.segments(node, group) {
+        let content = std::fs::read(&path).unwrap();
+        if let Some(at) = content
+            .windows(bytes.len())
+            .position(|found| found == bytes)
+        {
+            let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
+            return file.write_all_at(&[content[at] ^ 1], at as u64).unwrap();
+        }
+    }
+    panic!("no segment of group {group} has {bytes:?}");
+}
+
+async fn repaired(cluster: &Cluster, node: NodeId) -> Repair {
+    let (dir, env) = (cluster.data_dir(node), Env::real().unwrap());
+    Box::pin(repair(&dir, &env)).await.unwrap()
+}
+
+/// Closes the current segment, so that a state file follows what was written so far.
+async fn fill_segment(cluster: &Cluster, key: PartitionKey) {
+    for _ in 0..2 {
+        cluster
+            .produce(key, &batch(&[&"x".repeat(70 << 10)], None))
+            .await;
+    }
+}
+
+async fn values(cluster: &Cluster, key: PartitionKey) -> Vec<String> {
+    let mut values = committed_values(cluster, key).await;
+    values.retain(|value| value.len() < 100);
+    values
+}
+
+async fn transact(cluster: &Cluster, producer: &mut Producer, key: PartitionKey, value: &str) {
+    producer.write(cluster, key, value).await.unwrap();
+    let outcome = if value.starts_with("aborted") {
+        Abort
+    } else {
+        Commit
+    };
+    producer.end(cluster, outcome).await.unwrap();
+    committed_values(cluster, key).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gap_hides_only_what_is_unreadable_from_a_new_replica_too() {
+    let mut cluster = started(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    moves::order(&cluster, Some(&ALL[..1])).await.unwrap();
+    moves::settled(&cluster, &ALL[..1]).await;
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    cluster.produce(key, &batch(&["rotten", "too"], None)).await;
+    for value in ["aborted", "first", "second"] {
+        transact(&cluster, &mut producer, key, value).await;
+    }
+    fill_segment(&cluster, key).await;
+    stop_all(&mut cluster).await;
+    for bytes in [&b"rotten"[..], ABORT_MARKER, COMMIT_MARKER] {
+        damage(&cluster, ALL[0], PARTITION, bytes);
+    }
+    let lost = repaired(&cluster, ALL[0]).await.groups.remove(0);
+    let gaps: Vec<_> = lost
+        .gaps
+        .iter()
+        .map(|gap| (gap.start.0, gap.end.0))
+        .collect();
+    assert_eq!(gaps, [(0, 2), (3, 4), (5, 6)]);
+    assert_eq!((lost.lost_from, lost.hidden), (None, Vec::new()));
+    start_all(&mut cluster, &ALL).await;
+    assert_eq!(values(&cluster, key).await, ["first", "second"]);
+
+    // A Kafka consumer would skip the producer's next transaction if it were in the same response.
+    let request = Fetch {
+        isolation: Isolation::ReadCommitted,
+        ..Fetch::from(fetch_request(key, Offset(2), 0))
+    };
+    let read = cluster.broker(1).fetch(request).await.unwrap().remove(0);
+    let last = read.outcome.unwrap().pop().unwrap();
+    assert_eq!((read.aborted.len(), last.next_offset()), (1, Offset(4)));
+    assert!(!last.header().is_control() && last.payload().is_empty());
+
+    moves::order(&cluster, Some(&ALL[1..2])).await.unwrap();
+    moves::settled(&cluster, &ALL[1..2]).await;
+    transact(&cluster, &mut producer, key, "third").await;
+    assert_eq!(values(&cluster, key).await, ["first", "second", "third"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_whose_marker_no_state_remembers_stays_hidden() {
+    let mut cluster = started(1).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    for value in ["aborted", "committed"] {
+        transact(&cluster, &mut producer, key, value).await;
+    }
+    stop_all(&mut cluster).await;
+    damage(&cluster, ALL[0], PARTITION, ABORT_MARKER);
+    let hidden = repaired(&cluster, ALL[0]).await.groups.remove(0).hidden;
+    let hidden: Vec<_> = hidden
+        .into_iter()
+        .map(|one| (one.offsets.start, one.offsets.end))
+        .collect();
+    assert_eq!(hidden, [(Offset(0), Offset(1))]);
+    start_all(&mut cluster, &ALL[..1]).await;
+    assert_eq!(values(&cluster, key).await, ["committed"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partition_survives_the_loss_of_its_state_files() {
+    let mut cluster = started(1).await;
+    let key = key_of(&create(&cluster.broker(1), "orders", &[]).await, 0);
+    fill_segment(&cluster, key).await;
+    let first = cluster.produce(key, &batch(&["kept"], None)).await;
+    cluster.produce(key, &batch(&["rotten"], None)).await;
+    fill_segment(&cluster, key).await;
+    stop_all(&mut cluster).await;
+    damage(&cluster, ALL[0], PARTITION, b"rotten");
+    for segment in cluster.segments(ALL[0], PARTITION).iter().skip(1) {
+        std::fs::write(segment.with_extension("state"), b"garbage").unwrap();
+    }
+    let gaps = repaired(&cluster, ALL[0]).await.groups.remove(0).gaps;
+    assert_eq!((gaps.len(), gaps[0].start), (1, first + 1));
+    start_all(&mut cluster, &ALL[..1]).await;
+    assert_eq!(values(&cluster, key).await, ["kept"]);
+    cluster.stop().await;
+}
+
+/// The first entry of the second producer is unreadable on every node.
+async fn commits_are_stored_after_the_coordinator_was_shortened(nodes: &[NodeId]) {
+    let mut cluster = started(nodes.len().try_into().unwrap()).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let coordinator = RaftGroupId::offsets(transaction_partition_of(&id("t")));
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    transact(&cluster, &mut producer, key, "first").await;
+    let mut names = (0..).map(|number| format!("neighbor-{number}"));
+    let neighbor =
+        names.find(|name| RaftGroupId::offsets(transaction_partition_of(&id(name))) == coordinator);
+    Producer::start(&cluster, &neighbor.unwrap(), Version::One).await;
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    transact(&cluster, &mut producer, key, "second").await;
+    producer.stage(&cluster, None, (key, 1)).await.unwrap();
+    stop_all(&mut cluster).await;
+    for node in nodes {
+        damage(&cluster, *node, coordinator, b"neighbor");
+        assert_eq!(repaired(&cluster, *node).await.groups[0].group, coordinator);
+    }
+    start_all(&mut cluster, nodes).await;
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    transact(&cluster, &mut producer, key, "third").await;
+    assert_eq!(values(&cluster, key).await, ["first", "second", "third"]);
+    eventually("the staged offset to end", async || {
+        let ask = |broker: Broker| async move { broker.stable_offsets(&group()).await };
+        let offsets = somewhere(&cluster, ask).await.unwrap();
+        offsets.staged.is_empty() && offsets.committed.is_empty()
+    })
+    .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_node_stores_commits_after_its_coordinator_was_shortened() {
+    commits_are_stored_after_the_coordinator_was_shortened(&ALL[..1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_stores_commits_after_all_replicas_of_a_coordinator_were_shortened() {
+    commits_are_stored_after_the_coordinator_was_shortened(&ALL).await;
+}
+
+/// Waits until the running nodes have elected every leader that they can, and checks that `held` has none.
+async fn only_one_group_waits(cluster: &Cluster, held: RaftGroupId) {
+    let leaderless = || {
+        let all: Vec<_> = cluster
+            .brokers()
+            .iter()
+            .flat_map(Broker::replicas)
+            .collect();
+        let is_led = |group| {
+            all.iter()
+                .any(|one| one.id() == group && one.role().serving_epoch().is_some())
+        };
+        let groups = (0..8).map(RaftGroupId::offsets).chain([PARTITION]);
+        groups.filter(|group| !is_led(*group)).collect::<Vec<_>>()
+    };
+    eventually("the other elections", async || {
+        leaderless().iter().all(|group| *group == held)
+    })
+    .await;
+    create_topic(&cluster.brokers()[0], "later", 1).await;
+    assert_eq!(leaderless(), [held]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shortened_replica_does_not_elect_one_that_lacks_a_commit() {
+    let mut cluster = started(3).await;
+    let topic = create_topic(&cluster.broker(1), "orders", 1).await;
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    cluster
+        .produce(key_of(&topic, 0), &batch(&["a"], None))
+        .await;
+    cluster.stop_node(ALL[2]).await;
+    commit(&cluster, &topic, Claimant::Standalone, 1)
+        .await
+        .unwrap();
+    stop_all(&mut cluster).await;
+    let offsets = RaftGroupId::offsets(offsets_partition_of(&group()));
+    damage(&cluster, ALL[0], offsets, &topic.topic_id.0);
+    assert!(repaired(&cluster, ALL[0]).await.has_peers);
+    start_all(&mut cluster, &[ALL[0], ALL[2]]).await;
+    only_one_group_waits(&cluster, offsets).await;
+    cluster.start_node(ALL[1]).await;
+    assert_eq!(stored(&cluster).await[0].1.offset, Offset(1));
+    // Nothing was lost, so nobody is fenced, and the repaired replica counts again.
+    eventually("the mark to go", async || {
+        !cluster.data_dir(ALL[0]).join("repaired").exists()
+    })
+    .await;
+    cluster.stop_node(ALL[1]).await;
+    assert_eq!(stored(&cluster).await[0].1.offset, Offset(1));
+    transact(&cluster, &mut producer, key_of(&topic, 0), "b").await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gap_does_not_override_an_intact_replica() {
+    let mut cluster = started(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    cluster.produce(key, &batch(&["rotten"], None)).await;
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    transact(&cluster, &mut producer, key, "committed").await;
+    stop_all(&mut cluster).await;
+    for node in &ALL[..2] {
+        damage(&cluster, *node, PARTITION, b"rotten");
+        damage(&cluster, *node, PARTITION, COMMIT_MARKER);
+        assert_eq!(repaired(&cluster, *node).await.groups[0].gaps.len(), 2);
+    }
+    start_all(&mut cluster, &ALL[..2]).await;
+    only_one_group_waits(&cluster, PARTITION).await;
+    cluster.start_node(ALL[2]).await;
+    eventually("the marks to go", async || {
+        ALL.iter()
+            .all(|node| !cluster.data_dir(*node).join("repaired").exists())
+    })
+    .await;
+    cluster.stop_node(ALL[2]).await;
+    assert_eq!(values(&cluster, key).await, ["rotten", "committed"]);
+    cluster.stop().await;
+}
+
+/// Cuts the partition's log on a stopped node before its first abort marker, as if the node had lagged.
+async fn cut_before_abort(cluster: &Cluster, node: NodeId) {
+    damage(cluster, node, PARTITION, ABORT_MARKER);
+    let (dir, env) = (cluster.data_dir(node), Env::real().unwrap());
+    floe_journal::repair::repair(&dir, &env).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_end_of_all_replicas_exposes_nothing_and_reuses_no_offset() {
+    let mut cluster = started(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let mut producer = Producer::start(&cluster, "t", Version::Two).await;
+    transact(&cluster, &mut producer, key, "aborted").await;
+    let lost = cluster.produce(key, &batch(&["lost"], None)).await;
+    stop_all(&mut cluster).await;
+    for node in ALL {
+        cut_before_abort(&cluster, node).await;
+    }
+    start_all(&mut cluster, &ALL).await;
+    assert!(cluster.produce(key, &batch(&["new"], None)).await > lost);
+    transact(&cluster, &mut producer, key, "committed").await;
+    assert_eq!(values(&cluster, key).await, ["new", "committed"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pending_commit_does_not_expose_an_earlier_transaction_after_a_disaster() {
+    let mut cluster = started(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let (fragile, down) = unreplicated(&cluster).await;
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    transact(&cluster, &mut producer, key, "aborted").await;
+    producer.write(&cluster, key, "lost").await.unwrap();
+    producer.write(&cluster, fragile, "lost").await.unwrap();
+    cluster.stop_node(down).await;
+    producer.end(&cluster, Commit).await.unwrap();
+    let survivor = cluster.ids()[0];
+    stop_all(&mut cluster).await;
+    cut_before_abort(&cluster, survivor).await;
+    let (dir, env) = (cluster.data_dir(survivor), Env::real().unwrap());
+    assert_eq!(survive(&dir, &env, false).await.unwrap().hidden.len(), 1);
+    cluster.start_node(survivor).await;
+    cluster.produce(key, &batch(&["new"], None)).await;
+    assert_eq!(values(&cluster, key).await, ["new"]);
+    cluster.stop().await;
+}

@@ -1,0 +1,180 @@
+//! `floe log repair`: gives up the unreadable data of a stopped node, and reports what is lost.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use floe_broker::{Repair, RepairError, RepairedGroup, SurvivalError};
+use serde::Serialize;
+
+use super::survive::{report_hidden, report_resets};
+use super::{explain, open};
+use crate::arguments::OutputArgs;
+use crate::process::real_env;
+use crate::server::start_error::begin_empty;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// Arguments of `floe log repair`.
+#[derive(Args, Debug)]
+pub(crate) struct RepairArgs {
+    /// Data directory of the stopped node
+    dir: PathBuf,
+    /// Confirm that unreadable records are discarded
+    #[arg(long)]
+    accept_loss: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Serialize)]
+struct RepairRow {
+    group: u64,
+    damage: String,
+    from_index: u64,
+    repaired: bool,
+    topic: Option<String>,
+    partition: Option<u32>,
+    gaps: Vec<OffsetRange>,
+    /// The log end offset, if the log may have been longer.
+    lost_from_offset: Option<i64>,
+    aborted_transactions: Vec<AbortedRow>,
+}
+
+/// Both offsets are inclusive.
+#[derive(Serialize)]
+struct OffsetRange {
+    first_offset: i64,
+    last_offset: i64,
+}
+
+#[derive(Serialize)]
+struct AbortedRow {
+    producer_id: i64,
+    first_offset: i64,
+    last_offset: i64,
+}
+
+/// Runs `floe log repair`.
+pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
+    let dir = args.dir.display();
+    if !args.accept_loss {
+        return Err(CommandError::usage("a repair discards every record that is unreadable")
+            .at("no repair is needed if healthy replicas exist: the node restores the data from them")
+            .next(format!("to accept the loss:  floe log repair {dir} --accept-loss")));
+    }
+    // Open the data directory only to check it, so that a directory that is missing or in use is refused before the
+    // repair writes anything.
+    drop(open(&args.dir)?);
+    let repaired = Box::pin(floe_broker::repair(&args.dir, &real_env()?)).await;
+    let repair = repaired.map_err(|error| match error {
+        RepairError::Storage(floe_journal::repair::RepairError::Open(error))
+        | RepairError::Reconciliation(SurvivalError::Open(error)) => explain(&error, &args.dir),
+        RepairError::LevelTooLow(..) => CommandError::failed(error.to_string())
+            .at("nothing was changed; start the node, upgrade all nodes and raise the level, then repair again")
+            .next("raise the feature level:  floe cluster upgrade"),
+        RepairError::PeersForgotten => begin_empty(CommandError::failed(error.to_string()), &args.dir),
+        RepairError::Storage(_) | RepairError::Reconciliation(_) | RepairError::KeyFiles(_) => {
+            CommandError::failed(error.to_string())
+        }
+    })?;
+    let rows: Vec<_> = repair.groups.iter().map(RepairRow::new).collect();
+    if rows.is_empty() {
+        say(format_args!("nothing in {dir} is damaged"));
+    }
+    let header = [
+        "GROUP",
+        "LOST FROM INDEX",
+        "REPAIRED",
+        "PARTITION",
+        "LOST OFFSETS",
+        "DAMAGE",
+    ];
+    Stdout::new().rows(args.output.output, &rows, &header, RepairRow::cells)?;
+    if !rows.is_empty() {
+        report_consequences(&repair);
+    }
+    match rows.iter().filter(|row| !row.repaired).count() {
+        0 => Ok(()),
+        left => Err(CommandError::failed(format!(
+            "{left} groups cannot be repaired"
+        ))),
+    }
+}
+
+fn report_consequences(repair: &Repair) {
+    for group in &repair.groups {
+        let name = group
+            .partition
+            .as_ref()
+            .map(|(topic, partition)| format!("{topic}/{partition}"));
+        for hidden in &group.hidden {
+            report_hidden(name.as_deref().unwrap_or("-"), hidden);
+        }
+    }
+    report_resets(&repair.reset_offsets);
+    if repair.has_raised_format {
+        say("the directory now has format 10, because older releases cannot read gaps");
+    }
+    say(match repair.has_peers {
+        true => {
+            "each repaired replica rejoins once the nodes of the other replicas have answered, and first \
+                 fetches what they have of the lost data"
+        }
+        false => {
+            "consumer groups have lost their members, open transactions are aborted and their producers are \
+                  fenced; restart those producers, and check after the node has started:  floe doctor"
+        }
+    });
+}
+
+impl RepairRow {
+    fn new(group: &RepairedGroup) -> Self {
+        let gaps = group.gaps.iter().map(|gap| OffsetRange {
+            first_offset: gap.start.0,
+            last_offset: gap.end.0 - 1,
+        });
+        let aborted = group.hidden.iter().map(|hidden| AbortedRow {
+            producer_id: hidden.producer_id.0,
+            first_offset: hidden.offsets.start.0,
+            last_offset: hidden.offsets.end.0 - 1,
+        });
+        Self {
+            group: group.group.0,
+            damage: group.damage.to_string(),
+            from_index: group.from_index.0,
+            repaired: group.is_repaired,
+            topic: group.partition.as_ref().map(|(topic, _)| topic.to_string()),
+            partition: group.partition.as_ref().map(|(_, partition)| partition.0),
+            gaps: gaps.collect(),
+            lost_from_offset: group.lost_from.map(|offset| offset.0),
+            aborted_transactions: aborted.collect(),
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let gaps = self
+            .gaps
+            .iter()
+            .map(|gap| format!("{}-{}", gap.first_offset, gap.last_offset));
+        let lost: Vec<_> = gaps
+            .chain(self.lost_from_offset.map(|offset| format!("from {offset}")))
+            .collect();
+        let name = self.topic.as_ref().zip(self.partition);
+        vec![
+            self.group.to_string(),
+            self.from_index.to_string(),
+            if self.repaired { "yes" } else { "no" }.to_owned(),
+            name.map_or_else(
+                || "-".to_owned(),
+                |(topic, partition)| format!("{topic}/{partition}"),
+            ),
+            if lost.is_empty() {
+                "-".to_owned()
+            } else {
+                lost.join(", ")
+            },
+            self.damage.clone(),
+        ]
+    }
+}

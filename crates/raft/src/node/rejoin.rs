@@ -1,0 +1,364 @@
+//! Lets the replicas that `floe log repair` has changed rejoin their groups (ADR 62).
+//!
+//! A repaired replica may lack entries and votes that it had acknowledged. If it simply voted again, it could elect a
+//! replica that lacks committed entries, although a third replica still has them. It therefore first asks the other
+//! members where their logs end.
+//!
+//! Invariants:
+//! - A repaired replica is *held*, and neither votes nor accepts entries, until every member has answered or the intact
+//!   ones among them must have every committed entry. It has then also fetched what they have of its gaps.
+//! - Until its log has caught up with the longest log that was reported, it votes only for logs that have.
+//! - Before it votes, its term is above every reported term. If committed entries may be lost on all replicas, the term
+//!   is [`TERMS_AFTER_LOSS`] higher, from which every state machine learns of the loss.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use floe_journal::RaftGroupLog;
+use floe_journal::repair::{RepairMark, RepairMarks};
+use floe_model::{Level, LogId, NodeId, RaftGroupId, ReplicaId, Term};
+use floe_rpc::{LogCondition, LogEnd, LogReport};
+use futures::future::join_all;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
+
+use super::core::NodeCore;
+use crate::binding::layout;
+use crate::binding::type_config::{RaftMembership, RaftVote, to_raft};
+use crate::replica::Replica;
+use crate::survivor::{TERMS_AFTER_LOSS, TERMS_AHEAD};
+
+const INTERVAL: Duration = Duration::from_millis(200);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many logs one call asks about.
+const CALL_LOGS_MAX: usize = 1000;
+/// How often a replica that is still waiting is logged.
+const REMINDER: Duration = Duration::from_secs(30);
+
+/// What a replica may do. Only repaired replicas are restricted.
+#[derive(Debug, Default)]
+pub(crate) struct Restraint {
+    is_held: AtomicBool,
+    /// The replica supports only candidates whose logs reach this entry.
+    floor: Mutex<Option<LogId>>,
+}
+
+impl Restraint {
+    pub(crate) fn hold(&self) {
+        self.is_held.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::Acquire)
+    }
+
+    /// Whether the replica may vote for a log that ends at `end`. The log may be its own.
+    pub(crate) fn may_elect(&self, end: Option<LogId>) -> bool {
+        !self.is_held() && end >= *self.floor.lock()
+    }
+}
+
+/// What the answers of the peers allow.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    /// These members have not answered.
+    Wait(BTreeSet<NodeId>),
+    Rejoin {
+        /// The end of the longest log.
+        floor: Option<LogId>,
+        /// The newest term that any replica has reported.
+        term: Term,
+        is_loss_possible: bool,
+    },
+}
+
+/// The answers about one group. A node that has answered `None` has no log of it, or is too old to say.
+type Answers = BTreeMap<NodeId, Option<LogReport>>;
+
+/// Describes the local log of a group to a repaired peer.
+pub(crate) fn report(core: &NodeCore, group: RaftGroupId) -> Option<LogReport> {
+    let log = core.journal.group(group)?;
+    let condition = match core.replica(group) {
+        _ if log.is_damaged().is_some() => LogCondition::Incomplete,
+        _ if core.repaired.lock().contains_key(&group) => LogCondition::Incomplete,
+        Some(_) => LogCondition::Intact,
+        None => LogCondition::Unopened,
+    };
+    let end = LogEnd {
+        group,
+        replica: layout::decode_meta(&log.meta()).ok()?.replica_id,
+        term: term_of(&log),
+        last_log_id: log.last_log_id(),
+    };
+    Some(LogReport { end, condition })
+}
+
+fn term_of(log: &RaftGroupLog) -> Term {
+    let vote = log.vote().and_then(|vote| layout::decode_vote(&vote).ok());
+    let voted = Term(vote.map_or(0, |vote| vote.leader_id.term));
+    voted.max(log.last_log_id().unwrap_or_default().term)
+}
+
+/// Runs until every repaired replica has caught up or has been replaced.
+pub(crate) async fn rejoin_all(core: Arc<NodeCore>) {
+    let mut stored = core.repaired.lock().clone();
+    let mut remind_at = core.now() + REMINDER / 6;
+    while !stored.is_empty() {
+        tokio::time::sleep(INTERVAL).await;
+        let marks: RepairMarks = core.repaired.lock().clone();
+        let open = marks
+            .iter()
+            .filter_map(|(group, mark)| Some((core.replica(*group)?, *mark)));
+        let open: Vec<_> = open.collect();
+        let is_reminder_due = core.now() >= remind_at;
+        if is_reminder_due {
+            remind_at = core.now() + REMINDER;
+        }
+        for some in open.chunks(CALL_LOGS_MAX) {
+            let answers = ask(
+                &core,
+                some.iter().map(|(replica, _)| replica.spec.group).collect(),
+            )
+            .await;
+            let steps = some.iter().zip(&answers);
+            join_all(steps.map(|((replica, mark), answers)| {
+                step(&core, replica, mark, answers, is_reminder_due)
+            }))
+            .await;
+        }
+        for group in marks
+            .keys()
+            .filter(|group| core.journal.is_deleted(**group))
+        {
+            core.repaired.lock().remove(group);
+        }
+        let marks = core.repaired.lock().clone();
+        if marks != stored && core.journal.set_repair_marks(marks.clone()).await.is_ok() {
+            stored = marks;
+        }
+    }
+}
+
+/// Asks all peers, because a repaired log may have lost a change of the membership.
+async fn ask(core: &NodeCore, groups: Vec<RaftGroupId>) -> Vec<Answers> {
+    let of_peer = |node: NodeId| {
+        let groups = groups.clone();
+        async move {
+            if core.links.process_at(node)?.levels.newest < Level::SAFETY {
+                return Some((node, vec![None; groups.len()]));
+            }
+            let link = core.links.get(node)?;
+            let call = link.control(CALL_TIMEOUT, |api, ctx| async move {
+                api.report_logs(ctx, groups).await
+            });
+            Some((node, call.await.ok()?))
+        }
+    };
+    let mut answers = vec![Answers::new(); groups.len()];
+    for (node, reports) in join_all(core.links.addresses().into_keys().map(of_peer))
+        .await
+        .into_iter()
+        .flatten()
+    {
+        for (answers, report) in answers.iter_mut().zip(reports) {
+            if report.is_none_or(|report| report.condition != LogCondition::Unopened) {
+                answers.insert(node, report);
+            }
+        }
+    }
+    answers
+}
+
+async fn step(
+    core: &NodeCore,
+    replica: &Replica,
+    mark: &RepairMark,
+    answers: &Answers,
+    is_reminder_due: bool,
+) {
+    let (group, restraint) = (replica.spec.group, &replica.signals.restraint);
+    let membership = replica
+        .raft
+        .server_metrics()
+        .borrow_watched()
+        .membership_config
+        .clone();
+    let (end, me) = (replica.log.last_log_id(), replica.spec.replica_id);
+    match judge(membership.membership(), (me, end), mark, answers) {
+        Verdict::Wait(nodes) if is_reminder_due && restraint.is_held() => {
+            tracing::warn!(%group, ?nodes, "a repaired replica waits for these nodes, which may have what it has lost");
+        }
+        Verdict::Wait(_) => {}
+        // Once a leader has reached this replica, the floor must not follow the growing log.
+        Verdict::Rejoin { floor, .. } if !restraint.is_held() => {
+            let mut known = restraint.floor.lock();
+            *known = floor.min(*known);
+            if is_reminder_due {
+                tracing::warn!(%group, end = ?*known, "a repaired replica waits for a leader with the longest log; if \
+                    that log is damaged, run `floe log repair` on its node too");
+            }
+        }
+        Verdict::Rejoin {
+            floor,
+            term,
+            is_loss_possible,
+        } => {
+            let jump = match (is_loss_possible, mark.has_gaps) {
+                (true, _) if core.journal.level() >= Level::SAFETY => TERMS_AFTER_LOSS,
+                (false, false) => 0,
+                _ => TERMS_AHEAD,
+            };
+            if raise_term(replica, mark, term, jump).await {
+                tracing::info!(%group, is_loss_possible, "a repaired replica rejoins its group");
+                *restraint.floor.lock() = floor;
+                restraint.is_held.store(false, Ordering::Release);
+            }
+        }
+    }
+    if restraint.may_elect(replica.log.durable_log_id().or(replica.log.log_start())) {
+        *restraint.floor.lock() = None;
+        core.repaired.lock().remove(&group);
+    }
+}
+
+/// Votes for this replica in a term that no replica has reached. Returns whether the vote is durable.
+async fn raise_term(replica: &Replica, mark: &RepairMark, reported: Term, jump: u64) -> bool {
+    let newest = reported.max(term_of(&replica.log)).0;
+    // Another repaired replica may have made the jump already.
+    let term = newest
+        + if newest < mark.term.0 + jump / 2 {
+            jump.max(1)
+        } else {
+            1
+        };
+    let vote = RaftVote::new(term, replica.spec.replica_id.0);
+    let mut request =
+        openraft::raft::VoteRequest::new(vote, replica.log.last_log_id().map(to_raft));
+    request.leadership_transfer = true;
+    let _pause = replica.pause_direct_appends().await;
+    let voted = tokio::time::timeout(CALL_TIMEOUT, replica.raft.vote(request)).await;
+    matches!(voted, Ok(Ok(response)) if response.vote_granted)
+}
+
+fn judge(
+    membership: &RaftMembership,
+    (me, end): (ReplicaId, Option<LogId>),
+    mark: &RepairMark,
+    answers: &Answers,
+) -> Verdict {
+    let reports = || answers.values().flatten();
+    let is_intact = |id: &&u64| {
+        reports().any(|one| one.end.replica.0 == **id && one.condition == LogCondition::Intact)
+    };
+    // Every committed entry is on a majority, so it is on one of any half of the voters.
+    let has_intact_half =
+        |voters: &BTreeSet<u64>| 2 * voters.iter().filter(is_intact).count() >= voters.len();
+    let configs = membership.get_joint_config();
+    let is_covered = !configs.is_empty() && configs.iter().all(has_intact_half);
+    let others = membership.nodes().filter(|(id, _)| **id != me.0);
+    let silent: BTreeSet<_> = others
+        .map(|(_, at)| at.node_id)
+        .filter(|node| !answers.contains_key(node))
+        .collect();
+    if !is_covered && !silent.is_empty() {
+        return Verdict::Wait(silent);
+    }
+    let floor = reports().map(|one| one.end.last_log_id).max().flatten();
+    Verdict::Rejoin {
+        floor,
+        term: reports().map(|one| one.end.term).max().unwrap_or_default(),
+        is_loss_possible: !is_covered
+            && mark
+                .former_end
+                .is_none_or(|former| floor.max(end) < Some(former)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use floe_model::{LogIndex, NodeUuid};
+
+    use super::*;
+    use crate::binding::type_config::ReplicaLocation;
+
+    fn id(index: u64) -> Option<LogId> {
+        Some(LogId {
+            term: Term(2),
+            index: LogIndex(index),
+        })
+    }
+
+    /// Replica 1 of `count` has a log up to index 5, which had reached `former_end`.
+    fn verdict(
+        count: u32,
+        former_end: Option<LogId>,
+        peers: &[(u32, u64, LogCondition)],
+    ) -> Verdict {
+        let location = |node| ReplicaLocation {
+            node_id: NodeId(node),
+            node_uuid: NodeUuid([0; 16]),
+        };
+        let locations: BTreeMap<_, _> = (1..=count)
+            .map(|node| (u64::from(node), location(node)))
+            .collect();
+        let membership = RaftMembership::new(vec![locations.keys().copied().collect()], locations);
+        let answer = |&(node, index, condition): &(u32, u64, LogCondition)| {
+            let end = LogEnd {
+                group: RaftGroupId(1000),
+                replica: ReplicaId(node.into()),
+                term: Term(3),
+                last_log_id: id(index),
+            };
+            (NodeId(node), Some(LogReport { end, condition }))
+        };
+        let mark = RepairMark {
+            former_end,
+            ..RepairMark::default()
+        };
+        judge(
+            &membership.unwrap(),
+            (ReplicaId(1), id(5)),
+            &mark,
+            &peers.iter().map(answer).collect(),
+        )
+    }
+
+    fn rejoin(floor: u64, is_loss_possible: bool) -> Verdict {
+        Verdict::Rejoin {
+            floor: id(floor),
+            term: Term(3),
+            is_loss_possible,
+        }
+    }
+
+    #[test]
+    fn a_replica_waits_for_every_member_that_may_have_a_committed_entry() {
+        use LogCondition::Intact;
+        assert_eq!(
+            verdict(3, id(9), &[(2, 6, Intact)]),
+            Verdict::Wait([NodeId(3)].into())
+        );
+        assert_eq!(
+            verdict(3, None, &[(2, 6, Intact), (3, 9, Intact)]),
+            rejoin(9, false)
+        );
+        assert_eq!(verdict(2, None, &[(2, 6, Intact)]), rejoin(6, false));
+        let three = [(2, 6, Intact), (3, 7, Intact), (4, 6, Intact)];
+        assert_eq!(verdict(5, None, &three), rejoin(7, false));
+    }
+
+    #[test]
+    fn a_loss_is_possible_unless_some_log_reaches_the_former_end() {
+        let peers = [
+            (2, 6, LogCondition::Intact),
+            (3, 8, LogCondition::Incomplete),
+        ];
+        assert_eq!(verdict(3, id(8), &peers), rejoin(8, false));
+        assert_eq!(verdict(3, id(9), &peers), rejoin(8, true));
+        assert_eq!(verdict(3, None, &peers), rejoin(8, true));
+    }
+}
