@@ -16,7 +16,8 @@ use x509_parser::revocation_list::CertificateRevocationList;
 
 use crate::credentials::Facts;
 use crate::explain::day_of;
-use crate::revocation::lists::check_signature;
+use crate::files::without_marks;
+use crate::revocation::lists::{check_signature, revoked_entries};
 
 /// A new certificate is backdated by this much, so that a machine whose clock is behind accepts it.
 const BEGINS_BEFORE: Duration = Duration::hours(1);
@@ -95,8 +96,8 @@ impl Authority {
     /// The files are not a CA certificate and its key.
     pub fn read(certificate: &str, key: &str) -> Result<Self, IssueError> {
         let none = |_| IssueError::NoAuthority;
-        let key = KeyPair::from_pem(key).map_err(none)?;
-        let der = CertificateDer::from_pem_slice(certificate.as_bytes());
+        let key = KeyPair::from_pem(key.trim_start_matches('\u{feff}')).map_err(none)?;
+        let der = CertificateDer::from_pem_slice(&without_marks(certificate.as_bytes()));
         let der = der.map_err(|_| IssueError::NoAuthority)?;
         let parsed = X509Certificate::from_der(&der)
             .map_err(|_| IssueError::NoAuthority)?
@@ -193,7 +194,8 @@ impl Authority {
 
     /// The number and the entries of a PEM revocation list, if this CA signed it.
     fn read_list(&self, pem: &str) -> Option<(u64, Vec<RevokedCertParams>)> {
-        let mut lists = CertificateRevocationListDer::pem_slice_iter(pem.as_bytes());
+        let pem = without_marks(pem.as_bytes());
+        let mut lists = CertificateRevocationListDer::pem_slice_iter(&pem);
         let (Some(Ok(der)), None) = (lists.next(), lists.next()) else {
             return None;
         };
@@ -203,7 +205,7 @@ impl Authority {
             Some(number) => u64::try_from(number).ok()?,
             None => 0,
         };
-        let entries = list.iter_revoked_certificates().map(|entry| {
+        let entries = revoked_entries(&list).ok()?.map(|entry| {
             let serial = entry.serial().to_bytes_be();
             revoked(serial.into(), entry.revocation_date.to_datetime())
         });
@@ -212,7 +214,7 @@ impl Authority {
 
     /// The serial number of a PEM certificate, if this CA issued it to someone else.
     fn serial_of(&self, pem: &str) -> Option<SerialNumber> {
-        let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+        let der = CertificateDer::from_pem_slice(&without_marks(pem.as_bytes())).ok()?;
         let (_, issued) = X509Certificate::from_der(&der).ok()?;
         let (_, own) = X509Certificate::from_der(&self.certificate).ok()?;
         issued.verify_signature(Some(own.public_key())).ok()?;

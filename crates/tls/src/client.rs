@@ -32,6 +32,17 @@ pub fn client_env(env: &Env, ca: &Path) -> Result<Env, FileFault> {
     Ok(around(env, session::client(authorities, None, &providers)))
 }
 
+/// Like [`client_env`], for a server outside the cluster. The file may also hold the server's own certificate.
+///
+/// # Errors
+/// The file cannot be read or has no certificate.
+pub fn external_env(env: &Env, trusted: &Path) -> Result<Env, FileFault> {
+    let (authorities, certificates) = authorities(&*env.vfs, trusted)?;
+    let providers = TlsProviders::new(Arc::clone(&env.clock));
+    let config = session::to_external_server(&authorities, certificates, &providers);
+    Ok(around(env, config))
+}
+
 /// Like [`client_env`], for a client that presents the certificate in `files`.
 ///
 /// # Errors

@@ -81,16 +81,28 @@ pub(crate) fn read(vfs: &dyn Vfs, path: &Path) -> Result<Vec<u8>, FileFault> {
         let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
         let count = file.read_at(&mut bytes, 0)?;
         bytes.truncate(count);
-        // Windows tools write a byte order mark, which hides the first PEM header.
-        if bytes.starts_with(BYTE_ORDER_MARK) {
-            bytes.drain(..BYTE_ORDER_MARK.len());
-        }
-        Ok(bytes)
+        Ok(without_marks(&bytes))
     };
     read().map_err(|source| FileFault::Unreadable {
         path: path.to_owned(),
         source,
     })
+}
+
+/// Removes the byte order marks that Windows tools write. A mark hides the PEM header behind it, so the second of two
+/// concatenated files would be skipped silently.
+pub(crate) fn without_marks(mut pem: &[u8]) -> Vec<u8> {
+    let mut kept = Vec::with_capacity(pem.len());
+    while let Some((&first, next)) = pem.split_first() {
+        pem = match pem.strip_prefix(BYTE_ORDER_MARK) {
+            Some(rest) if kept.is_empty() || rest.starts_with(b"-----BEGIN") => rest,
+            Some(_) | None => {
+                kept.push(first);
+                next
+            }
+        };
+    }
+    kept
 }
 
 /// All certificates in a file; at least one.

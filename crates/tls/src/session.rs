@@ -22,7 +22,7 @@ use rustls::{
     Error, RootCertStore, ServerConfig, SignatureScheme, WantsVerifier, WantsVersions,
 };
 
-use crate::credentials::Credentials;
+use crate::credentials::{Credentials, Facts};
 use crate::revocation::Revocations;
 use crate::revocation::verifier::UnlessRevoked;
 
@@ -130,6 +130,18 @@ pub(crate) fn client(
     showing(builder, shown)
 }
 
+/// Builds the configuration of a client of a server outside the cluster. The server's certificate must be issued by one of
+/// `authorities` for its host name, or be one of `certificates`.
+pub(crate) fn to_external_server(
+    authorities: &RootCertStore,
+    certificates: Vec<CertificateDer<'static>>,
+    providers: &TlsProviders,
+) -> ClientConfig {
+    let pinned = certificates.into_iter().map(Trust::CurrentCertificate);
+    let trust = pinned.chain([Trust::IssuersForHost(authorities.clone())]);
+    showing(trusting(trust.collect(), providers), None)
+}
+
 /// Completes a client configuration, with or without a client certificate.
 fn showing(
     builder: ConfigBuilder<ClientConfig, WantsClientCert>,
@@ -217,6 +229,28 @@ enum Trust {
     IssuersForHost(RootCertStore),
     /// It is exactly this certificate.
     Certificate(CertificateDer<'static>),
+    /// It is exactly this certificate, has not expired, and matches the host name if it names any host. It may be marked
+    /// as a CA, as `openssl req -x509` does by default.
+    CurrentCertificate(CertificateDer<'static>),
+}
+
+/// Checks the validity period and the host names of a certificate that is trusted without a chain.
+fn check_current(
+    certificate: &CertificateDer<'_>,
+    name: &ServerName<'_>,
+    time: UnixTime,
+) -> Result<(), Error> {
+    let facts = Facts::of(certificate).ok_or(CertificateError::BadEncoding)?;
+    let [not_before, not_after] = [facts.begins_at_s, facts.ends_at_s]
+        .map(|at_s| UnixTime::since_unix_epoch(Duration::from_secs(at_s.max(0).unsigned_abs())));
+    match () {
+        () if time < not_before => {
+            Err(CertificateError::NotValidYetContext { time, not_before }.into())
+        }
+        () if time > not_after => Err(CertificateError::ExpiredContext { time, not_after }.into()),
+        () if facts.names.is_empty() => Ok(()),
+        () => verify_server_name(&ParsedCertificate::try_from(certificate)?, name),
+    }
 }
 
 /// Accepts a server certificate that meets any condition in `any_of`. If the certificate meets none, the verifier
@@ -256,7 +290,10 @@ impl ServerCertVerifier for NodeVerifier {
                     chains_to(roots).and_then(|parsed| verify_server_name(&parsed, name))
                 }
                 Trust::Certificate(certificate) if certificate == end_entity => Ok(()),
-                Trust::Certificate(_) => continue,
+                Trust::CurrentCertificate(certificate) if certificate == end_entity => {
+                    check_current(certificate, name, now)
+                }
+                Trust::Certificate(_) | Trust::CurrentCertificate(_) => continue,
             };
             match outcome {
                 Ok(()) => return Ok(ServerCertVerified::assertion()),

@@ -245,6 +245,19 @@ async fn an_extended_list_keeps_its_entries_and_works_in_der_form() {
     }
 }
 
+#[tokio::test]
+async fn a_byte_order_mark_hides_no_list_and_no_file_of_a_ca() {
+    let pki = Pki::new();
+    let marked = |name: &str| format!("\u{feff}{}\r\n\r\n", pki.read(name));
+    let authority = Authority::read(&marked("ca.pem"), &marked("ca.key")).unwrap();
+    let (empty, now_s) = (marked("ca.crl"), pki.validity.now_s);
+    let list = authority.revoke(Some(&empty), Some(&marked("ann.pem")), now_s);
+    let concatenated = format!("{empty}\u{feff}{}", list.unwrap());
+    std::fs::write(pki.path("ca.crl"), concatenated).unwrap();
+    let [_, accepted] = pki.connect("ann", &pki.node(1).unwrap()).await;
+    assert_revoked(accepted);
+}
+
 #[test]
 fn a_ca_revokes_only_its_own_certificates_and_extends_only_its_own_list() {
     let (pki, other) = (Pki::new(), Pki::new());
