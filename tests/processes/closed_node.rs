@@ -2,7 +2,9 @@
 //! unauthenticated connections.
 
 mod audit;
+mod credential_files;
 mod group_names;
+mod mistakes;
 mod sessions;
 
 use std::fs;

@@ -7,8 +7,10 @@
 
 mod acl;
 mod acl_index;
+mod credential_file;
 mod edit;
 mod implied_edits;
+mod ineffective;
 mod principal;
 mod quota;
 mod rule;
@@ -26,7 +28,9 @@ mod tests;
 
 pub use acl::{AccessChange, Acl, AclEdit, AclHost, AddressRange, InvalidHost};
 pub use acl_index::ACLS_MAX;
+pub use credential_file::credential_in;
 pub use edit::{AccessEdit, EditRefusal, TooMany};
+pub use ineffective::IneffectiveAcl;
 pub use principal::{Principal, Protocol};
 pub use quota::{ClientQuota, QuotaEntity, QuotaKey, QuotaName, QuotaRate, QuotaShare};
 pub use rule::{
@@ -41,5 +45,6 @@ pub use scram_record::{FoundRecord, Mechanism, ScramRecord};
 pub use secret::Secret;
 pub use session::{Credential, Session};
 pub use state::{Access, Phase, USERS_MAX, USERS_MAX_BEFORE_LEVEL_5, User};
+pub use token::keys::{Fingerprint, KeyDownload, KeyDownloader, PublicKeys, TokenSettings};
 pub use token::{TOKEN_BYTES_MAX, TokenError, TokenVerification, TokenVerifier, VerifiedToken};
 pub use user_name::{InvalidUserName, UserName};

@@ -4,15 +4,22 @@
 //!
 //! Invariant: no error contains the token or its signature.
 
+pub(crate) mod keys;
+
 use std::fmt::Debug;
 use std::pin::Pin;
 
+use self::keys::{KeyDownloader, TokenSettings};
 use crate::{Secret, UserName};
 
 /// The maximum size of a token in bytes. A token that lists a few hundred groups fits.
 pub const TOKEN_BYTES_MAX: usize = 32 << 10;
 
-/// The identity that a valid token proves.
+/// How far the identity provider's clock may be ahead. A client uses a token as soon as it is issued, so its start
+/// needs this tolerance. Its expiry does not, because clients renew a token well before that time.
+const CLOCK_AHEAD_MS_MAX: i64 = 60_000;
+
+/// The identity that a token proves while it is [valid](Self::check_time).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedToken {
     /// The user. It is never the name of a group.
@@ -21,6 +28,27 @@ pub struct VerifiedToken {
     pub groups: Vec<UserName>,
     /// The expiry time in milliseconds since the Unix epoch.
     pub expires_at_ms: i64,
+    /// The time before which the token is not valid, if it has one.
+    pub not_before_ms: Option<i64>,
+}
+
+impl VerifiedToken {
+    /// Checks that the token is valid at `now_ms`.
+    ///
+    /// # Errors
+    /// The token has expired or is not valid yet.
+    pub fn check_time(&self, now_ms: i64) -> Result<(), TokenError> {
+        if self.expires_at_ms <= now_ms {
+            let ago_s = now_ms.saturating_sub(self.expires_at_ms) / 1000;
+            return Err(TokenError::Expired { ago_s });
+        }
+        match self.not_before_ms.map(|at_ms| at_ms.saturating_sub(now_ms)) {
+            Some(early_ms) if early_ms > CLOCK_AHEAD_MS_MAX => Err(TokenError::NotYetValid {
+                in_s: early_ms / 1000,
+            }),
+            Some(_) | None => Ok(()),
+        }
+    }
 }
 
 /// Why a token was not accepted. The messages are sent to the client and written to the audit log.
@@ -65,16 +93,19 @@ pub enum TokenError {
         /// The beginning of the audiences in the token.
         found: String,
     },
+    /// The token is not a bearer access token. The value completes the sentence.
+    #[error("the token is not a bearer access token: {0}")]
+    Type(&'static str),
     /// The token has expired.
     #[error("the token expired {ago_s} s ago")]
     Expired {
-        /// The time since the expiry, by the node's clock.
+        /// The time since the expiry, by the cluster's clock.
         ago_s: i64,
     },
     /// The token is not valid yet.
     #[error("the token becomes valid in {in_s} s; check the clocks")]
     NotYetValid {
-        /// The time until the token is valid, by the node's clock.
+        /// The time until the token is valid, by the cluster's clock.
         in_s: i64,
     },
     /// A claim is missing or has an unusable value.
@@ -88,13 +119,18 @@ pub enum TokenError {
     /// The token may be valid, but the node could not load the current keys.
     #[error("the identity provider's keys are not available; the node's log has the cause")]
     KeysUnavailable,
+    /// The token may be valid, but the node has just started, or the nodes' clocks disagree without a majority.
+    #[error(
+        "the node cannot tell whether the token has expired, because it has not confirmed its clock with other nodes"
+    )]
+    TimeUnknown,
 }
 
 impl TokenError {
     /// Whether the same token may be accepted in a moment.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
-        *self == Self::KeysUnavailable
+        matches!(self, Self::KeysUnavailable | Self::TimeUnknown)
     }
 }
 
@@ -104,7 +140,8 @@ pub type TokenVerification<'a> =
 
 /// Verifies the tokens of one identity provider.
 pub trait TokenVerifier: Debug + Send + Sync {
-    /// Checks a token's signature and claims. It takes less than two seconds, even if it has to load new keys.
+    /// Checks a token's signature and claims, except its times, which the caller checks against the cluster's clock. It
+    /// takes less than two seconds, even if it has to load new keys.
     fn verify<'a>(&'a self, token: &'a Secret) -> TokenVerification<'a>;
 
     /// Whether clients may send tokens over connections without TLS.
@@ -112,6 +149,18 @@ pub trait TokenVerifier: Debug + Send + Sync {
 
     /// Whether the last attempt to load the keys failed, or found no usable key.
     fn has_reload_failed(&self) -> bool;
+
+    /// Whether any key is in use, so that some token could be accepted.
+    fn has_keys(&self) -> bool;
+
+    /// Whether tokens can make their holders members of groups.
+    fn has_groups(&self) -> bool;
+
+    /// The settings that decide which tokens are accepted.
+    fn settings(&self) -> TokenSettings;
+
+    /// The downloader of the keys, unless they come from a file.
+    fn downloader(&self) -> Option<&dyn KeyDownloader>;
 }
 
 #[cfg(test)]

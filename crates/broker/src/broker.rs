@@ -90,6 +90,7 @@ impl Broker {
             remaining => reasons.push(NotReadyReason::CatchingUp { remaining }),
         }
         reasons.extend(core.lacks_leaders(&state));
+        reasons.extend(core.token_readiness());
         match core.store_health() {
             StoreHealth::Healthy => {}
             // A full disk refuses writes only for the partitions that this node leads.

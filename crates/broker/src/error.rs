@@ -116,6 +116,8 @@ pub enum Error {
         /// How long it waited.
         waited: Duration,
     },
+    /// The node must not stop, because the identity provider is down and the metadata lacks its keys.
+    TokenKeysNotStored,
     /// The node is stopping.
     ShuttingDown,
     /// Another node refused a request that this node had forwarded to it.

@@ -64,6 +64,7 @@ pub(crate) fn kafka_error(error: &Error, asked: RequestFamily) -> KafkaError {
         Error::AboveQuota | Error::ProduceBudgetExhausted { .. } | Error::Busy => busy(asked),
         Error::DiskFull | Error::StorageFailed => storage(asked),
         Error::Timeout | Error::WaitTimeout { .. } => timed_out(asked),
+        Error::TokenKeysNotStored => busy(asked),
         Error::ShuttingDown => shutting_down(asked),
         Error::Internal => KafkaError::UNKNOWN_SERVER_ERROR,
     }

@@ -203,6 +203,9 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
             forgotten_max,
             outdated,
         } => nodes::report_restored(state, node, forgotten_max, outdated),
+        Command::StoreTokenKeys { source, keys } => {
+            Ok(access::store_token_keys(state, source, keys))
+        }
         Command::ChangeOwnPassword {
             user,
             current,

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_access::{AccessChange, AccessEdit, Credential, UserName};
+use floe_access::{AccessChange, AccessEdit, Credential, Fingerprint, UserName};
 use floe_model::limits::ENTRY_BYTES_MAX;
 use floe_model::{
     ClusterId, Generation, GroupName, Incarnation, LeaderEpoch, Level, MemberId, MemberRecord,
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::versioned::{self, DecodeError};
 use crate::{
     ConfigEdit, DesiredNodeState, LeaderReport, MembershipReport, MoveRate, NodeListeners,
-    NodeRegistration,
+    NodeRegistration, TokenKeys,
 };
 
 /// The first byte of an entry that has a request id. Other entries start with their format version.
@@ -311,6 +311,13 @@ pub enum Command {
         /// The metadata replica to mark as damaged. It is ignored unless it is the node's current one.
         outdated: Option<ReplicaId>,
     },
+    /// Stores the identity provider's keys. The command has no effect unless they are the next version.
+    StoreTokenKeys {
+        /// The issuer and the URL that the keys came from.
+        source: Fingerprint,
+        /// The keys.
+        keys: TokenKeys,
+    },
 }
 
 impl Command {
@@ -354,6 +361,7 @@ impl Command {
             Self::WaiveCompactionOptIn => Level::TABLES,
             Self::RegisterListeners { .. } => Level::PLATFORM,
             Self::ReportRestored { .. } => Level::SAFETY,
+            Self::StoreTokenKeys { .. } => Level::SAFETY,
         }
     }
 }

@@ -31,6 +31,7 @@ pub use state::listeners::{ListenerAddresses, NodeListeners};
 pub use state::operations::{DesiredNodeState, MoveRate, Operations};
 pub use state::replica_move::ReplicaMove;
 pub use state::replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};
+pub use state::token_keys::{TOKEN_KEYS_BYTES_MAX, TokenKeys};
 pub use state::topic::{OffsetsPartition, Partition, Tombstone, Topic};
 pub use state::{RaftGroupOwner, State, offsets_partition_of, transaction_partition_of};
 pub use topic_config::{

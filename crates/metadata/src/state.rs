@@ -20,12 +20,13 @@ pub(crate) mod operations;
 pub(crate) mod replica_move;
 pub(crate) mod replica_set;
 mod snapshot;
+pub(crate) mod token_keys;
 pub(crate) mod topic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use floe_access::Access;
+use floe_access::{Access, Fingerprint};
 use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::{
     FencingToken, GroupName, LeaderEpoch, Level, NodeId, NodeUuid, ProducerId, RaftGroupId,
@@ -39,6 +40,7 @@ use self::group_record::RetiredGroup;
 use self::indexes::Indexes;
 use self::layout_log::LayoutLog;
 use self::listeners::NodeListeners;
+use self::token_keys::TokenKeys;
 use crate::{
     DeadReplica, DesiredNodeState, Formation, GroupRecord, MoveRate, NodeRecord, OffsetsPartition,
     Operations, Partition, ReplicaSet, Tombstone, Topic,
@@ -81,6 +83,9 @@ pub struct State {
     /// The named listeners of each node that has any. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) listeners: Arc<BTreeMap<NodeId, NodeListeners>>,
+    /// The identity provider's keys, by source. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) token_keys: Arc<BTreeMap<Fingerprint, TokenKeys>>,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -143,6 +148,7 @@ impl Default for State {
             access: Arc::default(),
             compacted_groups_from: 0,
             listeners: Arc::default(),
+            token_keys: Arc::default(),
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }

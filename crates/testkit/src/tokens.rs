@@ -1,6 +1,9 @@
 //! A token verifier without cryptography, for testing what a node does with a verified token.
 
-use floe_access::{Secret, TokenError, TokenVerification, TokenVerifier, UserName, VerifiedToken};
+use floe_access::{
+    KeyDownloader, Secret, TokenError, TokenSettings, TokenVerification, TokenVerifier, UserName,
+    VerifiedToken,
+};
 
 /// A token for which [`UnsignedTokens`] reports that the keys are not available.
 pub const UNVERIFIABLE_TOKEN: &str = "unverifiable";
@@ -22,6 +25,7 @@ fn parse(token: &[u8]) -> Option<VerifiedToken> {
     let mut parts = std::str::from_utf8(token).ok()?.split('.');
     Some(VerifiedToken {
         expires_at_ms: parts.next()?.parse().ok()?,
+        not_before_ms: None,
         user: UserName::new(parts.next()?).ok()?,
         groups: parts
             .filter_map(|name| UserName::group(name).ok())
@@ -44,5 +48,21 @@ impl TokenVerifier for UnsignedTokens {
 
     fn has_reload_failed(&self) -> bool {
         false
+    }
+
+    fn has_keys(&self) -> bool {
+        true
+    }
+
+    fn has_groups(&self) -> bool {
+        true
+    }
+
+    fn settings(&self) -> TokenSettings {
+        TokenSettings::new()
+    }
+
+    fn downloader(&self) -> Option<&dyn KeyDownloader> {
+        None
     }
 }

@@ -9,21 +9,21 @@ use serde_json::Value;
 
 use crate::jwt::{Claims, excerpt};
 
-/// How far the identity provider's clock may be ahead. A client uses a token as soon as it is issued, so its start
-/// needs this tolerance. Its expiry does not, because clients renew a token well before that time.
-const CLOCK_AHEAD_MS_MAX: i64 = 60_000;
-
 /// The claims that a token must have, and those that identify its holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimRules {
     /// The exact value of the claim `iss`.
     pub issuer: String,
-    /// The claim `aud` must contain one of these values.
+    /// The audience claim must contain one of these values.
     pub audiences: Vec<String>,
+    /// The claim that holds the audience, normally `aud`.
+    pub audience_claim: String,
     /// The claim that holds the user name.
     pub principal_claim: String,
     /// The claim that holds the user's groups.
     pub groups_claim: Option<String>,
+    /// Whether OpenID Connect ID tokens are accepted in addition to access tokens.
+    pub allows_id_tokens: bool,
 }
 
 impl ClaimRules {
@@ -37,32 +37,26 @@ impl ClaimRules {
         }
     }
 
-    /// Checks the remaining claims of a token whose issuer and signature have been verified.
-    pub(crate) fn identify(
-        &self,
-        claims: &Claims,
-        now_ms: i64,
-    ) -> Result<VerifiedToken, TokenError> {
-        let audiences = texts(claims, "aud")?.ok_or_else(|| missing("aud"))?;
+    /// Checks the remaining claims of a token whose issuer and signature have been verified, and reads its times.
+    pub(crate) fn identify(&self, claims: &Claims) -> Result<VerifiedToken, TokenError> {
+        let claim = &self.audience_claim;
+        let audiences = texts(claims, claim)?.ok_or_else(|| match claim.as_str() {
+            "aud" => unusable(
+                claim,
+                "is missing; if another claim names the audience, set oauth.audience_claim",
+            ),
+            _ => missing(claim),
+        })?;
         let is_named = |ours: &String| audiences.contains(&ours.as_str());
         if !self.audiences.iter().any(is_named) {
             let found = excerpt(&audiences.join(", "));
             return Err(TokenError::Audience { found });
         }
-        let expires_at_ms = time_ms(claims, "exp")?.ok_or_else(|| missing("exp"))?;
-        if expires_at_ms <= now_ms {
-            let ago_s = now_ms.saturating_sub(expires_at_ms) / 1000;
-            return Err(TokenError::Expired { ago_s });
-        }
-        let early_ms = time_ms(claims, "nbf")?.map_or(0, |at_ms| at_ms.saturating_sub(now_ms));
-        if early_ms > CLOCK_AHEAD_MS_MAX {
-            let in_s = early_ms / 1000;
-            return Err(TokenError::NotYetValid { in_s });
-        }
         Ok(VerifiedToken {
             user: self.user(claims)?,
             groups: self.groups(claims)?,
-            expires_at_ms,
+            expires_at_ms: time_ms(claims, "exp")?.ok_or_else(|| missing("exp"))?,
+            not_before_ms: time_ms(claims, "nbf")?,
         })
     }
 
@@ -146,9 +140,19 @@ mod tests {
     const NOW_MS: i64 = 1_000_000;
 
     fn check(groups_claim: &str, changes: Value) -> Result<VerifiedToken, TokenError> {
+        check_with("aud", groups_claim, changes)
+    }
+
+    fn check_with(
+        audience_claim: &str,
+        groups_claim: &str,
+        changes: Value,
+    ) -> Result<VerifiedToken, TokenError> {
         let rules = ClaimRules {
             issuer: "https://id.example".to_owned(),
             audiences: vec!["kafka".to_owned(), "floe".to_owned()],
+            audience_claim: audience_claim.to_owned(),
+            allows_id_tokens: false,
             principal_claim: "sub".to_owned(),
             groups_claim: Some(groups_claim.to_owned()),
         };
@@ -157,7 +161,21 @@ mod tests {
             [valid, changes].map(|object| serde_json::from_value(object).unwrap());
         claims.extend(changes);
         rules.check_issuer(&claims)?;
-        rules.identify(&claims, NOW_MS)
+        let token = rules.identify(&claims)?;
+        token.check_time(NOW_MS).map(|()| token)
+    }
+
+    #[test]
+    fn another_claim_can_hold_the_audience_and_is_then_required() {
+        let of_client =
+            |id| check_with("client_id", "groups", json!({"aud": null, "client_id": id}));
+        assert!(of_client("floe").is_ok());
+        assert!(matches!(
+            of_client("wiki"),
+            Err(TokenError::Audience { .. })
+        ));
+        let only_aud = check_with("client_id", "groups", json!({}));
+        assert_eq!(only_aud, Err(missing("client_id")));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - A download uses verified HTTPS, or plain HTTP on a connection to a loopback address.
-//! - Redirects are not followed.
+//! - Redirects are not followed, so a bearer token reaches only the configured server.
 //! - The size of a response is bounded. The caller bounds the time.
 
 use std::fmt;
@@ -15,7 +15,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use floe_env::{Env, Port, Stream};
 use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::header::{ACCEPT, HOST, USER_AGENT};
+use hyper::header::{ACCEPT, AUTHORIZATION, HOST, HeaderValue, USER_AGENT};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 
@@ -100,6 +100,11 @@ impl fmt::Display for JwksUrl {
 }
 
 impl JwksUrl {
+    /// The parts that identify the document, including the query.
+    pub(crate) fn parts(&self) -> [&str; 2] {
+        [&self.addr, &self.path_and_query]
+    }
+
     /// Returns the environment for one download. For HTTPS, it trusts the CAs in the file `ca`, or else those of the
     /// system. This reads a file, so it blocks.
     pub(crate) fn environment(&self, env: &Env, ca: Option<&Path>) -> Result<Env, LoadError> {
@@ -107,7 +112,7 @@ impl JwksUrl {
             return Ok(env.clone());
         }
         if let Some(ca) = ca {
-            return Ok(floe_tls::client_env(env, ca)?);
+            return Ok(floe_tls::external_env(env, ca)?);
         }
         let mut files = SYSTEM_CA_FILES.into_iter();
         let found = files.find_map(|file| floe_tls::client_env(env, Path::new(file)).ok());
@@ -115,14 +120,21 @@ impl JwksUrl {
     }
 
     /// Downloads the document. `env` must come from [`Self::environment`].
-    pub(crate) async fn download(&self, env: &Env) -> Result<Bytes, LoadError> {
+    pub(crate) async fn download(
+        &self,
+        env: &Env,
+        authorization: Option<HeaderValue>,
+    ) -> Result<Bytes, LoadError> {
         let stream = TokioIo::new(self.connect(env).await?);
-        let request = Request::get(self.path_and_query.as_str())
+        let mut request = Request::get(self.path_and_query.as_str())
             .header(HOST, self.authority.as_str())
             .header(ACCEPT, "application/jwk-set+json, application/json")
             .header(USER_AGENT, "floe")
             .body(Empty::<Bytes>::new())
             .map_err(http_error)?;
+        if let Some(value) = authorization {
+            request.headers_mut().insert(AUTHORIZATION, value);
+        }
         let handshake = hyper::client::conn::http1::handshake(stream).await;
         let (mut sender, connection) = handshake.map_err(http_error)?;
         let exchange = async move {

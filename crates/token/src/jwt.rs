@@ -1,6 +1,6 @@
 //! Splits a token in the compact form of RFC 7515 into its header, claims and signature.
 //!
-//! Invariant: of the header, only the algorithm and the key id are kept, so `jku`, `x5u`, `jwk` and `x5c` cannot
+//! Invariant: of the header, only the algorithm, the key id and the type are kept, so `jku`, `x5u`, `jwk` and `x5c` cannot
 //! influence verification.
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
@@ -20,6 +20,8 @@ pub(crate) struct Jwt<'a> {
     /// The algorithm that the header names. It is only compared with the algorithm of the key.
     pub(crate) algorithm: String,
     pub(crate) key_id: Option<String>,
+    /// The header's `typ`.
+    pub(crate) media_type: Option<String>,
     pub(crate) claims: Claims,
     /// The encoded header and claims, which the signature covers.
     pub(crate) signed: &'a str,
@@ -31,6 +33,7 @@ pub(crate) struct Jwt<'a> {
 struct Header {
     alg: String,
     kid: Option<String>,
+    typ: Option<Value>,
     crit: Option<IgnoredAny>,
 }
 
@@ -56,6 +59,11 @@ impl<'a> Jwt<'a> {
         Ok(Self {
             algorithm: header.alg,
             key_id: header.kid,
+            media_type: header
+                .typ
+                .as_ref()
+                .and_then(Value::as_str)
+                .map(str::to_owned),
             claims: decode(claims).ok_or(Malformed("its claims are not a JSON object"))?,
             signed,
             signature,

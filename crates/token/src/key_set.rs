@@ -5,10 +5,12 @@
 //! - A key that is symmetric, too short, meant for encryption or of an unknown type is omitted. It does not
 //!   invalidate the other keys, because providers publish such keys in the same set.
 
+use std::sync::Arc;
+
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use floe_access::TokenError;
+use floe_access::{PublicKeys, TokenError, credential_in};
 use jsonwebtoken::{Algorithm, DecodingKey};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::jwt::{Jwt, excerpt};
@@ -22,6 +24,8 @@ const CANDIDATES_MAX: usize = 8;
 #[derive(Default)]
 pub(crate) struct KeySet {
     keys: Vec<Key>,
+    /// The same keys in the form in which the metadata stores them.
+    pub(crate) canonical: Arc<PublicKeys>,
 }
 
 struct Key {
@@ -35,30 +39,51 @@ struct Document {
     keys: Vec<Value>,
 }
 
-/// One key as the provider publishes it.
-#[derive(Deserialize)]
+/// One key as the provider publishes it. Its serialization is the canonical form, which has only what verification needs.
+#[derive(Deserialize, Serialize)]
 struct Jwk {
     kty: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
     kid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     alg: Option<String>,
-    #[serde(rename = "use")]
+    #[serde(rename = "use", skip_serializing)]
     usage: Option<String>,
+    #[serde(skip_serializing)]
     key_ops: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     crv: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     n: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     e: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     x: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     y: Option<String>,
 }
 
 impl KeySet {
     pub(crate) fn parse(json: &[u8]) -> Result<Self, serde_json::Error> {
-        let document: Document = serde_json::from_slice(json)?;
+        // Windows tools write a byte order mark, which is not valid JSON.
+        let document: Document = serde_json::from_slice(credential_in(json).expose())?;
         let published = document.keys.into_iter();
-        let keys = published.filter_map(|key| serde_json::from_value::<Jwk>(key).ok()?.into_key());
-        Ok(Self {
-            keys: keys.collect(),
-        })
+        Ok(Self::of(published.map(serde_json::from_value)))
+    }
+
+    /// Parses keys that the metadata has stored.
+    pub(crate) fn from_canonical(keys: &PublicKeys) -> Self {
+        Self::of(keys.iter().map(|key| serde_json::from_str(key)))
+    }
+
+    fn of(published: impl Iterator<Item = Result<Jwk, serde_json::Error>>) -> Self {
+        let usable = published.flatten().filter_map(|jwk| {
+            let canonical = serde_json::to_string(&jwk).ok()?;
+            Some((jwk.into_key()?, canonical))
+        });
+        let (keys, canonical): (Vec<Key>, PublicKeys) = usable.unzip();
+        let canonical = Arc::new(canonical);
+        Self { keys, canonical }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -167,6 +192,15 @@ mod tests {
         assert_eq!(set.ids(), ["default", "pss"]);
         let algorithms: Vec<_> = set.keys.iter().map(|key| key.algorithm).collect();
         assert_eq!(algorithms, [Algorithm::RS256, Algorithm::PS384]);
+    }
+
+    #[test]
+    fn the_canonical_form_is_fixed_and_has_no_private_or_unused_field() {
+        let set = br#"{"keys": [{"x": "AA", "d": "AA", "use": "sig", "x5c": [], "crv": "Ed25519", "kid": "a", "kty": "OKP"}]}"#;
+        let canonical = KeySet::parse(set).unwrap().canonical;
+        let expected = r#"{"kty":"OKP","kid":"a","crv":"Ed25519","x":"AA"}"#;
+        assert_eq!(*canonical, PublicKeys::from([expected.to_owned()]));
+        assert_eq!(KeySet::from_canonical(&canonical).ids(), ["a"]);
     }
 
     #[test]

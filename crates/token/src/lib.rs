@@ -13,6 +13,7 @@ mod download;
 mod jwt;
 mod key_set;
 mod source;
+mod token_type;
 mod verifier;
 
 pub use claims::ClaimRules;

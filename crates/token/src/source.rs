@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, io};
 
-use floe_env::{Env, OpenMode, TlsError, Vfs};
+use floe_access::credential_in;
+use floe_env::{CertificateFault, Env, OpenMode, TlsError, Vfs};
 use floe_tls::FileFault;
+use hyper::header::HeaderValue;
 
 use crate::download::JwksUrl;
 use crate::key_set::KeySet;
@@ -27,6 +29,8 @@ pub enum KeySource {
         url: JwksUrl,
         /// The PEM file of the CAs that the server's certificate is verified against, instead of the system's CAs.
         ca: Option<PathBuf>,
+        /// A file with a bearer token for a server that requires authentication.
+        token_file: Option<PathBuf>,
     },
 }
 
@@ -39,6 +43,14 @@ pub enum LoadError {
     /// The CA file cannot be used.
     #[error(transparent)]
     CaFile(#[from] FileFault),
+    /// The file with the bearer token cannot be used.
+    #[error("cannot use oauth.jwks_token_file {}: {source}", .path.display())]
+    TokenFile {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
     /// No CA file is configured, and the system has none.
     #[error("this system has no file of public CAs; set oauth.jwks_ca")]
     NoSystemCas,
@@ -46,7 +58,7 @@ pub enum LoadError {
     #[error("cannot connect: {0}")]
     Connect(io::Error),
     /// The server could not be authenticated.
-    #[error("the server was not verified: {0}; a private CA belongs in oauth.jwks_ca")]
+    #[error("the server was not verified: {0}{hint}", hint = tls_hint(.0))]
     Tls(#[from] TlsError),
     /// A URL with plain HTTP led to another machine.
     #[error("the host is not a loopback address, so the URL must use https://")]
@@ -55,7 +67,7 @@ pub enum LoadError {
     #[error("the HTTP request failed: {0}")]
     Http(String),
     /// The server responded with an error or a redirect.
-    #[error("the server responded with status {0} instead of 200{hint}", hint = if (300..400).contains(.0) { "; redirects are not followed" } else { "" })]
+    #[error("the server responded with status {0} instead of 200{hint}", hint = status_hint(*.0))]
     Status(u16),
     /// Loading took too long.
     #[error("no response within {} s", LOAD_TIMEOUT.as_secs())]
@@ -72,6 +84,23 @@ pub enum LoadError {
     NoKeys,
 }
 
+fn tls_hint(error: &TlsError) -> &'static str {
+    match error {
+        TlsError::Certificate(
+            CertificateFault::UnknownAuthority | CertificateFault::Other { .. },
+        ) => "; oauth.jwks_ca must contain a private CA, or the server's self-signed certificate",
+        _ => "",
+    }
+}
+
+fn status_hint(status: u16) -> &'static str {
+    match status {
+        300..=399 => "; redirects are not followed",
+        401 | 403 => "; if it requires authentication, check oauth.jwks_token_file",
+        _ => "",
+    }
+}
+
 impl KeySource {
     pub(crate) async fn load(&self, env: &Env) -> Result<KeySet, LoadError> {
         let loading = tokio::time::timeout(LOAD_TIMEOUT, self.load_without_timeout(env));
@@ -86,14 +115,39 @@ impl KeySource {
                 let reading = move || read_file(&*machine.vfs, &path);
                 env.spawn.blocking(reading).await?
             }
-            Self::Url { url, ca } => {
-                // The CA file is read for every download, so that it can be replaced while the node runs.
-                let (target, ca) = (url.clone(), ca.clone());
-                let preparing = move || target.environment(&machine, ca.as_deref());
-                let env = env.spawn.blocking(preparing).await??;
-                Ok(KeySet::parse(&url.download(&env).await?)?)
+            Self::Url { url, .. } => {
+                // The files are read for every download, so that they can be replaced while the node runs.
+                let source = self.clone();
+                let preparing = move || source.prepare_download(&machine);
+                let (env, authorization) = env.spawn.blocking(preparing).await??;
+                Ok(KeySet::parse(&url.download(&env, authorization).await?)?)
             }
         }
+    }
+
+    /// Reads the files that a download needs. Returns its environment and its `Authorization` header.
+    pub(crate) fn prepare_download(
+        &self,
+        env: &Env,
+    ) -> Result<(Env, Option<HeaderValue>), LoadError> {
+        let Self::Url {
+            url,
+            ca,
+            token_file,
+        } = self
+        else {
+            return Ok((env.clone(), None));
+        };
+        let authorization = token_file.as_ref().map(|path| {
+            read_bearer(&*env.vfs, path).map_err(|source| LoadError::TokenFile {
+                path: path.clone(),
+                source,
+            })
+        });
+        Ok((
+            url.environment(env, ca.as_deref())?,
+            authorization.transpose()?,
+        ))
     }
 }
 
@@ -107,15 +161,23 @@ impl fmt::Display for KeySource {
 }
 
 pub(crate) fn read_file(vfs: &dyn Vfs, path: &Path) -> Result<KeySet, LoadError> {
+    Ok(KeySet::parse(&read(vfs, path)?)?)
+}
+
+fn read_bearer(vfs: &dyn Vfs, path: &Path) -> io::Result<HeaderValue> {
+    let token = credential_in(&read(vfs, path)?);
+    let token = token.expose().trim_ascii();
+    let header = HeaderValue::from_bytes(&[b"Bearer ", token].concat()).ok();
+    let header = header.filter(|_| !token.is_empty());
+    let mut header = header.ok_or_else(|| io::Error::other("it must contain one token"))?;
+    header.set_sensitive(true);
+    Ok(header)
+}
+
+fn read(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
     let file = vfs.open(path, OpenMode::READ)?;
-    let length = usize::try_from(file.len_bytes()?).unwrap_or(usize::MAX);
-    if length > KEY_SET_BYTES_MAX {
-        return Err(LoadError::Read(io::ErrorKind::FileTooLarge.into()));
+    match usize::try_from(file.len_bytes()?) {
+        Ok(length) if length <= KEY_SET_BYTES_MAX => file.read_vec(length, 0),
+        Ok(_) | Err(_) => Err(io::ErrorKind::FileTooLarge.into()),
     }
-    let mut bytes = vec![0; length];
-    let count = file.read_at(&mut bytes, 0)?;
-    bytes.truncate(count);
-    // Windows tools write a byte order mark, which is not valid JSON.
-    let json = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes[..]);
-    Ok(KeySet::parse(json)?)
 }

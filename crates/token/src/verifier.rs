@@ -6,13 +6,20 @@
 //! Invariants:
 //! - A token with an unknown key is refused only after a successful reload that began after the token arrived.
 //! - Reloads begin at least [`RELOAD_GAP`] apart, whatever clients send.
-//! - If a reload fails, the previous keys stay in use. If it succeeds, removed keys stop working at once.
+//! - After a successful reload, only its keys are used, so removed keys stop working at once.
+//! - After a failed reload, the last good keys stay in use until they reach the maximum age. They are this node's own,
+//!   unless the node has supplied newer ones from the metadata.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Secret, TokenError, TokenVerification, TokenVerifier, VerifiedToken};
+use floe_access::{
+    Fingerprint, KeyDownload, KeyDownloader, PublicKeys, Secret, TokenError, TokenSettings,
+    TokenVerification, TokenVerifier, VerifiedToken,
+};
 use floe_env::{Env, timer_deadline};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep_until, timeout, timeout_at};
@@ -21,6 +28,7 @@ use crate::claims::ClaimRules;
 use crate::jwt::Jwt;
 use crate::key_set::KeySet;
 use crate::source::{KeySource, LoadError, read_file};
+use crate::token_type;
 
 /// The minimum time between the beginnings of two reloads.
 const RELOAD_GAP: Duration = Duration::from_secs(1);
@@ -28,6 +36,10 @@ const RELOAD_GAP: Duration = Duration::from_secs(1);
 const RELOAD_WAIT: Duration = Duration::from_millis(1_500);
 /// The maximum interval between reloads of a file, and between attempts after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the check whether the provider is up waits for a reload.
+const PROBE_WAIT: Duration = Duration::from_secs(3);
+/// If the provider is too slow for that check, it counts as up for this long after a successful reload began.
+const SLOW_PROVIDER_GRACE: Duration = Duration::from_secs(30);
 
 /// The single sign-on settings of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +50,8 @@ pub struct VerifierSettings {
     pub source: KeySource,
     /// The interval at which the keys are reloaded, which bounds how long a withdrawn key is still accepted.
     pub refresh_interval: Duration,
+    /// How long after they were loaded keys stay in use while reloads fail.
+    pub age_max: Duration,
     /// Whether clients may send tokens over connections without TLS.
     pub allows_plaintext: bool,
 }
@@ -46,7 +60,7 @@ pub struct VerifierSettings {
 pub struct Verifier {
     settings: VerifierSettings,
     env: Env,
-    /// Only the task that runs `follow` changes this value.
+    /// Only the task that runs `follow` changes this value, apart from its fallback.
     keys: watch::Sender<Keys>,
     reload_wanted: Notify,
 }
@@ -54,10 +68,23 @@ pub struct Verifier {
 /// The keys in use, and the progress of reloading them. Reloads are numbered from 1.
 #[derive(Clone, Default)]
 struct Keys {
-    set: Arc<KeySet>,
+    /// The keys of the last successful reload, and when it began.
+    own: Option<(Arc<KeySet>, Duration)>,
+    /// Newer keys from the metadata, and the time until which they may be used.
+    fallback: Option<(Arc<KeySet>, Duration)>,
     last_begun: u64,
     last_finished: u64,
     last_succeeded: u64,
+}
+
+impl Keys {
+    fn has_failed(&self) -> bool {
+        self.last_succeeded < self.last_finished
+    }
+
+    fn own_began_at(&self) -> Option<Duration> {
+        self.own.as_ref().map(|(_, began_at)| *began_at)
+    }
 }
 
 impl Verifier {
@@ -65,17 +92,14 @@ impl Verifier {
     /// while the provider is down.
     ///
     /// # Errors
-    /// The key file or the CA file cannot be used.
+    /// The key file, the CA file or the token file cannot be used.
     pub fn new(settings: VerifierSettings, env: &Env) -> Result<Self, LoadError> {
         let set = match &settings.source {
-            KeySource::File(path) => with_keys(read_file(&*env.vfs, path)?)?,
-            KeySource::Url { url, ca } => {
-                url.environment(env, ca.as_deref())?;
-                KeySet::default()
-            }
+            KeySource::File(path) => Some(with_keys(read_file(&*env.vfs, path)?)?),
+            KeySource::Url { .. } => settings.source.prepare_download(env).map(|_| None)?,
         };
         let keys = Keys {
-            set: Arc::new(set),
+            own: set.map(|set| (Arc::new(set), env.clock.now())),
             ..Keys::default()
         };
         Ok(Self {
@@ -129,14 +153,19 @@ impl Verifier {
 
     async fn reload(&self) -> Result<(), LoadError> {
         self.keys.send_modify(|keys| keys.last_begun += 1);
+        let began_at = self.env.clock.now();
         let loaded = self.source().load(&self.env).await.map(Arc::new);
         self.keys.send_modify(|keys| {
             keys.last_finished = keys.last_begun;
             if let Ok(set) = &loaded {
-                if set.ids() != keys.set.ids() {
+                if keys
+                    .own
+                    .as_ref()
+                    .is_none_or(|(own, _)| own.ids() != set.ids())
+                {
                     tracing::info!(key_ids = ?set.ids(), "loaded the identity provider's keys");
                 }
-                keys.set = Arc::clone(set);
+                (keys.own, keys.fallback) = (Some((Arc::clone(set), began_at)), None);
                 keys.last_succeeded = keys.last_begun;
             }
         });
@@ -151,15 +180,35 @@ impl Verifier {
         let jwt = Jwt::parse(token.expose())?;
         self.settings.rules.check_issuer(&jwt.claims)?;
         self.verify_signature(&jwt).await?;
-        let now_ms = self.env.clock.wall_ms();
-        self.settings.rules.identify(&jwt.claims, now_ms)
+        let rules = &self.settings.rules;
+        token_type::check(
+            jwt.media_type.as_deref(),
+            &jwt.claims,
+            rules.allows_id_tokens,
+        )?;
+        rules.identify(&jwt.claims)
+    }
+
+    /// The keys with which tokens are verified now.
+    fn in_use(&self, keys: &Keys) -> Arc<KeySet> {
+        let now = self.env.clock.now();
+        let set = match (keys.has_failed(), &keys.fallback, &keys.own) {
+            (false, _, Some((own, _))) => Some(own),
+            (true, Some((fallback, until)), _) => (now < *until).then_some(fallback),
+            (true, None, Some((own, began_at))) => {
+                (now < *began_at + self.settings.age_max).then_some(own)
+            }
+            (_, _, None) => None,
+        };
+        set.cloned().unwrap_or_default()
     }
 
     /// Any failure can mean that the keys are outdated, because a provider may reuse a key id or omit it.
     async fn verify_signature(&self, jwt: &Jwt<'_>) -> Result<(), TokenError> {
         let mut updates = self.keys.subscribe();
         let mut keys = updates.borrow_and_update().clone();
-        let Err(mut error) = keys.set.verify(jwt) else {
+        let mut tried = self.in_use(&keys);
+        let Err(mut error) = tried.verify(jwt) else {
             return Ok(());
         };
         let (needed, deadline) = (keys.last_begun + 1, timer_deadline(RELOAD_WAIT));
@@ -168,12 +217,12 @@ impl Verifier {
             if !matches!(timeout_at(deadline, updates.changed()).await, Ok(Ok(()))) {
                 break;
             }
-            let tried = keys.last_succeeded;
             keys = updates.borrow_and_update().clone();
-            if keys.last_succeeded > tried {
-                match keys.set.verify(jwt) {
+            let set = self.in_use(&keys);
+            if !Arc::ptr_eq(&set, &tried) {
+                match set.verify(jwt) {
                     Ok(()) => return Ok(()),
-                    Err(newer) => error = newer,
+                    Err(newer) => (error, tried) = (newer, set),
                 }
             }
         }
@@ -204,7 +253,96 @@ impl TokenVerifier for Verifier {
 
     fn has_reload_failed(&self) -> bool {
         let keys = self.keys.borrow();
-        keys.last_succeeded < keys.last_finished || (keys.last_finished > 0 && keys.set.is_empty())
+        keys.has_failed() || (keys.last_finished > 0 && self.in_use(&keys).is_empty())
+    }
+
+    fn has_keys(&self) -> bool {
+        !self.in_use(&self.keys.borrow()).is_empty()
+    }
+
+    fn has_groups(&self) -> bool {
+        self.settings.rules.groups_claim.is_some()
+    }
+
+    fn settings(&self) -> TokenSettings {
+        let rules = &self.settings.rules;
+        let audiences: BTreeSet<&String> = rules.audiences.iter().collect();
+        let flag = |is_set: bool| Fingerprint::of([is_set.to_string()]);
+        let source = match self.source() {
+            // The path may differ between nodes, but the keys may not.
+            KeySource::File(_) => {
+                let set = self.in_use(&self.keys.borrow());
+                ("jwks_file", Fingerprint::of(set.canonical.iter()))
+            }
+            KeySource::Url { url, .. } => ("jwks_url", Fingerprint::of(url.parts())),
+        };
+        let all = [
+            ("issuer", Fingerprint::of([&rules.issuer])),
+            ("audience", Fingerprint::of(audiences)),
+            ("audience_claim", Fingerprint::of([&rules.audience_claim])),
+            ("principal_claim", Fingerprint::of([&rules.principal_claim])),
+            ("groups_claim", Fingerprint::of(&rules.groups_claim)),
+            ("allow_id_tokens", flag(rules.allows_id_tokens)),
+            ("allow_plaintext", flag(self.settings.allows_plaintext)),
+            source,
+        ];
+        all.map(|(name, value)| (format!("oauth.{name}"), value))
+            .into()
+    }
+
+    fn downloader(&self) -> Option<&dyn KeyDownloader> {
+        match self.source() {
+            KeySource::File(_) => None,
+            KeySource::Url { .. } => Some(self),
+        }
+    }
+}
+
+impl KeyDownloader for Verifier {
+    fn source_id(&self) -> Fingerprint {
+        let url = match self.source() {
+            KeySource::File(_) => None,
+            KeySource::Url { url, .. } => Some(url.parts()),
+        };
+        let issuer = self.settings.rules.issuer.as_str();
+        Fingerprint::of([issuer].into_iter().chain(url.into_iter().flatten()))
+    }
+
+    fn age_max(&self) -> Duration {
+        self.settings.age_max
+    }
+
+    fn latest(&self) -> Option<KeyDownload> {
+        let (set, began_at) = self.keys.borrow().own.clone()?;
+        let keys = Arc::clone(&set.canonical);
+        Some(KeyDownload { keys, began_at })
+    }
+
+    fn request_download(&self) {
+        self.reload_wanted.notify_one();
+    }
+
+    fn is_provider_up(&self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
+        Box::pin(async {
+            let mut updates = self.keys.subscribe();
+            let before = updates.borrow_and_update().last_finished;
+            self.request_download();
+            let finished = updates.wait_for(|keys| keys.last_finished > before);
+            let has_finished = timeout(PROBE_WAIT, finished).await.is_ok();
+            let (keys, now) = (self.keys.borrow(), self.env.clock.now());
+            let is_recent = |began_at| now < began_at + SLOW_PROVIDER_GRACE;
+            !keys.has_failed() && (has_finished || keys.own_began_at().is_some_and(is_recent))
+        })
+    }
+
+    fn fall_back_on(&self, stored: &PublicKeys, age: Duration, replaced: Option<Duration>) {
+        let set = Arc::new(KeySet::from_canonical(stored));
+        let until = self.env.clock.now() + self.settings.age_max.saturating_sub(age);
+        self.keys.send_modify(|keys| {
+            if keys.own_began_at() == replaced {
+                keys.fallback = Some((set, until));
+            }
+        });
     }
 }
 

@@ -17,6 +17,7 @@ fn with_token(user: &str, groups: &[&str]) -> Principal {
         user: UserName::new(user).unwrap(),
         groups: groups.collect(),
         expires_at_ms: 0,
+        not_before_ms: None,
     };
     Principal::with_token(Arc::new(token), IpAddr::from(ADDRESS))
 }

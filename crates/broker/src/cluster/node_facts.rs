@@ -119,5 +119,6 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
             .console
             .get()
             .map(|(_, record)| record.clone()),
+        tokens: Some(core.token_facts()),
     }
 }

@@ -1,4 +1,4 @@
-//! The wall clock that a node uses for timestamps and retention.
+//! The wall clock that a node uses for timestamps, retention and the expiry of tokens.
 //!
 //! A node with a wrong clock would write wrong timestamps and could delete data too early. This clock
 //! therefore follows the node's own clock only while that is close to the median of all nodes' clocks, and
@@ -35,6 +35,15 @@ pub(crate) struct ClusterClock {
     own: Arc<dyn Clock>,
     /// The median of all known clocks; `None` while only this node's clock is known.
     median: Mutex<Option<MedianTime>>,
+    /// The last median on which a majority of the known clocks agreed, in the form of [`MedianTime::earlier_ms`].
+    agreed_ms: Mutex<Option<i64>>,
+}
+
+/// The range in which the true time lies. It is a single instant unless the clocks disagree without a majority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TimeBounds {
+    pub(crate) earliest_ms: i64,
+    pub(crate) latest_ms: i64,
 }
 
 /// The median of the wall clocks of all known nodes. With an even number of nodes there are two middle clocks, and
@@ -83,6 +92,7 @@ impl ClusterClock {
         Self {
             own,
             median: Mutex::default(),
+            agreed_ms: Mutex::default(),
         }
     }
 
@@ -109,6 +119,39 @@ impl ClusterClock {
             }
         });
         *self.median.lock() = median;
+        if let Some(median) = median
+            && median.earlier_ms.abs_diff(median.later_ms) < TOLERANCE_MS
+        {
+            *self.agreed_ms.lock() = Some(median.later_ms);
+        }
+    }
+
+    /// The time for decisions about access. Unlike [`Self::wall_ms`], it does not return to a wrong clock when the nodes
+    /// that overruled that clock become unreachable.
+    pub(crate) fn bounds(&self) -> TimeBounds {
+        let (own_ms, now_ms) = (self.own.wall_ms(), millis(self.own.now()));
+        let (median, agreed_ms) = (*self.median.lock(), *self.agreed_ms.lock());
+        let origins_ms = match (median, agreed_ms) {
+            (Some(median), Some(agreed_ms)) => {
+                [agreed_ms.clamp(median.earlier_ms, median.later_ms); 2]
+            }
+            (Some(median), None) => [median.earlier_ms, median.later_ms],
+            (None, agreed_ms) => {
+                let own_origin_ms = own_ms.saturating_sub(now_ms);
+                [own_origin_ms, agreed_ms.unwrap_or(own_origin_ms)]
+            }
+        };
+        let [one_ms, other_ms] =
+            origins_ms.map(|origin_ms| unless_close(own_ms, origin_ms.saturating_add(now_ms)));
+        TimeBounds {
+            earliest_ms: one_ms.min(other_ms),
+            latest_ms: one_ms.max(other_ms),
+        }
+    }
+
+    /// How many clocks the last comparison included, counting this node's.
+    pub(crate) fn compared_clocks(&self) -> usize {
+        self.median.lock().map_or(1, |median| median.clocks)
     }
 
     /// Periodically compares this node's clock with those of its peers, and logs each change of the result.

@@ -4,6 +4,7 @@
 //! something is unavailable or data is being lost. A warning means that one more failure could cause an error.
 //! Findings are computed on request and are not stored. `docs/troubleshooting.md` describes each of them.
 
+mod access;
 mod cluster;
 mod compaction;
 mod finding;
@@ -66,6 +67,7 @@ impl Core {
         findings.extend(survey.findings());
         findings.extend(placement::check(self, state));
         findings.extend(listeners::check(self, state));
+        findings.extend(access::check(self, state));
         findings.extend(compaction::check(state));
         findings.extend(local::check(self, state));
         findings.extend(restore::check(self, state));

@@ -63,6 +63,10 @@ pub enum NotReadyReason {
         /// How many.
         remaining: usize,
     },
+    /// The node cannot check the expiry of tokens, because it has not compared its clock with the other nodes' yet.
+    ComparingClocks,
+    /// The node has not obtained the identity provider's keys since it started, although another node may have them.
+    WithoutTokenKeys,
     /// The disk is full, and this node leads partitions that cannot be written now.
     DiskFull,
     /// The disk has stopped completing writes.
@@ -115,6 +119,10 @@ impl fmt::Display for NotReadyReason {
             Self::CatchingUp { remaining } => {
                 write!(f, "its replicas are catching up ({remaining} remaining)")
             }
+            Self::ComparingClocks => {
+                f.write_str("it has not compared its clock with the other nodes yet")
+            }
+            Self::WithoutTokenKeys => f.write_str("it has not loaded the identity provider's keys"),
             Self::DiskFull => f.write_str("its disk is full"),
             Self::DiskHangs => f.write_str("its disk has stopped completing writes"),
             Self::StoreFailed => f.write_str("its storage has failed"),

@@ -30,6 +30,7 @@ use crate::replicas::key_index;
 use crate::retention;
 use crate::security::audit;
 use crate::security::enforcement;
+use crate::security::token_keys;
 use crate::transactions;
 use crate::{
     BoundPort, Broker, NodeConfig, NodeFailure, ShutdownError, StartError, bind_client_port,
@@ -143,6 +144,7 @@ fn start_background_tasks(core: &Arc<Core>) {
     health::start(core);
     core.spawn_until_stop(upgrade::follow(Arc::clone(core)));
     core.spawn_until_stop(enforcement::run(Arc::clone(core)));
+    core.spawn_until_stop(token_keys::run(Arc::clone(core)));
     core.spawn_until_stop(audit::run(Arc::clone(core)));
 }
 

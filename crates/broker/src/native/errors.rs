@@ -43,6 +43,7 @@ impl Error {
             Self::DiskFull => ErrorCode::DiskFull,
             Self::StorageFailed => ErrorCode::StorageFailed,
             Self::Timeout | Self::WaitTimeout { .. } => ErrorCode::Timeout,
+            Self::TokenKeysNotStored => ErrorCode::Busy,
             Self::ShuttingDown => ErrorCode::ShuttingDown,
             Self::FromPeer(failure) => failure.code,
             Self::Internal => ErrorCode::Internal,
@@ -60,6 +61,10 @@ impl From<Error> for Failure {
             Error::InvalidTopicName(text) => Some(reason(text)),
             Error::InvalidRequest(text) => text.map(reason),
             Error::AboveQuota => Some(reason("this client is above its quota")),
+            Error::TokenKeysNotStored => Some(reason(
+                "the node would refuse all tokens after a restart, because the identity provider is unreachable and \
+                 its keys are not stored; storing them requires feature level 10",
+            )),
             Error::KeyIndexBehind {
                 indexed,
                 high_watermark,

@@ -34,9 +34,10 @@ impl Broker {
     /// refused.
     ///
     /// # Errors
-    /// The controller is not known or did not answer.
+    /// The controller is not known or did not answer, or this node would lose the identity provider's keys.
     pub async fn may_stop(&self, takes_turn: bool) -> Result<StopVerdict, Error> {
         let core = &self.core;
+        core.check_keys_survive_restart().await?;
         let controller = core.live_controller().ok_or(Error::NotController(None))?;
         if !core.understands_turns(controller) {
             return Ok(StopVerdict {

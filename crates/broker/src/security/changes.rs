@@ -76,12 +76,18 @@ impl Broker {
             return Ok(());
         }
         check_new_user_names(self, &edits)?;
+        // The implied edits are not checked, because they can repeat a stored ACL that never matches.
+        let mut added = edits.iter().filter_map(AccessChange::added_acl);
+        let checked = added.try_for_each(|acl| self.check_acl(&acl));
         edits.extend(access.implied_edits(&edits));
         let changes = edits
             .iter()
             .filter_map(|edit| audited(&access, principal, edit));
         let changes: Vec<_> = changes.collect();
-        let result = self.propose_edits(edits, own_password).await;
+        let result = match checked {
+            Ok(()) => self.propose_edits(edits, own_password).await,
+            Err(error) => Err(error),
+        };
         for change in changes {
             change.record_ref(&result);
         }
@@ -134,18 +140,22 @@ impl Broker {
         Err(Error::Denied(reason))
     }
 
+    /// Checks an ACL that is about to be added.
+    ///
+    /// # Errors
+    /// The ACL can never match a request.
+    pub fn check_acl(&self, acl: &Acl) -> Result<(), Error> {
+        let checked = self
+            .access()
+            .check_acl(acl, self.core.config.tokens.is_some());
+        checked.map_err(|error| refused(error.to_string()))
+    }
+
     async fn propose_edits(
         &self,
         edits: Vec<AccessChange>,
         own_password: Option<(UserName, Credential)>,
     ) -> Result<(), Error> {
-        for acl in edits.iter().filter_map(AccessChange::added_acl) {
-            let checked = acl.check_wildcard();
-            checked.map_err(|error| refused(error.to_string()))?;
-            if self.core.config.tokens.is_some() {
-                check_group_name(acl.user.as_ref())?;
-            }
-        }
         let rng = &self.core.env.rng;
         let mut seed = [0; 32];
         seed[..16].copy_from_slice(&rng.bytes16());
@@ -184,29 +194,27 @@ impl Broker {
     }
 }
 
-/// Refuses an ACL for a group that looks like a mistake, because such an ACL would silently match nobody.
-fn check_group_name(user: Option<&UserName>) -> Result<(), Error> {
-    match user.map(UserName::as_str) {
-        Some("Group:*") => Err(refused(
-            "'Group:*' is not a wildcard; use '*' for every user",
-        )),
-        Some("Group:") => Err(refused("'Group:' must be followed by the name of a group")),
-        _ => Ok(()),
-    }
-}
-
-/// Refuses to create a user with the name of a group, who would get the ACLs of that group.
+/// Refuses to create a user with the name of a group, who would get the ACLs of that group, or with an invisible byte
+/// order mark in the name.
 fn check_new_user_names(broker: &Broker, edits: &[AccessChange]) -> Result<(), Error> {
-    let mut named = edits.iter().filter_map(|edit| match edit.plain()? {
+    let named = edits.iter().filter_map(|edit| match edit.plain()? {
         AccessEdit::SetPassword { user, .. } | AccessEdit::SetSuperuser { user, .. } => Some(user),
         _ => None,
     });
-    match named.find(|user| broker.is_reserved_for_group(user)) {
-        Some(name) => Err(refused(format!(
-            "'{name}' names a group in ACLs, and cannot be the name of a user"
-        ))),
-        None => Ok(()),
+    for name in named {
+        if broker.is_reserved_for_group(name) {
+            return Err(refused(format!(
+                "'{name}' names a group in ACLs, and cannot be the name of a user"
+            )));
+        }
+        if name.as_str().contains('\u{feff}') && broker.access().user(name).is_none() {
+            let name = name.as_str().escape_debug();
+            return Err(refused(format!(
+                "remove the byte order mark from the user name '{name}'"
+            )));
+        }
     }
+    Ok(())
 }
 
 /// Returns the principal's user name and current credential, if the principal authenticated with a password and the
@@ -319,7 +327,8 @@ fn action_and_resource(access: &Access, edit: &AccessChange) -> (&'static str, S
     }
 }
 
-fn pattern(acl: &Acl) -> String {
+/// The resources of an ACL, as the audit log and `floe doctor` name them.
+pub(crate) fn pattern(acl: &Acl) -> String {
     let kind = format!("{:?}", acl.kind).to_lowercase();
     match &acl.name {
         NamePattern::Any => format!("{kind} '*'"),

@@ -7,4 +7,5 @@ pub(crate) mod changes;
 pub(crate) mod enforcement;
 pub(crate) mod quotas;
 pub(crate) mod sessions;
+pub(crate) mod token_keys;
 pub(crate) mod tokens;

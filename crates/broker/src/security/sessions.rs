@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Credential, Mechanism, Principal, Session};
+use floe_access::{Credential, Mechanism, Principal, Session, VerifiedToken};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::Broker;
@@ -22,6 +22,9 @@ pub const SESSION_ENDED: &str =
 /// How long the connection of an ended session may stay open to deliver pending responses, such as the
 /// response to a user who deleted their own account.
 pub const SESSION_END_GRACE: Duration = Duration::from_millis(500);
+
+/// The interval at which a token's session is compared with the cluster's clock, which may have been corrected.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A session that this node tracks until the value is dropped.
 pub struct OpenSession {
@@ -72,7 +75,7 @@ impl Broker {
         let metadata = self.core.metadata.clone();
         let session = Arc::new(Session::new(credential));
         let token = principal.token.as_deref();
-        let expiry = token.map(|token| self.cancel_after(self.token_time_left(token), &ended));
+        let expiry = token.map(|token| self.cancel_at_expiry(token, &ended));
         // The user of a token is unrelated to a stored user with the same name.
         let stored_user = principal.user.as_ref().filter(|_| token.is_none());
         let id = stored_user.map(|user| {
@@ -96,13 +99,20 @@ impl Broker {
         }
     }
 
-    /// Cancels `ended` after `lifetime`, unless the returned guard has been dropped by then.
-    fn cancel_after(&self, lifetime: Duration, ended: &CancellationToken) -> DropGuard {
+    /// Cancels `ended` when the token expires, unless the returned guard has been dropped by then.
+    fn cancel_at_expiry(&self, token: &VerifiedToken, ended: &CancellationToken) -> DropGuard {
         let (dropped, ended) = (CancellationToken::new(), ended.clone());
         let guard = dropped.clone().drop_guard();
+        let (lifetime, expires_at_ms) = (self.token_time_left(token), token.expires_at_ms);
+        let clock = Arc::clone(&self.core.clock);
+        let expired = async move {
+            while clock.bounds().earliest_ms < expires_at_ms {
+                tokio::time::sleep(EXPIRY_CHECK_INTERVAL).await;
+            }
+        };
         self.core.spawn_until_stop(async move {
-            let expired = tokio::time::timeout(lifetime, dropped.cancelled()).await;
-            if expired.is_err() {
+            let ending = tokio::time::timeout(lifetime, expired);
+            if dropped.run_until_cancelled(ending).await.is_some() {
                 ended.cancel();
             }
         });

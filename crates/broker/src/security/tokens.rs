@@ -1,9 +1,10 @@
 //! Authenticates clients by the bearer tokens of an identity provider, for all protocols.
 //!
-//! Each node verifies tokens by itself, and the metadata stores nothing about them.
+//! Each node verifies tokens by itself.
 //!
 //! Invariants:
 //! - A token is accepted only over TLS, unless the node's configuration allows plaintext.
+//! - A token's times are compared with the cluster's clock. No token is accepted before that clock is known.
 //! - A session never outlasts its token.
 //! - The names of groups are reserved only on nodes with an identity provider.
 
@@ -17,6 +18,8 @@ use crate::Broker;
 /// The longest session with one token. It bounds how long a token whose key was withdrawn stays in use, and keeps the
 /// lifetime within the range that clients can compute with.
 const SESSION_MAX: Duration = Duration::from_secs(24 * 3600);
+/// How long a token waits for a node that has just started to learn the cluster's time.
+const TIME_WAIT: Duration = Duration::from_secs(1);
 
 impl Broker {
     /// Checks that a client may send a token on a connection.
@@ -50,7 +53,19 @@ impl Broker {
         self.check_token_login(is_encrypted)?;
         let verifier = self.core.config.tokens.as_ref();
         let verifier = verifier.ok_or(TokenError::NotConfigured)?;
-        verifier.verify(token).await.map(Arc::new)
+        let mut is_time_known = self.core.security.tokens.is_time_known.subscribe();
+        let waiting = tokio::time::timeout(TIME_WAIT, is_time_known.wait_for(|&is_known| is_known));
+        if waiting.await.is_err() {
+            return Err(TokenError::TimeUnknown);
+        }
+        let verified = verifier.verify(token).await?;
+        let now = self.core.clock.bounds();
+        match verified.check_time(now.latest_ms) {
+            Ok(()) => Ok(Arc::new(verified)),
+            // Kafka clients do not retry after a refusal, and the later clock may be the wrong one.
+            Err(_) if verified.check_time(now.earliest_ms).is_ok() => Err(TokenError::TimeUnknown),
+            Err(error) => Err(error),
+        }
     }
 
     /// How long a principal that has just authenticated may go on before it must authenticate again. `None` means no
@@ -64,7 +79,7 @@ impl Broker {
 
     /// The time until a token's session ends. It is never zero, which means "no limit" in Kafka's protocol.
     pub(crate) fn token_time_left(&self, token: &VerifiedToken) -> Duration {
-        let now_ms = self.core.env.clock.wall_ms();
+        let now_ms = self.core.clock.bounds().latest_ms;
         let left_ms = token.expires_at_ms.saturating_sub(now_ms).max(1);
         Duration::from_millis(left_ms.unsigned_abs()).min(SESSION_MAX)
     }

@@ -38,6 +38,7 @@ mod sessions;
 mod slow_disks;
 mod stopping;
 mod survival;
+mod tokens;
 mod topics;
 mod transactions;
 mod wrong_places;

@@ -126,7 +126,13 @@ impl Connection {
             None => client,
         };
         client = match &login {
-            Some(Login::User(user, password)) => client.login(user.as_str(), password.expose()),
+            Some(Login::User(user, password)) => match &password.verbatim {
+                // The verbatim form comes first, so that a password of an earlier release works without a failed attempt.
+                Some(verbatim) => {
+                    client.login_with_either(user, [verbatim.expose(), password.clean.expose()])
+                }
+                None => client.login(user.as_str(), password.clean.expose()),
+            },
             Some(Login::Local(password)) => client.local_login(password.expose()),
             Some(Login::Token(token)) => token.apply(client),
             None => client,

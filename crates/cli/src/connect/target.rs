@@ -13,7 +13,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use floe_access::Secret;
+use floe_access::{Secret, credential_in};
 use serde::Deserialize;
 
 use crate::arguments::{ConnectArgs, typed};
@@ -47,11 +47,29 @@ pub(crate) enum Trust {
 /// Whom to log in as.
 pub(crate) enum Login {
     /// A user of the cluster.
-    User(String, Secret),
+    User(String, Password),
     /// The owner of a node's machine.
     Local(Secret),
     /// The holder of a token.
     Token(Token),
+}
+
+/// A user's password.
+pub(crate) struct Password {
+    /// The password without what an editor has added to its file.
+    pub(crate) clean: Secret,
+    /// The content of the file without its last line ending, if that differs. Earlier releases stored it as the
+    /// password, including a byte order mark and blank lines.
+    pub(crate) verbatim: Option<Secret>,
+}
+
+impl Password {
+    fn exactly(password: impl Into<Vec<u8>>) -> Self {
+        Self {
+            clean: Secret::new(password),
+            verbatim: None,
+        }
+    }
 }
 
 /// A section of the file of profiles.
@@ -133,7 +151,7 @@ fn of_profile(name: &str, args: &ConnectArgs) -> Result<Target, CommandError> {
         (Some(user), None) => {
             let password = match (&profile.password_file, profile.password) {
                 (Some(file), _) => read_password(file)?,
-                (None, Some(password)) => Secret::new(password),
+                (None, Some(password)) => Password::exactly(password),
                 (None, None) => password(&user, args)?,
             };
             Some(Login::User(user, password))
@@ -204,12 +222,12 @@ fn read_profile(path: &Path, name: &str) -> Result<Profile, CommandError> {
 }
 
 /// Reads the user's password from `--password-file` or the environment.
-fn password(user: &str, args: &ConnectArgs) -> Result<Secret, CommandError> {
+fn password(user: &str, args: &ConnectArgs) -> Result<Password, CommandError> {
     if let Some(file) = &args.password_file {
         return read_password(file);
     }
     match std::env::var_os(PASSWORD) {
-        Some(password) => Ok(Secret::new(password.into_encoded_bytes())),
+        Some(password) => Ok(Password::exactly(password.into_encoded_bytes())),
         None => Err(
             CommandError::usage(format!("no password for user '{user}'"))
                 .at("there is no password flag, because other users of this machine could see its value")
@@ -220,8 +238,21 @@ fn password(user: &str, args: &ConnectArgs) -> Result<Secret, CommandError> {
     }
 }
 
-/// Reads a password from a file, and removes the trailing line ending.
-pub(crate) fn read_password(path: &Path) -> Result<Secret, CommandError> {
+/// Reads the file of a password that is about to be set.
+pub(crate) fn read_new_password(path: &Path) -> Result<Secret, CommandError> {
+    let password = read_password(path)?.clean;
+    match password.is_empty() {
+        true => Err(no_password_in(path)),
+        false => Ok(password),
+    }
+}
+
+fn no_password_in(path: &Path) -> CommandError {
+    CommandError::usage(format!("there is no password in {}", path.display()))
+        .next("pass a file that contains it:  --password-file FILE")
+}
+
+fn read_password(path: &Path) -> Result<Password, CommandError> {
     let read = match path.to_str() {
         Some("-") => {
             let mut bytes = Vec::new();
@@ -234,19 +265,18 @@ pub(crate) fn read_password(path: &Path) -> Result<Secret, CommandError> {
         CommandError::usage(what).next("pass a file that contains it:  --password-file FILE")
     })?;
     warn_if_open(path);
+    let clean = credential_in(&bytes);
     for end in [b'\n', b'\r'] {
         if bytes.last() == Some(&end) {
             bytes.pop();
         }
     }
-    match bytes.is_empty() {
-        true => {
-            let what = format!("there is no password in {}", path.display());
-            Err(CommandError::usage(what)
-                .next("pass a file that contains it:  --password-file FILE"))
-        }
-        false => Ok(Secret::new(bytes)),
+    let verbatim = Secret::new(bytes);
+    if verbatim.is_empty() {
+        return Err(no_password_in(path));
     }
+    let verbatim = (!verbatim.is_same(&clean)).then_some(verbatim);
+    Ok(Password { clean, verbatim })
 }
 
 /// Warns if other users can read a password file. Such a file is still accepted, because orchestrators often mount
@@ -271,19 +301,33 @@ mod tests {
     fn a_password_ends_where_its_line_does() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("password");
-        for (written, expected) in [
-            ("pencil\n", "pencil"),
-            ("pencil\r\n", "pencil"),
-            (" a b ", " a b "),
-            ("a\n\n", "a\n"),
+        for (written, clean, verbatim) in [
+            ("pencil\n", "pencil", None),
+            ("pencil\r\n", "pencil", None),
+            (" a b ", " a b ", None),
+            ("a\n\n", "a", Some("a\n")),
+            ("\u{feff}a\r\n", "a", Some("\u{feff}a")),
         ] {
             fs::write(&path, written).unwrap();
             let read = read_password(&path).unwrap_or_else(|error| panic!("{error:?}"));
-            assert_eq!(read.expose(), expected.as_bytes());
+            assert_eq!(read.clean.expose(), clean.as_bytes());
+            assert_eq!(
+                read.verbatim.as_ref().map(Secret::expose),
+                verbatim.map(str::as_bytes)
+            );
         }
+        fs::write(&path, "\u{feff}\n\n").unwrap();
+        assert!(read_new_password(&path).is_err());
         fs::write(&path, "\n").unwrap();
         let refused = read_password(&path).err().unwrap().message().unwrap();
         assert!(refused.contains("no password in"), "{refused}");
+    }
+
+    #[test]
+    fn a_file_of_profiles_may_have_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "\u{feff}[prod]\r\nserver = 'a:1'\r\n\r\n").unwrap();
+        assert!(read_profile(file.path(), "prod").is_ok());
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use floe_access::Secret;
+use floe_access::{Secret, credential_in};
 use floe_client::ClientBuilder;
 
 use crate::arguments::ConnectArgs;
@@ -46,7 +46,7 @@ impl Token {
             CommandError::usage(what).next("pass a file that contains it:  --token-file FILE")
         };
         let shown = path.display();
-        let read = fs::read(path).map(Secret::new);
+        let read = fs::read(path).map(|file| credential_in(&file));
         let token =
             read.map_err(|error| refused(format!("cannot read the token in {shown}: {error}")))?;
         if token.expose().trim_ascii().is_empty() {
@@ -77,7 +77,7 @@ mod tests {
         let path = dir.path().join("token");
         let message = || Token::in_file(&path).err().unwrap().message().unwrap();
         assert!(message().contains("cannot read the token"));
-        fs::write(&path, " \n").unwrap();
+        fs::write(&path, "\u{feff} \n").unwrap();
         assert!(message().contains("no token in"));
         fs::write(&path, "a.b.c\n").unwrap();
         assert!(matches!(Token::in_file(&path), Ok(Token::File(kept)) if kept == path));

@@ -6,15 +6,16 @@
 
 use std::error::Error as StdError;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
 
-use floe_access::{Secret, TOKEN_BYTES_MAX};
+use floe_access::{Secret, TOKEN_BYTES_MAX, credential_in};
 use floe_env::{Env, OpenMode, Vfs};
 use floe_model::ClusterId;
 use floe_rpc::{
-    ClientConnection, ClientLogin, ConnectError, connect_client_as, connect_client_with_token,
+    ClientConnection, ClientLogin, ConnectError, Refusal, connect_client_as,
+    connect_client_with_token,
 };
 use futures::future::BoxFuture;
 
@@ -28,9 +29,43 @@ type Provider = dyn Fn() -> BoxFuture<'static, Result<String, ProviderError>> + 
 #[derive(Clone)]
 pub(crate) enum Login {
     Password(ClientLogin),
+    EitherPassword(Arc<EitherPassword>),
     Token(Secret),
     TokenFile(PathBuf),
     TokenProvider(Arc<Provider>),
+}
+
+/// Two candidates for a user's password.
+pub(crate) struct EitherPassword {
+    pub(crate) candidates: [ClientLogin; 2],
+    /// The candidate that a node has accepted. The other one is not tried again.
+    pub(crate) accepted: OnceLock<ClientLogin>,
+}
+
+impl EitherPassword {
+    async fn connect(
+        &self,
+        env: &Env,
+        addr: &str,
+        cluster_id: Option<ClusterId>,
+    ) -> Result<ClientConnection, ConnectError> {
+        if let Some(login) = self.accepted.get() {
+            return connect_client_as(env, addr, cluster_id, login).await;
+        }
+        let mut failure = ConnectError::Refused(Refusal::LoginFailed);
+        for login in &self.candidates {
+            match connect_client_as(env, addr, cluster_id, login).await {
+                Ok(connection) => {
+                    self.accepted.get_or_init(|| login.clone());
+                    return Ok(connection);
+                }
+                Err(ConnectError::Refused(Refusal::LoginFailed)) => {}
+                // A node without a controller cannot reject a password for certain, but accepts the right one.
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
 }
 
 impl Login {
@@ -43,6 +78,9 @@ impl Login {
     ) -> Result<ClientConnection, ConnectError> {
         let token = match self {
             Self::Password(login) => return connect_client_as(env, addr, cluster_id, login).await,
+            Self::EitherPassword(either) => {
+                return Box::pin(either.connect(env, addr, cluster_id)).await;
+            }
             Self::Token(token) => token.clone(),
             Self::TokenFile(path) => {
                 let (vfs, file) = (Arc::clone(&env.vfs), path.clone());
@@ -56,7 +94,7 @@ impl Login {
                 Secret::new(provided.map_err(no_token)?)
             }
         };
-        let token = Secret::new(token.expose().trim_ascii());
+        let token = Secret::new(credential_in(token.expose()).expose().trim_ascii());
         connect_client_with_token(env, addr, cluster_id, &token).await
     }
 }
@@ -68,14 +106,12 @@ fn no_token(cause: impl fmt::Display) -> ConnectError {
 
 fn read_file(vfs: &dyn Vfs, path: &Path) -> io::Result<Secret> {
     let file = vfs.open(path, OpenMode::READ)?;
-    // One more byte than a token may have, so that a longer file is refused as too large.
-    let mut bytes = vec![0; TOKEN_BYTES_MAX + 1];
-    let count = file.read_at(&mut bytes, 0)?;
-    bytes.truncate(count);
+    // Enough for a token in UTF-16 with blank lines. A longer token is refused as too large.
+    let token = credential_in(&file.read_vec(3 * TOKEN_BYTES_MAX, 0)?);
     // The file may be empty for a moment while another program replaces the token.
-    match bytes.trim_ascii().is_empty() {
+    match token.expose().trim_ascii().is_empty() {
         true => Err(io::Error::other("the file is empty")),
-        false => Ok(Secret::new(bytes)),
+        false => Ok(token),
     }
 }
 
@@ -83,6 +119,7 @@ impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Password(login) => write!(f, "{:?}", login.claim),
+            Self::EitherPassword(either) => write!(f, "{:?}", either.candidates[0].claim),
             Self::Token(_) | Self::TokenFile(_) | Self::TokenProvider(_) => f.write_str("Token"),
         }
     }

@@ -121,6 +121,21 @@ impl ClientBuilder {
         self.claiming(LoginClaim::User(user.into()), password)
     }
 
+    /// Like [`login`](Self::login), but tries the second password if the first is not accepted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn login_with_either(self, user: &str, passwords: [&[u8]; 2]) -> Self {
+        let candidates = passwords.map(|password| ClientLogin {
+            claim: LoginClaim::User(user.to_owned()),
+            password: Secret::new(password),
+        });
+        let accepted = std::sync::OnceLock::new();
+        self.with_login(Login::EitherPassword(Arc::new(login::EitherPassword {
+            candidates,
+            accepted,
+        })))
+    }
+
     /// Authenticates every connection with a bearer token (a JWT) from the cluster's identity provider. The client
     /// stops working when the token expires, so a long-running program needs [`token_file`](Self::token_file) or
     /// [`token_provider`](Self::token_provider).

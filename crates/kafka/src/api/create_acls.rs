@@ -50,7 +50,12 @@ pub(super) async fn may_change_acls(cx: &RequestContext, api: ApiKey) -> Result<
 
 /// Creates all valid ACLs atomically.
 async fn create(cx: &RequestContext, request: &CreateAclsRequest) -> Vec<Result<(), AdminError>> {
-    let rules: Vec<_> = request.creations.iter().map(acl::rule).collect();
+    let checked = |creation| {
+        let rule = acl::rule(creation)?;
+        cx.broker().check_acl(&rule)?;
+        Ok::<_, AdminError>(rule)
+    };
+    let rules: Vec<_> = request.creations.iter().map(checked).collect();
     for (creation, rule) in request.creations.iter().zip(&rules) {
         if let Err(error) = rule {
             let resource = format!("resource '{}'", creation.resource_name);

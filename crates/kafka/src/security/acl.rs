@@ -138,7 +138,7 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
             .parse()
             .map_err(|error: InvalidHost| AdminError::invalid(error.to_string()))?,
     };
-    let checked = rule.check_wildcard();
+    let checked = rule.check_effective();
     checked.map_err(|error| AdminError::invalid(error.to_string()))?;
     Ok(rule)
 }
@@ -333,6 +333,8 @@ mod tests {
             let refused = rule(&wanted(name, pattern, "User:alice", "*")).unwrap_err();
             assert!(refused.message.contains("wildcard"), "{}", refused.message);
         }
+        let refused = rule(&wanted("a,b", LITERAL, "User:alice", "*")).unwrap_err();
+        assert!(refused.message.contains("no topic can match 'a,b'"));
         assert!(rule(&wanted("orders", MATCH, "User:alice", "*")).is_err());
     }
 

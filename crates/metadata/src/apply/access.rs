@@ -1,15 +1,15 @@
-//! Applies changes to users, ACLs and quotas.
+//! Applies changes to users, ACLs, quotas and the identity provider's keys.
 
 use std::sync::Arc;
 
 use floe_access::{
-    AccessChange, AccessEdit, Credential, EditRefusal, USERS_MAX, USERS_MAX_BEFORE_LEVEL_5,
-    UserName,
+    AccessChange, AccessEdit, Credential, EditRefusal, Fingerprint, USERS_MAX,
+    USERS_MAX_BEFORE_LEVEL_5, UserName,
 };
 use floe_model::Level;
 
 use super::{Change, Reach};
-use crate::{MetadataEffect, State};
+use crate::{MetadataEffect, State, TokenKeys};
 
 pub(super) fn alter(
     state: &mut State,
@@ -36,4 +36,16 @@ pub(super) fn change_own_password(
     // Pass zeros as the random seed, which is ignored here. Only a cluster's first change of users, ACLs or quotas
     // stores its seed, and this user was created by an earlier change.
     alter(state, edits, [0; 32])
+}
+
+/// A proposer learns from the state whether its keys were stored, so an outdated command is not refused.
+pub(super) fn store_token_keys(
+    state: &mut State,
+    source: Fingerprint,
+    keys: TokenKeys,
+) -> (MetadataEffect, Reach) {
+    match state.store_token_keys(source, keys) {
+        true => (MetadataEffect::Done, Reach::Facts),
+        false => (MetadataEffect::Done, Reach::Nothing),
+    }
 }

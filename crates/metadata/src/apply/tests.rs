@@ -14,6 +14,7 @@ mod nodes;
 mod operations;
 mod recovery;
 mod scale;
+mod token_keys;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};

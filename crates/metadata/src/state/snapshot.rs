@@ -38,6 +38,8 @@ const RANGE_ACLS: u16 = 5;
 const COMPACTION: u16 = 6;
 /// The addresses of named listeners, from feature level 9 on.
 const LISTENERS: u16 = 7;
+/// The identity provider's keys, from feature level 10 on.
+const TOKEN_KEYS: u16 = 15;
 
 impl State {
     /// The whole state as bytes.
@@ -65,6 +67,9 @@ impl State {
         }
         if self.level() >= Level::PLATFORM {
             sections.push((LISTENERS, versioned::encode(&*self.listeners)));
+        }
+        if self.level() >= Level::SAFETY {
+            sections.push((TOKEN_KEYS, versioned::encode(&*self.token_keys)));
         }
         for (number, body) in sections {
             bytes.extend(number.to_le_bytes());
@@ -96,7 +101,7 @@ impl State {
 fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut state, mut answered, mut operations) = (None, None, None);
     let (mut access, mut range_acls, mut compaction) = (None, None, None);
-    let mut listeners = None;
+    let (mut listeners, mut token_keys) = (None, None);
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
         let number = u16::from_le_bytes([n0, n1]);
@@ -110,6 +115,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             RANGE_ACLS => range_acls = Some(versioned::decode::<Vec<Acl>, BYTES_MAX>(body)?),
             COMPACTION => compaction = Some(versioned::decode::<u64, BYTES_MAX>(body)?),
             LISTENERS => listeners = Some(versioned::decode::<_, BYTES_MAX>(body)?),
+            TOKEN_KEYS => token_keys = Some(versioned::decode::<_, BYTES_MAX>(body)?),
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
@@ -120,6 +126,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             if (access.is_none() && operations.level >= Level::ACCESS)
                 || (range_acls.is_none() && operations.level >= Level::SIXTH)
                 || (listeners.is_none() && operations.level >= Level::PLATFORM)
+                || (token_keys.is_none() && operations.level >= Level::SAFETY)
                 || (compaction.is_none() && operations.level >= Level::TABLES) =>
         {
             Err(DecodeError::Empty)
@@ -134,6 +141,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             ),
             compacted_groups_from: compaction.unwrap_or_default(),
             listeners: Arc::new(listeners.unwrap_or_default()),
+            token_keys: Arc::new(token_keys.unwrap_or_default()),
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

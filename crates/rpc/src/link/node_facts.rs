@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
-use floe_access::ScramRecord;
+use floe_access::{Fingerprint, ScramRecord, TokenSettings};
 use floe_model::Level;
 
 use crate::Payload;
@@ -46,6 +46,45 @@ pub struct NodeFacts {
     /// The SCRAM-SHA-256 credentials of this node's web console. Other nodes use them to verify the secret with
     /// which the console authenticates.
     pub console_record: Option<ScramRecord>,
+    /// The node's single sign-on state, or `None` if its release does not report it.
+    pub tokens: Option<TokenFacts>,
+}
+
+/// What a node reports about single sign-on. A node without an identity provider reports the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TokenFacts {
+    /// Whether the node has keys with which it can verify tokens.
+    pub has_keys: bool,
+    /// The settings that decide which tokens it accepts.
+    pub settings: TokenSettings,
+}
+
+impl TokenFacts {
+    /// One byte for `has_keys`, and for each setting its fingerprint, the length of its name (u8) and the name.
+    fn encode(&self) -> Vec<u8> {
+        let mut out = vec![u8::from(self.has_keys)];
+        for (name, fingerprint) in &self.settings {
+            out.extend(fingerprint.0);
+            out.push(name.len() as u8);
+            out.extend(name.as_bytes());
+        }
+        out
+    }
+
+    fn decode(value: &[u8]) -> Option<Self> {
+        let (&has_keys, mut rest) = value.split_first()?;
+        let mut settings = TokenSettings::new();
+        while let Some((&fingerprint, [length, next @ ..])) = rest.split_first_chunk() {
+            let (name, next) = next.split_at_checked(usize::from(*length))?;
+            let name = String::from_utf8_lossy(name).into_owned();
+            settings.insert(name, Fingerprint(fingerprint));
+            rest = next;
+        }
+        Some(Self {
+            has_keys: has_keys != 0,
+            settings,
+        })
+    }
 }
 
 /// A node's latest measurement of its disk.
@@ -91,6 +130,7 @@ const WRITE_LATENCY_US: u16 = 30;
 const SEGMENT_US_PER_MIB: u16 = 31;
 const IS_DISK_BEHIND: u16 = 32;
 const IS_DISK_SLOW: u16 = 33;
+const TOKENS: u16 = 40;
 
 /// Longest text in a field, bytes.
 const TEXT_BYTES_MAX: usize = 256;
@@ -138,6 +178,11 @@ impl NodeFacts {
             out.put_u16(value.len() as u16);
             out.put_slice(&value);
         }
+        if let Some(value) = self.tokens.as_ref().map(TokenFacts::encode) {
+            out.put_u16(TOKENS);
+            out.put_u16(value.len() as u16);
+            out.put_slice(&value);
+        }
         let build = &self.build.as_bytes()[..self.build.len().min(TEXT_BYTES_MAX)];
         out.put_u16(BUILD);
         out.put_u16(build.len() as u16);
@@ -162,6 +207,10 @@ impl NodeFacts {
             }
             if number == CONSOLE_RECORD {
                 found.console_record = scram_record(value);
+                continue;
+            }
+            if number == TOKENS {
+                found.tokens = TokenFacts::decode(value);
                 continue;
             }
             let Ok(value) = value.try_get_u64() else {
@@ -241,7 +290,17 @@ mod tests {
                 stored_key: vec![2; 32],
                 server_key: vec![3; 32],
             }),
+            tokens: Some(TokenFacts {
+                has_keys: true,
+                settings: [("a".to_owned(), Fingerprint::of(["b"]))].into(),
+            }),
         }
+    }
+
+    #[test]
+    fn token_facts_have_fixed_bytes() {
+        let bytes = floe_model::to_hex(&facts().encode().0);
+        assert!(bytes.contains("0028000b011e57b933b0a782030161"), "{bytes}");
     }
 
     #[test]

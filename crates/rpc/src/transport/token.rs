@@ -83,9 +83,10 @@ pub(crate) async fn dial(
 }
 
 fn refusal(error: &TokenError) -> Refusal {
-    match error.is_retriable() {
-        true => Refusal::KeysUnavailable,
-        false => Refusal::TokenRejected {
+    match error {
+        TokenError::KeysUnavailable => Refusal::KeysUnavailable,
+        _ if error.is_retriable() => Refusal::NotReady,
+        _ => Refusal::TokenRejected {
             reason: error.to_string(),
         },
     }

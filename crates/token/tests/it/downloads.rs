@@ -1,15 +1,16 @@
 //! Keys from a URL: rotation, outages, and the verification of the server.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use floe_access::TokenError;
+use floe_access::{KeyDownloader as _, TokenError};
 use floe_env::{Env, Port};
 use floe_testkit::eventually;
 use floe_tls::{
     Authority, ClientPorts, Mode, NodeTls, NodeTlsSettings, PrincipalRules, TlsFiles, Validity,
 };
-use floe_token::{KeySource, LoadError, Verifier};
+use floe_token::{KeySource, LoadError, Verifier, VerifierSettings};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
 use crate::provider::{KeyServer, NEVER, Running, SigningKey, settings};
 
@@ -105,6 +106,12 @@ fn with_certificate(dir: &Path, host: &str) -> Env {
     std::fs::write(dir.join("ca.pem"), &made.certificate).unwrap();
     std::fs::write(&cert, &issued.certificate).unwrap();
     std::fs::write(&key, issued.key.as_bytes()).unwrap();
+    serving(cert, key, hosts)
+}
+
+/// An environment whose HTTP port presents the certificate in `cert`.
+fn serving(cert: PathBuf, key: PathBuf, hosts: Vec<String>) -> Env {
+    let env = Env::real().unwrap();
     let clients = Some(ClientPorts {
         files: TlsFiles {
             cert,
@@ -134,6 +141,7 @@ async fn an_https_server_needs_a_certificate_of_the_configured_ca_for_its_host()
     let source = |server: &KeyServer, dir: &Path| KeySource::Url {
         url: format!("https://{}/keys", server.addr).parse().unwrap(),
         ca: Some(dir.join("ca.pem")),
+        token_file: None,
     };
     check(source(&good, right.path())).await.unwrap();
     for (server, cause) in [
@@ -143,4 +151,112 @@ async fn an_https_server_needs_a_certificate_of_the_configured_ca_for_its_host()
         let error = check(source(server, misnamed.path())).await.unwrap_err();
         assert!(error.to_string().contains(cause), "{error}");
     }
+}
+
+/// Serves a key set with a self-signed certificate that is marked as a CA, and loads it with that certificate in
+/// `jwks_ca`, or with another one.
+async fn check_self_signed(
+    hosts: &[&str],
+    until_year: i32,
+    is_trusted: bool,
+) -> Result<(), String> {
+    let dir = tempfile::tempdir().unwrap();
+    let [cert, key, ca] = ["id.pem", "id.key", "ca.pem"].map(|name| dir.path().join(name));
+    let hosts: Vec<String> = hosts.iter().map(|&host| host.to_owned()).collect();
+    let mut params = CertificateParams::new(hosts).unwrap();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.not_after = rcgen::date_time_ymd(until_year, 1, 1);
+    let pair = KeyPair::generate().unwrap();
+    let own = params.self_signed(&pair).unwrap().pem();
+    let other = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    std::fs::write(&cert, &own).unwrap();
+    std::fs::write(&key, pair.serialize_pem()).unwrap();
+    std::fs::write(&ca, if is_trusted { own } else { other.pem() }).unwrap();
+    let server = KeyServer::start(&serving(cert, key, Vec::new()), &[&SigningKey::new("a")]).await;
+    let source = KeySource::Url {
+        url: format!("https://{}/keys", server.addr).parse().unwrap(),
+        ca: Some(ca),
+        token_file: None,
+    };
+    check(source).await.map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn a_self_signed_certificate_is_trusted_if_it_is_configured_current_and_for_the_host() {
+    assert_eq!(check_self_signed(&["127.0.0.1"], 4000, true).await, Ok(()));
+    assert_eq!(check_self_signed(&[], 4000, true).await, Ok(()));
+    for (host, until_year, is_trusted, cause) in [
+        ("127.0.0.1", 4000, false, "self-signed certificate"),
+        ("127.0.0.1", 2000, true, "expired on 2000-01-01"),
+        ("id.example", 4000, true, "is for id.example"),
+    ] {
+        let error = check_self_signed(&[host], until_year, is_trusted)
+            .await
+            .unwrap_err();
+        assert!(error.contains(cause), "{cause}: {error}");
+        assert_eq!(error.contains("oauth.jwks_ca"), !is_trusted, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_download_presents_the_current_content_of_the_token_file() {
+    let server = KeyServer::start(&Env::real().unwrap(), &[&SigningKey::new("a")]).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "first").unwrap();
+    let source = KeySource::Url {
+        url: format!("http://{}/keys", server.addr).parse().unwrap(),
+        ca: None,
+        token_file: Some(file.path().to_owned()),
+    };
+    let verifier = Verifier::new(settings(source, NEVER), &Env::real().unwrap()).unwrap();
+    std::fs::write(&file, "\u{feff}second\r\n\r\n").unwrap();
+    verifier.check().await.unwrap();
+    assert!(
+        server
+            .last_request()
+            .contains("authorization: Bearer second\r\n")
+    );
+    server.respond("403 Forbidden", "");
+    let error = verifier.check().await.unwrap_err().to_string();
+    assert!(error.contains("oauth.jwks_token_file"), "{error}");
+}
+
+#[tokio::test]
+async fn keys_are_dropped_at_their_maximum_age_only_while_reloads_fail() {
+    let key = SigningKey::new("a");
+    let server = KeyServer::start(&Env::real().unwrap(), &[&key]).await;
+    let running = Running::start_with(VerifierSettings {
+        age_max: Duration::ZERO,
+        ..settings(server.source(), NEVER)
+    });
+    assert!(running.user(&key.token()).await.is_ok());
+    server.respond("503 Service Unavailable", "");
+    let is_down = async || !running.verifier.is_provider_up().await;
+    eventually("the outage to be noticed", is_down).await;
+    let refused = running.try_user(&key.token()).await;
+    assert_eq!(refused, Err(TokenError::KeysUnavailable));
+}
+
+#[tokio::test]
+async fn stored_keys_are_used_only_during_an_outage_and_until_their_maximum_age() {
+    let [old, new] = ["old", "new"].map(SigningKey::new);
+    let server = KeyServer::start(&Env::real().unwrap(), &[&old]).await;
+    let other = Running::start(server.source(), NEVER);
+    other.user(&old.token()).await.unwrap();
+    let stored = other.verifier.latest().unwrap().keys;
+
+    server.respond("503 Service Unavailable", "");
+    let running = Running::start(server.source(), NEVER);
+    let has_failed = async || running.has_reload_failed();
+    eventually("the first reload to fail", has_failed).await;
+    running.verifier.fall_back_on(&stored, NEVER, None);
+    assert!(running.try_user(&old.token()).await.is_err());
+    running.verifier.fall_back_on(&stored, NEVER / 2, None);
+    assert!(running.try_user(&old.token()).await.is_ok());
+
+    server.publish(&[&new]);
+    running.user(&new.token()).await.unwrap();
+    server.respond("503 Service Unavailable", "");
+    running.verifier.fall_back_on(&stored, Duration::ZERO, None);
+    assert!(running.try_user(&old.token()).await.is_err());
 }

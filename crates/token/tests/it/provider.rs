@@ -64,8 +64,8 @@ pub(crate) fn key_set(keys: &[&SigningKey]) -> String {
 /// An HTTP server that gives every request the same response.
 pub(crate) struct KeyServer {
     pub(crate) addr: String,
-    /// The response, and the number of requests so far.
-    state: Arc<Mutex<(String, usize)>>,
+    /// The response, and the requests so far.
+    state: Arc<Mutex<(String, Vec<String>)>>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -74,7 +74,7 @@ impl KeyServer {
     pub(crate) async fn start(env: &Env, keys: &[&SigningKey]) -> Self {
         let mut listener = env.net.listen("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().to_string();
-        let state = Arc::new(Mutex::new((String::new(), 0)));
+        let state = Arc::new(Mutex::new((String::new(), Vec::new())));
         let (shared, tls) = (Arc::clone(&state), env.net.tls(Port::Http));
         let task = env.spawn.task(async move {
             while let Ok(connection) = listener.accept().await {
@@ -110,23 +110,31 @@ impl KeyServer {
     }
 
     pub(crate) fn requests(&self) -> usize {
-        self.state.lock().1
+        self.state.lock().1.len()
+    }
+
+    pub(crate) fn last_request(&self) -> String {
+        self.state.lock().1.last().unwrap().clone()
     }
 
     pub(crate) fn source(&self) -> KeySource {
         let url = format!("http://{}/keys", self.addr).parse().unwrap();
-        KeySource::Url { url, ca: None }
+        KeySource::Url {
+            url,
+            ca: None,
+            token_file: None,
+        }
     }
 }
 
-async fn answer(mut stream: Stream, state: &Mutex<(String, usize)>) -> std::io::Result<()> {
+async fn answer(mut stream: Stream, state: &Mutex<(String, Vec<String>)>) -> std::io::Result<()> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await?);
     }
     let response = {
         let mut state = state.lock();
-        state.1 += 1;
+        state.1.push(String::from_utf8(head).unwrap());
         state.0.clone()
     };
     stream.write_all(response.as_bytes()).await?;
@@ -138,25 +146,32 @@ pub(crate) fn settings(source: KeySource, refresh_interval: Duration) -> Verifie
         rules: ClaimRules {
             issuer: ISSUER.to_owned(),
             audiences: vec!["floe".to_owned()],
+            audience_claim: "aud".to_owned(),
+            allows_id_tokens: false,
             principal_claim: "sub".to_owned(),
             groups_claim: None,
         },
         source,
         refresh_interval,
+        age_max: NEVER,
         allows_plaintext: false,
     }
 }
 
 /// A verifier with its background task.
 pub(crate) struct Running {
-    verifier: Arc<Verifier>,
+    pub(crate) verifier: Arc<Verifier>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Running {
     pub(crate) fn start(source: KeySource, refresh_interval: Duration) -> Self {
+        Self::start_with(settings(source, refresh_interval))
+    }
+
+    pub(crate) fn start_with(settings: VerifierSettings) -> Self {
         let env = Env::real().unwrap();
-        let verifier = Arc::new(Verifier::new(settings(source, refresh_interval), &env).unwrap());
+        let verifier = Arc::new(Verifier::new(settings, &env).unwrap());
         let task = env.spawn.task(Arc::clone(&verifier).follow());
         Self {
             verifier,

@@ -51,6 +51,16 @@ async fn a_token_cannot_choose_its_algorithm_or_change_its_claims() {
 }
 
 #[tokio::test]
+async fn a_signed_token_of_another_type_is_refused() {
+    let key = SigningKey::new("a");
+    let (verifier, _file) = with_file(&format!("\u{feff}{}\r\n\r\n", key_set(&[&key])));
+    let typed = |name: &str| key.token_with(&json!({"alg": "ES256", "typ": name}));
+    assert!(verifier.user(&typed("at+jwt")).await.is_ok());
+    let refused = verifier.user(&typed("logout+jwt")).await;
+    assert!(matches!(refused, Err(TokenError::Type(_))), "{refused:?}");
+}
+
+#[tokio::test]
 async fn keys_and_urls_inside_a_token_are_ignored() {
     let (trusted, foreign) = (SigningKey::new("a"), SigningKey::new("b"));
     let server = KeyServer::start(&Env::real().unwrap(), &[&foreign]).await;

@@ -132,3 +132,30 @@ fn how_far_a_clock_is_off_is_told_and_whether_anybody_knows() {
     assert_eq!(difference(&[DAY_MS, DAY_MS]), Some((-DAY_MS, false)));
     assert_eq!(difference(&[-DAY_MS]), Some((DAY_MS, true)));
 }
+
+#[test]
+fn the_bounds_stay_right_when_the_nodes_that_overruled_a_slow_clock_fall_silent() {
+    let (machine, clock) = clock();
+    let bounds = || {
+        let bounds = clock.bounds();
+        [bounds.earliest_ms - START_MS, bounds.latest_ms - START_MS]
+    };
+    machine.jump(-DAY_MS);
+    clock.compare(&[DAY_MS]);
+    assert_eq!(bounds(), [-DAY_MS, 0], "either clock may be right");
+    clock.compare(&[DAY_MS, DAY_MS]);
+    assert_eq!(bounds(), [0, 0]);
+    machine.pass(5);
+    clock.compare(&[DAY_MS]);
+    assert_eq!(bounds(), [5, 5]);
+    clock.compare(&[]);
+    assert_eq!(bounds(), [5 - DAY_MS, 5]);
+}
+
+#[test]
+fn the_bounds_ignore_a_fast_peer_that_a_majority_has_overruled() {
+    let (_, clock) = clock();
+    clock.compare(&[0, DAY_MS]);
+    clock.compare(&[DAY_MS]);
+    assert_eq!(clock.bounds().latest_ms, START_MS);
+}

@@ -5,6 +5,11 @@ pub(super) mod audit_log;
 pub(super) mod logins;
 pub(super) mod quota_meters;
 
+use std::sync::atomic::AtomicBool;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
 use self::access_log::AccessLog;
 use self::audit_log::AuditLog;
 use self::logins::Logins;
@@ -16,4 +21,28 @@ pub(crate) struct SecurityState {
     pub(crate) audit_log: AuditLog,
     pub(crate) logins: Logins,
     pub(crate) quota_meters: QuotaMeters,
+    pub(crate) tokens: TokenState,
+    /// The result of the last search for ACLs that can never match.
+    pub(crate) ineffective_acls: Mutex<IneffectiveAcls>,
+}
+
+/// The state of single sign-on. Only the task in `security/token_keys.rs` changes it.
+#[derive(Default)]
+pub(crate) struct TokenState {
+    /// Whether the node has compared its clock with the other nodes' clocks since it started.
+    pub(crate) is_time_known: watch::Sender<bool>,
+    /// Whether the node has had keys at any time since it started.
+    pub(crate) had_keys: AtomicBool,
+    /// Whether the metadata has the keys that the node would need after a restart.
+    pub(crate) are_keys_stored: AtomicBool,
+}
+
+/// The stored ACLs that can never match.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct IneffectiveAcls {
+    /// The version of the users and ACLs that was searched.
+    pub(crate) version: u64,
+    pub(crate) count: usize,
+    /// The first few of them, each with its cause.
+    pub(crate) first: Vec<String>,
 }

@@ -5,9 +5,10 @@ use std::fmt;
 use floe_model::{Level, NodeId};
 use floe_rpc::{DiskSpeed, Severity};
 
+use super::access::TokenMismatch;
 use super::listeners::ListenerGap;
 use super::restore::RestoreStage;
-use crate::core::{ClockDifference, UnresolvedName};
+use crate::core::{ClockDifference, IneffectiveAcls, UnresolvedName};
 use crate::health::budgets::BudgetUsage;
 use crate::lifecycle::seeds::AwaitedSeed;
 
@@ -206,6 +207,12 @@ pub(crate) enum Finding {
     CrlOutdated(NodeId),
     /// The identity provider's keys cannot be loaded.
     JwksReloadFailed(NodeId),
+    /// The node has none of the identity provider's keys, so it accepts no token.
+    JwksUnavailable(NodeId),
+    /// Some nodes have other single sign-on settings than the rest.
+    TokenSettingsDiffer(TokenMismatch),
+    /// Stored ACLs that can never match a request.
+    IneffectiveAcls(IneffectiveAcls),
     /// This node has a peer certificate but cannot use it, so its peer connections are unencrypted.
     PeerUnencrypted(NodeId),
     /// Any client that can reach this node's console can change topics, groups and records without authenticating.
@@ -236,6 +243,7 @@ impl Finding {
             | Self::RecordsLost { .. }
             | Self::DiskFull { leads: true, .. }
             | Self::JournalFull { leads: true, .. }
+            | Self::JwksUnavailable(_)
             | Self::CertificateEnds { days_left: ..0, .. } => Severity::Error,
             Self::AtRisk(_)
             | Self::LinkDown(..)
@@ -250,6 +258,8 @@ impl Finding {
             | Self::CrlReloadFailed(_)
             | Self::CrlOutdated(_)
             | Self::JwksReloadFailed(_)
+            | Self::TokenSettingsDiffer(_)
+            | Self::IneffectiveAcls(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)
             | Self::NodesUnreachable { .. }
@@ -312,6 +322,9 @@ impl Finding {
             Self::CrlReloadFailed(_) => "crl_reload_failed",
             Self::CrlOutdated(_) => "crl_outdated",
             Self::JwksReloadFailed(_) => "jwks_reload_failed",
+            Self::JwksUnavailable(_) => "jwks_unavailable",
+            Self::TokenSettingsDiffer(_) => "token_settings_differ",
+            Self::IneffectiveAcls(_) => "ineffective_acls",
             Self::ConsoleExposed(_) => "console_exposed",
             Self::OldBuilds { .. } => "old_builds",
         }
@@ -336,6 +349,7 @@ impl Finding {
             | Self::CrlReloadFailed(node)
             | Self::CrlOutdated(node)
             | Self::JwksReloadFailed(node)
+            | Self::JwksUnavailable(node)
             | Self::ConsoleExposed(node)
             | Self::DiskFull { node, .. }
             | Self::DiskFilling { node, .. }
@@ -353,6 +367,8 @@ impl Finding {
             | Self::QuorumInOneRack { .. }
             | Self::DuplicateAddress { .. }
             | Self::ListenerMissing(_)
+            | Self::TokenSettingsDiffer(_)
+            | Self::IneffectiveAcls(_)
             | Self::AtRisk(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)

@@ -8,7 +8,7 @@ use floe_model::{Level, NodeId};
 
 use self::security::{
     certificate_ends, certificate_kept, console_exposed, crl_outdated, crl_reload_failed,
-    jwks_reload_failed, peer_unencrypted,
+    jwks_reload_failed, jwks_unavailable, peer_unencrypted,
 };
 use self::storage::{
     data_in_memory, disk_filling, disk_full, disk_hangs, journal_full, records_lost,
@@ -116,6 +116,9 @@ pub(super) fn of(finding: &Finding) -> Message {
         Finding::CrlReloadFailed(node) => crl_reload_failed(*node),
         Finding::CrlOutdated(node) => crl_outdated(*node),
         Finding::JwksReloadFailed(node) => jwks_reload_failed(*node),
+        Finding::JwksUnavailable(node) => jwks_unavailable(*node),
+        Finding::TokenSettingsDiffer(mismatch) => mismatch.message(),
+        Finding::IneffectiveAcls(acls) => super::access::ineffective_acls(acls),
         Finding::CertificateKept { node, fault } => certificate_kept(*node, fault),
         Finding::LongTransaction {
             partitions,

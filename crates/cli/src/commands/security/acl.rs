@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args, Subcommand};
+use floe_access::IneffectiveAcl;
 use floe_client::{Acl, AclEdit, AclHost, NamePattern, Operation, Permission, ResourceKind};
 use floe_console::documents::AclRow;
 
@@ -109,17 +110,11 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), CommandError> {
 }
 
 async fn edit(args: RuleArgs, edit: fn(Acl) -> AclEdit) -> Result<(), CommandError> {
-    let rules = args.rules()?;
+    let mut rules = args.rules()?;
     let is_removal = matches!(edit(rules[0].clone()), AclEdit::Remove(_));
     if !is_removal {
-        check_wildcards(&rules)?;
-        for name in args.allow.iter().chain(&args.deny) {
-            if let Some(group) = name.strip_prefix("group:") {
-                say(format_args!(
-                    "warning: '{name}' is the name of a user; for a token's group, write 'Group:{group}'"
-                ));
-            }
-        }
+        rules = effective(rules)?;
+        warn_of_literal_names(&rules);
     }
     for what in args.ignored(&rules) {
         say(format_args!(
@@ -129,6 +124,10 @@ async fn edit(args: RuleArgs, edit: fn(Acl) -> AclEdit) -> Result<(), CommandErr
     let connection = Connection::open(&args.connect).await?;
     if is_removal {
         let known = all_rules(&connection).await?;
+        // `floe acl add` skips these combinations, but earlier releases stored them.
+        if rules.iter().any(|rule| !is_inapplicable(rule)) {
+            rules.retain(|rule| !is_inapplicable(rule) || known.contains(rule));
+        }
         if let Some(unknown) = rules.iter().find(|rule| !known.contains(rule)) {
             let AclRow {
                 user,
@@ -160,27 +159,82 @@ async fn edit(args: RuleArgs, edit: fn(Acl) -> AclEdit) -> Result<(), CommandErr
     Ok(())
 }
 
-/// Refuses ACLs whose topic name uses `*` like a glob pattern. The names of other resources may contain a literal
-/// `*`, so for those resources this function only prints a warning.
-fn check_wildcards(rules: &[Acl]) -> Result<(), CommandError> {
-    let mut literal = BTreeSet::new();
-    for rule in rules {
-        rule.check_wildcard().map_err(|error| {
-            CommandError::usage(error.to_string())
-                .next("match all topics:  --topic '*',  or match a prefix:  --topic-prefix orders")
+/// Whether an ACL denies an operation that does not apply to its type of resource.
+fn is_inapplicable(rule: &Acl) -> bool {
+    matches!(
+        rule.check_effective(),
+        Err(IneffectiveAcl::Operation { .. })
+    )
+}
+
+/// Refuses ACLs that can never match. `--operation read,write --topic t --group g` also yields Write on the group, so
+/// such a combination is skipped if both its operation and its resource are part of another ACL.
+fn effective(rules: Vec<Acl>) -> Result<Vec<Acl>, CommandError> {
+    let (skipped, kept): (Vec<Acl>, Vec<Acl>) = rules.into_iter().partition(is_inapplicable);
+    let is_covered = |rule: &&Acl| {
+        kept.iter().any(|other| other.kind == rule.kind)
+            && kept.iter().any(|other| other.operation == rule.operation)
+    };
+    for rule in kept
+        .iter()
+        .chain(skipped.iter().filter(|rule| !is_covered(rule)))
+    {
+        rule.check_effective().map_err(|error| {
+            CommandError::usage(error.to_string()).next(match (&error, rule.kind) {
+                (IneffectiveAcl::Glob(_), _) => {
+                    "match all topics:  --topic '*',  or match a prefix:  --topic-prefix orders"
+                }
+                (IneffectiveAcl::Name { .. }, ResourceKind::Topic) => {
+                    "repeat the option for several topics:  --topic orders --topic payments"
+                }
+                _ => "see the options:  floe acl add --help",
+            })
         })?;
-        if let NamePattern::Exactly(name) | NamePattern::Prefix(name) = &rule.name
-            && name.contains('*')
-        {
-            literal.insert(name);
+    }
+    Ok(kept)
+}
+
+/// Warns about names that look like a list, a pattern or another kind of principal. They are valid, so they are not
+/// refused.
+fn warn_of_literal_names(rules: &[Acl]) {
+    let mut warnings = BTreeSet::new();
+    for rule in rules {
+        let resource = match &rule.name {
+            NamePattern::Exactly(name) | NamePattern::Prefix(name) => Some(name.as_str()),
+            NamePattern::Any => None,
+        };
+        let user = rule.user.as_ref().map(|user| user.as_str());
+        for name in resource.into_iter().chain(user) {
+            if name.contains('*') {
+                warnings.insert(format!("the '*' in '{name}' matches only a literal '*'; it is a wildcard only as a whole name"));
+            }
+            // The subject of a certificate contains commas.
+            if name.contains(',') && !name.contains('=') {
+                warnings.insert(format!(
+                    "'{name}' is one name, not a list; repeat the option for several names"
+                ));
+            }
+            if name.trim() != name {
+                warnings.insert(format!("the spaces around '{name}' are part of the name"));
+            }
+        }
+        match user.and_then(|name| Some((name, name.split_once(':')?))) {
+            Some((name, ("group" | "GROUP", group))) => {
+                warnings.insert(format!(
+                    "'{name}' is the name of a user; for a token's group, write 'Group:{group}'"
+                ));
+            }
+            Some((name, ("user" | "USER", user))) => {
+                warnings.insert(format!(
+                    "the prefix of '{name}' is part of the name; you may mean '{user}'"
+                ));
+            }
+            Some(_) | None => {}
         }
     }
-    for name in literal {
-        say(format_args!(
-            "warning: the '*' in '{name}' matches only a literal '*'; it is a wildcard only as a whole name"
-        ));
+    for warning in warnings {
+        say(format_args!("warning: {warning}"));
     }
-    Ok(())
 }
 
 impl RuleArgs {

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::connection::Connection;
-use crate::connect::target::read_password;
+use crate::connect::target::read_new_password;
 use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::nearest::nearest;
@@ -251,7 +251,7 @@ impl PasswordArgs {
     /// to show to the user.
     fn get(&self) -> Result<(Secret, Option<String>), CommandError> {
         match &self.new_password_file {
-            Some(file) => Ok((read_password(file)?, None)),
+            Some(file) => Ok((read_new_password(file)?, None)),
             None => {
                 let made_up = to_hex(&real_env()?.rng.bytes16());
                 Ok((Secret::new(made_up.as_str()), Some(made_up)))
@@ -333,7 +333,14 @@ async fn existing_in(
     let all = access(connection).await?;
     let names = all.users.iter().map(|user| user.name.as_str());
     Err(match nearest(name, names) {
-        Some(meant) => missing.at(format!("did you mean '{meant}'?")),
+        Some(meant) => missing.at(match meant.contains('\u{feff}') {
+            true => format!(
+                "did you mean '{}'? Its name has a byte order mark; in bash, write it as $'{}'",
+                meant.escape_debug(),
+                meant.replace('\u{feff}', "\\xef\\xbb\\xbf")
+            ),
+            false => format!("did you mean '{meant}'?"),
+        }),
         None => missing.next(format!(
             "list the users:  floe user list{}",
             connection.here()

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use floe_access::{AccessEdit, Secret, UserName, password_edits};
+use floe_access::{AccessEdit, Secret, UserName, credential_in, password_edits};
 use floe_env::Env;
 
 use super::{Settings, keys};
@@ -58,8 +58,14 @@ pub(crate) fn check(settings: &Settings) -> Option<String> {
 
 fn read(path: &Path) -> Result<(UserName, Secret), String> {
     let shown = path.display();
-    let text = fs::read_to_string(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
-    let line = text.lines().next().unwrap_or_default();
+    let file = fs::read(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
+    let content = credential_in(&file);
+    let text = std::str::from_utf8(content.expose());
+    let text = text.map_err(|_| format!("cannot read {shown}: save it as UTF-8"))?;
+    let mut lines = text.lines();
+    let line = lines
+        .find(|line| !line.trim().is_empty())
+        .unwrap_or_default();
     match line.split_once(':') {
         Some((name, password)) if !password.is_empty() => {
             let name = UserName::new(name).map_err(|fault| format!("{shown}: {fault}"))?;
@@ -83,6 +89,9 @@ mod tests {
         };
         let (name, password) = read_of("admin:a:b c\n").unwrap_or_else(|what| panic!("{what}"));
         assert_eq!((name.as_str(), password.expose()), ("admin", &b"a:b c"[..]));
+        let (name, password) =
+            read_of("\u{feff}admin:a\r\n\r\n").unwrap_or_else(|what| panic!("{what}"));
+        assert_eq!((name.as_str(), password.expose()), ("admin", &b"a"[..]));
         for wrong in ["", "admin", "admin:", ":x", "a\tb:x"] {
             assert!(read_of(wrong).is_err(), "{wrong}");
         }

@@ -174,7 +174,9 @@ keys! {
         "The exact `iss` claim of the tokens that the node accepts. Setting it enables \
          [single sign-on](single-sign-on.md).";
     OAUTH_AUDIENCE = "oauth.audience", Kind::OptionalText, "",
-        "A comma-separated list of audiences. A token's `aud` claim must contain one of them.";
+        "A comma-separated list of audiences. A token's audience claim must contain one of them.";
+    OAUTH_AUDIENCE_CLAIM = "oauth.audience_claim", Kind::Text, "aud",
+        "The claim that holds the audience, such as `client_id` if the tokens have no `aud`.";
     OAUTH_PRINCIPAL_CLAIM = "oauth.principal_claim", Kind::OptionalText, "",
         "The claim that holds the user name, such as `sub`. It is required for single sign-on.";
     OAUTH_GROUPS_CLAIM = "oauth.groups_claim", Kind::OptionalText, "",
@@ -184,10 +186,16 @@ keys! {
     OAUTH_JWKS_URL = "oauth.jwks_url", Kind::OptionalText, "",
         "The URL of the JWKS, instead of a file. It must use HTTPS, except on a loopback address.";
     OAUTH_JWKS_CA = "oauth.jwks_ca", Kind::OptionalText, "",
-        "A PEM file with the CA that verifies the server of oauth.jwks_url. If empty, the \
-         system's CA bundle is used.";
+        "A PEM file with the CA or the self-signed certificate of the server of oauth.jwks_url. \
+         If empty, the system's CA bundle is used.";
+    OAUTH_JWKS_TOKEN_FILE = "oauth.jwks_token_file", Kind::OptionalText, "",
+        "A file with a bearer token that the node sends to oauth.jwks_url. It is read for every download.";
     OAUTH_JWKS_REFRESH = "oauth.jwks_refresh", Kind::Time(SECOND, DAY), "5m",
         "How often the keys are loaded again.";
+    OAUTH_JWKS_MAX_AGE = "oauth.jwks_max_age", Kind::Time(SECOND, 365 * DAY), "7d",
+        "How long the last good keys stay in use while the keys cannot be loaded.";
+    OAUTH_ALLOW_ID_TOKENS = "oauth.allow_id_tokens", Kind::Bool, "false",
+        "Whether OpenID Connect ID tokens are accepted in addition to access tokens.";
     OAUTH_ALLOW_PLAINTEXT = "oauth.allow_plaintext", Kind::Bool, "false",
         "Whether tokens are accepted on connections without TLS, where others can read and \
          reuse them.";

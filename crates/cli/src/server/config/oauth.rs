@@ -14,7 +14,7 @@ use super::keys::{self, Key};
 use crate::ui::failure::CommandError;
 
 /// The settings that turn single sign-on on.
-const ENABLING: [&Key; 7] = [
+const ENABLING: [&Key; 8] = [
     &keys::OAUTH_ISSUER,
     &keys::OAUTH_AUDIENCE,
     &keys::OAUTH_PRINCIPAL_CLAIM,
@@ -22,6 +22,7 @@ const ENABLING: [&Key; 7] = [
     &keys::OAUTH_JWKS_FILE,
     &keys::OAUTH_JWKS_URL,
     &keys::OAUTH_JWKS_CA,
+    &keys::OAUTH_JWKS_TOKEN_FILE,
 ];
 const SEE_SETTINGS: &str = "see the settings:  floe config show";
 
@@ -37,6 +38,7 @@ pub(crate) fn verifier(
         rules: claim_rules(settings)?,
         source: key_source(settings)?,
         refresh_interval: Duration::from_millis(settings.number(&keys::OAUTH_JWKS_REFRESH)),
+        age_max: Duration::from_millis(settings.number(&keys::OAUTH_JWKS_MAX_AGE)),
         allows_plaintext: settings.flag(&keys::OAUTH_ALLOW_PLAINTEXT),
     };
     if !wanted.allows_plaintext && settings.text(&keys::TLS_CERT).is_empty() {
@@ -61,7 +63,7 @@ pub(crate) async fn check(settings: &Settings, env: &Env) -> Result<Option<Strin
     let fault = verifier.check().await.err();
     Ok(fault.map(|fault| {
         let source = verifier.source();
-        format!("cannot load the key set {source}, so no token would be accepted: {fault}")
+        format!("cannot load the key set {source}, so only keys that the cluster has stored would be used: {fault}")
     }))
 }
 
@@ -87,6 +89,11 @@ fn claim_rules(settings: &Settings) -> Result<ClaimRules, CommandError> {
     Ok(ClaimRules {
         issuer,
         audiences,
+        audience_claim: required(
+            &keys::OAUTH_AUDIENCE_CLAIM,
+            "the claim that holds the audience",
+        )?,
+        allows_id_tokens: settings.flag(&keys::OAUTH_ALLOW_ID_TOKENS),
         principal_claim: required(&keys::OAUTH_PRINCIPAL_CLAIM, meaning)?,
         groups_claim: settings.optional(&keys::OAUTH_GROUPS_CLAIM),
     })
@@ -96,9 +103,13 @@ fn key_source(settings: &Settings) -> Result<KeySource, CommandError> {
     let refused = |what: String| CommandError::usage(what).next(SEE_SETTINGS);
     let file = settings.optional(&keys::OAUTH_JWKS_FILE);
     let ca = settings.optional(&keys::OAUTH_JWKS_CA);
+    let token_file = settings.optional(&keys::OAUTH_JWKS_TOKEN_FILE);
     match (file, settings.optional(&keys::OAUTH_JWKS_URL)) {
         (Some(_), None) if ca.is_some() => Err(refused(
             "oauth.jwks_ca applies only to oauth.jwks_url".to_owned(),
+        )),
+        (Some(_), None) if token_file.is_some() => Err(refused(
+            "oauth.jwks_token_file applies only to oauth.jwks_url".to_owned(),
         )),
         (Some(file), None) => Ok(KeySource::File(file.into())),
         (None, Some(url)) => {
@@ -106,8 +117,12 @@ fn key_source(settings: &Settings) -> Result<KeySource, CommandError> {
             let url = url.parse::<JwksUrl>();
             let url =
                 url.map_err(|error| refused(format!("oauth.jwks_url is invalid: {error}")))?;
-            let ca = ca.map(Into::into);
-            Ok(KeySource::Url { url, ca })
+            let [ca, token_file] = [ca, token_file].map(|path| path.map(Into::into));
+            Ok(KeySource::Url {
+                url,
+                ca,
+                token_file,
+            })
         }
         (None, None) | (Some(_), Some(_)) => Err(refused(
             "single sign-on needs exactly one of oauth.jwks_url and oauth.jwks_file".to_owned(),
@@ -155,6 +170,7 @@ mod tests {
             (&["oauth.jwks_url="], "exactly one of"),
             (&["oauth.jwks_file=keys.json"], "exactly one of"),
             (&["oauth.jwks_url=http://id.example/keys"], "https://"),
+            (&["oauth.jwks_token_file=no.jwt"], "no.jwt"),
             (&["oauth.allow_plaintext=false"], "tls.cert is not set"),
             (
                 &["oauth.jwks_url=", "oauth.jwks_file=nowhere.json"],

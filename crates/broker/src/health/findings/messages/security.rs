@@ -65,3 +65,12 @@ pub(super) fn jwks_reload_failed(node: NodeId) -> Message {
         "check oauth.jwks_url or oauth.jwks_file; the node's log gives the cause",
     )
 }
+
+pub(super) fn jwks_unavailable(node: NodeId) -> Message {
+    Message::new(
+        format!(
+            "node {node} accepts no tokens, because it has no keys that are younger than oauth.jwks_max_age"
+        ),
+        "restore the node's access to the identity provider, or put the keys into oauth.jwks_file",
+    )
+}
