@@ -10,6 +10,7 @@ from .kafka_wire import Response, array, blob, string
 PRODUCE, PRODUCE_VERSION = 0, 3
 FETCH, FETCH_VERSION = 1, 11
 CASTAGNOLI = 0x82F63B78
+NO_PRODUCER, TRANSACTIONAL = struct.pack(">qh", -1, -1), 0x10
 
 
 def _crc_table() -> list[int]:
@@ -39,11 +40,12 @@ def varint(number: int) -> bytes:
     return bytes([*encoded, rest])
 
 
-def batch(value: bytes) -> bytes:
-    """A record batch with one record that has no key."""
+def batch(value: bytes, producer: bytes = NO_PRODUCER, sequence: int = -1, is_transactional: bool = False) -> bytes:
+    """A record batch with one record that has no key. `producer` is an encoded producer id and epoch."""
     record = b"\0" + varint(0) + varint(0) + varint(-1) + varint(len(value)) + value + varint(0)
     now_ms = time.time_ns() // 1_000_000
-    checked = struct.pack(">hiqqqhii", 0, 0, now_ms, now_ms, -1, -1, -1, 1) + varint(len(record)) + record
+    head = struct.pack(">hiqq", TRANSACTIONAL if is_transactional else 0, 0, now_ms, now_ms)
+    checked = head + producer + struct.pack(">ii", sequence, 1) + varint(len(record)) + record
     return struct.pack(">q", 0) + blob(struct.pack(">ibI", -1, 2, crc32c(checked)) + checked)
 
 

@@ -109,7 +109,7 @@ class Connection:
         response.check(f"find the coordinator of {group}")
         return response.integer(4)
 
-    def _retried(self, key: int, version: int, body: bytes, skip_bytes: int) -> Response:
+    def retried(self, key: int, version: int, body: bytes, skip_bytes: int) -> Response:
         """Repeats a request while the error code that follows `skip_bytes` is retriable. Stops before that code."""
         deadline = time.monotonic() + TIMEOUT_S
         while True:
@@ -122,7 +122,7 @@ class Connection:
             time.sleep(0.02)
 
     def find_transaction_coordinator(self, transactional_id: str) -> int:
-        response = self._retried(FIND_COORDINATOR, 1, string(transactional_id) + b"\1", 4)
+        response = self.retried(FIND_COORDINATOR, 1, string(transactional_id) + b"\1", 4)
         response.check(f"find the coordinator of {transactional_id}")
         response.string()
         return response.integer(4)
@@ -130,13 +130,13 @@ class Connection:
     def commit_transaction(self, transactional_id: str, topic: str) -> None:
         """Commits a transaction that has partition 0 of the topic but no records. The partition gets a marker."""
         name = string(transactional_id)
-        initialized = self._retried(INIT_PRODUCER_ID, 0, name + struct.pack(">i", 60_000), 4)
+        initialized = self.retried(INIT_PRODUCER_ID, 0, name + struct.pack(">i", 60_000), 4)
         initialized.check(f"initialize {transactional_id}")
         producer = name + initialized.take(10)
         partitions = array([string(topic) + array([struct.pack(">i", 0)])])
-        added = self._retried(ADD_PARTITIONS_TO_TXN, 0, producer + partitions, 4 + len(partitions))
+        added = self.retried(ADD_PARTITIONS_TO_TXN, 0, producer + partitions, 4 + len(partitions))
         added.check(f"add a partition for {transactional_id}")
-        self._retried(END_TXN, 0, producer + b"\1", 4).check(f"commit for {transactional_id}")
+        self.retried(END_TXN, 0, producer + b"\1", 4).check(f"commit for {transactional_id}")
 
     def create_group(self, group: str, topic: str) -> None:
         """Joins a new group and commits an offset. The member stays in the group until its session expires."""

@@ -8,7 +8,19 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from . import compaction, console, encryption, followers, key_index, memory, operations, scale, transactions, watchers
+from . import (
+    compaction,
+    console,
+    encryption,
+    followers,
+    key_index,
+    limits,
+    memory,
+    operations,
+    scale,
+    transactions,
+    watchers,
+)
 from .cluster import Cluster, DrillFailure
 from .keyed import Options, add_options, read_options
 
@@ -30,6 +42,7 @@ DRILLS = {
     "transactional-ids": transactions.idle_ids,
     "follower-fetch": followers.latency,
     "memory-bound": memory.bound,
+    "limits": limits.fill_all,
 }
 TABLE_DRILLS: dict[str, Callable[[Cluster, Options], None]] = {
     "compaction-disk": compaction.disk,

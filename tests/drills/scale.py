@@ -74,16 +74,20 @@ def connect(cluster: Cluster, as_admin: bool) -> Client:
     return client
 
 
+def create_admin(cluster: Cluster) -> None:
+    password = cluster.directory / "password"
+    password.write_text(PASSWORD)
+    local = ["--local", f"{cluster.directory}/1/data", "--new-password-file", str(password)]
+    command = [cluster.binary, "user", "create", ADMIN, "--superuser", *local]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+    check(done.returncode == 0, f"floe user create: {done.stderr.strip()}")
+
+
 def measure(cluster: Cluster, what: str, create: Callable[[Client, int], None], as_admin: bool = False) -> None:
     cluster.start(1, 2, 3)
     cluster.run("topic", "create", EXISTING_TOPIC, "--partitions", 12)
     if as_admin:
-        password = cluster.directory / "password"
-        password.write_text(PASSWORD)
-        local = ["--local", f"{cluster.directory}/1/data", "--new-password-file", str(password)]
-        command = [cluster.binary, "user", "create", ADMIN, "--superuser", *local]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
-        check(done.returncode == 0, f"floe user create: {done.stderr.strip()}")
+        create_admin(cluster)
     # New nodes still preallocate their journals, which would make the first round look expensive.
     until(lambda: is_idle(cluster), "the nodes are idle")
     clients = [connect(cluster, as_admin) for _ in range(CLIENTS)]

@@ -18,6 +18,7 @@ mod scram;
 mod scram_record;
 mod secret;
 mod session;
+mod size;
 mod state;
 mod token;
 mod user_name;

@@ -15,6 +15,7 @@ use sha2::Sha512;
 use crate::acl_index::{ACLS_MAX, AclIndex, Verdict};
 use crate::edit::TooMany;
 use crate::quota::Quotas;
+use crate::size;
 use crate::users::Users;
 use crate::{
     AccessChange, AccessEdit, Acl, AclEdit, ClientQuota, EditRefusal, FoundRecord, Mechanism,
@@ -71,6 +72,9 @@ pub struct Access {
     users: Users,
     acls: AclIndex,
     quotas: Quotas,
+    /// The estimated memory of the ACLs and quotas. [`Self::with_range_acls`] restores it.
+    #[serde(skip)]
+    rules_bytes: usize,
 }
 
 impl Access {
@@ -126,12 +130,21 @@ impl Access {
         self.acls.iter_ranges().collect()
     }
 
-    /// Restores the result of [`Self::range_acls`] after this state was deserialized.
+    /// The estimated memory of all users, ACLs and quotas.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        self.users.size_bytes() + self.rules_bytes
+    }
+
+    /// Completes a deserialized state with the result of [`Self::range_acls`].
     #[must_use]
     pub fn with_range_acls(mut self, acls: Vec<Acl>) -> Self {
         for acl in acls {
             self.acls.add(acl);
         }
+        let acls = self.acls().map(|acl| size::of_acl(&acl));
+        let quotas = self.quotas().map(|(entity, _)| size::of_quota(entity));
+        self.rules_bytes = acls.chain(quotas).sum();
         self
     }
 
@@ -352,7 +365,7 @@ impl Access {
                     next.apply(edit)?;
                 }
                 AccessChange::Range(AclEdit::Add(acl)) => next.add_acl(acl)?,
-                AccessChange::Range(AclEdit::Remove(acl)) => next.acls.remove(acl),
+                AccessChange::Range(AclEdit::Remove(acl)) => next.remove_acl(acl),
             }
         }
         next.had_users |= !next.users.is_empty();
@@ -381,8 +394,16 @@ impl Access {
 
     fn add_acl(&mut self, acl: Acl) -> Result<(), EditRefusal> {
         check_resource_name(&acl.name)?;
+        let (count, bytes) = (self.acls.len(), size::of_acl(&acl));
         self.acls.add(acl);
+        self.rules_bytes += (self.acls.len() - count) * bytes;
         Ok(())
+    }
+
+    fn remove_acl(&mut self, acl: Acl) {
+        let (count, bytes) = (self.acls.len(), size::of_acl(&acl));
+        self.acls.remove(acl);
+        self.rules_bytes -= (count - self.acls.len()) * bytes;
     }
 
     fn apply(&mut self, edit: AccessEdit) -> Result<(), EditRefusal> {
@@ -408,12 +429,14 @@ impl Access {
                     .update(user, |user| user.is_superuser = is_superuser);
             }
             AccessEdit::AddRule(rule) => self.add_acl(rule.into())?,
-            AccessEdit::RemoveRule(rule) => self.acls.remove(rule.into()),
+            AccessEdit::RemoveRule(rule) => self.remove_acl(rule.into()),
             AccessEdit::SetClosed { is_closed } => self.is_closed = is_closed,
             AccessEdit::SetWithoutRules { is_allowed } => self.allows_without_rules = is_allowed,
             AccessEdit::SetQuota { entity, key, rate } => {
                 check_quota(&entity, key)?;
+                let (count, bytes) = (self.quotas.len(), size::of_quota(&entity));
                 self.quotas.set(&entity, key, rate);
+                self.rules_bytes = self.rules_bytes + self.quotas.len() * bytes - count * bytes;
             }
             AccessEdit::OnlyFirst if self.had_users => return Err(EditRefusal::HadUsers),
             AccessEdit::OnlyFirst => {}

@@ -443,3 +443,33 @@ fn range_acls_deny_by_address_and_are_removed_with_their_user() {
     let after = with_implied(&access, AccessEdit::RemoveUser { user: user("app") });
     assert_eq!(after.range_acls(), [deny]);
 }
+
+#[test]
+fn the_size_follows_each_change_and_a_new_password_adds_nothing() {
+    let acl = rule(
+        NamePattern::Prefix("t".repeat(500)),
+        Some("ann"),
+        Permission::Allow,
+        Operation::Read,
+    );
+    let one = edited(&Access::default(), [password("ann")]);
+    let both = edited(
+        &one,
+        [
+            AccessEdit::AddRule(acl.clone()),
+            AccessEdit::AddRule(acl.clone()),
+        ],
+    );
+    assert!(one.size_bytes() > 0 && both.size_bytes() > one.size_bytes() + 500);
+    assert_eq!(
+        edited(&both, [password("ann")]).size_bytes(),
+        both.size_bytes()
+    );
+    assert_eq!(both.clone().with_range_acls(Vec::new()), both);
+    let removals = [
+        AccessEdit::RemoveRule(acl.clone()),
+        AccessEdit::RemoveRule(acl),
+        AccessEdit::RemoveUser { user: user("ann") },
+    ];
+    assert_eq!(edited(&both, removals).size_bytes(), 0);
+}

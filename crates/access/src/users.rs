@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{Mechanism, User, UserName};
+use crate::{Mechanism, User, UserName, size};
 
 /// The iterations of a SCRAM credential, the length of its salt, and whether the salt is alphanumeric.
 pub(crate) type SaltShape = (u32, usize, bool);
@@ -18,6 +18,8 @@ pub(crate) type SaltShape = (u32, usize, bool);
 pub(crate) struct Users {
     by_name: RedBlackTreeMapSync<UserName, User>,
     totals: Totals,
+    /// The estimated memory of all users.
+    size_bytes: usize,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,6 +65,10 @@ impl Users {
         self.by_name.size()
     }
 
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.by_name.is_empty()
     }
@@ -92,6 +98,7 @@ impl Users {
         change(&mut user);
         if user != User::default() {
             self.totals.adjust(&user, |total| *total += 1);
+            self.size_bytes += size::of_user(&name, &user);
             self.by_name.insert_mut(name, user);
         }
     }
@@ -99,6 +106,7 @@ impl Users {
     pub(crate) fn remove(&mut self, name: &UserName) {
         if let Some(user) = self.by_name.get(name) {
             self.totals.adjust(user, |total| *total -= 1);
+            self.size_bytes -= size::of_user(name, user);
             self.by_name.remove_mut(name);
         }
     }
@@ -117,7 +125,13 @@ impl<'de> Deserialize<'de> for Users {
         for user in by_name.values() {
             totals.adjust(user, |total| *total += 1);
         }
-        Ok(Self { by_name, totals })
+        let sizes = by_name.iter().map(|(name, user)| size::of_user(name, user));
+        let size_bytes = sizes.sum();
+        Ok(Self {
+            by_name,
+            totals,
+            size_bytes,
+        })
     }
 }
 

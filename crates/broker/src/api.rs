@@ -31,6 +31,7 @@ pub use crate::lifecycle::config::listeners::{
 };
 pub use crate::list_offsets::epochs::EpochEnd;
 pub use crate::list_offsets::{FoundOffset, ListOffset, OffsetSought};
+pub use crate::metadata::{OverBudget, StateKind};
 pub use crate::operations::reassignment::PartitionMove;
 pub use crate::partition::{
     AbortedTransaction, ActiveProducer, OpenTransaction, PartitionTransactions,

@@ -17,6 +17,8 @@ use floe_raft::ProposeError;
 use floe_record::BatchError;
 use floe_rpc::{Failure, LeaderHint, WaitTarget};
 
+use crate::metadata::OverBudget;
+
 /// Why a request to the broker, or one partition of a request, failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
@@ -88,6 +90,8 @@ pub enum Error {
     Transaction(TransactionError),
     /// The metadata state machine refused a command.
     Metadata(Box<floe_metadata::MetadataRefusal>),
+    /// The request would grow replicated state beyond its budget. Nothing was changed.
+    OverBudget(OverBudget),
     /// The request is invalid. The text, if any, is for the user.
     InvalidRequest(Option<String>),
     /// The principal is not authorized. The text names the missing permission.

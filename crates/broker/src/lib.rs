@@ -41,6 +41,7 @@ pub use floe_group::consumer::Limits as ConsumerGroupLimits;
 pub use floe_rpc::PeerGuard;
 pub use health::inspection::ReplicatedState;
 pub use health::status::{NodeStatus, NotReadyReason, PartitionStatus};
+pub use lifecycle::config::state_limits::StateLimits;
 pub use lifecycle::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};
 pub use lifecycle::disaster_recovery::{
     HiddenTransaction, KeptPartition, Repair, RepairError, RepairedGroup, ResetOffset, Survival,

@@ -24,6 +24,7 @@ mod messages;
 mod milestones;
 mod profile;
 mod rebalance;
+mod size;
 mod sync;
 mod vote;
 

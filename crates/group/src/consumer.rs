@@ -26,6 +26,7 @@ mod native;
 mod pattern;
 mod profile;
 mod reconciliation;
+mod size;
 mod targets;
 
 pub use group::{ConsumerGroup, Limits};

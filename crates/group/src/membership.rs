@@ -109,6 +109,16 @@ pub trait Membership: Send {
     /// The number of members.
     fn member_count(&self) -> usize;
 
+    /// The estimated memory of the group's members and their assignments.
+    fn size_bytes(&self) -> usize;
+
+    /// How much a request would add to [`Membership::size_bytes`] if the group accepted it.
+    fn growth_bytes(&self, request: &MemberRequest) -> usize;
+
+    /// Sets how much memory the group may take for partitions that it has not assigned so far. Only groups whose
+    /// partitions the coordinator assigns can grow without a request.
+    fn set_room(&mut self, _room_bytes: usize) {}
+
     /// The group's state.
     fn state(&self) -> GroupState;
 

@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - A commit is validated when it is applied, against the latest preceding fence of its group.
-//! - The generation of a group's fence never decreases, even if the group is deleted.
+//! - The generation of a group's fence never decreases. A deleted group's generation is kept until the leader has
+//!   deleted groups forgotten, and from then on only the cluster metadata guarantees a higher one.
 
 mod command;
 mod fence;

@@ -356,7 +356,9 @@ impl Replication {
         &self.fence.tokens
     }
 
-    pub(crate) fn is_idle(&self) -> bool {
+    /// Whether no change is being replicated.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
         matches!(self.step, Step::Idle)
     }
 
@@ -368,7 +370,9 @@ impl Replication {
         matches!(self.step, Step::Closed)
     }
 
-    pub(crate) fn is_fenced(&self) -> bool {
+    /// Whether the offsets log has applied a fence from this coordinator.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
         self.is_fenced
     }
 

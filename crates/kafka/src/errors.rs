@@ -11,7 +11,7 @@ pub(crate) mod admin;
 pub(crate) mod group;
 pub(crate) mod transaction;
 
-use floe_broker::api::{BatchFault, Error, RecordFault};
+use floe_broker::api::{BatchFault, Error, RecordFault, StateKind};
 use floe_kafka_codec::KafkaError;
 use floe_model::ErrorCode;
 
@@ -57,6 +57,7 @@ pub(crate) fn kafka_error(error: &Error, asked: RequestFamily) -> KafkaError {
         Error::Transaction(refusal) => transaction::refusal_error(*refusal, asked),
         Error::Metadata(refusal) => of_code(refusal.code(), asked),
         Error::FromPeer(failure) => of_code(failure.code, asked),
+        Error::OverBudget(refusal) => over_budget(refusal.kind),
         Error::InvalidRequest(_) => invalid_request(asked),
         // The Kafka gateway checks topic and group ACLs itself. A denial from the broker therefore always
         // concerns a change to the access control settings.
@@ -80,6 +81,16 @@ fn invalid_batch(fault: &BatchFault) -> KafkaError {
             RecordFault::Timestamp => KafkaError::INVALID_TIMESTAMP,
             RecordFault::MissingKey | RecordFault::TooLarge => KafkaError::INVALID_RECORD,
         },
+    }
+}
+
+fn over_budget(kind: StateKind) -> KafkaError {
+    match kind {
+        // The controller refuses these, and a client gets the same code whether or not its node is the controller.
+        StateKind::Replicas | StateKind::Topics | StateKind::Access => KafkaError::INVALID_REQUEST,
+        StateKind::Groups => KafkaError::GROUP_MAX_SIZE_REACHED,
+        StateKind::Offsets => KafkaError::INVALID_COMMIT_OFFSET_SIZE,
+        StateKind::Transactions => KafkaError::POLICY_VIOLATION,
     }
 }
 

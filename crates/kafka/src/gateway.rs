@@ -59,9 +59,9 @@ impl Gateway {
         ports.extend(others);
         let draining = CancellationToken::new();
         let shared = Arc::new(GatewayCore {
+            fetch_sessions: FetchSessions::new(broker.config().memory),
             broker,
             env: env.clone(),
-            fetch_sessions: FetchSessions::default(),
             missing_topics: MissingTopics::default(),
             warnings: WarningLimit::default(),
             unauthenticated: UnauthenticatedConnections::new(UNAUTHENTICATED_MAX),

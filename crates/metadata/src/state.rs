@@ -86,6 +86,10 @@ pub struct State {
     /// The identity provider's keys, by source. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) token_keys: Arc<BTreeMap<Fingerprint, TokenKeys>>,
+    /// The highest counters of the deleted groups that were dropped from `retired_groups`. Every new group continues
+    /// from them. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) forgotten_groups: Option<RetiredGroup>,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -149,6 +153,7 @@ impl Default for State {
             compacted_groups_from: 0,
             listeners: Arc::default(),
             token_keys: Arc::default(),
+            forgotten_groups: None,
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }
@@ -408,17 +413,19 @@ impl State {
         self.groups.get(name).map(Arc::as_ref)
     }
 
-    /// The group's current generation, which is kept after a deletion. It is 0 for a group that
-    /// never existed.
+    /// The group's current generation, which is kept after a deletion. For a group that never existed, it is 0 or the
+    /// highest generation of the deleted groups that have been forgotten.
     #[must_use]
     pub fn generation_of(&self, name: &GroupName) -> floe_model::Generation {
         let live = self.groups.get(name).map(|record| record.generation);
-        let retired = || {
-            self.retired_groups
-                .get(name)
-                .map(|retired| retired.generation)
-        };
+        let retired = || self.retired_group(name).map(|retired| retired.generation);
         live.or_else(retired).unwrap_or_default()
+    }
+
+    /// The counters from which a group continues that has no record.
+    pub(crate) fn retired_group(&self, name: &GroupName) -> Option<RetiredGroup> {
+        let retired = self.retired_groups.get(name).copied();
+        retired.or(self.forgotten_groups)
     }
 
     /// The fencing token of the member that owns `partition`, in a consumer group that uses Floe's own protocol. The

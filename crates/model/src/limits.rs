@@ -36,3 +36,6 @@ pub const GROUP_MEMBERS_MAX: usize = 10_000;
 pub const MEMBER_ID_BYTES_MAX: usize = 512;
 /// The maximum size in bytes of the metadata string of a committed offset, as in Kafka.
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
+/// How many copies of a name or value in replicated state a node holds at most: the state itself, and two while a
+/// snapshot is saved. The estimates of the state's memory use count each byte this many times.
+pub const STATE_COPIES: usize = 3;

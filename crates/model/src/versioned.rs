@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //! - Enum variants are only appended, so a build can read everything that older builds wrote.
-//! - Decoding never panics, rejects trailing bytes, and allocates no more than the given limit.
+//! - Whatever [`encode`] wrote can be decoded, unless it is longer than the limit that the caller gives.
+//! - Decoding never panics, and rejects trailing bytes.
 
 use bincode::config;
 use serde::Serialize;
@@ -11,6 +12,13 @@ use serde::de::DeserializeOwned;
 
 /// The only version so far.
 const VERSION: u8 = 1;
+
+/// Bincode's limit counts an integer with its size in memory, which is up to this many times its encoded size.
+const EXPANSION_MAX: usize = 16;
+/// The decoder's limit for short inputs. It bounds the allocation that a wrong length field can cause.
+const SHORT_LIMIT: usize = 256 << 20;
+/// The decoder's limit for all other inputs, which is more than any node can hold.
+const LONG_LIMIT: usize = usize::MAX >> 24;
 
 /// The reason why a value could not be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -68,16 +76,35 @@ pub fn decode<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T
             limit: LIMIT,
         });
     }
+    decode_any_size(bytes)
+}
+
+/// Decodes a snapshot that [`encode`] wrote. There is no size limit, because a node must load whatever it has stored.
+///
+/// # Errors
+/// Fails if the bytes have an unknown version or are malformed.
+pub fn decode_any_size<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    match decode_start(bytes)? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(DecodeError::Trailing { excess: rest.len() }),
+    }
+}
+
+/// Decodes the value at the start of `bytes`, and also returns the bytes that follow it.
+///
+/// # Errors
+/// Fails if the bytes have an unknown version or are malformed.
+pub fn decode_start<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), DecodeError> {
     let (&found, body) = bytes.split_first().ok_or(DecodeError::Empty)?;
     if found != VERSION {
         return Err(DecodeError::Version { found });
     }
-    let (value, consumed) =
-        bincode::serde::decode_from_slice(body, config::standard().with_limit::<LIMIT>())?;
-    match body.len() - consumed {
-        0 => Ok(value),
-        excess => Err(DecodeError::Trailing { excess }),
-    }
+    let config = config::standard();
+    let (value, consumed) = match body.len() <= SHORT_LIMIT / EXPANSION_MAX {
+        true => bincode::serde::decode_from_slice(body, config.with_limit::<SHORT_LIMIT>())?,
+        false => bincode::serde::decode_from_slice(body, config.with_limit::<LONG_LIMIT>())?,
+    };
+    Ok((value, &body[consumed..]))
 }
 
 #[cfg(test)]
@@ -94,6 +121,18 @@ mod tests {
             decode::<(u32, String, Option<i64>), 64>(&bytes).unwrap(),
             value
         );
+    }
+
+    #[test]
+    fn a_value_within_the_limit_is_decoded_even_if_it_is_larger_in_memory() {
+        let numbers = vec![1_u64; 60];
+        assert_eq!(decode::<Vec<u64>, 64>(&encode(&numbers)).unwrap(), numbers);
+    }
+
+    #[test]
+    fn a_snapshot_has_no_size_limit() {
+        let text = "x".repeat(SHORT_LIMIT + 1);
+        assert!(decode_any_size::<String>(&encode(&text)).unwrap() == text);
     }
 
     #[test]

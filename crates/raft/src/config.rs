@@ -44,6 +44,8 @@ pub struct RaftConfig {
     pub link_append_bytes: usize,
     /// A `State` group (metadata or offsets) saves a snapshot after this many entries.
     pub state_entries: u64,
+    /// It also saves one after this many bytes of entries, or after the size of its last snapshot if that is more.
+    pub state_bytes: u64,
     /// Whether the owner of this node handles restored disks. The node then starts [held](crate::RaftNode::set_held),
     /// waits for the peers' checks of this start, and reports a metadata log that has lost entries instead of marking it
     /// as damaged.
@@ -69,6 +71,7 @@ impl RaftConfig {
             link_append_bytes: LinkLimits::default().append_bytes,
             state_entries: 1000,
             checks_start: false,
+            state_bytes: 64 << 20,
         }
     }
 

@@ -40,6 +40,10 @@ pub(crate) struct Signals {
     /// Whether an append from the leader has arrived since the last call of `take_led`.
     led: AtomicBool,
     pub(crate) restraint: Restraint,
+    /// Whether the entries since the last snapshot are so large that the next one is due.
+    has_log_grown: AtomicBool,
+    /// The log index at which the log should start, if its entries are large. Otherwise 0.
+    wanted_start: AtomicU64,
     pub(crate) wake: Notify,
 }
 
@@ -50,9 +54,18 @@ impl ApplyWatch for Signals {
             self.wake.notify_one();
         }
     }
+
+    fn log_has_grown(&self) {
+        self.has_log_grown.store(true, Ordering::Relaxed);
+        self.wake.notify_one();
+    }
 }
 
 impl Signals {
+    pub(crate) fn wanted_start(&self) -> u64 {
+        self.wanted_start.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn mark_damaged(&self) {
         self.damaged.store(true, Ordering::Release);
         self.wake.notify_one();
@@ -104,6 +117,22 @@ pub(crate) struct ReplicaReading {
 }
 
 impl Replica {
+    /// Saves a snapshot if the entries since the last one are large, and purges the log up to that last one. Openraft's
+    /// own policy counts entries, so it would let a log of large entries grow to gigabytes.
+    pub(crate) async fn shorten_grown_log(&self) {
+        if !self.signals.has_log_grown.swap(false, Ordering::Relaxed) {
+            return;
+        }
+        // The triggers fail only if openraft has stopped, which the caller notices itself.
+        let trigger = self.raft.trigger();
+        if let Some(covered) = self.log.purgeable() {
+            let start = covered.index.next().0;
+            self.signals.wanted_start.store(start, Ordering::Relaxed);
+            drop(trigger.purge_log(covered.index.0).await);
+        }
+        drop(trigger.snapshot().await);
+    }
+
     /// Marks the replica as stopped after openraft has shut down.
     pub(crate) fn mark_stopped(&self) {
         self.signals.stopped.store(true, Ordering::Release);

@@ -7,13 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use floe_model::limits::STATE_COPIES;
 use floe_model::versioned::{self, DecodeError};
 use floe_model::{LogClock, TransactionError, TransactionalId};
 
 use crate::{Action, Command, Effect, Outcome, Record};
 
-/// Largest snapshot, bytes.
-const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
+/// The estimated memory of a transactional id without its name, including its copies in snapshots.
+const ID_BYTES: usize = 384;
+/// The estimated memory of one participant of an unfinished transaction.
+const PARTICIPANT_BYTES: usize = 128;
 
 /// The records are boxed because the nodes of a B-tree are often half empty.
 type Records = BTreeMap<TransactionalId, Box<Record>>;
@@ -25,6 +28,10 @@ pub struct Transactions {
     records: Records,
     /// The ids that have an unfinished transaction. It is derived from `records`.
     unfinished: BTreeSet<TransactionalId>,
+    /// The estimated memory of `records`, without their participants.
+    ids_bytes: usize,
+    /// The number of participants in all records.
+    participant_count: usize,
 }
 
 impl Transactions {
@@ -38,8 +45,11 @@ impl Transactions {
             Command::Change(id, action) => self.change(at_ms, id, action),
             Command::Expire { idle_ms } => {
                 let (clock, count) = (self.clock, self.records.len());
-                self.records
-                    .retain(|_, record| !has_expired(record, clock, idle_ms));
+                self.records.retain(|id, record| {
+                    let is_expired = has_expired(record, clock, idle_ms);
+                    self.ids_bytes -= usize::from(is_expired) * id_bytes(id);
+                    !is_expired
+                });
                 Ok(match self.records.len() < count {
                     true => Effect::Changed,
                     false => Effect::Unchanged,
@@ -52,7 +62,9 @@ impl Transactions {
         let Some(record) = self.records.get_mut(&id) else {
             return self.create(id, &action);
         };
+        let others = self.participant_count - record.participants().len();
         let effect = record.apply(at_ms, action)?;
+        self.participant_count = others + record.participants().len();
         record.used_at_ms = self.clock.elapsed_ms();
         if record.is_unfinished() {
             self.unfinished.insert(id);
@@ -73,6 +85,7 @@ impl Transactions {
                 let mut record = Record::new(producer_id, current, timeout_ms);
                 record.used_at_ms = self.clock.elapsed_ms();
                 let producer = record.producer();
+                self.ids_bytes += id_bytes(&id);
                 self.records.insert(id, Box::new(record));
                 Ok(Effect::Initialized(producer))
             }
@@ -92,6 +105,32 @@ impl Transactions {
     #[must_use]
     pub fn len(&self) -> usize {
         self.records.len()
+    }
+
+    /// The estimated memory of the whole state.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        self.ids_bytes + self.participants_bytes()
+    }
+
+    /// The part of [`Transactions::size_bytes`] that is released when the unfinished transactions end.
+    #[must_use]
+    pub fn participants_bytes(&self) -> usize {
+        self.participant_count * PARTICIPANT_BYTES
+    }
+
+    /// How much an action would add to [`Transactions::size_bytes`].
+    #[must_use]
+    pub fn growth_bytes(&self, id: &TransactionalId, action: &Action) -> usize {
+        match (self.get(id), action) {
+            (None, Action::Init { .. }) => id_bytes(id),
+            (Some(record), Action::Add { participants, .. }) => {
+                let added = participants.iter();
+                let added = added.filter(|one| !record.participants().contains(one));
+                added.count() * PARTICIPANT_BYTES
+            }
+            _ => 0,
+        }
     }
 
     /// Whether there are no transactional ids.
@@ -143,17 +182,24 @@ impl Transactions {
     /// Restores the state from the output of [`Transactions::snapshot`].
     ///
     /// # Errors
-    /// Fails if the bytes have an unknown version, are too large or are malformed.
+    /// Fails if the bytes have an unknown version or are malformed.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let (clock, records) = versioned::decode::<(LogClock, Records), SNAPSHOT_BYTES_MAX>(bytes)?;
+        let (clock, records) = versioned::decode_any_size::<(LogClock, Records)>(bytes)?;
         let unfinished = records.iter().filter(|(_, record)| record.is_unfinished());
         let unfinished = unfinished.map(|(id, _)| id.clone()).collect();
+        let participants = records.values().map(|record| record.participants().len());
         Ok(Self {
             clock,
+            ids_bytes: records.keys().map(id_bytes).sum(),
+            participant_count: participants.sum(),
             records,
             unfinished,
         })
     }
+}
+
+fn id_bytes(id: &TransactionalId) -> usize {
+    ID_BYTES + STATE_COPIES * id.as_str().len()
 }
 
 fn has_expired(record: &Record, clock: LogClock, idle_ms: u64) -> bool {

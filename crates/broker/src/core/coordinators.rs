@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use floe_group::Description;
-use floe_group::offsets::{self, OffsetsState};
+use floe_group::offsets::{self, OffsetCommit, OffsetsState};
 use floe_metadata::{State, offsets_partition_of};
 use floe_model::{GroupName, LeaderEpoch, TopicId};
 use floe_raft::ProposeError;
@@ -17,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::coordinator_request::{CoordinatorRequest, ListedGroup, Readership};
 use crate::error::Error;
-use crate::metadata::METADATA_TIMEOUT;
+use crate::metadata::{Budget, Grower, METADATA_TIMEOUT, Reservation};
 use crate::offsets_partition::OffsetsReplica;
 
 /// How many requests can wait for one coordinator. Further requests fail with `Busy`.
@@ -30,6 +31,9 @@ pub(crate) struct Coordinator {
     /// The committed offsets of each consumer group, and each group's fence (the list of members that may commit). Only
     /// the Raft state machine changes this value.
     pub(crate) state: Arc<Mutex<OffsetsState>>,
+    /// The estimated memory of the groups, as the coordinator's task last measured it while it was active.
+    pub(crate) groups_bytes: AtomicU64,
+    offsets_budget: Budget,
     mailbox: mpsc::Sender<CoordinatorRequest>,
 }
 
@@ -45,12 +49,15 @@ impl Coordinators {
         &self,
         replica: Arc<OffsetsReplica>,
         state: Arc<Mutex<OffsetsState>>,
+        offsets_budget: Budget,
     ) -> (Arc<Coordinator>, mpsc::Receiver<CoordinatorRequest>) {
         let (mailbox, requests) = mpsc::channel(MAILBOX);
         let index = replica.index;
         let coordinator = Arc::new(Coordinator {
             replica,
             state,
+            groups_bytes: AtomicU64::new(0),
+            offsets_budget,
             mailbox,
         });
         self.open.write().insert(index, Arc::clone(&coordinator));
@@ -157,12 +164,38 @@ impl Coordinator {
         epoch: LeaderEpoch,
         command: &offsets::Command,
     ) -> Result<offsets::OffsetsEffect, Error> {
+        let _reserved = self.admit(command)?;
         match self.propose(epoch, command).await {
             Ok(Ok(applied)) => Ok(applied),
             Ok(Err(refused)) => Err(refused.into()),
             Err(ProposeError::NotLeader { .. }) => Err(Error::NotCoordinator(None)),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Reserves the memory for the offsets that a command would add.
+    fn admit(&self, command: &offsets::Command) -> Result<Option<Reservation<'_>>, Error> {
+        let (group, offsets) = match command {
+            offsets::Command::Commit { group, offsets, .. } => (group, offsets),
+            offsets::Command::Stage(stage) => (&stage.group, &stage.offsets),
+            _ => return Ok(None),
+        };
+        let (budget, state) = (&self.offsets_budget, self.state.lock());
+        let (used, staged) = (state.offsets_bytes() as u64, state.staged_bytes() as u64);
+        let growth = state.growth_bytes(group, offsets) as u64;
+        let grower = match state.committed_by(group).next() {
+            Some(_) => Grower::Existing,
+            None => Grower::New,
+        };
+        if matches!(command, offsets::Command::Commit { .. }) {
+            return budget.reserve(used, growth, grower).map(Some);
+        }
+        // Staged offsets take memory beside the committed ones at first, and then replace them.
+        budget.check(used, 0, growth, grower)?;
+        let bytes: usize = offsets.iter().map(OffsetCommit::size_bytes).sum();
+        budget
+            .reserve_temporary(used, staged, bytes as u64)
+            .map(Some)
     }
 
     pub(crate) async fn propose(

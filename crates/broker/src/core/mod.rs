@@ -77,7 +77,7 @@ use self::transactions::TransactionsState;
 pub(crate) use self::transactions::{OutgoingCall, TransactionCoordinator, TransactionRequest};
 pub use self::warning_limit::WarningLimit;
 pub(crate) use crate::metadata::METADATA_TIMEOUT;
-use crate::metadata::{Confirmer, ControllerClient, MetadataWatch};
+use crate::metadata::{Admission, Budget, Confirmer, ControllerClient, MetadataWatch, StateKind};
 use crate::offsets_partition::OffsetsPartitions;
 use crate::partition::DueQueue;
 use crate::{NodeConfig, NodeFailure};
@@ -142,8 +142,14 @@ impl Core {
         metadata: MetadataWatch,
         recovered_in: Duration,
     ) -> Self {
+        let admission = Admission::new(&config.state_limits, &env.clock);
         Self {
-            controller: ControllerClient::new(config.node_id, raft.clone(), metadata.clone()),
+            controller: ControllerClient::new(
+                config.node_id,
+                raft.clone(),
+                metadata.clone(),
+                admission,
+            ),
             confirmer: Confirmer::new(),
             metadata,
             partitions: Partitions::default(),
@@ -210,6 +216,11 @@ impl Core {
     /// Like [`expiry_timer`](Self::expiry_timer), with another interval.
     pub(crate) fn expiry_timer_every(&self, interval: Duration) -> ExpiryTimer {
         ExpiryTimer::new(Arc::clone(&self.clock), self.metadata.clone(), interval)
+    }
+
+    /// A new budget of one offsets partition.
+    pub(crate) fn budget(&self, kind: StateKind) -> Budget {
+        Budget::new(kind, &self.config.state_limits, Arc::clone(&self.env.clock))
     }
 
     pub(crate) fn count_examined(&self, count: usize) {

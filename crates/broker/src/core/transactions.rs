@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Reply;
 use crate::error::Error;
-use crate::metadata::METADATA_TIMEOUT;
+use crate::metadata::{Budget, Grower, METADATA_TIMEOUT, Reservation};
 use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica, transaction_entry};
 
 /// How many requests can wait for one coordinator. Further requests fail with `Busy`.
@@ -49,6 +49,7 @@ pub(crate) struct OutgoingCall {
 pub(crate) struct TransactionCoordinator {
     pub(crate) replica: Arc<OffsetsReplica>,
     pub(crate) state: OffsetsPartitionState,
+    budget: Budget,
     mailbox: mpsc::Sender<TransactionRequest>,
 }
 
@@ -77,6 +78,7 @@ impl TransactionsState {
         &self,
         replica: Arc<OffsetsReplica>,
         state: OffsetsPartitionState,
+        budget: Budget,
     ) -> (
         Arc<TransactionCoordinator>,
         mpsc::Receiver<TransactionRequest>,
@@ -86,6 +88,7 @@ impl TransactionsState {
         let coordinator = Arc::new(TransactionCoordinator {
             replica,
             state,
+            budget,
             mailbox,
         });
         let mut coordinators = self.coordinators.write();
@@ -144,6 +147,7 @@ impl TransactionCoordinator {
         action: Action,
         waits_until: Duration,
     ) -> Result<Effect, Error> {
+        let _reserved = self.admit(&id, &action)?;
         let (reply, response) = oneshot::channel();
         let request = TransactionRequest {
             id,
@@ -162,6 +166,20 @@ impl TransactionCoordinator {
             // The leadership has ended. The action may still be applied, and the next coordinator answers the retry.
             Ok(Err(_)) => Err(Error::NotCoordinator(None)),
             Err(_) => Err(Error::Timeout),
+        }
+    }
+
+    /// Reserves the memory for the transactional id or the participants that an action would add.
+    fn admit(&self, id: &TransactionalId, action: &Action) -> Result<Reservation<'_>, Error> {
+        let state = self.state.transactions.lock();
+        let (used, growth) = (
+            state.size_bytes() as u64,
+            state.growth_bytes(id, action) as u64,
+        );
+        let temporary = state.participants_bytes() as u64;
+        match action {
+            Action::Add { .. } => self.budget.reserve_temporary(used, temporary, growth),
+            _ => self.budget.reserve(used - temporary, growth, Grower::New),
         }
     }
 

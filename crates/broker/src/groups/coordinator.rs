@@ -9,6 +9,7 @@
 //!   refuses changes from earlier coordinators.
 //! - A group's fence is in the offsets log before its members receive a response.
 
+mod admission;
 mod loaded_groups;
 mod members;
 mod proposal;
@@ -33,7 +34,7 @@ use self::loaded_groups::LoadedGroups;
 use self::members::Occupancy;
 use crate::core::{Coordinator, CoordinatorRequest, Core, METADATA_TIMEOUT, MemberReply, Reply};
 use crate::error::Error;
-use crate::metadata::ProposalError;
+use crate::metadata::{Budget, ProposalError, StateKind};
 use crate::offsets_partition::OffsetsReplica;
 
 /// Starts the group coordinator task for this node's replica of an offsets partition (the equivalent of a
@@ -44,7 +45,8 @@ pub(crate) fn start(
     state: Arc<Mutex<OffsetsState>>,
 ) {
     let replaced = replica.replaced.clone();
-    let (coordinator, requests) = core.coordinators.insert(replica, state);
+    let budget = core.budget(StateKind::Offsets);
+    let (coordinator, requests) = core.coordinators.insert(replica, state, budget);
     let running = run(Arc::clone(core), coordinator, requests);
     core.spawn_until_stop(async move {
         let _replaced = replaced.run_until_cancelled(running).await;
@@ -111,6 +113,7 @@ async fn serve(
     let mut active = ActiveCoordinator::begin(core, coordinator, epoch);
     let mut metadata = core.metadata.clone();
     loop {
+        active.publish_usage();
         let deadline = active.groups.next_deadline_ms();
         tokio::select! {
             biased;
@@ -178,6 +181,7 @@ struct ActiveCoordinator {
     coordinator: Arc<Coordinator>,
     epoch: LeaderEpoch,
     groups: LoadedGroups,
+    budget: Budget,
     layout: LayoutCursor,
     /// The pending proposals to the metadata log and to the log of committed offsets. Each future returns the name of a
     /// consumer group and the event to pass to that group.
@@ -201,6 +205,7 @@ impl ActiveCoordinator {
             coordinator: Arc::clone(coordinator),
             epoch,
             groups: LoadedGroups::default(),
+            budget: core.budget(StateKind::Groups),
             layout: LayoutCursor::default(),
             proposals: FuturesUnordered::new(),
             standalone: BTreeMap::new(),
@@ -245,7 +250,8 @@ impl ActiveCoordinator {
     /// Passes an event to a group and executes the resulting actions. Does nothing if the group has been
     /// unloaded.
     fn dispatch(&mut self, name: &GroupName, event: Event) {
-        let Some(actions) = self.groups.on_event(name, now_ms(&self.core), event) else {
+        let (now_ms, room_bytes) = (now_ms(&self.core), self.room_bytes());
+        let Some(actions) = self.groups.on_event(name, now_ms, room_bytes, event) else {
             return;
         };
         self.act(name, actions);
@@ -400,7 +406,8 @@ impl ActiveCoordinator {
         // An interrupted deletion can leave a group in memory although its fence (the stored list of members that may
         // commit offsets) has been deleted. Unload such a group first.
         self.unload_if_unused(name);
-        if let Err(failure) = self.load_as_recorded(name) {
+        let admitted = self.admit_standalone(name);
+        if let Err(failure) = admitted.and_then(|()| self.load_as_recorded(name)) {
             return drop(reply.send(Err(failure)));
         }
         self.standalone.entry(name.clone()).or_default().push(reply);

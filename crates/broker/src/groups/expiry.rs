@@ -1,4 +1,4 @@
-//! Expires the committed offsets of inactive groups, and then deletes the empty groups.
+//! Expires the committed offsets of inactive groups, deletes the empty groups, and forgets deleted ones.
 //!
 //! Invariant: the state machine checks each deletion again when it applies the command, so a group that became
 //! active in the meantime loses nothing.
@@ -6,10 +6,13 @@
 use std::sync::Arc;
 
 use floe_group::offsets;
-use floe_model::GroupName;
+use floe_model::{GroupName, Level};
 
 use crate::core::{Coordinator, Core, Moment};
 use crate::groups;
+
+/// How many deleted groups an offsets partition may remember.
+const DELETED_GROUPS_MAX: usize = 1000;
 
 /// Periodically expires the offsets and groups that this node coordinates. Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -19,6 +22,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         for coordinator in core.coordinators.all() {
             expire_offsets(&core, &coordinator, moment).await;
             delete_unused(&core, &coordinator).await;
+            forget_deleted(&core, &coordinator).await;
         }
     }
 }
@@ -59,5 +63,18 @@ async fn delete_unused(core: &Core, coordinator: &Coordinator) {
         if coordinator.replica.serving_epoch() != Ok(epoch) {
             return;
         }
+    }
+}
+
+/// Forgets the generations of deleted groups once there are many. The metadata still keeps them from going back.
+async fn forget_deleted(core: &Core, coordinator: &Coordinator) {
+    let Ok(epoch) = coordinator.replica.serving_epoch() else {
+        return;
+    };
+    let is_due = coordinator.state.lock().deleted_groups() > DELETED_GROUPS_MAX
+        && core.metadata.state().level() >= Level::SAFETY;
+    let command = offsets::Command::ForgetDeleted;
+    if is_due && let Err(failure) = coordinator.command(epoch, &command).await {
+        tracing::debug!(index = coordinator.replica.index, %failure, "failed to forget deleted consumer groups");
     }
 }

@@ -5,6 +5,8 @@
 //!
 //! Invariant: the list reads counters and never scans state that clients can grow, because every scrape computes it.
 
+mod replicated;
+
 use floe_metadata::State;
 
 use crate::core::Core;
@@ -71,8 +73,9 @@ const NATIVE_CONNECTIONS: Budget = Budget {
 };
 
 /// All budgets of this node.
-pub(crate) fn all(core: &Core, _state: &State) -> Vec<BudgetUsage> {
+pub(crate) fn all(core: &Core, state: &State) -> Vec<BudgetUsage> {
     let mut all = Vec::new();
+    all.extend(replicated::all(core, state));
     all.extend(connections(core));
     all.extend(crate::replicas::key_index::budgets(core));
     all.push(crate::compaction::budget(core));

@@ -3,6 +3,7 @@
 //! These types are plain data. The CLI fills them from files, flags and environment variables.
 
 pub(crate) mod listeners;
+pub(crate) mod state_limits;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,6 +17,7 @@ use floe_model::{Level, NodeId};
 use floe_rpc::{NodeSetting, PeerGuard};
 
 use self::listeners::{AuthenticationMethods, NamedListener};
+use self::state_limits::StateLimits;
 use crate::MemoryBound;
 
 /// Configuration of one node.
@@ -73,6 +75,8 @@ pub struct NodeConfig {
     pub compaction_bytes_per_s: u64,
     /// The memory limit for the log cleaner's map of keys. More keys take more passes.
     pub compaction_memory_bytes: usize,
+    /// The budgets of the replicated state that clients can grow.
+    pub state_limits: StateLimits,
     /// How long the committed offsets of a group without members are kept.
     pub offsets_retention: Duration,
     /// The longest transaction timeout that a producer may request.
@@ -242,6 +246,7 @@ impl NodeConfig {
             retention_check: Duration::from_secs(30),
             compaction_bytes_per_s: 16 << 20,
             compaction_memory_bytes: 64 << 20,
+            state_limits: StateLimits::default(),
             offsets_retention: Duration::from_secs(7 * 86_400),
             transaction_timeout_max: Duration::from_secs(15 * 60),
             transactional_id_expiry: Duration::from_secs(7 * 86_400),

@@ -19,6 +19,7 @@ use floe_rpc::{
 };
 use parking_lot::RwLock;
 
+use super::Admission;
 use super::view::{MetadataView, MetadataWatch};
 use crate::error::{Error, timed_out};
 
@@ -54,15 +55,22 @@ pub(crate) struct ControllerClient {
     view: MetadataWatch,
     /// This node's replica of the metadata group, while one is running.
     group: RwLock<Option<RaftGroup>>,
+    pub(crate) admission: Admission,
 }
 
 impl ControllerClient {
-    pub(crate) fn new(node_id: NodeId, raft: RaftNode, view: MetadataWatch) -> Self {
+    pub(crate) fn new(
+        node_id: NodeId,
+        raft: RaftNode,
+        view: MetadataWatch,
+        admission: Admission,
+    ) -> Self {
         Self {
             node_id,
             raft,
             view,
             group: RwLock::default(),
+            admission,
         }
     }
 
@@ -178,12 +186,13 @@ impl ControllerClient {
             .unwrap_or_else(|_| Err(timed_out(WaitTarget::Controller, timeout)))
     }
 
-    /// Serves a proposal on the controller. Commands above the cluster's feature level are refused.
+    /// Serves a proposal on the controller. Commands above the cluster's feature level or beyond a budget are refused.
     pub(crate) async fn propose_here(&self, command: Bytes) -> Result<(LogIndex, Bytes), Error> {
-        self.check_readable(&command)?;
+        let (request, decoded) = self.read_command(&command)?;
         let group = self.group().ok_or(Error::NotController(None))?;
         let role = group.role();
         let epoch = role.serving_epoch().ok_or_else(|| self.not_controller())?;
+        let _reserved = self.admission.admit(&self.view.state(), request, decoded)?;
         match group.propose(epoch, Proposal::Control(command)).await {
             Ok(applied) => Ok((applied.log_id.index, applied.outcome)),
             Err(ProposeError::NotLeader { .. }) => Err(self.not_controller()),
@@ -191,8 +200,8 @@ impl ControllerClient {
         }
     }
 
-    fn check_readable(&self, command: &Bytes) -> Result<(), Error> {
-        let (_, command) = floe_metadata::decode(command).map_err(|error| {
+    fn read_command(&self, command: &Bytes) -> Result<(Option<RequestId>, Command), Error> {
+        let (request, command) = floe_metadata::decode(command).map_err(|error| {
             tracing::warn!(%error, "refused a metadata command that could not be decoded");
             Error::InvalidRequest(None)
         })?;
@@ -200,7 +209,7 @@ impl ControllerClient {
         if wanted > current {
             return Err(MetadataRefusal::BelowLevel { current, wanted }.into());
         }
-        Ok(())
+        Ok((request, command))
     }
 
     /// Serves a read index request on the controller: returns the log index that the caller must apply before it

@@ -1,5 +1,8 @@
-//! This node's replica of the cluster metadata, and the client that sends changes to the controller.
+//! This node's replica of the cluster metadata, the client that sends changes to the controller, and the budgets of
+//! replicated state.
 
+mod admission;
+mod budget;
 mod confirmer;
 mod controller_client;
 mod machine;
@@ -8,6 +11,9 @@ mod view;
 
 use std::time::Duration;
 
+pub(crate) use admission::Admission;
+pub(crate) use budget::{Budget, Grower, Reservation};
+pub use budget::{OverBudget, StateKind};
 pub(crate) use confirmer::Confirmer;
 pub(crate) use controller_client::{ControllerClient, ProposalError};
 pub(crate) use machine::{MetadataMachine, skip_or_stop};

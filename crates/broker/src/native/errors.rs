@@ -38,7 +38,9 @@ impl Error {
             Self::Offsets(refusal) => refusal.code(),
             Self::Transaction(refusal) => refusal.code(),
             Self::Metadata(refusal) => refusal.code(),
-            Self::InvalidRequest(_) | Self::Denied(_) => ErrorCode::InvalidRequest,
+            Self::InvalidRequest(_) | Self::Denied(_) | Self::OverBudget(_) => {
+                ErrorCode::InvalidRequest
+            }
             Self::AboveQuota | Self::ProduceBudgetExhausted { .. } | Self::Busy => ErrorCode::Busy,
             Self::DiskFull => ErrorCode::DiskFull,
             Self::StorageFailed => ErrorCode::StorageFailed,
@@ -60,6 +62,7 @@ impl From<Error> for Failure {
             Error::Denied(text) => return Self::denied(text),
             Error::InvalidTopicName(text) => Some(reason(text)),
             Error::InvalidRequest(text) => text.map(reason),
+            Error::OverBudget(refusal) => Some(reason(refusal.to_string())),
             Error::AboveQuota => Some(reason("this client is above its quota")),
             Error::TokenKeysNotStored => Some(reason(
                 "the node would refuse all tokens after a restart, because the identity provider is unreachable and \

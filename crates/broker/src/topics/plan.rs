@@ -257,6 +257,13 @@ impl Broker {
                 let confirmed = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
                 let mut copy = State::clone(&confirmed);
                 apply(&mut copy, command.clone())?;
+                let admission = &self.core.controller.admission;
+                // Other requests that are in progress do not fail a dry run.
+                if let Err(refusal @ Error::OverBudget(_)) =
+                    admission.admit_change(&confirmed, &copy)
+                {
+                    return Err(refusal.into());
+                }
                 Ok(Arc::new(copy))
             }
             Intent::CarryOut { limit } => {

@@ -25,6 +25,7 @@ use super::waiting_requests::{self, WaitingRequests};
 use crate::Broker;
 use crate::core::{Core, TransactionCoordinator, TransactionRequest};
 use crate::error::Error;
+use crate::metadata::StateKind;
 use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
 
 /// How many log entries may be in flight. Requests that arrive meanwhile share the next entry.
@@ -40,7 +41,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// stops or the replica is reopened.
 pub(crate) fn start(core: &Arc<Core>, replica: Arc<OffsetsReplica>, state: OffsetsPartitionState) {
     let replaced = replica.replaced.clone();
-    let (coordinator, requests) = core.transactions.insert(replica, state);
+    let budget = core.budget(StateKind::Transactions);
+    let (coordinator, requests) = core.transactions.insert(replica, state, budget);
     let running = run(Broker::new(Arc::clone(core)), coordinator, requests);
     core.spawn_until_stop(async move {
         let _replaced = replaced.run_until_cancelled(running).await;

@@ -1,6 +1,7 @@
 //! Serves the requests of transactional producers to their coordinator, and an operator's abort.
 //!
-//! Invariant: every refusal comes from the replicated state machine, so a deposed coordinator cannot fence a producer.
+//! Invariant: every refusal except that of the budget comes from the replicated state machine, so a deposed
+//! coordinator cannot fence a producer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -36,6 +36,7 @@ mod retention;
 mod scale;
 mod sessions;
 mod slow_disks;
+mod state_limits;
 mod stopping;
 mod survival;
 mod tokens;

@@ -83,6 +83,8 @@ pub struct ClassicGroup {
     /// The member ids that the coordinator has issued to new clients, each with its expiry time. An id stays
     /// here until its client sends a second `JoinGroup` request with that id.
     pub(super) promised: BTreeMap<MemberId, u64>,
+    /// The size of the latest assignments. It is kept during a rebalance, so that the next assignments have room.
+    pub(super) assigned_bytes: usize,
     pub(super) phase: Phase,
     /// The time at which members are removed if they have not joined (in `Preparing`) or synced (in
     /// `Completing`).
@@ -107,6 +109,7 @@ impl ClassicGroup {
             leader: None,
             members: BTreeMap::new(),
             promised: BTreeMap::new(),
+            assigned_bytes: 0,
             phase: Phase::Empty,
             deadline_ms: 0,
             gathering: None,
@@ -197,6 +200,7 @@ impl Membership for ClassicGroup {
             () if record.assignments.len() == record.members.len() => Phase::Stable,
             () => Phase::Completing,
         };
+        self.assigned_bytes = record.assignments.values().map(Vec::len).sum();
         let fence = self.replication.load(&record);
         self.protocol = record.protocol;
         vec![fence]
@@ -253,6 +257,18 @@ impl Membership for ClassicGroup {
 
     fn member_count(&self) -> usize {
         self.members.len()
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.members_bytes()
+    }
+
+    fn growth_bytes(&self, request: &MemberRequest) -> usize {
+        match request {
+            MemberRequest::Join(join) => self.join_growth_bytes(join),
+            MemberRequest::Sync(sync) => self.sync_growth_bytes(sync),
+            _ => 0,
+        }
     }
 
     fn state(&self) -> GroupState {

@@ -25,10 +25,14 @@ impl client::Member for Member {
     }
 
     fn size_bytes(&self) -> usize {
-        let bytes = |one: &Protocol| one.name.len() + one.metadata.len() + 16;
-        let protocols: usize = self.protocols.iter().map(bytes).sum();
-        self.client.size_bytes() + protocols + FIXED_BYTES
+        record_bytes(&self.client, &self.protocols)
     }
+}
+
+/// An approximate upper bound on the size of a member's record.
+pub(super) fn record_bytes(client: &Client, protocols: &[Protocol]) -> usize {
+    let bytes = |one: &Protocol| one.name.len() + one.metadata.len() + 16;
+    client.size_bytes() + protocols.iter().map(bytes).sum::<usize>() + FIXED_BYTES
 }
 
 impl Member {

@@ -43,14 +43,14 @@ impl ClassicGroup {
         self.protocol = protocol;
         if self.members.is_empty() {
             self.phase = Phase::Empty;
-            self.leader = None;
+            (self.leader, self.assigned_bytes) = (None, 0);
             return;
         }
         self.phase = Phase::Completing;
         self.deadline_ms = now_ms.saturating_add(self.rebalance_timeout_ms());
         let mut waiting = Vec::new();
         for (member_id, member) in &mut self.members {
-            member.assignment.clear();
+            member.assignment = Vec::new();
             member.last_seen_ms = now_ms;
             waiting.extend(member.joining.take().map(|one| (one, member_id.clone())));
         }
@@ -68,6 +68,7 @@ impl ClassicGroup {
         actions: &mut Vec<Action>,
     ) {
         self.phase = Phase::Stable;
+        self.assigned_bytes = assignments.values().map(Vec::len).sum();
         for (member_id, assignment) in assignments {
             let Some(member) = self.members.get_mut(&member_id) else {
                 continue;

@@ -17,6 +17,7 @@ use floe_model::{Generation, GroupName, MemberId, MembershipKind, TopicIdPartiti
 use super::Heartbeat;
 use super::member::Member;
 use super::native::Handover;
+use super::size::Room;
 use crate::client::{self, Members};
 use crate::offsets::Committer;
 use crate::replication::Milestone;
@@ -79,6 +80,7 @@ pub struct ConsumerGroup {
     pub(super) is_changed: bool,
     /// State that only native groups use.
     pub(super) handover: Handover,
+    pub(super) room: Room,
 }
 
 impl ConsumerGroup {
@@ -104,6 +106,7 @@ impl ConsumerGroup {
             is_unsure: false,
             is_changed: false,
             handover: Handover::default(),
+            room: Room::UNLIMITED,
         }
     }
 
@@ -364,6 +367,7 @@ impl Membership for ConsumerGroup {
                 member.target.clone_from(&member.assigned);
             }
         }
+        self.room.assigned = self.members.values().map(|one| one.target.len()).sum();
         self.is_unsure = true;
         vec![fence]
     }
@@ -406,6 +410,22 @@ impl Membership for ConsumerGroup {
 
     fn member_count(&self) -> usize {
         self.members.len()
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.members_bytes()
+    }
+
+    fn growth_bytes(&self, request: &MemberRequest) -> usize {
+        match request {
+            MemberRequest::ConsumerHeartbeat(beat) => self.heartbeat_growth_bytes(beat),
+            MemberRequest::NativeJoin(join) => self.native_growth_bytes(join),
+            _ => 0,
+        }
+    }
+
+    fn set_room(&mut self, room_bytes: usize) {
+        self.set_free_bytes(room_bytes);
     }
 
     fn state(&self) -> GroupState {

@@ -9,7 +9,7 @@ use super::{Heartbeat, InvalidPattern, STATIC_LEAVE_EPOCH, TopicPattern};
 use crate::{Assignor, Client, Topics, client};
 
 /// Approximate upper bound on the bytes of the ids, epochs, timeouts and lengths in a member's record.
-const FIXED_BYTES: usize = 160;
+pub(super) const FIXED_BYTES: usize = 160;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
@@ -208,9 +208,13 @@ impl client::Member for Member {
     fn size_bytes(&self) -> usize {
         let rack = self.rack.as_ref().map_or(0, String::len);
         let pattern = self.pattern.as_ref().map_or(0, |one| one.as_str().len());
-        let topics = self.topics.iter().map(|one| one.as_str().len() + 8);
-        self.client.size_bytes() + rack + pattern + topics.sum::<usize>() + FIXED_BYTES
+        self.client.size_bytes() + rack + pattern + topics_bytes(&self.topics) + FIXED_BYTES
     }
+}
+
+/// The bytes that a list of topics takes in a member's record.
+pub(super) fn topics_bytes(topics: &BTreeSet<TopicName>) -> usize {
+    topics.iter().map(|one| one.as_str().len() + 8).sum()
 }
 
 /// The kind of change that a heartbeat made to a member.

@@ -1,6 +1,7 @@
 //! Computes the target assignment of a group that uses KIP-848 or Floe's own (native) protocol.
 //!
-//! Invariant: the result depends only on the subscriptions, the topics and the previous assignment.
+//! Invariant: the result depends only on the subscriptions, the topics, the previous assignment and the room that the
+//! coordinator's budget leaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,6 +46,7 @@ impl ConsumerGroup {
             return;
         }
         let mut targets = self.targets();
+        self.fit(&mut targets);
         let is_other = |(id, member): (&MemberId, &Member)| targets.get(id) != Some(&member.target);
         if !self.is_stale && !self.members.iter().any(is_other) {
             return;

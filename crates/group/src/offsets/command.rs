@@ -93,6 +93,8 @@ pub enum Command {
     },
     /// Forgets the producers whose last transaction ended at least a day ago.
     ExpireProducers,
+    /// Forgets the generations of all deleted groups. It requires feature level 10.
+    ForgetDeleted,
 }
 
 /// The offsets that a transaction commits for one group.

@@ -14,9 +14,12 @@ use floe_model::{GroupName, LogClock, ProducerId, TopicIdPartition, TransactionN
 use serde::{Deserialize, Serialize};
 
 use super::{CommittedOffset, OffsetCommit};
+use crate::size;
 
 /// How long the number of a producer's last transaction is remembered.
 const ENDED_KEPT_MS: u64 = 86_400_000;
+/// The estimated memory of an entry in [`Staged::ended`].
+const ENDED_BYTES: usize = 80;
 
 /// Staged offsets by group and partition.
 pub(super) type GroupsOffsets = BTreeMap<GroupName, BTreeMap<TopicIdPartition, StagedOffset>>;
@@ -28,6 +31,9 @@ pub(super) struct Staged {
     writes: u64,
     open: BTreeMap<ProducerId, OpenTransaction>,
     ended: BTreeMap<ProducerId, EndedTransaction>,
+    /// The estimated memory of `open`.
+    #[serde(skip)]
+    open_bytes: usize,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +57,20 @@ struct EndedTransaction {
 }
 
 impl Staged {
+    /// Completes a deserialized state.
+    pub(super) fn measured(mut self) -> Self {
+        self.open_bytes = self.open.values().map(OpenTransaction::size_bytes).sum();
+        self
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.open_bytes + self.ended.len() * ENDED_BYTES
+    }
+
+    pub(super) fn open_bytes(&self) -> usize {
+        self.open_bytes
+    }
+
     pub(super) fn has_ended(&self, producer_id: ProducerId, number: TransactionNumber) -> bool {
         let ended = self.ended.get(&producer_id);
         ended.is_some_and(|ended| number <= ended.number)
@@ -68,13 +88,19 @@ impl Staged {
         let write = self.writes;
         let open = self.open.entry(producer_id).or_default();
         if open.number != number {
+            self.open_bytes -= open.size_bytes();
             let groups = GroupsOffsets::new();
             *open = OpenTransaction { number, groups };
         }
+        if !open.groups.contains_key(&group) {
+            self.open_bytes += size::of_group(&group);
+        }
         let staged = open.groups.entry(group).or_default();
         for commit in offsets {
+            self.open_bytes += commit.size_bytes();
             let committed = commit.committed;
-            staged.insert(commit.partition, StagedOffset { committed, write });
+            let former = staged.insert(commit.partition, StagedOffset { committed, write });
+            self.open_bytes -= former.as_ref().map_or(0, StagedOffset::size_bytes);
         }
     }
 
@@ -93,6 +119,7 @@ impl Staged {
         self.ended
             .insert(producer_id, EndedTransaction { number, at_ms });
         let open = self.open.remove(&producer_id);
+        self.open_bytes -= open.as_ref().map_or(0, OpenTransaction::size_bytes);
         let open = open.filter(|open| open.number == number);
         open.map(|open| open.groups).unwrap_or_default()
     }
@@ -106,10 +133,8 @@ impl Staged {
     ) {
         let groups = self.open.values_mut();
         for staged in groups.filter_map(|open| open.groups.get_mut(group)) {
-            if staged
-                .get(partition)
-                .is_some_and(|one| one.write < newer.write)
-            {
+            if let Some(older) = staged.get(partition).filter(|one| one.write < newer.write) {
+                self.open_bytes -= older.size_bytes();
                 staged.remove(partition);
             }
         }
@@ -123,7 +148,7 @@ impl Staged {
     ) {
         let groups = self.open.values_mut();
         for staged in groups.filter_map(|open| open.groups.get_mut(group)) {
-            staged.retain(|partition, _| !is_gone(partition));
+            self.open_bytes -= remove_from(staged, &is_gone);
         }
     }
 
@@ -131,7 +156,7 @@ impl Staged {
     pub(super) fn remove_everywhere(&mut self, is_gone: impl Fn(&TopicIdPartition) -> bool) {
         let groups = self.open.values_mut();
         for staged in groups.flat_map(|open| open.groups.values_mut()) {
-            staged.retain(|partition, _| !is_gone(partition));
+            self.open_bytes -= remove_from(staged, &is_gone);
         }
     }
 
@@ -162,6 +187,34 @@ impl Staged {
         self.clock = self.clock.after(at_ms);
         let clock = self.clock;
         self.ended.retain(|_, ended| !ended.is_old(clock));
+    }
+}
+
+/// Removes the offsets for which `is_gone` returns true, and returns their estimated memory.
+fn remove_from(
+    staged: &mut BTreeMap<TopicIdPartition, StagedOffset>,
+    is_gone: impl Fn(&TopicIdPartition) -> bool,
+) -> usize {
+    let mut removed_bytes = 0;
+    staged.retain(|partition, offset| {
+        let is_gone = is_gone(partition);
+        removed_bytes += usize::from(is_gone) * offset.size_bytes();
+        !is_gone
+    });
+    removed_bytes
+}
+
+impl OpenTransaction {
+    fn size_bytes(&self) -> usize {
+        let offsets = self.groups.values().flat_map(BTreeMap::values);
+        let groups = self.groups.keys().map(size::of_group);
+        groups.chain(offsets.map(StagedOffset::size_bytes)).sum()
+    }
+}
+
+impl StagedOffset {
+    fn size_bytes(&self) -> usize {
+        size::of_offset(&self.committed)
     }
 }
 

@@ -3,6 +3,7 @@
 //! Cloning the state is cheap because groups are copy-on-write, so taking a snapshot does not block
 //! `apply`.
 
+mod size;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,15 +13,13 @@ use floe_model::limits::OFFSET_METADATA_BYTES_MAX;
 use floe_model::{Generation, GroupName, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 
+use self::size::Totals;
 use super::staged::Staged;
 use super::{
     Command, CommittedOffset, Committer, Fence, OffsetCommit, OffsetsEffect, OffsetsRefusal,
     Outcome,
 };
 use crate::versioned::{self, DecodeError};
-
-/// Largest snapshot, bytes.
-const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
 
 /// The replicated state of one offsets partition (like a partition of Kafka's `__consumer_offsets`). For each
 /// group, it holds the committed offsets and the fence, which lists the members that may commit.
@@ -33,6 +32,8 @@ pub struct OffsetsState {
     /// This field has its own snapshot, so that older versions of Floe can read the snapshot of the other fields.
     #[serde(skip)]
     staged: Staged,
+    #[serde(skip)]
+    totals: Totals,
 }
 
 type Groups = BTreeMap<GroupName, Arc<GroupOffsets>>;
@@ -80,9 +81,8 @@ pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome 
             state.staged.remove_everywhere(gone);
             for group in state.groups.values_mut() {
                 if group.committed.keys().any(gone) {
-                    Arc::make_mut(group)
-                        .committed
-                        .retain(|partition, _| !gone(partition));
+                    let committed = &mut Arc::make_mut(group).committed;
+                    state.totals.remove(committed, |id, _| gone(id));
                 }
             }
             Ok(OffsetsEffect::Done)
@@ -116,6 +116,11 @@ pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome 
         }
         Command::ExpireProducers => {
             state.staged.expire(at_ms);
+            Ok(OffsetsEffect::Done)
+        }
+        Command::ForgetDeleted => {
+            state.groups.retain(|_, group| group.fence.is_some());
+            state.totals = Totals::of(&state.groups);
             Ok(OffsetsEffect::Done)
         }
     }
@@ -218,16 +223,17 @@ impl OffsetsState {
     /// Restores the state from the output of [`OffsetsState::snapshot`].
     ///
     /// # Errors
-    /// Fails if the bytes have an unknown version, are too large or are malformed.
+    /// Fails if the bytes have an unknown version or are malformed.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, DecodeError> {
-        versioned::decode::<Self, SNAPSHOT_BYTES_MAX>(bytes).or_else(|error| {
-            let groups =
-                versioned::decode::<Groups, SNAPSHOT_BYTES_MAX>(bytes).map_err(|_| error)?;
-            Ok(Self {
+        let mut state = versioned::decode_any_size::<Self>(bytes).or_else(|error| {
+            let groups = versioned::decode_any_size::<Groups>(bytes).map_err(|_| error)?;
+            Ok::<_, DecodeError>(Self {
                 groups,
                 ..Self::default()
             })
-        })
+        })?;
+        state.totals = Totals::of(&state.groups);
+        Ok(state)
     }
 
     fn has_staged(&self, group: &GroupName) -> bool {
@@ -292,7 +298,7 @@ impl OffsetsState {
                 committed: commit.committed,
                 aging_since_ms: at_ms,
             };
-            committed.insert(commit.partition, stored);
+            self.totals.insert(committed, commit.partition, stored);
         }
         Ok(OffsetsEffect::Done)
     }
@@ -324,7 +330,11 @@ impl OffsetsState {
             }
         }
         let had_members = in_force.is_some_and(|in_force| !in_force.members.is_empty());
-        let group = Arc::make_mut(self.groups.entry(fence.group.clone()).or_default());
+        let name = fence.group.clone();
+        if let Some(known) = known {
+            self.totals.uncount_group(&name, known);
+        }
+        let group = Arc::make_mut(self.groups.entry(name.clone()).or_default());
         if had_members && fence.members.is_empty() {
             for stored in group.committed.values_mut() {
                 stored.aging_since_ms = stored.aging_since_ms.max(at_ms);
@@ -332,6 +342,7 @@ impl OffsetsState {
         }
         group.generation = given;
         group.fence = Some(Arc::new(fence));
+        self.totals.count_group(&name, group);
         Ok(OffsetsEffect::Done)
     }
 
@@ -348,7 +359,7 @@ impl OffsetsState {
         let fence = known.fence.as_ref().ok_or(OffsetsRefusal::NotFenced)?;
         fence.admits(&Committer::Standalone)?;
         let committed = &mut Arc::make_mut(known).committed;
-        committed.retain(|partition, stored| !is_gone(partition, stored));
+        self.totals.remove(committed, is_gone);
         Ok(OffsetsEffect::Done)
     }
 
@@ -371,7 +382,8 @@ impl OffsetsState {
             return Err(OffsetsRefusal::StaleGeneration { current, given });
         }
         let committed = &mut Arc::make_mut(known).committed;
-        committed.retain(|partition, _| !partitions.contains(partition));
+        self.totals
+            .remove(committed, |id, _| partitions.contains(id));
         self.staged.remove(group, |id| partitions.contains(id));
         Ok(OffsetsEffect::Done)
     }
@@ -395,7 +407,12 @@ impl OffsetsState {
             generation: given,
             ..GroupOffsets::default()
         };
-        self.groups.insert(group.clone(), Arc::new(deleted));
+        self.totals.count_group(group, &deleted);
+        if let Some(mut former) = self.groups.insert(group.clone(), Arc::new(deleted)) {
+            self.totals.uncount_group(group, &former);
+            let committed = &mut Arc::make_mut(&mut former).committed;
+            self.totals.remove(committed, |_, _| true);
+        }
         self.newest.remove(group);
         self.staged.remove(group, |_| true);
         Ok(OffsetsEffect::Done)

@@ -7,6 +7,7 @@ mod encoding;
 mod fences;
 mod forgetting;
 mod interleavings;
+mod size;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,8 +22,15 @@ use super::*;
 /// Log time where it does not matter.
 const NOW_MS: i64 = 5;
 
+/// Also compares the totals that the command has updated with those that a restore recomputes.
 fn apply(state: &mut OffsetsState, command: Command) -> Outcome {
-    super::apply(state, NOW_MS, command)
+    let outcome = super::apply(state, NOW_MS, command);
+    let mut restored = OffsetsState::from_snapshot(&state.snapshot()).unwrap();
+    if let Some(staged) = state.staged_snapshot() {
+        restored.restore_staged(&staged).unwrap();
+    }
+    assert_eq!(restored, *state);
+    outcome
 }
 
 fn group() -> GroupName {

@@ -61,6 +61,8 @@ pub(crate) async fn handle(
     }
 }
 
+const OVER_BUDGET: &str = "The coordinator's budget for consumer groups is full. Delete unused groups, or raise limits.groups_memory.";
+
 async fn beat(
     cx: &RequestContext,
     request: ConsumerGroupHeartbeatRequest,
@@ -82,6 +84,7 @@ async fn beat(
     reply.map_err(|failure| {
         let why = match failure {
             Error::Group(refusal) => message_for(refusal),
+            Error::OverBudget(_) => Some(OVER_BUDGET),
             _ => None,
         };
         (group_error(&failure), why)

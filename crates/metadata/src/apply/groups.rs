@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use floe_model::limits::GROUP_MEMBERS_MAX;
 use floe_model::{
-    FencingToken, Generation, GroupName, LeaderEpoch, MemberId, MemberRecord, MembershipKind,
-    PartitionOwner, ProducerId, TopicIdPartition,
+    FencingToken, Generation, GroupName, LeaderEpoch, Level, MemberId, MemberRecord,
+    MembershipKind, PartitionOwner, ProducerId, TopicIdPartition,
 };
 
 use super::{Change, Reach};
@@ -20,6 +20,8 @@ use crate::{GroupRecord, MetadataEffect, MetadataRefusal, Rebalance, State};
 
 /// Most producer ids in one block.
 const PRODUCER_IDS_MAX: u32 = 1_000_000;
+/// How many deleted groups keep their own counters, from feature level 10 on.
+pub(super) const RETIRED_GROUPS_MAX: usize = 10_000;
 /// The first token of every group.
 const TOKENS_FIRST: FencingToken = FencingToken(1);
 
@@ -129,12 +131,7 @@ fn assign_tokens(
     owners: BTreeMap<TopicIdPartition, MemberId>,
 ) -> Result<(BTreeMap<TopicIdPartition, PartitionOwner>, FencingToken), MetadataRefusal> {
     let record = state.group(group);
-    let retired = || {
-        state
-            .retired_groups
-            .get(group)
-            .map(|retired| retired.next_token)
-    };
+    let retired = || state.retired_group(group).map(|retired| retired.next_token);
     let mut next = record
         .map(|record| record.next_token)
         .or_else(retired)
@@ -259,7 +256,7 @@ pub(super) fn delete(
         }
         Some(record) => (record.generation, record.next_token),
         None => {
-            let retired = state.retired_groups.get(&group).copied();
+            let retired = state.retired_group(&group);
             retired.map_or((Generation::default(), TOKENS_FIRST), |retired| {
                 (retired.generation, retired.next_token)
             })
@@ -274,7 +271,21 @@ pub(super) fn delete(
             next_token,
         },
     );
+    if state.level() >= Level::SAFETY && state.retired_groups.size() > RETIRED_GROUPS_MAX {
+        forget_retired(state);
+    }
     Ok((MetadataEffect::Done, Reach::Facts))
+}
+
+/// Replaces the counters of all deleted groups with their maximum. Otherwise an application that generates a group name
+/// at every start would grow the metadata forever.
+fn forget_retired(state: &mut State) {
+    let retired = std::mem::take(&mut state.retired_groups);
+    let all = retired.values().copied().chain(state.forgotten_groups);
+    state.forgotten_groups = all.reduce(|one, other| RetiredGroup {
+        generation: one.generation.max(other.generation),
+        next_token: one.next_token.max(other.next_token),
+    });
 }
 
 fn check_coordinator(

@@ -52,7 +52,7 @@ impl State {
         for (name, fenced) in names {
             let newest = self.generation_of(&name).max(fenced);
             let generation = Generation(newest.0.saturating_add(GENERATIONS_AHEAD));
-            let retired = self.retired_groups.get(&name).map(|one| one.next_token);
+            let retired = self.retired_group(&name).map(|one| one.next_token);
             let token = self.group(&name).map(|one| one.next_token).or(retired);
             let next_token = FencingToken(token.unwrap_or_default().0.saturating_add(IDS_AHEAD));
             let Some(kind) = self.group(&name).map(|record| record.kind) else {
@@ -73,6 +73,10 @@ impl State {
                 next_token,
             };
             self.groups.insert_mut(name, Arc::new(record));
+        }
+        if let Some(forgotten) = &mut self.forgotten_groups {
+            forgotten.generation.0 = forgotten.generation.0.saturating_add(GENERATIONS_AHEAD);
+            forgotten.next_token.0 = forgotten.next_token.0.saturating_add(IDS_AHEAD);
         }
     }
 

@@ -14,6 +14,7 @@ mod nodes;
 mod operations;
 mod recovery;
 mod scale;
+mod size;
 mod token_keys;
 mod topics;
 

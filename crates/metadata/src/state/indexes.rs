@@ -39,6 +39,8 @@ pub(crate) struct Indexes {
     never_led: u64,
     /// Partitions whose reported leader is not the preferred one.
     led_elsewhere: RedBlackTreeSetSync<RaftGroupId>,
+    /// The estimated memory of all topics and tombstones.
+    topics_bytes: usize,
 }
 
 impl Indexes {
@@ -74,6 +76,7 @@ impl Indexes {
     /// Adds a topic to the indexes, together with its partitions numbered `first` and higher.
     fn add_partitions(&mut self, topic: &Topic, first: usize) {
         let topic_id = topic.topic_id;
+        self.topics_bytes += topic.size_bytes();
         self.topic_by_name.insert_mut(topic.name.clone(), topic_id);
         for added in topic.partitions.iter().skip(first) {
             let (set, partition) = (&added.replica_set, added.index);
@@ -87,6 +90,7 @@ impl Indexes {
     }
 
     fn add_tombstone(&mut self, tombstone: &Tombstone) {
+        self.topics_bytes += tombstone.size_bytes();
         for &group in tombstone.unconfirmed.keys() {
             self.tombstone_by_group
                 .insert_mut(group, tombstone.topic_id);
@@ -99,6 +103,12 @@ impl State {
     #[must_use]
     pub fn load_of(&self, node: NodeId) -> NodeLoad {
         self.indexes.load.get(&node).copied().unwrap_or_default()
+    }
+
+    /// The estimated memory of the metadata of all topics, including deleted ones that some node still has to remove.
+    #[must_use]
+    pub fn topics_bytes(&self) -> usize {
+        self.indexes.topics_bytes
     }
 
     /// Whether every partition of every topic has reported a leader at least once.
@@ -132,6 +142,7 @@ impl State {
     pub(crate) fn store_topic(&mut self, topic: Topic) {
         let stored = self.topic(&topic.topic_id);
         let known = stored.map_or(0, |stored| stored.partitions.len());
+        self.indexes.topics_bytes -= stored.map_or(0, Topic::size_bytes);
         self.indexes.add_partitions(&topic, known);
         self.log_topic(&topic, known);
         self.topics.insert_mut(topic.topic_id, Arc::new(topic));
@@ -141,6 +152,7 @@ impl State {
         let topic = Arc::clone(self.topics.get(topic_id)?);
         self.topics.remove_mut(topic_id);
         self.indexes.topic_by_name.remove_mut(&topic.name);
+        self.indexes.topics_bytes -= topic.size_bytes();
         for partition in &topic.partitions {
             let set = &partition.replica_set;
             self.indexes.partition_by_group.remove_mut(&set.raft_group);
@@ -193,6 +205,7 @@ impl State {
     pub(crate) fn add_tombstone(&mut self, tombstone: Tombstone) {
         // A client may choose the id of a deleted topic again. The new tombstone then replaces the old one.
         let replaced = self.tombstones.get(&tombstone.topic_id);
+        self.indexes.topics_bytes -= replaced.map_or(0, Tombstone::size_bytes);
         for group in replaced.iter().flat_map(|old| old.unconfirmed.keys()) {
             self.indexes.tombstone_by_group.remove_mut(group);
         }
@@ -209,6 +222,7 @@ impl State {
         let Some(tombstone) = self.tombstones.get_mut(&topic_id) else {
             return false;
         };
+        self.indexes.topics_bytes -= tombstone.size_bytes();
         let nodes = tombstone.unconfirmed.entry(raft_group).or_default();
         let is_news = nodes.remove(&node);
         if nodes.is_empty() {
@@ -217,6 +231,8 @@ impl State {
         }
         if tombstone.unconfirmed.is_empty() {
             self.tombstones.remove_mut(&topic_id);
+        } else {
+            self.indexes.topics_bytes += tombstone.size_bytes();
         }
         is_news
     }

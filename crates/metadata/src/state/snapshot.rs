@@ -5,7 +5,7 @@
 //! section.
 //!
 //! Invariants:
-//! - Every build can read all earlier formats.
+//! - Every build can read all earlier formats, at any size.
 //! - Equal states give equal bytes.
 
 use std::sync::Arc;
@@ -17,8 +17,6 @@ use crate::state::layout_log::LayoutLog;
 use crate::versioned::{self, DecodeError};
 use crate::{Operations, State};
 
-/// Largest snapshot, bytes.
-const BYTES_MAX: usize = 256 << 20;
 /// The first byte of a snapshot in the format that ends with the outcomes of recent requests. Older snapshots start
 /// with their format version.
 const WITH_ANSWERS: u8 = 2;
@@ -40,6 +38,9 @@ const COMPACTION: u16 = 6;
 const LISTENERS: u16 = 7;
 /// The identity provider's keys, from feature level 10 on.
 const TOKEN_KEYS: u16 = 15;
+/// The highest counters of the deleted consumer groups that have been forgotten. It is present once there are any,
+/// which requires feature level 10.
+const FORGOTTEN_GROUPS: u16 = 12;
 
 impl State {
     /// The whole state as bytes.
@@ -71,6 +72,13 @@ impl State {
         if self.level() >= Level::SAFETY {
             sections.push((TOKEN_KEYS, versioned::encode(&*self.token_keys)));
         }
+        if let Some(forgotten) = &self.forgotten_groups {
+            sections.push((FORGOTTEN_GROUPS, versioned::encode(forgotten)));
+        }
+        let lengths = sections
+            .iter()
+            .map(|(_, body)| SECTION_HEAD_BYTES + body.len());
+        bytes.reserve_exact(lengths.sum());
         for (number, body) in sections {
             bytes.extend(number.to_le_bytes());
             bytes.extend(u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes());
@@ -82,15 +90,15 @@ impl State {
     /// Decodes a snapshot that this build or an earlier one wrote with [`State::snapshot`].
     ///
     /// # Errors
-    /// The bytes have a newer format, are too long, or are malformed.
+    /// The bytes have a newer format or are malformed.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut state = match bytes.split_first() {
             Some((&IN_SECTIONS, sections)) => from_sections(sections)?,
             Some((&WITH_ANSWERS, rest)) => {
-                let (state, answered) = versioned::decode::<(Self, _), BYTES_MAX>(rest)?;
+                let (state, answered) = versioned::decode_any_size::<(Self, _)>(rest)?;
                 Self { answered, ..state }
             }
-            Some(_) | None => versioned::decode::<Self, BYTES_MAX>(bytes)?,
+            Some(_) | None => versioned::decode_any_size::<Self>(bytes)?,
         };
         state.rebuild_indexes();
         state.layout_log = LayoutLog::starting_at(state.layout_version);
@@ -101,21 +109,26 @@ impl State {
 fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut state, mut answered, mut operations) = (None, None, None);
     let (mut access, mut range_acls, mut compaction) = (None, None, None);
-    let (mut listeners, mut token_keys) = (None, None);
+    let (mut listeners, mut token_keys, mut forgotten_groups) = (None, None, None);
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
         let number = u16::from_le_bytes([n0, n1]);
-        let length = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
+        let length = match u32::from_le_bytes([l0, l1, l2, l3]) {
+            // The length field cannot express 4 GiB or more, so the section ends where its value ends.
+            u32::MAX => rest.len() - versioned::decode_start::<State>(rest)?.1.len(),
+            length => length as usize,
+        };
         let (body, next) = rest.split_at_checked(length).ok_or(DecodeError::Empty)?;
         match number {
-            STATE => state = Some(versioned::decode::<State, BYTES_MAX>(body)?),
-            ANSWERED => answered = Some(versioned::decode::<_, BYTES_MAX>(body)?),
-            OPERATIONS => operations = Some(versioned::decode::<Operations, BYTES_MAX>(body)?),
-            ACCESS => access = Some(versioned::decode::<Access, BYTES_MAX>(body)?),
-            RANGE_ACLS => range_acls = Some(versioned::decode::<Vec<Acl>, BYTES_MAX>(body)?),
-            COMPACTION => compaction = Some(versioned::decode::<u64, BYTES_MAX>(body)?),
-            LISTENERS => listeners = Some(versioned::decode::<_, BYTES_MAX>(body)?),
-            TOKEN_KEYS => token_keys = Some(versioned::decode::<_, BYTES_MAX>(body)?),
+            STATE => state = Some(versioned::decode_any_size::<State>(body)?),
+            ANSWERED => answered = Some(versioned::decode_any_size(body)?),
+            OPERATIONS => operations = Some(versioned::decode_any_size::<Operations>(body)?),
+            ACCESS => access = Some(versioned::decode_any_size::<Access>(body)?),
+            RANGE_ACLS => range_acls = Some(versioned::decode_any_size::<Vec<Acl>>(body)?),
+            COMPACTION => compaction = Some(versioned::decode_any_size::<u64>(body)?),
+            LISTENERS => listeners = Some(versioned::decode_any_size(body)?),
+            TOKEN_KEYS => token_keys = Some(versioned::decode_any_size(body)?),
+            FORGOTTEN_GROUPS => forgotten_groups = Some(versioned::decode_any_size(body)?),
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
@@ -142,6 +155,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             compacted_groups_from: compaction.unwrap_or_default(),
             listeners: Arc::new(listeners.unwrap_or_default()),
             token_keys: Arc::new(token_keys.unwrap_or_default()),
+            forgotten_groups,
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

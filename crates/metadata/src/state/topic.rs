@@ -3,10 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use floe_model::limits::STATE_COPIES;
 use floe_model::{LeaderEpoch, NodeId, PartitionIndex, RaftGroupId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
 use crate::{ReplicaSet, TopicConfig};
+
+/// The estimated memory of a topic, one of its settings and one of its partitions, without names and values.
+const TOPIC_BYTES: usize = 640;
+const SETTING_BYTES: usize = 128;
+const PARTITION_BYTES: usize = 768;
+/// The estimated memory of a deleted partition that some node still has to remove.
+const DELETED_PARTITION_BYTES: usize = 256;
 
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +38,14 @@ impl Topic {
     #[must_use]
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
         self.partitions.get(index.0 as usize).map(Arc::as_ref)
+    }
+
+    /// The estimated memory of the topic's metadata.
+    pub(crate) fn size_bytes(&self) -> usize {
+        let settings = self.config.overrides().iter();
+        let settings =
+            settings.map(|(key, value)| SETTING_BYTES + STATE_COPIES * (key.len() + value.len()));
+        name_bytes(&self.name) + settings.sum::<usize>() + PARTITION_BYTES * self.partitions.len()
     }
 
     /// The lowest replica count of any partition. Counts can differ after reassignments.
@@ -73,4 +89,15 @@ pub struct Tombstone {
     pub deleted_at_ms: i64,
     /// For each Raft group, the nodes that have not confirmed the deletion. No set is empty.
     pub unconfirmed: BTreeMap<RaftGroupId, BTreeSet<NodeId>>,
+}
+
+impl Tombstone {
+    /// The estimated memory of the tombstone. It is less than that of the topic.
+    pub(crate) fn size_bytes(&self) -> usize {
+        name_bytes(&self.name) + DELETED_PARTITION_BYTES * self.unconfirmed.len()
+    }
+}
+
+fn name_bytes(name: &TopicName) -> usize {
+    TOPIC_BYTES + STATE_COPIES * name.as_str().len()
 }

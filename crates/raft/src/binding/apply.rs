@@ -43,6 +43,9 @@ const FULL_RETRY: Duration = Duration::from_millis(500);
 pub(crate) trait ApplyWatch: Send + Sync + 'static {
     /// The entry `id` is applied.
     fn applied(&self, id: LogId);
+
+    /// The entries since the last snapshot are so large that the next one is due, however few they are.
+    fn log_has_grown(&self) {}
 }
 
 /// The state of one replica.
@@ -56,6 +59,12 @@ pub(crate) struct Applier {
     next_offset: Offset,
     /// The log index at which the next snapshot is due.
     snapshot_due: LogIndex,
+    /// The bytes of the entries that were applied since the last snapshot of a `State` group.
+    logged_bytes: u64,
+    /// The size of that snapshot.
+    snapshot_bytes: u64,
+    /// The least value of `logged_bytes` at which a snapshot is due.
+    state_bytes: u64,
 }
 
 /// The reason why a state machine could not be restored to the applied position.
@@ -74,6 +83,7 @@ impl Applier {
         log: RaftGroupLog,
         mut machine: Box<dyn StateMachine>,
         watch: Arc<dyn ApplyWatch>,
+        state_bytes: u64,
     ) -> Result<Self, RestoreError> {
         let (applied, state) = match log.latest_state() {
             None => (None, None),
@@ -83,6 +93,7 @@ impl Applier {
             }
         };
         machine.restore(state.as_ref().map(|state| &state.machine[..]))?;
+        let snapshot_bytes = state.as_ref().map_or(0, |state| state.machine.len() as u64);
         let (membership, next_offset) = match state {
             Some(state) => (state.membership, state.next_offset),
             None => (StoredMembership::default(), Offset::ZERO),
@@ -95,6 +106,9 @@ impl Applier {
             membership,
             next_offset,
             snapshot_due: LogIndex(0),
+            logged_bytes: 0,
+            snapshot_bytes,
+            state_bytes,
         };
         applier.replay().await?;
         Ok(applier)
@@ -169,7 +183,17 @@ impl Applier {
             state_bytes(membership, *next_offset, machine.get_mut().as_mut())
         });
         self.watch.applied(id);
+        if self.log.kind() == LogKind::State {
+            self.logged_bytes += entry.encoded_len() as u64;
+            if self.has_log_grown() {
+                self.watch.log_has_grown();
+            }
+        }
         Ok(outcome)
+    }
+
+    fn has_log_grown(&self) -> bool {
+        self.logged_bytes >= self.state_bytes.max(self.snapshot_bytes)
     }
 
     /// Closes the segment that ends with the last applied entry.
@@ -237,7 +261,8 @@ impl RaftStateMachine<Types> for Applier {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        if !force && self.applied.is_some_and(|id| id.index < self.snapshot_due) {
+        let is_early = self.applied.is_some_and(|id| id.index < self.snapshot_due);
+        if !force && is_early && !self.has_log_grown() {
             return None;
         }
         Some(self.get_snapshot_builder().await)
@@ -251,6 +276,7 @@ impl RaftStateMachine<Types> for Applier {
         if let Some((applied, bytes)) = &state {
             let entries = bytes.len() as u64 / SNAPSHOT_BYTES_PER_ENTRY;
             self.snapshot_due = LogIndex(applied.index.0 + entries);
+            (self.logged_bytes, self.snapshot_bytes) = (0, bytes.len() as u64);
         }
         SnapshotBuilder {
             log: self.log.clone(),

@@ -243,7 +243,7 @@ impl StoreBuilder<Types, SuiteStore, SuiteMachine, (TempDir, Journal)> for Build
             .await
             .unwrap();
         let machine = Box::new(Counter::default());
-        let applier = Applier::restore(log.clone(), machine, Arc::new(NoWatch)).await;
+        let applier = Applier::restore(log.clone(), machine, Arc::new(NoWatch), u64::MAX).await;
         let store = || SuiteStore {
             store: LogStore::new(log.clone()),
             log: log.clone(),

@@ -64,7 +64,7 @@ async fn applied_is_never_ahead_of_the_durable_log_after_a_crash() {
     let log = create(&journal).await;
     append(&log, 0..10).await;
     let machine = Box::new(EmptyMachine);
-    let mut applier = Applier::restore(log.clone(), machine, Arc::new(EmptyMachine))
+    let mut applier = Applier::restore(log.clone(), machine, Arc::new(EmptyMachine), u64::MAX)
         .await
         .unwrap();
     // These entries are appended and applied, but the machine crashes before they are synced.
@@ -80,7 +80,7 @@ async fn applied_is_never_ahead_of_the_durable_log_after_a_crash() {
     let log = journal.group(GROUP).unwrap();
     let last = log.last_log_id();
     let machine = Box::new(EmptyMachine);
-    let mut applier = Applier::restore(log, machine, Arc::new(EmptyMachine))
+    let mut applier = Applier::restore(log, machine, Arc::new(EmptyMachine), u64::MAX)
         .await
         .unwrap();
     let (applied, _) = applier.applied_state().await.unwrap();

@@ -25,7 +25,7 @@ use crate::binding::apply::{Applier, RestoreError};
 use crate::binding::group_tasks::{DiskPatience, RaftGroupTasks};
 use crate::binding::layout::{self, RaftGroupMeta};
 use crate::binding::log_store::LogStore;
-use crate::binding::network::RaftGroupNetwork;
+use crate::binding::network::{Predicate, RaftGroupNetwork};
 use crate::binding::type_config::invalid_data;
 use crate::liveness::Need;
 use crate::replica::{Replica, Signals};
@@ -158,7 +158,8 @@ impl NodeCore {
         if self.repaired.lock().contains_key(&group) {
             signals.restraint.hold();
         }
-        let applier = Applier::restore(log.clone(), machine, signals.clone()).await;
+        let state_bytes = self.config.state_bytes;
+        let applier = Applier::restore(log.clone(), machine, signals.clone(), state_bytes).await;
         let applier = applier.map_err(|error| match error {
             RestoreError::State(source) => OpenRaftGroupError::State { group, source },
             RestoreError::Log(source) => OpenRaftGroupError::Log { group, source },
@@ -177,7 +178,6 @@ impl NodeCore {
         };
         let config = self.openraft_config(spec.kind, spec.timers);
         let kept = config.max_in_snapshot_log_to_keep;
-        let of_log = log.clone();
         let store = LogStore::new(log.clone());
         let network = RaftGroupNetwork {
             group,
@@ -191,11 +191,7 @@ impl NodeCore {
             clock: self.env.clock.clone(),
             may_request_votes: Arc::new(may_request_votes),
             need_of: Arc::new(need_of),
-            purge_overdue: Arc::new(move || {
-                let start = of_log.log_start().map_or(LogIndex(0), |id| id.index.next());
-                let purgeable = of_log.purgeable();
-                purgeable.is_some_and(|upto| upto.index.0 >= start.0 + kept)
-            }),
+            purge_overdue: purge_overdue(log.clone(), signals.clone(), kept),
         };
         if !spec.founders.is_empty() {
             let founded = store.found(&spec.founders).await;
@@ -263,6 +259,17 @@ impl NodeCore {
             self.refresh(&replica);
         }
     }
+}
+
+/// Whether the log holds entries that should have been purged. `kept` entries may stay behind a snapshot.
+fn purge_overdue(log: RaftGroupLog, signals: Arc<Signals>, kept: u64) -> Predicate {
+    Arc::new(move || {
+        let start = log.log_start().map_or(LogIndex(0), |id| id.index.next());
+        let is_long = log
+            .purgeable()
+            .is_some_and(|upto| upto.index.0 >= start.0 + kept);
+        is_long || signals.wanted_start() > start.0
+    })
 }
 
 /// Encodes the replica's identity for storage in the journal.
@@ -341,5 +348,6 @@ async fn watch_role(core: Arc<NodeCore>, replica: Arc<Replica>) {
             stop_raft(&replica).await;
             return;
         }
+        Box::pin(replica.shorten_grown_log()).await;
     }
 }

@@ -1,11 +1,8 @@
-//! Reassembles a snapshot from its chunks. A replica receives one snapshot at a time, of bounded
-//! size.
+//! Reassembles a snapshot from its chunks. A replica receives one snapshot at a time. It accepts any size, because a
+//! replica that refused the leader's state could never join.
 
 use bytes::{Bytes, BytesMut};
 use floe_model::ReplicaId;
-
-/// The maximum size of an accepted snapshot. Real snapshots are much smaller.
-const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
 /// The snapshot that is being received.
 #[derive(Debug, Default)]
@@ -41,7 +38,7 @@ impl SnapshotInbox {
         }
         let end = self.bytes.len() as u64 + data.len() as u64;
         let continues = self.transfer == Some(transfer) && offset == self.bytes.len() as u64;
-        if !continues || end > total || total > SNAPSHOT_BYTES_MAX {
+        if !continues || end > total {
             *self = Self::default();
             return ChunkOutcome::Restart;
         }
@@ -79,9 +76,11 @@ mod tests {
         assert_eq!(inbox.take(B, 3, 5, b"de"), ChunkOutcome::Restart);
         assert_eq!(inbox.take(A, 0, 5, b"abc"), ChunkOutcome::More);
         assert_eq!(inbox.take(A, 3, 5, b"def"), ChunkOutcome::Restart);
-        assert_eq!(
-            inbox.take(A, 0, SNAPSHOT_BYTES_MAX + 1, b"a"),
-            ChunkOutcome::Restart
-        );
+    }
+
+    #[test]
+    fn a_snapshot_of_any_size_is_accepted() {
+        let mut inbox = SnapshotInbox::default();
+        assert_eq!(inbox.take(A, 0, 1 << 40, b"a"), ChunkOutcome::More);
     }
 }

@@ -199,6 +199,30 @@ async fn a_follower_that_is_down_does_not_keep_a_state_group_from_being_purged()
     cluster.shutdown();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_few_large_entries_shorten_the_log_of_a_state_group() {
+    fn small(id: NodeId) -> RaftConfig {
+        RaftConfig {
+            state_bytes: 4 << 10,
+            ..RaftConfig::new(id)
+        }
+    }
+    let mut cluster = TestCluster::start_with(3, small).await;
+    let machines = cluster.open(GROUP, LogKind::State).await;
+    let (leader, _) = cluster.leader(GROUP).await;
+    let down = machines.keys().copied().find(|&id| id != leader).unwrap();
+    cluster.kill(down);
+    let log = cluster.group(leader, GROUP).log().clone();
+    let large = "x".repeat(1 << 10);
+    // The state of this machine grows with the log, so each snapshot is twice as large as the one before.
+    for _ in 0..300 {
+        cluster.propose(GROUP, &large).await;
+    }
+    let purged = || log.log_start().filter(|start| start.index >= LogIndex(10));
+    until("the log to be purged", purged).await;
+    cluster.shutdown();
+}
+
 /// The follower holds the entries in memory, so openraft has no need to install the leader's snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_whose_disk_hangs_does_not_acknowledge_a_snapshot() {

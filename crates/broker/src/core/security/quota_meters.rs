@@ -13,6 +13,8 @@ const SAMPLES: usize = 11;
 /// The maximum number of rate meters (which measure clients' usage against their quotas) per node. Once the limit is
 /// reached, all further clients share one meter.
 const METERS_MAX: usize = 10_000;
+/// Clients whose ids agree in this many bytes share a meter, so that long ids cannot fill the memory.
+const CLIENT_ID_BYTES_MAX: usize = 256;
 /// The limit on a single throttle time. Clients time out if they are delayed for much longer.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -53,11 +55,21 @@ impl Meter {
 impl QuotaMeters {
     pub(crate) fn count(
         &self,
-        metered: QuotaUse,
+        mut metered: QuotaUse,
         amount: f64,
         quota: QuotaRate,
         now: Duration,
     ) -> Duration {
+        if let Some(id) = &mut metered.1.client_id
+            && id.len() > CLIENT_ID_BYTES_MAX
+        {
+            let fits = |&(at, one): &(usize, char)| at + one.len_utf8() <= CLIENT_ID_BYTES_MAX;
+            *id = id
+                .char_indices()
+                .take_while(fits)
+                .map(|(_, one)| one)
+                .collect();
+        }
         let mut meters = self.meters.lock();
         if meters.len() >= METERS_MAX && !meters.contains_key(&metered) {
             let is_in_use =
@@ -119,6 +131,22 @@ mod tests {
         assert_eq!(count(1e6, 0), WAIT_MAX);
         assert_eq!(count(0.0, 5), WAIT_MAX);
         assert_eq!(count(0.0, 11), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_meter_keeps_only_the_start_of_a_long_client_id() {
+        let meters = QuotaMeters::default();
+        let client_id = Some("€".repeat(10_000));
+        let metered = (
+            KEY,
+            QuotaShare {
+                user: None,
+                client_id,
+            },
+        );
+        meters.count(metered, 1.0, QuotaRate::new(1.0).unwrap(), Duration::ZERO);
+        let (kept, _) = meters.meters.lock().pop_first().unwrap();
+        assert_eq!(kept.1.client_id, Some("€".repeat(85)));
     }
 
     #[test]

@@ -4,18 +4,24 @@
 //!
 //! Invariants:
 //! - `deadlines` has exactly the next deadline of every group that has one.
+//! - `size_bytes` and `pending_bytes` are the sums over all groups.
 //! - A group receives the current topics before any other event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use floe_group::{Action, Event, Membership, Topics};
+use floe_group::{Action, Event, Membership, Topics, size};
 use floe_model::{GroupName, MembershipKind, TopicName};
 
 struct Loaded {
     membership: Box<dyn Membership>,
     deadline_ms: Option<u64>,
     topics_version: u64,
+    /// Whether the group was not stored when it was loaded. Once it is, the offsets partition accounts for it.
+    is_new: bool,
+    size_bytes: usize,
+    /// The memory of the requests that were admitted since the group last had nothing to replicate.
+    pending_bytes: usize,
 }
 
 #[derive(Default)]
@@ -27,9 +33,29 @@ pub(super) struct LoadedGroups {
     assigning: BTreeSet<GroupName>,
     topics: Arc<Topics>,
     topics_version: u64,
+    size_bytes: usize,
+    pending_bytes: usize,
 }
 
 impl LoadedGroups {
+    /// The estimated memory of all members, and of the groups that are not stored yet.
+    pub(super) fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+
+    /// The memory of the admitted requests whose effect may not be part of [`size_bytes`](Self::size_bytes) yet.
+    pub(super) fn pending_bytes(&self) -> usize {
+        self.pending_bytes
+    }
+
+    /// Accounts for the request that the group receives next.
+    pub(super) fn add_pending(&mut self, name: &GroupName, bytes: usize) {
+        if let Some(loaded) = self.by_name.get_mut(name) {
+            loaded.pending_bytes += bytes;
+            self.pending_bytes += bytes;
+        }
+    }
+
     pub(super) fn get(&self, name: &GroupName) -> Option<&dyn Membership> {
         Some(self.by_name.get(name)?.membership.as_ref())
     }
@@ -44,20 +70,33 @@ impl LoadedGroups {
     }
 
     /// Adds a group that was created with the current [`topics`](Self::topics).
-    pub(super) fn insert(&mut self, name: &GroupName, membership: Box<dyn Membership>) {
+    pub(super) fn insert(
+        &mut self,
+        name: &GroupName,
+        membership: Box<dyn Membership>,
+        is_new: bool,
+    ) {
         self.remove(name);
         let loaded = Loaded {
             membership,
             deadline_ms: None,
             topics_version: self.topics_version,
+            is_new,
+            size_bytes: 0,
+            pending_bytes: 0,
         };
         self.by_name.insert(name.clone(), loaded);
+        self.measure(name);
         self.reindex(name);
     }
 
     pub(super) fn remove(&mut self, name: &GroupName) {
-        let removed = self.by_name.remove(name);
-        if let Some(at_ms) = removed.and_then(|loaded| loaded.deadline_ms) {
+        let Some(removed) = self.by_name.remove(name) else {
+            return;
+        };
+        self.size_bytes -= removed.size_bytes;
+        self.pending_bytes -= removed.pending_bytes;
+        if let Some(at_ms) = removed.deadline_ms {
             self.deadlines.remove(&(at_ms, name.clone()));
         }
         self.assigning.remove(name);
@@ -68,9 +107,12 @@ impl LoadedGroups {
         &mut self,
         name: &GroupName,
         now_ms: u64,
+        room_bytes: usize,
         event: Event,
     ) -> Option<Vec<Action>> {
         let loaded = self.by_name.get_mut(name)?;
+        loaded.membership.set_room(room_bytes);
+        let is_plain_request = matches!(event, Event::Request(..)) && loaded.pending_bytes == 0;
         let mut actions = Vec::new();
         if std::mem::replace(&mut loaded.topics_version, self.topics_version) != self.topics_version
         {
@@ -78,8 +120,27 @@ impl LoadedGroups {
             actions = loaded.membership.on_event(now_ms, changed);
         }
         actions.extend(loaded.membership.on_event(now_ms, event));
+        // Heartbeats and commits are frequent, and change the size only if they lead to a proposal.
+        if !is_plain_request || actions.iter().any(|one| matches!(one, Action::Propose(_))) {
+            self.measure(name);
+        }
         self.reindex(name);
         Some(actions)
+    }
+
+    fn measure(&mut self, name: &GroupName) {
+        let Some(loaded) = self.by_name.get_mut(name) else {
+            return;
+        };
+        let replication = loaded.membership.replication();
+        if replication.is_idle() {
+            self.pending_bytes -= std::mem::take(&mut loaded.pending_bytes);
+        }
+        let is_unstored = loaded.is_new && !replication.is_fenced();
+        let size_bytes =
+            loaded.membership.size_bytes() + usize::from(is_unstored) * size::of_group(name);
+        self.size_bytes = self.size_bytes + size_bytes - loaded.size_bytes;
+        loaded.size_bytes = size_bytes;
     }
 
     fn reindex(&mut self, name: &GroupName) {

@@ -38,6 +38,13 @@ impl ActiveCoordinator {
         if let Err(refusal) = self.find_for(name, &request) {
             return drop(reply.send(Err(refusal.into())));
         }
+        match self.admit(name, &request) {
+            Ok(bytes) => self.groups.add_pending(name, bytes),
+            Err(refusal) => {
+                self.unload_if_unused(name);
+                return drop(reply.send(Err(refusal)));
+            }
+        }
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
         self.waiting.insert(ticket, reply);
@@ -138,7 +145,7 @@ impl ActiveCoordinator {
             Some(_) => group.restore(now_ms(&self.core), proposal::record(state, name)),
             None => Vec::new(),
         };
-        self.groups.insert(name, group);
+        self.groups.insert(name, group, !self.is_recorded(name));
         self.act(name, actions);
     }
 }

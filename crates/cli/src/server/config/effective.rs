@@ -17,7 +17,13 @@ pub(super) fn settings(settings: &Settings, config: &NodeConfig) -> Vec<NodeSett
         let derived = memory_bytes(key, config).filter(|&bytes| bytes != settings.number(key));
         let (value, source) = match derived {
             Some(bytes) if *key == keys::MEMORY => (show_bytes(bytes), "cgroup".to_owned()),
-            Some(bytes) => (show_bytes(bytes), "derived from limits.memory".to_owned()),
+            Some(number) => {
+                let text = match key.kind {
+                    super::value::Kind::Bytes(..) => show_bytes(number),
+                    _ => number.to_string(),
+                };
+                (text, "derived from limits.memory".to_owned())
+            }
             None => (
                 without_secret(key, &setting.text),
                 setting.source.to_string(),
@@ -47,7 +53,9 @@ fn memory_bytes(key: &Key, config: &NodeConfig) -> Option<u64> {
             config.compaction_memory_bytes as u64,
         ),
     ];
-    let mut limits = limits.into_iter();
+    let mut budgets = config.state_limits;
+    let budgets = super::memory::state_keys(&mut budgets).map(|(key, limit)| (key, *limit));
+    let mut limits = limits.into_iter().chain(budgets);
     limits.find_map(|(limit, bytes)| (limit.path == key.path).then_some(bytes))
 }
 

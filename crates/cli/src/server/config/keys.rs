@@ -238,6 +238,20 @@ keys! {
     CONNECTIONS = "limits.connections", Kind::Integer(16, 1_000_000), "4096",
         "The maximum number of Kafka connections to this node, and separately of native \
          connections. Further connections are closed immediately.";
+    REPLICAS_PER_NODE = "limits.replicas_per_node", Kind::Integer(1, 10_000_000), "100000",
+        "The number of partition replicas on one node, beyond which new topics and partitions are \
+         refused. See [Limits](limits.md).";
+    TOPICS_MEMORY = "limits.topics_memory", Kind::Bytes(KIB, 2 * GIB), "128 MiB",
+        "The budget for the metadata of all topics and partitions.";
+    ACCESS_MEMORY = "limits.access_memory", Kind::Bytes(KIB, 2 * GIB), "256 MiB",
+        "The budget for all users, ACLs and quotas.";
+    GROUPS_MEMORY = "limits.groups_memory", Kind::Bytes(KIB, 8 * GIB), "512 MiB",
+        "The budget for all consumer groups with their members and assignments. Each of the \
+         eight coordinators gets an eighth.";
+    OFFSETS_MEMORY = "limits.offsets_memory", Kind::Bytes(KIB, 8 * GIB), "512 MiB",
+        "The budget for all committed offsets. Each of the eight coordinators gets an eighth.";
+    TRANSACTIONS_MEMORY = "limits.transactions_memory", Kind::Bytes(KIB, 8 * GIB), "256 MiB",
+        "The budget for all transactional ids. Each of the eight coordinators gets an eighth.";
     CONNECTIONS_PER_ADDRESS = "limits.connections_per_address", Kind::Integer(0, 1_000_000), "0",
         "The maximum number of Kafka connections from one IP address. Further connections are \
          closed immediately. 0 means no limit.";

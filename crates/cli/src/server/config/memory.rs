@@ -2,7 +2,7 @@
 //!
 //! Invariant: a memory limit that the user has set is never changed.
 
-use floe_broker::{MemoryBound, NodeConfig};
+use floe_broker::{MemoryBound, NodeConfig, StateLimits};
 use floe_model::units::show_bytes;
 
 use super::Settings;
@@ -51,7 +51,22 @@ fn bound_within(
     if let Some(bytes) = explicit(&keys::COMPACTION_MEMORY) {
         config.compaction_memory_bytes = bytes as usize;
     }
+    for (key, limit) in state_keys(&mut config.state_limits) {
+        *limit = explicit(&key).unwrap_or(*limit);
+    }
     Ok(())
+}
+
+/// Each budget of replicated state, with its setting.
+pub(super) fn state_keys(limits: &mut StateLimits) -> [(Key, &mut u64); 6] {
+    [
+        (keys::REPLICAS_PER_NODE, &mut limits.replicas),
+        (keys::TOPICS_MEMORY, &mut limits.topics_bytes),
+        (keys::ACCESS_MEMORY, &mut limits.access_bytes),
+        (keys::GROUPS_MEMORY, &mut limits.groups_bytes),
+        (keys::OFFSETS_MEMORY, &mut limits.offsets_bytes),
+        (keys::TRANSACTIONS_MEMORY, &mut limits.transactions_bytes),
+    ]
 }
 
 /// The warning for a cgroup limit below the node's bound. It is not an error, because a lightly loaded node fits.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use floe_broker::{
     Bootstrap, ClassicGroupLimits, ConsumerGroupLimits, ControllerTimings, MemoryBound, NodeConfig,
-    RaftTimings, Seed,
+    RaftTimings, Seed, StateLimits,
 };
 use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
@@ -54,6 +54,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         retention_check: time(settings, &keys::RETENTION_CHECK),
         compaction_bytes_per_s: settings.number(&keys::COMPACTION_RATE),
         compaction_memory_bytes: settings.number(&keys::COMPACTION_MEMORY) as usize,
+        state_limits: state_limits(settings),
         offsets_retention: time(settings, &keys::OFFSETS_RETENTION),
         transaction_timeout_max: time(settings, &keys::TRANSACTION_TIMEOUT_MAX),
         transactional_id_expiry: time(settings, &keys::TRANSACTIONAL_ID_EXPIRY),
@@ -109,6 +110,14 @@ fn seeds(settings: &Settings) -> Vec<Seed> {
         peer_addr: addr.clone(),
     });
     seeds.collect()
+}
+
+fn state_limits(settings: &Settings) -> StateLimits {
+    let mut limits = StateLimits::default();
+    for (key, limit) in memory::state_keys(&mut limits) {
+        *limit = settings.number(&key);
+    }
+    limits
 }
 
 fn raft_timings(settings: &Settings) -> RaftTimings {

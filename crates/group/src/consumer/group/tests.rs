@@ -212,6 +212,50 @@ fn held_by(group: &ConsumerGroup, name: &str) -> BTreeSet<TopicIdPartition> {
 }
 
 #[test]
+fn a_join_adds_the_predicted_memory_and_a_heartbeat_adds_none() {
+    let mut group = group(&[40]);
+    let by_pattern = Heartbeat {
+        pattern: Some("t.*".to_owned()),
+        rack: Some("east".to_owned()),
+        ..join("b")
+    };
+    for beat in [join("a"), by_pattern] {
+        let request = MemberRequest::ConsumerHeartbeat(beat.clone());
+        let (before, growth) = (group.size_bytes(), group.growth_bytes(&request));
+        let epoch = said(&mut group, 0, beat.clone()).unwrap().member_epoch;
+        assert_eq!(group.size_bytes(), before + growth);
+        let next = self::beat(beat.member_id.as_str(), epoch);
+        assert_eq!(
+            group.growth_bytes(&MemberRequest::ConsumerHeartbeat(next)),
+            0
+        );
+        assert_eq!(group.growth_bytes(&request), 0);
+    }
+}
+
+#[test]
+fn without_room_a_group_keeps_its_partitions_and_assigns_new_ones_later() {
+    let mut group = group(&[2]);
+    let targets = |group: &ConsumerGroup| -> BTreeSet<_> {
+        let members = group.describe().members.into_iter();
+        members.flat_map(|member| member.target).collect()
+    };
+    said(&mut group, 0, join("a")).unwrap();
+    group.set_room(0);
+    settle(&mut group, 0, Event::TopicsChanged(topics(&[1000]).into()));
+    assert_eq!(targets(&group), parts(&[0, 1]));
+    said(&mut group, 0, join("b")).unwrap();
+    assert_eq!(targets(&group), parts(&[0, 1]));
+    let before = group.size_bytes();
+    group.set_room(10_000);
+    settle(&mut group, 0, Event::Tick);
+    assert!((9_000..=10_000).contains(&(group.size_bytes() - before)));
+    group.set_room(1 << 20);
+    settle(&mut group, 0, Event::Tick);
+    assert_eq!(targets(&group).len(), 1000);
+}
+
+#[test]
 fn a_partition_is_handed_over_only_when_its_holder_says_it_gave_it_up() {
     let mut group = group(&[2]);
     assert_eq!(said(&mut group, 0, join("a")), told(1, &[0, 1]));

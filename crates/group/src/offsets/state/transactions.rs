@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use floe_model::{GroupName, ProducerId, TopicIdPartition, TransactionNumber, TransactionOutcome};
 
-use super::{OffsetsState, SNAPSHOT_BYTES_MAX, StoredOffset};
+use super::{OffsetsState, StoredOffset};
 use crate::offsets::staged::Staged;
 use crate::offsets::{OffsetsEffect, OffsetsRefusal, Outcome, Stage};
 use crate::versioned::{self, DecodeError};
@@ -41,9 +41,9 @@ impl OffsetsState {
     /// Restores the output of [`OffsetsState::staged_snapshot`].
     ///
     /// # Errors
-    /// Fails if the bytes have an unknown version, are too large or are malformed.
+    /// Fails if the bytes have an unknown version or are malformed.
     pub fn restore_staged(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
-        self.staged = versioned::decode::<Staged, SNAPSHOT_BYTES_MAX>(bytes)?;
+        self.staged = versioned::decode_any_size::<Staged>(bytes)?.measured();
         Ok(())
     }
 
@@ -79,7 +79,7 @@ impl OffsetsState {
                     committed: offset.committed,
                     aging_since_ms: at_ms,
                 };
-                committed.insert(partition, stored);
+                self.totals.insert(committed, partition, stored);
             }
         }
     }

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_broker::MemoryBound;
 use floe_env::Rng;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{FetchPartition, FetchRequest};
@@ -21,6 +22,8 @@ use parking_lot::Mutex;
 const SESSIONS_MAX: usize = 1000;
 /// The maximum number of partitions in all sessions together.
 const PARTITIONS_MAX: usize = 200_000;
+/// The memory of one partition of a session. A longer topic name counts as further partitions.
+const PARTITION_BYTES: usize = 192;
 /// The idle time after which a session may be evicted, the same as Kafka's default.
 const DISUSE: Duration = Duration::from_secs(120);
 /// The special epochs that create a session and close a session.
@@ -98,22 +101,36 @@ struct Session {
     used_at: Duration,
     turns: u64,
     partitions: BTreeMap<FetchedPartition, Entry>,
+    /// How many partitions the session counts as.
+    weight: usize,
 }
 
-#[derive(Default)]
 struct Cache {
     sessions: BTreeMap<i32, Session>,
+    /// The weight of all sessions.
     partitions: usize,
+    partitions_max: usize,
 }
 
 /// All sessions of a gateway.
-#[derive(Default)]
 pub(crate) struct FetchSessions {
     /// Locked only for one read or change.
     cache: Mutex<Cache>,
 }
 
 impl FetchSessions {
+    pub(crate) fn new(memory: MemoryBound) -> Self {
+        let limit_bytes = memory.share_bytes(64, PARTITIONS_MAX * PARTITION_BYTES);
+        let cache = Cache {
+            sessions: BTreeMap::new(),
+            partitions: 0,
+            partitions_max: limit_bytes / PARTITION_BYTES,
+        };
+        Self {
+            cache: Mutex::new(cache),
+        }
+    }
+
     /// Finds, creates or closes the session of a request.
     pub(crate) fn open(
         &self,
@@ -165,19 +182,21 @@ impl FetchSessions {
 impl Cache {
     fn remove(&mut self, session_id: i32) -> Option<Session> {
         let session = self.sessions.remove(&session_id)?;
-        self.partitions -= session.partitions.len();
+        self.partitions -= session.weight;
         Some(session)
     }
 
     fn insert(&mut self, session_id: i32, session: Session) {
-        self.partitions += session.partitions.len();
+        self.partitions += session.weight;
         self.sessions.insert(session_id, session);
     }
 
     /// Evicts idle sessions until the cache has room for a new session with this many partitions. Returns
     /// `None` if evicting idle sessions cannot make enough room.
     fn evict_for(&mut self, partitions: usize, now: Duration) -> Option<()> {
-        while self.sessions.len() >= SESSIONS_MAX || self.partitions + partitions > PARTITIONS_MAX {
+        while self.sessions.len() >= SESSIONS_MAX
+            || self.partitions + partitions > self.partitions_max
+        {
             let sessions = self.sessions.iter();
             let (&id, oldest) = sessions.min_by_key(|(_, session)| session.used_at)?;
             if now.saturating_sub(oldest.used_at) < DISUSE {
@@ -198,7 +217,8 @@ impl Cache {
         if wanted.is_empty() {
             return None;
         }
-        self.evict_for(wanted.len(), now)?;
+        let weight = weight_of(wanted.iter().map(|one| &one.partition));
+        self.evict_for(weight, now)?;
         let partitions: BTreeMap<_, _> = wanted
             .iter()
             .zip(0..)
@@ -216,6 +236,7 @@ impl Cache {
             used_at: now,
             turns: wanted.len() as u64,
             partitions,
+            weight,
         };
         self.insert(id, session);
         Some(id)
@@ -245,7 +266,8 @@ impl Cache {
         }
         // If the cache has no room for the session's partitions, the session ends and the client falls back to
         // full fetches.
-        let evicted = self.evict_for(session.partitions.len(), now);
+        session.weight = weight_of(session.partitions.keys());
+        let evicted = self.evict_for(session.weight, now);
         evicted.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
         session.epoch = session.epoch.checked_add(1).unwrap_or(1);
         session.used_at = now;
@@ -296,6 +318,14 @@ impl Entry {
             turn,
         }
     }
+}
+
+fn weight_of<'a>(partitions: impl Iterator<Item = &'a FetchedPartition>) -> usize {
+    let weights = partitions.map(|(topic, _)| match topic {
+        FetchedTopic::Named(name) => 1 + name.len() / PARTITION_BYTES,
+        FetchedTopic::Identified(_) => 1,
+    });
+    weights.sum()
 }
 
 fn fetched_topic(name: &str, topic_id: TopicId, has_ids: bool) -> FetchedTopic {

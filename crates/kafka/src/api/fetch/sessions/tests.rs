@@ -33,7 +33,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         Self {
-            sessions: FetchSessions::default(),
+            sessions: FetchSessions::new(MemoryBound::default()),
             rng: Rng::from_seed(1),
         }
     }
@@ -46,6 +46,15 @@ impl Fixture {
 
 fn indexes(opened: &SessionFetch) -> Vec<i32> {
     opened.wanted.iter().map(|one| one.partition.1).collect()
+}
+
+#[test]
+fn long_topic_names_count_against_the_limit() {
+    let fixture = Fixture::new();
+    let (name, partitions) = ("t".repeat(32_000), Vec::from_iter(0..1000));
+    let open = || fixture.open(0, &request(0, 0, vec![topic(&name, &partitions)]));
+    assert_ne!(open().unwrap().session_id, 0);
+    assert_eq!(open().unwrap().session_id, 0);
 }
 
 #[test]

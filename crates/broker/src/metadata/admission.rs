@@ -1,0 +1,91 @@
+//! Refuses, on the controller, the commands that would grow topics, users, ACLs or quotas beyond their budgets.
+//!
+//! The growth is measured by applying the command to a copy of the metadata, which shares all unchanged parts.
+//!
+//! Invariant: no other command is ever refused, so full budgets keep no node from registering, no replica from moving
+//! and no topic from being deleted. Consumer groups have their budget in their coordinators.
+
+use std::sync::Arc;
+
+use floe_env::Clock;
+use floe_metadata::{Command, State};
+use floe_model::RequestId;
+
+use super::budget::{Budget, Grower, Reservation, StateKind};
+use crate::StateLimits;
+use crate::error::Error;
+
+/// The budgets of the metadata.
+pub(crate) struct Admission {
+    replicas: Budget,
+    topics: Budget,
+    access: Budget,
+}
+
+impl Admission {
+    pub(crate) fn new(limits: &StateLimits, clock: &Arc<dyn Clock>) -> Self {
+        let budget = |kind| Budget::new(kind, limits, Arc::clone(clock));
+        Self {
+            replicas: budget(StateKind::Replicas),
+            topics: budget(StateKind::Topics),
+            access: budget(StateKind::Access),
+        }
+    }
+
+    /// Reserves what `command` would add to `state`.
+    pub(crate) fn admit(
+        &self,
+        state: &State,
+        request: Option<RequestId>,
+        command: Command,
+    ) -> Result<Vec<Reservation<'_>>, Error> {
+        if !can_grow(&command) {
+            return Ok(Vec::new());
+        }
+        let mut next = state.clone();
+        // A refused command changes nothing here. The state machine reports the refusal.
+        drop(match request {
+            Some(id) => floe_metadata::apply_request(&mut next, id, command),
+            None => floe_metadata::apply(&mut next, command),
+        });
+        self.admit_change(state, &next)
+    }
+
+    /// Reserves what `next` has more than `state`.
+    pub(crate) fn admit_change(
+        &self,
+        state: &State,
+        next: &State,
+    ) -> Result<Vec<Reservation<'_>>, Error> {
+        let nodes = state.nodes().map(|node| node.registration.node_id);
+        let replicas =
+            nodes.map(|node| (state.load_of(node).replicas, next.load_of(node).replicas));
+        let grown = replicas.filter(|(before, after)| after > before);
+        let fullest = grown.max_by_key(|&(_, after)| after).unwrap_or_default();
+        let sizes = |of: fn(&State) -> usize| (of(state) as u64, of(next) as u64);
+        let changes = [
+            (&self.replicas, fullest),
+            (&self.topics, sizes(State::topics_bytes)),
+            (&self.access, sizes(|state| state.access().size_bytes())),
+        ];
+        let reserved = changes.into_iter().map(|(budget, (before, after))| {
+            budget.reserve(before, after.saturating_sub(before), Grower::New)
+        });
+        reserved.collect()
+    }
+}
+
+fn can_grow(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::CreateTopic(_)
+            | Command::CreateTopicAt { .. }
+            | Command::AlterTopic { .. }
+            | Command::AlterTopicAt { .. }
+            | Command::AddPartitionsAt { .. }
+            | Command::EditTopicConfig { .. }
+            | Command::AlterAccess { .. }
+            | Command::AlterAccessWithRanges { .. }
+            | Command::ChangeOwnPassword { .. }
+    )
+}
