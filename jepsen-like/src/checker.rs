@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 
 use self::final_reading::final_readings;
 use self::lives::Lives;
+use self::loss::Resumed;
 use crate::version_order::key_logs;
 use crate::{
     Action, Anomaly, AnomalyKind, Doubt, Findings, History, Observations, Operation,
-    OperationIndex, Report, Verdict,
+    OperationIndex, Plan, Report, Verdict,
 };
 
 mod batches;
@@ -25,6 +26,7 @@ mod linear;
 mod liveness;
 mod lives;
 mod logs;
+mod loss;
 mod moments;
 mod order;
 mod placement;
@@ -44,52 +46,21 @@ const EXAMPLES_MAX: usize = 20;
 pub fn check(history: &History) -> Report {
     let operations = &history.operations;
     let plan = &history.header.plan;
-    let logs = key_logs(operations);
-    let readings = final_readings(operations);
-    let lives = Lives::of(operations, plan.whole_logs);
-    let completions = replay::completions(operations);
     let mut found = FindingCollector::default();
-
-    let lost = logs::check(&logs, &readings, &lives, plan, &mut found);
-    logs::check_reads(operations, &logs, &mut found);
-    lives::check_births(operations, &lives, &mut found);
-    order::check_polls(operations, &logs, &lives, &mut found);
-    order::check_sends(operations, &logs, &mut found);
-    cycles::check(operations, &logs, &mut found);
-    let is_whole = plan.whole_logs;
-    consumers::check(
-        operations,
-        &completions,
-        &logs,
-        &lives,
-        is_whole,
-        &mut found,
-    );
-    producers::check_batches(operations, is_whole, &mut found);
-    producers::check_acknowledged(operations, &completions, &logs, is_whole, &mut found);
-    torn_batches::check(operations, &logs, &readings, &mut found);
-    transactions::check(
-        operations,
-        &completions,
-        &logs,
-        &readings,
-        &lives,
-        &mut found,
-    );
-    watermarks::check(operations, &completions, plan, &mut found);
-    ends::check(operations, &logs, plan, &mut found);
-    times::check(operations, &completions, &lives, &mut found);
-    batches::check(operations, plan.dense_offsets, &mut found);
-    if plan.dense_offsets {
-        // Compaction rewrites batches, so their bytes are compared only if offsets are dense.
-        batches::check_bytes(operations, &mut found);
+    let eras = loss::eras(operations, &mut found);
+    let mut lost = match eras.is_empty() {
+        true => check_era(operations, plan, Resumed::new(), &mut found),
+        false => 0,
+    };
+    for era in eras {
+        // Only the last era has a final read, which also covers the values of the earlier ones.
+        found
+            .doubts
+            .retain(|doubt| !matches!(doubt, Doubt::NotDrained { .. }));
+        lost += check_era(&era.operations, plan, era.resumed, &mut found);
     }
-    batches::check_replicas(operations, &mut found);
-    placement::check(operations, &mut found);
-    registers::check(operations, &mut found);
     check_troubles(operations, &mut found);
     let downtime = liveness::check(history, &mut found);
-    consumers::lag::observe(operations, &logs, &mut found.observations);
 
     let mut report = coverage::count(history);
     found.doubts.append(&mut report.doubts);
@@ -104,6 +75,45 @@ pub fn check(history: &History) -> Report {
     report.lost = lost;
     report.downtime = downtime;
     report
+}
+
+/// Checks operations between which nothing was reported as lost. Returns the number of lost values.
+fn check_era(
+    operations: &[Operation],
+    plan: &Plan,
+    resumed: Resumed,
+    found: &mut FindingCollector,
+) -> u64 {
+    let logs = key_logs(operations);
+    let readings = final_readings(operations);
+    let lives = Lives::of(operations, plan.whole_logs, resumed);
+    let completions = replay::completions(operations);
+
+    let lost = logs::check(&logs, &readings, &lives, plan, found);
+    logs::check_reads(operations, &logs, found);
+    lives::check_births(operations, &lives, found);
+    order::check_polls(operations, &logs, &lives, found);
+    order::check_sends(operations, &logs, found);
+    cycles::check(operations, &logs, found);
+    let is_whole = plan.whole_logs;
+    consumers::check(operations, &completions, &logs, &lives, is_whole, found);
+    producers::check_batches(operations, is_whole, found);
+    producers::check_acknowledged(operations, &completions, &logs, is_whole, found);
+    torn_batches::check(operations, &logs, &readings, found);
+    transactions::check(operations, &completions, &logs, &readings, &lives, found);
+    watermarks::check(operations, &completions, plan, found);
+    ends::check(operations, &logs, plan, found);
+    times::check(operations, &completions, &lives, found);
+    batches::check(operations, plan.dense_offsets, found);
+    if plan.dense_offsets {
+        // Compaction rewrites batches, so their bytes are compared only if offsets are dense.
+        batches::check_bytes(operations, found);
+    }
+    batches::check_replicas(operations, found);
+    placement::check(operations, found);
+    registers::check(operations, found);
+    consumers::lag::observe(operations, &logs, &mut found.observations);
+    lost
 }
 
 /// Reports the violations that clients or the harness recorded as text.

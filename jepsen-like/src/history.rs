@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 mod action;
 mod line;
+mod loss;
 mod offsets;
 mod pairing;
 mod read;
@@ -27,6 +28,7 @@ pub use action::{
     Access, Action, Batch, Identity, Join, NodeChange, Place, PolledValues, Positions, Produce,
     Protocol, Replica, SentValue, Step, TopicChange, Watermarks,
 };
+pub use loss::Loss;
 pub use read::{HistoryError, read_history};
 pub use record::Recorder;
 

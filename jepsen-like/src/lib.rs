@@ -27,8 +27,8 @@ pub use anomaly::{Anomaly, AnomalyKind, Dependency, Link, Moment, OperationIndex
 pub use canary::{finds_planted_loss, judge};
 pub use checker::check;
 pub use history::{
-    Access, Action, Batch, Event, Header, History, HistoryError, Identity, Join, Key, NodeChange,
-    Operation, Place, Plan, PolledValues, Positions, Produce, Protocol, Recorder, Replica, SCHEMA,
-    SentValue, Stage, Step, TopicChange, Value, Watermarks, read_history,
+    Access, Action, Batch, Event, Header, History, HistoryError, Identity, Join, Key, Loss,
+    NodeChange, Operation, Place, Plan, PolledValues, Positions, Produce, Protocol, Recorder,
+    Replica, SCHEMA, SentValue, Stage, Step, TopicChange, Value, Watermarks, read_history,
 };
 pub use verdict::{Doubt, Downtime, Findings, Observations, Report, Verdict};

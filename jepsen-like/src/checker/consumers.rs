@@ -9,6 +9,8 @@ pub(super) mod lag;
 mod starts;
 mod turns;
 
+pub(super) use attempts::set_by;
+
 use std::collections::BTreeMap;
 
 use super::FindingCollector;

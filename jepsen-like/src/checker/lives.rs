@@ -1,10 +1,12 @@
-//! Tracks data that was removed on purpose: trimmed prefixes of logs, and deleted topics.
+//! Tracks data that was removed on purpose: trimmed prefixes of logs, deleted topics, and the gaps of a repair.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use floe_model::Offset;
 
 use super::FindingCollector;
+use super::loss::Resumed;
 use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage, TopicChange};
 
 /// Where logs began and ended.
@@ -18,12 +20,18 @@ pub(super) struct Lives<'a> {
     creations: BTreeMap<String, u64>,
     /// The event index of the first attempt to delete each incarnation of a topic.
     deletions: BTreeMap<String, u64>,
+    /// The reported gaps of each log, in order.
+    gaps: BTreeMap<&'a Key, BTreeSet<(Offset, Offset)>>,
+    resumed: Resumed,
 }
 
 impl<'a> Lives<'a> {
     /// With `whole_logs`, nothing is trimmed, so a reported log start does not excuse missing records.
-    pub(super) fn of(operations: &'a [Operation], whole_logs: bool) -> Self {
-        let mut lives = Self::default();
+    pub(super) fn of(operations: &'a [Operation], whole_logs: bool, resumed: Resumed) -> Self {
+        let mut lives = Self {
+            resumed,
+            ..Self::default()
+        };
         for operation in operations
             .iter()
             .filter(|operation| operation.outcome != Stage::Fail)
@@ -55,6 +63,11 @@ impl<'a> Lives<'a> {
                         lives.deletions.entry(life).or_insert(operation.invoked);
                     }
                 }
+                Action::Loss(loss) => {
+                    for (key, gaps) in &loss.gaps {
+                        lives.gaps.entry(key).or_default().extend(gaps);
+                    }
+                }
                 _ => {}
             }
         }
@@ -72,6 +85,23 @@ impl<'a> Lives<'a> {
     /// The first offset that must still be there.
     pub(super) fn start(&self, key: &Key) -> Offset {
         self.starts.get(key).copied().unwrap_or(Offset::ZERO)
+    }
+
+    /// The first offset that a group has to read.
+    pub(super) fn start_of_group(&self, group: &str, key: &Key) -> Offset {
+        let resumed = self.resumed.get(group).and_then(|offsets| offsets.get(key));
+        self.start(key)
+            .max(resumed.copied().unwrap_or(Offset::ZERO))
+    }
+
+    /// Whether reported gaps cover all of these offsets.
+    pub(super) fn is_gap(&self, key: &Key, offsets: Range<Offset>) -> bool {
+        let gaps = self.gaps.get(key).into_iter().flatten();
+        let covered = gaps.fold(offsets.start, |next, (from, to)| match *from <= next {
+            true => next.max(*to),
+            false => next,
+        });
+        covered >= offsets.end
     }
 
     /// Whether a value with an unknown offset, sent at event `began`, may have been trimmed. Its offset is at

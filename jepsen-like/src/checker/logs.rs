@@ -27,7 +27,7 @@ pub(super) fn check(
         if let Some(reading) = reading.filter(|_| plan.is_dense(key)) {
             let begin = plan.whole_logs.then_some(Offset(-1));
             let seen = lives.start(key)..reading.end;
-            check_gaps(key, log, begin, &seen, found);
+            check_gaps(key, log, begin, &seen, lives, found);
         }
         if !is_judged(key, log, reading, lives, plan) {
             found.doubts.push(Doubt::NotDrained { key: key.clone() });
@@ -164,13 +164,14 @@ fn check_gaps(
     log: &KeyLog,
     begin: Option<Offset>,
     seen: &Range<Offset>,
+    lives: &Lives<'_>,
     found: &mut FindingCollector,
 ) {
     let known = begin.iter().chain(log.offsets());
     for (before, after) in known.clone().zip(known.skip(1)) {
         let offsets = [*before, *after];
         let is_seen = seen.start < offsets[1] && offsets[1] < seen.end;
-        if is_seen && offsets[1] - offsets[0] != 1 {
+        if is_seen && !lives.is_gap(key, *before + 1..*after) {
             found.add(Anomaly::OffsetGap {
                 key: key.clone(),
                 offsets,

@@ -18,6 +18,7 @@ mod doubts;
 mod groups;
 mod liveness;
 mod logs;
+mod loss;
 mod order;
 mod producers;
 mod starts;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use floe_model::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Sequence};
 use serde::{Deserialize, Serialize};
 
-use super::{Key, Value, behind, unique};
+use super::{Key, Loss, Value, behind, unique};
 
 /// One value sent to one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -326,6 +326,9 @@ pub enum Action {
         /// What it hit.
         target: String,
     },
+    /// A recovery reports what it has discarded. Record it while the nodes are stopped, and look up the offsets of
+    /// every group before its members start again.
+    Loss(Loss),
     /// The run enters a phase. `heal` means that no fault is active from now on.
     Phase(String),
     /// Counts a rare event that the run is required to provoke.
@@ -366,6 +369,7 @@ impl Action {
             Self::Placement(_) => "placement",
             Self::Register { .. } => "register",
             Self::Fault { .. } => "fault",
+            Self::Loss(_) => "loss",
             Self::Phase(_) => "phase",
             Self::Seen { .. } => "seen",
             Self::Trouble(_) => "trouble",
@@ -378,6 +382,7 @@ impl Action {
         !matches!(
             self,
             Self::Fault { .. }
+                | Self::Loss(_)
                 | Self::Phase(_)
                 | Self::Seen { .. }
                 | Self::Replica(_)

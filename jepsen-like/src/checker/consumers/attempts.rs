@@ -86,7 +86,9 @@ fn is_forestalled(generations: &Generations<'_>, operation: &Operation, key: &Ke
 }
 
 /// The offsets that an operation tries to set, with their group.
-pub(super) fn set_by(operation: &Operation) -> impl Iterator<Item = (&str, &Positions)> {
+pub(in crate::checker) fn set_by(
+    operation: &Operation,
+) -> impl Iterator<Item = (&str, &Positions)> {
     let plain = match &operation.action {
         Action::Commit { group, offsets, .. } | Action::Reset { group, offsets } => {
             Some((group.as_str(), offsets))

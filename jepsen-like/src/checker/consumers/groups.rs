@@ -91,7 +91,7 @@ fn check_group(
         let known = logs.get(key).map_or(&[][..], KeyLog::offsets);
         let kept = known
             .iter()
-            .skip_while(|offset| **offset < lives.start(key));
+            .skip_while(|offset| **offset < lives.start_of_group(group, key));
         for &offset in kept {
             let passed = committed.partition_point(|(_, committed)| *committed <= offset);
             let Some(&(passed, committed)) = committed.get(passed) else {

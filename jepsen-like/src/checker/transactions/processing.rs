@@ -68,7 +68,9 @@ fn check_skipped(
         };
         let passed = log.offsets().partition_point(|offset| offset < end);
         for &(offset, value) in (0..passed).flat_map(|index| log.values_at(index)) {
-            if offset >= outcomes.lives.start(key) && !consumed.contains_key(&(key, value)) {
+            if offset >= outcomes.lives.start_of_group(group, key)
+                && !consumed.contains_key(&(key, value))
+            {
                 found.add(Anomaly::ProcessedNever {
                     key: key.clone(),
                     value,
