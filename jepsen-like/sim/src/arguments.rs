@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::mutants;
+use crate::plan::{Bias, Scenario};
 
 /// Run a whole Floe cluster in one process and in virtual time, and inject faults.
 #[derive(Debug, Parser)]
@@ -20,6 +21,9 @@ pub struct Arguments {
     /// The length of the fault phase, in simulated seconds.
     #[arg(long, default_value_t = 30)]
     pub seconds: u64,
+    /// The scenarios to choose from.
+    #[command(flatten)]
+    pub scenarios: Scenarios,
     /// Read the fault plan from this file instead of deriving it from the seed.
     #[arg(long)]
     pub plan: Option<PathBuf>,
@@ -49,6 +53,22 @@ pub struct Arguments {
     /// The output format.
     #[arg(short, long, value_enum, default_value_t = Output::Json)]
     pub output: Output,
+}
+
+/// The scenarios of a series of seeds.
+#[derive(Args, Debug)]
+pub struct Scenarios {
+    /// The scenarios, separated by commas. Consecutive seeds take them in turn.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Scenario::DEFAULT.to_vec())]
+    scenarios: Vec<Scenario>,
+}
+
+impl Scenarios {
+    /// The scenario of a seed.
+    pub fn of(&self, seed: u64) -> Scenario {
+        let turn = usize::try_from(seed % self.scenarios.len() as u64).unwrap_or(0);
+        self.scenarios[turn]
+    }
 }
 
 /// The commands other than a simulation.
@@ -93,6 +113,9 @@ pub enum Command {
         /// The length of each fault phase, in simulated seconds.
         #[arg(long)]
         seconds: u64,
+        /// The scenarios of the runs.
+        #[command(flatten)]
+        scenarios: Scenarios,
         /// The directory with the results, `SEED.json`.
         dir: PathBuf,
     },
@@ -113,10 +136,28 @@ fn mutant_name(name: &str) -> Result<String, String> {
 }
 
 impl Arguments {
-    /// Kinds of faults that the plan prefers.
-    pub fn bias(&self) -> &'static [&'static str] {
-        let mutant = self.mutant.as_deref().and_then(mutants::named);
-        mutant.map_or(&[], |mutant| &mutant.faults)
+    /// What the plan prefers. A planted bug names either its scenario or its kinds of faults.
+    pub fn bias(&self) -> Bias {
+        let Some(mutant) = self.mutant.as_deref().and_then(mutants::named) else {
+            return Bias {
+                faults: &[],
+                scenario: self.scenarios.of(self.seed),
+            };
+        };
+        match mutant
+            .faults
+            .first()
+            .map(|name| Scenario::from_str(name, false))
+        {
+            Some(Ok(scenario)) => Bias {
+                faults: &[],
+                scenario,
+            },
+            _ => Bias {
+                faults: &mutant.faults,
+                scenario: Scenario::Ordinary,
+            },
+        }
     }
 
     /// How long faults happen.
@@ -126,7 +167,7 @@ impl Arguments {
 
     /// The command that runs this again.
     pub fn reproduce(&self) -> String {
-        let mut command = reproduce(self.seed, self.seconds);
+        let mut command = reproduce(self.seed, self.seconds, self.bias().scenario);
         if let Some(mutant) = &self.mutant {
             let (seed, seconds) = (self.seed, self.seconds);
             command =
@@ -140,6 +181,9 @@ impl Arguments {
 }
 
 /// The command that runs a seed again.
-pub fn reproduce(seed: u64, seconds: u64) -> String {
-    format!("scripts/jepsen sim --seeds 1 --first-seed {seed} --seconds {seconds} -o json")
+pub fn reproduce(seed: u64, seconds: u64, scenario: Scenario) -> String {
+    let scenario = scenario.name();
+    format!(
+        "scripts/jepsen sim --seeds 1 --first-seed {seed} --seconds {seconds} --scenarios {scenario} -o json"
+    )
 }

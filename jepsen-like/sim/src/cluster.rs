@@ -3,6 +3,8 @@
 //! A [`Server`] is a machine that runs one node. The node's process can start, fail and be stopped many times.
 //! The disk, the address and the clock skew persist across restarts.
 
+mod volume;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,8 @@ use crate::net::{Links, SimNet};
 use crate::plan::{Limits, NemesisPlan};
 use crate::signals::Signals;
 use crate::workload::{migrate, throttle};
+
+pub use volume::DATA_DIR;
 
 /// Average virtual time of one I/O step.
 const IO_LATENCY: Duration = Duration::from_micros(400);
@@ -63,7 +67,9 @@ struct Life {
     starts: u32,
     /// How often bits have rotted.
     rots: u32,
-    /// How often the disk was replaced.
+    /// How often a file was damaged or a read was made to fail.
+    damages: u32,
+    /// How often the disk was replaced or restored.
     wipes: u32,
     /// How often it was asked to stop.
     stops: u32,
@@ -312,7 +318,7 @@ impl Server {
         self.vfs.is_writing()
     }
 
-    /// How often the disk was replaced.
+    /// How often the disk was replaced or restored.
     pub fn wipes(&self) -> u32 {
         self.life.lock().wipes
     }
@@ -365,7 +371,8 @@ impl Server {
         );
         let stall = self.vfs.stall();
         let paused = life.gate.is_shut();
-        format!("{skew_ms} {bad} {full} {stops} {stall:?} {paused}")
+        let damages = life.damages;
+        format!("{skew_ms} {bad} {full} {stops} {stall:?} {paused} {damages}")
     }
 
     /// Skews the wall clock by `skew_ms`.
@@ -415,7 +422,7 @@ impl Server {
     /// The node's configuration. Files are small, so that segment rolls, checkpoints and journal recycling
     /// happen within seconds.
     fn config(&self) -> NodeConfig {
-        let data_dir = PathBuf::from("/data");
+        let data_dir = PathBuf::from(DATA_DIR);
         let mut config = NodeConfig::single(self.node_id(), data_dir.clone());
         config.client_listen = format!("0.0.0.0:{CLIENT_PORT}");
         config.client_advertised = Some(format!("{}:{CLIENT_PORT}", self.name()));
@@ -439,7 +446,6 @@ impl Server {
         config.key_map_bytes_max = 512;
         config.indexing_delay = Duration::from_millis(40);
         config.journal = JournalConfig {
-            partition_segment_bytes: 128 << 10,
             disk_reserve_bytes: 1 << 20,
             checkpoint_interval_ms: 2_000,
             ..JournalConfig::new(data_dir)

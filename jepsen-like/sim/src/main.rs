@@ -37,7 +37,7 @@ use std::process::ExitCode;
 use clap::Parser as _;
 use floe_jepsen::{Verdict, check, read_history};
 
-use crate::arguments::{Arguments, Command};
+use crate::arguments::{Arguments, Command, Scenarios};
 use crate::plan::NemesisPlan;
 use crate::run::Run;
 use crate::summary::Summary;
@@ -54,8 +54,9 @@ fn main() -> ExitCode {
             first_seed,
             seeds,
             seconds,
+            scenarios,
             dir,
-        }) => sum_up(dir, *first_seed..*first_seed + *seeds, *seconds),
+        }) => sum_up(dir, *first_seed..*first_seed + *seeds, *seconds, scenarios),
         Some(Command::Mutants { table }) => {
             list_mutants(*table);
             Ok(Verdict::Valid)
@@ -112,7 +113,7 @@ fn simulate(arguments: &Arguments) -> Result<Verdict, Box<dyn Error>> {
     let failed = |why: String| {
         let document = serde_json::json!({
             "seed": arguments.seed, "verdict": "invalid", "trace": null, "acked": 0, "faults": {},
-            "anomalies": {}, "troubles": [why], "doubts": [], "reproduce": reproduce,
+            "scenario": run.plan.scenario, "anomalies": {}, "troubles": [why], "doubts": [], "reproduce": reproduce,
         });
         println!("{document}");
         Verdict::Invalid
@@ -191,8 +192,9 @@ fn sum_up(
     dir: &Path,
     seeds: std::ops::Range<u64>,
     seconds: u64,
+    scenarios: &Scenarios,
 ) -> Result<Verdict, Box<dyn Error>> {
-    let summary = Summary::of(dir, seeds, seconds);
+    let summary = Summary::of(dir, seeds, seconds, scenarios);
     for command in summary.reproduce() {
         eprintln!("failed, run again: {command}");
     }

@@ -4,6 +4,7 @@
 //! to healing. A fault that had no effect is recorded as a failed operation.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use floe_jepsen::live::OpenOperation;
@@ -16,8 +17,8 @@ use crate::plan::{Fault, NemesisPlan, TimedFault};
 
 mod machines;
 
-pub use machines::Machines;
 use machines::{FaultOutcome, Undo};
+pub use machines::{Machines, reach};
 
 /// The delay before a process that exited by itself is restarted.
 const SUPERVISOR_PAUSE: Duration = Duration::from_millis(300);
@@ -57,12 +58,14 @@ impl Nemesis {
         }
     }
 
-    /// Starts a plan whose times are relative to `now`.
-    pub fn begin(&mut self, plan: &NemesisPlan, now: Duration) {
+    /// Starts the faults of one period of a plan, which begins `now`.
+    pub fn begin(&mut self, plan: &NemesisPlan, period_ms: &Range<u64>, now: Duration) {
         let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         self.planned = plan.faults.clone();
+        self.planned
+            .retain(|timed| period_ms.contains(&timed.at_ms));
         for timed in &mut self.planned {
-            timed.at_ms += now_ms;
+            timed.at_ms = timed.at_ms - period_ms.start + now_ms;
         }
         self.planned
             .sort_by_key(|timed| std::cmp::Reverse(timed.at_ms));
@@ -130,7 +133,12 @@ impl Nemesis {
     /// Injects the fault. If that has no effect, for example because the victim is down, cuts a link instead.
     fn inflict_or_stand_in(&mut self, sim: &mut Sim<'_>, timed: &TimedFault) {
         let lasts = Duration::from_millis(timed.for_ms);
-        if self.inflict(sim, timed.fault, lasts) {
+        // Damage comes in addition to the faults that a run needs, and often finds no suitable file.
+        let is_extra = matches!(
+            timed.fault,
+            Fault::Damage { .. } | Fault::ReadFailsOnce { .. }
+        );
+        if self.inflict(sim, timed.fault, lasts) || is_extra {
             return;
         }
         let whole = self.machines.whole_links();

@@ -6,11 +6,13 @@
 mod generator;
 mod limits;
 mod liveness;
+mod scenario;
 
 use serde::{Deserialize, Serialize};
 
-pub use limits::Limits;
+pub use limits::{Limits, pick};
 pub use liveness::{Backlog, LivenessPlan};
+pub use scenario::{Bias, Episode, FileKind, Scenario};
 
 /// All faults of a run, in order of time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,15 @@ pub struct NemesisPlan {
     /// The liveness phase that follows the faults. A plan from a file may omit it.
     #[serde(default)]
     pub liveness: Option<LivenessPlan>,
+    /// The scenario that the plan was drawn for.
+    #[serde(default)]
+    pub scenario: Scenario,
+    /// The steps that interrupt the faults when half of their time has passed.
+    #[serde(default)]
+    pub episode: Option<Episode>,
+    /// The only node whose disk may be replaced, or may lose votes and log ends.
+    #[serde(default)]
+    pub fragile: Option<u32>,
 }
 
 /// One fault with its time.
@@ -172,6 +183,22 @@ pub enum Fault {
         /// How many bits.
         bits: u32,
     },
+    /// One bit of a file is flipped, or one of its sectors becomes unreadable.
+    Damage {
+        /// Whose.
+        node: u32,
+        /// The kind of file.
+        file: FileKind,
+        /// Whether reads fail, rather than return a flipped bit.
+        is_unreadable: bool,
+        /// The seed that selects the file and the byte.
+        choice: u64,
+    },
+    /// One read fails, and later ones succeed.
+    ReadFailsOnce {
+        /// Whose.
+        node: u32,
+    },
     /// All connections of a node break at once.
     Reset {
         /// Whose.
@@ -252,6 +279,12 @@ impl Fault {
             Self::DiskSlow { .. } => "disk-slow",
             Self::SyncFailsOnce { .. } => "sync-fails-once",
             Self::Rot { .. } => "rot",
+            Self::Damage {
+                file,
+                is_unreadable,
+                ..
+            } => file.fault_name(*is_unreadable),
+            Self::ReadFailsOnce { .. } => "read-fails-once",
             Self::Reset { .. } => "reset",
             Self::Hold { .. } => "hold",
             Self::Lossy { .. } => "lossy",
@@ -269,6 +302,7 @@ impl Fault {
 
 #[cfg(test)]
 mod tests {
+    use clap::ValueEnum as _;
     use floe_env::Rng;
 
     use super::*;
@@ -276,7 +310,12 @@ mod tests {
     #[test]
     fn equal_seeds_give_equal_plans_and_json_keeps_them() {
         for seed in 0..50 {
-            let plan = || NemesisPlan::from_seed(&Rng::from_seed(seed), 30_000, 3, &[]);
+            let scenarios = Scenario::value_variants();
+            let bias = Bias {
+                faults: &[],
+                scenario: scenarios[seed as usize % scenarios.len()],
+            };
+            let plan = || NemesisPlan::from_seed(&Rng::from_seed(seed), 30_000, 3, bias);
             assert_eq!(plan(), plan());
             let json = serde_json::to_string(&plan()).expect("a plan is plain data");
             assert_eq!(

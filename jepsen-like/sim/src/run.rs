@@ -1,18 +1,24 @@
 //! Runs one seed from the formation of the cluster to the verdict.
 //!
-//! The phases are setup, faults, [`liveness`] (only a majority is healed), convergence (everything is healed,
+//! The phases are setup, faults (which one of the [`episodes`] may interrupt), [`liveness`] (only a majority is healed), convergence (everything is healed,
 //! and every partition must acknowledge again in bounded time), stop, an optional power cut of all nodes, and
 //! the final read.
 
+mod episodes;
 mod liveness;
+mod recovery;
+mod repair;
 mod transactions;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use floe_env::{Env, Rng};
 use floe_jepsen::live::drain;
 use floe_jepsen::{Action, Header, Plan, SCHEMA};
+use floe_model::{LogIndex, RaftGroupId};
 use turmoil::{Builder, Sim};
 
 use crate::book::Book;
@@ -21,7 +27,7 @@ use crate::machine;
 use crate::nemesis::{Machines, Nemesis};
 use crate::net::Links;
 use crate::oracle::Oracle;
-use crate::plan::{Fault, NemesisPlan};
+use crate::plan::{Bias, Episode, Fault, NemesisPlan};
 use crate::signals::{Phase, Signals};
 use crate::verdict::Verdict;
 use crate::workload::transactions::{
@@ -29,15 +35,13 @@ use crate::workload::transactions::{
 };
 use crate::workload::{
     GROUP, GroupProtocol, KAFKA_GROUP, TOPIC, Topic, Workload, churn, client_host,
-    compare_replicas, connect, contend, look_up, make_topics, probe, run_zombies, storm, trim,
-    use_table, witness, write_backlog,
+    compare_replicas, connect, contend, hoard, look_up, make_topics, probe, run_zombies, storm,
+    trim, use_table, witness, write_backlog,
 };
 
 const CLIENTS: u32 = 3;
 /// The number of groups that consume the topic: one with native clients and one with Kafka clients.
 const GROUPS: usize = 2;
-/// Replicas of each partition.
-const REPLICATION: u32 = 3;
 
 /// Time limits of the phases, in virtual time. Missing one is a liveness failure.
 const SETTLE_LIMIT: Duration = Duration::from_secs(40);
@@ -47,6 +51,8 @@ const STOP_LIMIT: Duration = Duration::from_secs(60);
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
 /// How long the power is off before the final reading.
 const DARK: Duration = Duration::from_secs(1);
+/// The duration of a fault that ends only when it is healed.
+const UNTIL_HEALED: Duration = Duration::from_secs(3_600);
 /// The length of a simulation step. A message arrives in the next step at the earliest.
 const STEP: Duration = Duration::from_millis(2);
 /// Between two looks of the oracle.
@@ -70,7 +76,7 @@ pub struct Run {
 
 impl Run {
     /// A run whose plan follows from the seed.
-    pub fn from_seed(seed: u64, length: Duration, bias: &[&str]) -> Self {
+    pub fn from_seed(seed: u64, length: Duration, bias: Bias) -> Self {
         let length_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
         let rng = Rng::from_seed(seed).fork();
         let plan = NemesisPlan::from_seed(&rng, length_ms, CLIENTS, bias);
@@ -100,7 +106,9 @@ impl Run {
         if let Some(doubt) = stage.oracle.doubt() {
             book.doubt(doubt);
         }
-        Verdict::of(self.seed, &book, stage.nemesis.landed())
+        let mut verdict = Verdict::of(self.seed, &book, stage.nemesis.landed())?;
+        (verdict.scenario, verdict.effects) = (self.plan.scenario, stage.signals.effects());
+        Ok(verdict)
     }
 
     fn header(&self) -> Header {
@@ -128,7 +136,7 @@ impl Run {
         let seen = ["kafka-batch", "kafka-commit"];
         let mut minimums: BTreeMap<String, u64> = seen.map(|what| (what.to_owned(), least)).into();
         minimums.insert("transaction-commit".to_owned(), CLIENTS.into());
-        minimums.insert("follower-fetch".to_owned(), 1);
+        minimums.insert("follower-fetch".to_owned(), (self.plan.nodes > 1).into());
         minimums
     }
 
@@ -161,7 +169,12 @@ struct Stage {
     nemesis: Nemesis,
     oracle: Oracle,
     book: Book,
+    links: Links,
+    rng: Rng,
     steps: u64,
+    /// The last entry of the metadata when the faults began.
+    setup_index: LogIndex,
+    is_oracle_paused: bool,
     stops_at_trouble: bool,
 }
 
@@ -228,20 +241,20 @@ fn start_other_clients(
         let env = || client_env("others", &rng, &links);
         let (director, prober, trimmer, zombie, asker) = (env(), env(), env(), env(), env());
         let (rivals, writer, newcomer, table_user) = (env(), env(), env(), env());
-        let (committed_reader, rack_reader) = (env(), env());
-        let nodes = servers.iter().map(Server::node).max().unwrap_or(1);
+        let (committed_reader, rack_reader, hoarder) = (env(), env(), env());
         tokio::join!(
             direct(&workload, &director, &servers),
-            probe(&workload, &prober),
-            trim(&workload, &trimmer),
+            workload.restarting(|| probe(&workload, &prober)),
+            workload.after_recovery(trim(&workload, &trimmer)),
             use_table(&workload, &table_user),
-            run_zombies(&workload, &zombie),
-            look_up(&workload, &asker),
-            contend(&workload, &rivals),
+            workload.restarting(|| run_zombies(&workload, &zombie)),
+            workload.restarting(|| look_up(&workload, &asker)),
+            workload.after_recovery(contend(&workload, &rivals)),
+            hoard(&workload, &hoarder),
             write_backlog(&workload, &writer),
             witness(&workload, &newcomer),
-            read_transactions(&workload, &committed_reader),
-            read_from_followers(&workload, &rack_reader, nodes),
+            workload.restarting(|| read_transactions(&workload, &committed_reader)),
+            workload.restarting(|| read_from_followers(&workload, &rack_reader)),
         );
         Ok(())
     });
@@ -249,8 +262,9 @@ fn start_other_clients(
 
 /// Creates the topics, runs the administrative workloads, and performs the final read.
 async fn direct(workload: &Workload, env: &Env, servers: &[Server]) {
-    make_topics(workload, env, REPLICATION).await;
-    tokio::join!(churn(workload, env), storm(workload, env));
+    make_topics(workload, env, workload.nodes).await;
+    let churning = workload.after_recovery(churn(workload, env));
+    tokio::join!(churning, storm(workload, env));
     workload.signals.until(Phase::Drain).await;
     compare_replicas(&workload.book, servers, DRAIN_LIMIT).await;
     let client = connect(&workload.seeds, env).await;
@@ -269,12 +283,13 @@ impl Stage {
         book: &Book,
     ) -> Self {
         let links = Links::default();
-        let signals = Signals::new();
+        let signals = Signals::new(plan.episode.is_some_and(Episode::is_recovery));
         let servers = start_servers(sim, rng, plan, &links, book, &signals);
         let workload = Workload {
             book: book.clone(),
             signals: signals.clone(),
             links: links.clone(),
+            nodes: plan.nodes,
             seeds: client_seeds(plan.nodes),
             topic: Topic {
                 name: TOPIC,
@@ -289,6 +304,7 @@ impl Stage {
                 true => TransactionVersion::One,
                 false => TransactionVersion::Two,
             },
+            has_small_budgets: plan.limits.budgets.is_some(),
             backlog_leader: plan.liveness.and_then(|liveness| liveness.backlog?.leader),
         };
         start_clients(sim, rng, &links, &workload);
@@ -296,9 +312,11 @@ impl Stage {
         let machines = Machines {
             servers: servers.clone(),
             clients: CLIENTS,
-            links,
+            links: links.clone(),
             max_latency,
             signals: signals.clone(),
+            fragile: plan.fragile,
+            damaged: RefCell::default(),
         };
         let nemesis = Nemesis::new(machines, book.clone());
         Self {
@@ -307,7 +325,11 @@ impl Stage {
             nemesis,
             oracle: Oracle::default(),
             book: book.clone(),
+            links,
+            rng: rng.clone(),
             steps: 0,
+            setup_index: LogIndex(0),
+            is_oracle_paused: false,
             stops_at_trouble: false,
         }
     }
@@ -324,8 +346,19 @@ impl Stage {
             self.servers.iter().for_each(Server::make_disk_lie);
         }
         self.signals.enter(Phase::Faults);
-        self.nemesis.begin(plan, sim.elapsed());
-        self.until(sim, Duration::from_millis(plan.length_ms), |_, _| false)?;
+        let metadata = self
+            .servers
+            .iter()
+            .filter_map(|server| server.replica(RaftGroupId::METADATA));
+        let last = metadata.filter_map(|replica| replica.log().last_log_id());
+        self.setup_index = last.map(|id| id.index).max().unwrap_or(LogIndex(0));
+        if let Some(episode) = plan.episode {
+            self.inject(sim, plan, &(0..plan.length_ms / 2))?;
+            self.play_episode(sim, episode)?;
+            self.inject(sim, plan, &(plan.length_ms / 2..plan.length_ms))?;
+        } else {
+            self.inject(sim, plan, &(0..plan.length_ms))?;
+        }
 
         if let Some(liveness) = &plan.liveness {
             self.check_liveness(sim, liveness)?;
@@ -336,6 +369,7 @@ impl Stage {
             self.book.trouble("a client did not stop".to_owned());
         }
         self.await_transactions(sim)?;
+        self.await_healing(sim)?;
         self.settle(sim)?;
         if plan.final_power_cut {
             self.nemesis
@@ -345,6 +379,17 @@ impl Stage {
         self.signals.enter(Phase::Drain);
         self.until(sim, DRAIN_LIMIT * 2, |_, is_finished| is_finished)?;
         Ok(())
+    }
+
+    /// Injects the faults of one period of the plan.
+    fn inject(
+        &mut self,
+        sim: &mut Sim<'_>,
+        plan: &NemesisPlan,
+        period_ms: &Range<u64>,
+    ) -> turmoil::Result {
+        self.nemesis.begin(plan, period_ms, sim.elapsed());
+        self.wait(sim, Duration::from_millis(period_ms.end - period_ms.start))
     }
 
     /// Heals all faults, and requires every partition to be written and consumed again.
@@ -407,14 +452,14 @@ impl Stage {
         let end = sim.elapsed() + limit;
         while sim.elapsed() < end {
             machine::set_clocks(sim.elapsed());
-            if self.nemesis.is_due(sim.elapsed()) {
+            if self.nemesis.is_due(sim.elapsed()) && !self.is_oracle_paused {
                 self.oracle
                     .look(sim.elapsed(), &self.servers, &self.signals, &self.book);
             }
             self.nemesis.step(sim);
             let is_finished = sim.step()?;
             self.steps += 1;
-            if self.steps.is_multiple_of(ORACLE_PERIOD_STEPS) {
+            if self.steps.is_multiple_of(ORACLE_PERIOD_STEPS) && !self.is_oracle_paused {
                 self.oracle
                     .look(sim.elapsed(), &self.servers, &self.signals, &self.book);
                 if self.stops_at_trouble && !self.book.troubles().is_empty() {

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_jepsen::{Key, Loss, Positions};
 use floe_model::{Offset, RaftGroupId};
 use parking_lot::Mutex;
 
@@ -27,6 +28,17 @@ pub enum Phase {
     Stop,
     /// Everything is read from the start.
     Drain,
+}
+
+/// How far the run's `floe log repair` or `floe log survive` has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Recovery {
+    /// It is still to come.
+    Planned,
+    /// The nodes were stopped, and the clients must not run.
+    Underway,
+    /// The clients may run again, or the run has no recovery.
+    Over,
 }
 
 /// A kind of progress that the liveness phase can require.
@@ -103,11 +115,18 @@ struct State {
     migrated: BTreeSet<u32>,
     /// Client hosts whose workers have finished.
     finished: u32,
+    recovery: Recovery,
+    /// What the recovery has reported.
+    loss: Option<Loss>,
+    /// Where the transactional partitions ended when the clients started again.
+    recovered_ends: Positions,
+    /// How often each effect of the scenario occurred.
+    effects: BTreeMap<String, u64>,
 }
 
 impl Signals {
     /// A run that begins.
-    pub fn new() -> Self {
+    pub fn new(has_recovery: bool) -> Self {
         Self {
             state: Arc::new(Mutex::new(State {
                 phase: Phase::Setup,
@@ -122,6 +141,14 @@ impl Signals {
                 migrations: 0,
                 migrated: BTreeSet::new(),
                 finished: 0,
+                recovery: if has_recovery {
+                    Recovery::Planned
+                } else {
+                    Recovery::Over
+                },
+                loss: None,
+                recovered_ends: Positions::new(),
+                effects: BTreeMap::new(),
             })),
         }
     }
@@ -249,6 +276,71 @@ impl Signals {
     /// How many partitions acknowledged since everything was healed.
     pub fn converged(&self) -> usize {
         self.state.lock().converged.len()
+    }
+
+    /// How far the recovery has come.
+    pub fn recovery(&self) -> Recovery {
+        self.state.lock().recovery
+    }
+
+    /// Waits until the recovery has come this far.
+    pub async fn until_recovery(&self, recovery: Recovery) {
+        while self.recovery() < recovery {
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+
+    /// Stops the clients.
+    pub fn begin_recovery(&self) {
+        self.state.lock().recovery = Recovery::Underway;
+    }
+
+    /// Starts the clients again.
+    pub fn end_recovery(&self) {
+        self.state.lock().recovery = Recovery::Over;
+    }
+
+    /// Publishes the report of the recovery. The offsets that were acknowledged before it may be lost.
+    pub fn report_loss(&self, loss: Loss) {
+        let mut state = self.state.lock();
+        state.loss = Some(loss);
+        state.placed.clear();
+    }
+
+    /// Waits for the report of the recovery. Returns `None` if the run has no recovery.
+    pub async fn loss(&self) -> Option<Loss> {
+        while self.recovery() < Recovery::Over && self.state.lock().loss.is_none() {
+            tokio::time::sleep(LOOK).await;
+        }
+        self.state.lock().loss.clone()
+    }
+
+    /// Notes where the transactional partitions end after the recovery.
+    pub fn set_recovered_ends(&self, ends: Positions) {
+        self.state.lock().recovered_ends = ends;
+    }
+
+    /// The first offset of a transactional partition that no recovery has affected.
+    pub fn recovered_end(&self, key: &Key) -> Offset {
+        let end = self.state.lock().recovered_ends.get(key).copied();
+        end.unwrap_or(Offset::ZERO)
+    }
+
+    /// Counts an effect of the scenario, so that a series of runs shows what it has covered.
+    pub fn count_effect(&self, effect: &str, count: u64) {
+        if count > 0 {
+            *self
+                .state
+                .lock()
+                .effects
+                .entry(effect.to_owned())
+                .or_default() += count;
+        }
+    }
+
+    /// The effects so far.
+    pub fn effects(&self) -> BTreeMap<String, u64> {
+        self.state.lock().effects.clone()
     }
 
     /// A client host has stopped.

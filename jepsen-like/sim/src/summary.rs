@@ -6,6 +6,8 @@ use std::path::Path;
 use floe_jepsen::Verdict;
 use serde::{Deserialize, Serialize};
 
+use crate::arguments::{Scenarios, reproduce};
+
 /// The JSON document that is printed after a series of seeds.
 #[derive(Debug, Default, Serialize)]
 pub struct Summary {
@@ -15,6 +17,10 @@ pub struct Summary {
     acked: u64,
     /// Faults that landed, by kind.
     faults: BTreeMap<String, u64>,
+    /// The number of runs of each scenario.
+    scenarios: BTreeMap<String, u64>,
+    /// How often each effect of the scenarios occurred.
+    effects: BTreeMap<String, u64>,
     /// Hashes of the traces, by seed.
     traces: BTreeMap<u64, Option<String>>,
     /// Seeds that are not valid.
@@ -30,12 +36,20 @@ struct Run {
     trace: Option<String>,
     acked: u64,
     faults: BTreeMap<String, u64>,
+    scenario: Option<String>,
+    #[serde(default)]
+    effects: BTreeMap<String, u64>,
     reproduce: String,
 }
 
 impl Summary {
     /// Summarizes the results `SEED.json` in `dir`. A missing or unreadable result counts as invalid.
-    pub fn of(dir: &Path, seeds: impl Iterator<Item = u64>, seconds: u64) -> Self {
+    pub fn of(
+        dir: &Path,
+        seeds: impl Iterator<Item = u64>,
+        seconds: u64,
+        scenarios: &Scenarios,
+    ) -> Self {
         let mut summary = Self::default();
         for seed in seeds {
             let text = std::fs::read(dir.join(format!("{seed}.json"))).unwrap_or_default();
@@ -44,7 +58,9 @@ impl Summary {
                 trace: None,
                 acked: 0,
                 faults: BTreeMap::new(),
-                reproduce: crate::arguments::reproduce(seed, seconds),
+                scenario: None,
+                effects: BTreeMap::new(),
+                reproduce: reproduce(seed, seconds, scenarios.of(seed)),
             });
             summary.add(seed, run);
         }
@@ -78,6 +94,12 @@ impl Summary {
         self.acked += run.acked;
         for (kind, count) in run.faults {
             *self.faults.entry(kind).or_default() += count;
+        }
+        for (effect, count) in run.effects {
+            *self.effects.entry(effect).or_default() += count;
+        }
+        if let Some(scenario) = run.scenario {
+            *self.scenarios.entry(scenario).or_default() += 1;
         }
         self.traces.insert(seed, run.trace);
     }

@@ -6,6 +6,7 @@ use floe_jepsen::{Findings, Report, check, finds_planted_loss};
 use serde::Serialize;
 
 use crate::book::Book;
+use crate::plan::Scenario;
 
 /// The document that a run ends with.
 #[derive(Debug, Serialize)]
@@ -22,6 +23,10 @@ pub struct Verdict {
     pub polled: u64,
     /// Faults that landed, by kind.
     pub faults: BTreeMap<String, u64>,
+    /// The scenario of the run.
+    pub scenario: Scenario,
+    /// How often each effect of the scenario occurred.
+    pub effects: BTreeMap<String, u64>,
     /// What is wrong, by kind, with examples.
     pub anomalies: BTreeMap<String, Findings>,
     /// Descriptions of the violations that were detected during the run.
@@ -64,6 +69,8 @@ impl Verdict {
             acked: report.sent_ok,
             polled: report.polled_ok,
             faults: landed.clone(),
+            scenario: Scenario::default(),
+            effects: BTreeMap::new(),
             anomalies: named(&report)?,
             troubles,
             doubts: all_doubts(&report, doubts)?,

@@ -7,11 +7,13 @@ mod bytes_compared;
 mod caller;
 mod churn;
 mod contents;
+mod hoard;
 mod kafka;
 mod liveness;
 mod lookups;
 mod migrate;
 mod names;
+mod operator;
 mod probe;
 mod produce;
 mod setup;
@@ -24,11 +26,13 @@ mod zombie;
 
 pub use bytes_compared::compare_replicas;
 pub use churn::churn;
+pub use hoard::hoard;
 pub use kafka::{GroupProtocol, KAFKA_GROUP, transactions};
 pub use liveness::{BACKLOG_TOPIC, witness, write_backlog};
 pub use lookups::look_up;
 pub use migrate::migrate;
 pub use names::contend;
+pub use operator::resume_service;
 pub use probe::probe;
 pub use setup::make_topics;
 pub use storm::storm;
@@ -47,7 +51,7 @@ use floe_jepsen::{Key, Value};
 
 use crate::book::Book;
 use crate::net::Links;
-use crate::signals::{Phase, Signals};
+use crate::signals::{Phase, Recovery, Signals};
 
 /// The topic under test.
 pub const TOPIC: &str = "log";
@@ -74,6 +78,8 @@ pub struct Workload {
     pub signals: Signals,
     /// The network, for workers that provoke a race between nodes.
     pub links: Links,
+    /// The number of nodes, which is also the replication factor.
+    pub nodes: u32,
     /// Addresses of all nodes.
     pub seeds: String,
     /// The topic that everybody uses.
@@ -82,6 +88,8 @@ pub struct Workload {
     pub group_protocol: GroupProtocol,
     /// The version of the transaction protocol in this run.
     pub transaction_version: transactions::TransactionVersion,
+    /// Whether the budgets of replicated state are so small that a client can fill them.
+    pub has_small_budgets: bool,
     /// The node that is to lead the partition of the backlog.
     pub backlog_leader: Option<u32>,
 }
@@ -108,6 +116,25 @@ impl Topic {
 impl Workload {
     fn is_over(&self) -> bool {
         self.signals.phase() >= Phase::Stop
+    }
+
+    /// Runs a client that the operator stops for a recovery, and starts again afterwards.
+    pub async fn restarting<F: Future<Output = ()>>(&self, client: impl Fn() -> F) {
+        if self.signals.recovery() == Recovery::Planned {
+            tokio::select! {
+                biased;
+                () = self.signals.until_recovery(Recovery::Underway) => {}
+                () = Box::pin(client()) => return,
+            }
+        }
+        self.after_recovery(Box::pin(client())).await;
+    }
+
+    /// Runs a client only after the recovery, if the run has one. A recovery can undo deletions and lose topics, and
+    /// does not report that.
+    pub async fn after_recovery(&self, client: impl Future<Output = ()>) {
+        self.signals.until_recovery(Recovery::Over).await;
+        client.await;
     }
 
     /// Retries until it is connected. Returns `None` if the run ends first.
@@ -202,11 +229,11 @@ pub async fn client_host(workload: Workload, env: Env, number: u32) {
         let transactional = rng("transactions");
         tokio::join!(
             produce::run(&workload, &client, &producer),
-            live::read(&workload, &client, Follower::Reader(0), &reader),
-            live::consume(&workload, &client, GROUP, SESSION, &member),
-            kafka::produce(&workload, &env, &kafka_producer),
-            kafka::consume(&workload, &env, &kafka_member),
-            transactions::transact(&workload, &env, &transactional, number),
+            workload.restarting(|| live::read(&workload, &client, Follower::Reader(0), &reader)),
+            workload.restarting(|| live::consume(&workload, &client, GROUP, SESSION, &member)),
+            workload.restarting(|| kafka::produce(&workload, &env, &kafka_producer)),
+            workload.restarting(|| kafka::consume(&workload, &env, &kafka_member)),
+            workload.restarting(|| transactions::transact(&workload, &env, &transactional, number)),
         );
     }
     workload.signals.worker_finished();

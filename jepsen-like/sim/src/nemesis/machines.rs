@@ -1,9 +1,11 @@
 //! Applies each kind of fault to the simulated machines, and undoes it.
 
+mod damage;
 mod disks;
 mod links;
 mod processes;
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use turmoil::Sim;
@@ -12,6 +14,8 @@ use crate::cluster::{Server, client_name, is_node_name, node_name};
 use crate::net::{Impairment, Links};
 use crate::plan::{Fault, Victim};
 use crate::signals::Signals;
+
+pub use damage::reach;
 
 /// All machines and the links between them.
 pub struct Machines {
@@ -25,6 +29,10 @@ pub struct Machines {
     pub max_latency: Duration,
     /// Tells the workload to move leaderships around.
     pub signals: Signals,
+    /// The only node whose disk may be replaced, or may lose votes and log ends.
+    pub fragile: Option<u32>,
+    /// What was damaged on the other nodes.
+    pub damaged: RefCell<Vec<damage::DamagedEntries>>,
 }
 
 /// What ends a fault.
@@ -128,6 +136,13 @@ impl Machines {
                 journal,
                 bits,
             } => self.switch_off_to_rot(sim, node, journal, bits),
+            F::Damage {
+                node,
+                file,
+                is_unreadable,
+                choice,
+            } => self.damage(sim, node, file, is_unreadable, choice),
+            F::ReadFailsOnce { node } => self.fail_read(node),
             F::DiskFails { .. }
             | F::DiskFull { .. }
             | F::DiskStops { .. }

@@ -39,7 +39,7 @@ impl Replacements {
                 let server = servers
                     .iter()
                     .find(|server| server.node_id() == replica.node_id);
-                if server.is_some_and(|server| server.rots() + server.wipes() == 0) {
+                if server.is_some_and(Server::is_flawless) {
                     book.trouble(format!(
                         "{}: replica {former} on {} was succeeded by {} though its disk is sound",
                         set.raft_group, replica.node_id, replica.replica_id

@@ -2,12 +2,14 @@
 //!
 //! Invariants:
 //! - The fault rate varies by seed, but is at least thirty per minute.
-//! - At most one machine per run has its disk corrupted or replaced, and never in a run in which all machines
-//!   lose power. Data that is lost on one disk must be intact on the two others.
+//! - At most one machine per run can lose votes or log ends, and never in a run in which all machines lose power.
 
 use floe_env::Rng;
 
-use super::{Fault, Limits, LivenessPlan, NemesisPlan, TimedFault, Victim};
+use super::{
+    Bias, Episode, Fault, FileKind, Limits, LivenessPlan, NemesisPlan, Scenario, TimedFault,
+    Victim, pick,
+};
 
 const NODES: u32 = 3;
 const PARTITIONS: u32 = 4;
@@ -56,14 +58,47 @@ const WEIGHTS: &[(&str, u64)] = &[
     ("comeback", 1),
 ];
 
+/// The kinds that need no second node.
+const WITHOUT_PEERS: &[&str] = &[
+    "kill",
+    "stop",
+    "power-cut",
+    "torn-write",
+    "disk-fails",
+    "disk-full",
+    "disk-stops",
+    "disk-slow",
+    "sync-fails-once",
+    "reset",
+    "pause",
+    "accept-fails",
+    "skew",
+    "skew-strobe",
+    "crash-loop",
+];
+
 impl NemesisPlan {
-    /// Derives the plan of a seed. If `bias` names kinds of faults, half of the faults are of those kinds.
-    pub fn from_seed(rng: &Rng, length_ms: u64, clients: u32, bias: &[&str]) -> Self {
-        let is_rotten = rng.chance(0.2) || bias.contains(&"rot");
+    /// Derives the plan of a seed.
+    pub fn from_seed(rng: &Rng, length_ms: u64, clients: u32, bias: Bias) -> Self {
+        let Bias {
+            faults: bias,
+            scenario,
+        } = bias;
+        let is_rotten = match scenario {
+            Scenario::Ordinary => rng.chance(0.2) || bias.contains(&"rot"),
+            _ => scenario == Scenario::Damage,
+        };
         let is_wiped = rng.chance(0.4) && !bias.contains(&"rot");
+        let nodes = if scenario == Scenario::Repair && rng.chance(0.5) {
+            1
+        } else {
+            NODES
+        };
         let mut generator = Generator {
             rng: rng.clone(),
             clients,
+            nodes,
+            scenario,
             rotten: is_rotten.then(|| one_of(rng, NODES)),
             is_wiped,
             last_rot_ms: 0,
@@ -87,19 +122,27 @@ impl NemesisPlan {
         while faults.len() < enough {
             faults.push(generator.bystander(length_ms));
         }
+        if scenario == Scenario::Damage {
+            generator.add_damage(length_ms, &mut faults);
+        }
         faults.sort_by_key(|timed| timed.at_ms);
         let final_power_cut = rng.chance(0.5) && !is_rotten;
-        let limits = Limits::draw(rng);
-        let rotten = generator.rotten.filter(|_| !is_wiped);
+        let limits = Limits::draw(rng, scenario);
+        let rotten = generator
+            .rotten
+            .filter(|_| !is_wiped || scenario == Scenario::Damage);
         Self {
-            nodes: NODES,
+            nodes,
             partitions: PARTITIONS,
             length_ms,
             faults_min,
             faults,
             final_power_cut,
             limits,
-            liveness: Some(LivenessPlan::draw(rng, NODES, rotten, &limits)),
+            liveness: (nodes > 1).then(|| LivenessPlan::draw(rng, nodes, rotten, &limits)),
+            scenario,
+            episode: Episode::draw(rng, scenario),
+            fragile: generator.rotten,
         }
     }
 }
@@ -107,6 +150,8 @@ impl NemesisPlan {
 struct Generator {
     rng: Rng,
     clients: u32,
+    nodes: u32,
+    scenario: Scenario,
     /// The node whose bits may rot.
     rotten: Option<u32>,
     /// Whether its disk is replaced instead.
@@ -129,6 +174,11 @@ impl Generator {
 
     /// Adds a fault, or all steps of a compound fault. Returns the start time of the last step.
     fn add(&mut self, kind: &str, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
+        let kind = if self.nodes > 1 || WITHOUT_PEERS.contains(&kind) {
+            kind
+        } else {
+            "cut-client"
+        };
         match kind {
             "crash-loop" => return self.crash_loop(at_ms, faults),
             "flap" => return self.flap(at_ms, faults),
@@ -151,10 +201,13 @@ impl Generator {
                 return at_ms;
             }
             let (journal, bits) = (self.rng.chance(0.5), 1 + self.draw(6));
-            let fault = Fault::Rot {
-                node,
-                journal,
-                bits,
+            let fault = match self.scenario {
+                Scenario::Damage => self.damage(node, FileKind::VITAL),
+                _ => Fault::Rot {
+                    node,
+                    journal,
+                    bits,
+                },
             };
             faults.push(TimedFault {
                 at_ms,
@@ -176,6 +229,33 @@ impl Generator {
             fault: self.fault(kind),
         });
         at_ms
+    }
+
+    /// Damages the files of all nodes, from the time at which they have closed files.
+    fn add_damage(&self, length_ms: u64, faults: &mut Vec<TimedFault>) {
+        let mut at_ms = 2 * WARMUP_MS;
+        while at_ms < length_ms {
+            let node = one_of(&self.rng, self.nodes);
+            let fault = match self.rng.chance(0.1) {
+                true => Fault::ReadFailsOnce { node },
+                false => self.damage(node, FileKind::HEALABLE),
+            };
+            faults.push(TimedFault {
+                at_ms,
+                for_ms: 0,
+                fault,
+            });
+            at_ms += self.rng.below(800);
+        }
+    }
+
+    fn damage(&self, node: u32, kinds: &[FileKind]) -> Fault {
+        Fault::Damage {
+            node,
+            file: pick(&self.rng, kinds),
+            is_unreadable: self.rng.chance(0.4),
+            choice: self.rng.next_u64(),
+        }
     }
 
     /// A fault that can be added at any time, because it does not disturb a compound fault.
@@ -216,7 +296,7 @@ impl Generator {
             },
             "cut-client" => Fault::CutClient {
                 client: one_of(&self.rng, self.clients),
-                node: one_of(&self.rng, NODES),
+                node: one_of(&self.rng, self.nodes),
             },
             "slow" => Fault::Slow {
                 victim,
@@ -269,21 +349,24 @@ impl Generator {
             "power-cut-all" if self.rotten.is_none() => Fault::PowerCutAll { torn },
             "storm" => Fault::Storm,
             // A migration may leave two replicas, and if one of them rots only one good copy remains.
-            "migration" if self.rotten.is_none() => Fault::Migration,
-            "skew" => self.skew(one_of(&self.rng, NODES)),
+            // The episodes need a replica on every node too.
+            "migration" if self.rotten.is_none() && self.scenario == Scenario::Ordinary => {
+                Fault::Migration
+            }
+            "skew" => self.skew(one_of(&self.rng, self.nodes)),
             _ => Fault::Kill { victim },
         }
     }
 
     /// Crashes one node repeatedly during its crash recovery.
     fn crash_loop(&self, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
-        self.crashes(one_of(&self.rng, NODES), 150, at_ms, faults)
+        self.crashes(one_of(&self.rng, self.nodes), 150, at_ms, faults)
     }
 
     /// Keeps a node away until the others have purged the entries that it lacks, then crashes it repeatedly
     /// while it installs their snapshots.
     fn rejoin(&self, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
-        let node = one_of(&self.rng, NODES);
+        let node = one_of(&self.rng, self.nodes);
         let victim = Victim::Node(node);
         // A leader waits a while for a missing follower before it purges the entries.
         let for_ms = 6_000 + self.rng.below(5_000);
@@ -309,7 +392,7 @@ impl Generator {
     /// uncommitted entries. No client writes to the other nodes meanwhile, so the replacement entries are fewer
     /// than the truncated ones.
     fn comeback(&self, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
-        let node = one_of(&self.rng, NODES);
+        let node = one_of(&self.rng, self.nodes);
         let victim = Victim::Node(node);
         // Long enough for the other nodes to elect a leader, and then for this node to learn of it.
         let alone_ms = 500 + self.rng.below(200);
@@ -376,7 +459,7 @@ impl Generator {
 
     /// Makes a wall clock jump back and forth.
     fn skew_strobe(&self, mut at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
-        let node = one_of(&self.rng, NODES);
+        let node = one_of(&self.rng, self.nodes);
         for _ in 0..2 + self.rng.below(4) {
             let for_ms = 20 + self.rng.below(300);
             faults.push(TimedFault {
@@ -418,12 +501,12 @@ impl Generator {
         match self.rng.below(5) {
             0 | 1 => Victim::BusiestLeader,
             2 => Victim::Controller,
-            _ => Victim::Node(one_of(&self.rng, NODES)),
+            _ => Victim::Node(one_of(&self.rng, self.nodes)),
         }
     }
 
     fn pair(&self) -> (u32, u32) {
-        let a = one_of(&self.rng, NODES);
+        let a = one_of(&self.rng, self.nodes);
         let b = 1 + (a - 1 + one_of(&self.rng, NODES - 1)) % NODES;
         (a, b)
     }

@@ -8,6 +8,8 @@ use floe_env::Rng;
 use floe_journal::JournalConfig;
 use serde::{Deserialize, Serialize};
 
+use super::Scenario;
+
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
@@ -23,12 +25,29 @@ pub struct Limits {
     pub journal_segment_bytes: u64,
     /// The number of journal segments.
     pub journal_segments: u64,
+    /// One partition segment.
+    pub partition_segment_bytes: u64,
     /// Produce requests in progress.
     pub produce_bytes: u64,
     /// Unacknowledged bytes of replica recovery to one peer.
     pub recovery_window_bytes: u64,
     /// The operator's rate limit for replica recovery. It is lifted when all faults are healed.
     pub throttle_bytes_per_s: Option<u64>,
+    /// The budgets of replicated state, unless they are the defaults.
+    pub budgets: Option<Budgets>,
+}
+
+/// Budgets that leave the ordinary clients room, and that a few dozen more items fill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Budgets {
+    /// The metadata of topics.
+    pub topics_bytes: u64,
+    /// Consumer groups, over all coordinators.
+    pub groups_bytes: u64,
+    /// Committed offsets, over all coordinators.
+    pub offsets_bytes: u64,
+    /// Transactional ids, over all coordinators.
+    pub transactions_bytes: u64,
 }
 
 impl Default for Limits {
@@ -39,18 +58,20 @@ impl Default for Limits {
             uncommitted_group_bytes: MIB,
             journal_segment_bytes: 512 * KIB,
             journal_segments: 8,
+            partition_segment_bytes: 128 * KIB,
             produce_bytes: 64 * MIB,
             recovery_window_bytes: 16 * MIB,
             throttle_bytes_per_s: None,
+            budgets: None,
         }
     }
 }
 
 impl Limits {
     /// Draws each limit independently.
-    pub(super) fn draw(rng: &Rng) -> Self {
+    pub(super) fn draw(rng: &Rng, scenario: Scenario) -> Self {
         let tail_bytes = pick(rng, &[128 * KIB, 256 * KIB, 512 * KIB, 4 * MIB]);
-        Self {
+        let mut limits = Self {
             tail_bytes,
             uncommitted_group_bytes: tail_bytes / pick(rng, &[4, 8, 32]),
             journal_segment_bytes: pick(rng, &[256 * KIB, 512 * KIB]),
@@ -59,7 +80,27 @@ impl Limits {
             // At the lowest rate, no backlog can be copied within the time limit of the liveness phase.
             throttle_bytes_per_s: pick(rng, &[None, None, Some(8 * KIB), Some(256 * KIB)]),
             recovery_window_bytes: pick(rng, &[32 * KIB, 256 * KIB, 16 * MIB]),
+            ..Self::default()
+        };
+        match scenario {
+            // More logs have closed segments.
+            Scenario::Damage | Scenario::Repair => {
+                limits.partition_segment_bytes = pick(rng, &[16 * KIB, 32 * KIB, 128 * KIB]);
+            }
+            // The episode waits until all replicas are rebuilt.
+            Scenario::Survive => limits.throttle_bytes_per_s = None,
+            Scenario::Budgets => {
+                limits.budgets = Some(Budgets {
+                    topics_bytes: 32 * KIB,
+                    groups_bytes: 768 * KIB,
+                    // The groups fill the smaller of their two budgets.
+                    offsets_bytes: pick(rng, &[128 * KIB, MIB]),
+                    transactions_bytes: 64 * KIB,
+                });
+            }
+            _ => {}
         }
+        limits
     }
 
     /// A backlog size that exceeds the smaller journals, and twice the tail memory unless that is 4 MiB.
@@ -72,9 +113,17 @@ impl Limits {
         let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
         config.produce_bytes_max = size(self.produce_bytes);
         config.raft.recovery_window_bytes = size(self.recovery_window_bytes);
+        if let Some(budgets) = self.budgets {
+            let limits = &mut config.state_limits;
+            limits.topics_bytes = budgets.topics_bytes;
+            limits.groups_bytes = budgets.groups_bytes;
+            limits.offsets_bytes = budgets.offsets_bytes;
+            limits.transactions_bytes = budgets.transactions_bytes;
+        }
         config.journal = JournalConfig {
             journal_bytes: self.journal_segments * self.journal_segment_bytes,
             journal_segment_bytes: self.journal_segment_bytes,
+            partition_segment_bytes: self.partition_segment_bytes,
             tail_bytes: self.tail_bytes,
             uncommitted_group_bytes: self.uncommitted_group_bytes,
             ..config.journal.clone()
@@ -83,6 +132,6 @@ impl Limits {
 }
 
 /// One of `choices`, which must not be empty.
-pub(super) fn pick<T: Copy>(rng: &Rng, choices: &[T]) -> T {
+pub fn pick<T: Copy>(rng: &Rng, choices: &[T]) -> T {
     choices[usize::try_from(rng.below(choices.len() as u64)).unwrap_or(0)]
 }

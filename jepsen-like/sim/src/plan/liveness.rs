@@ -87,13 +87,13 @@ fn lasting_fault(rng: &Rng, minority: u32, peer: u32) -> Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::NemesisPlan;
+    use crate::plan::{Bias, NemesisPlan};
 
     #[test]
     fn the_lagging_node_is_in_the_majority_and_a_rotten_node_is_not() {
         let (mut backlogs, mut rots) = (0, 0);
         for seed in 0..200 {
-            let plan = NemesisPlan::from_seed(&Rng::from_seed(seed), 30_000, 3, &[]);
+            let plan = NemesisPlan::from_seed(&Rng::from_seed(seed), 30_000, 3, Bias::default());
             let liveness = plan.liveness.expect("every seed has a liveness phase");
             for timed in &plan.faults {
                 if let Fault::Rot { node, .. } = timed.fault {

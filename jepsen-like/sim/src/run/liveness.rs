@@ -12,7 +12,7 @@ use floe_broker::Broker;
 use floe_jepsen::Action;
 use turmoil::Sim;
 
-use super::Stage;
+use super::{Stage, UNTIL_HEALED};
 use crate::cluster::Server;
 use crate::oracle::required_progress;
 use crate::plan::{Backlog, Fault, LivenessPlan, Victim};
@@ -24,8 +24,6 @@ const PROGRESS_LIMIT: Duration = Duration::from_secs(20);
 const BACKLOG_LIMIT: Duration = Duration::from_secs(8);
 /// The time in which healed nodes are running again.
 const RESTART_LIMIT: Duration = Duration::from_secs(2);
-/// The duration of a fault that ends only when it is healed.
-const UNTIL_HEALED: Duration = Duration::from_secs(3_600);
 /// Raft groups that are created this soon after the phase began must elect a leader too.
 const NEW_GROUPS_PERIOD: Duration = Duration::from_secs(2);
 /// The time between two checks of progress.
@@ -127,7 +125,7 @@ impl Stage {
     }
 
     /// Logs the state of every replica, which is where the diagnosis of a stall begins.
-    fn log_replicas(&self) {
+    pub(super) fn log_replicas(&self) {
         for server in &self.servers {
             for replica in server.broker().iter().flat_map(Broker::replicas) {
                 let (node, group) = (server.node(), replica.id());

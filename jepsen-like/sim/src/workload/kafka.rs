@@ -16,9 +16,6 @@ pub use member::GROUP as KAFKA_GROUP;
 pub use member::run as consume;
 pub use produce::run as produce;
 
-/// Nodes that may be asked.
-const NODES: u32 = 3;
-
 /// The protocol by which group members receive their assignments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupProtocol {

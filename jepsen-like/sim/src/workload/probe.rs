@@ -79,7 +79,7 @@ pub async fn probe(workload: &Workload, env: &Env) {
     let mut prober = Prober {
         workload,
         key,
-        caller: Caller::new(env, 3),
+        caller: Caller::new(env, workload.nodes),
     };
     while !workload.is_over() {
         prober.round(&mut placed).await;

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use floe_client::{Client, Error, Message, Producer, Record, Table, partition_for_key};
 use floe_env::{Env, Rng};
+use floe_jepsen::Key;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
@@ -92,8 +93,9 @@ pub async fn use_table(workload: &Workload, env: &Env) {
     };
     let [writing, reading, of_keys, of_prefix, altering] = [(); 5].map(|()| env.rng.fork());
     tokio::join!(
-        run.write(&writer, &table, &writing),
-        run.read(&table, &reading),
+        run.learn_loss(),
+        workload.restarting(|| run.write(&writer, &table, &writing)),
+        workload.restarting(|| run.read(&table, &reading)),
         watchers::watch(&run, &table, watchers::Kind::Keys, &of_keys),
         watchers::watch(&run, &table, watchers::Kind::Prefix, &of_prefix),
         policy::change(workload, &reader, &altering),
@@ -152,6 +154,19 @@ impl TableRun<'_> {
     fn report(&self, outcome: Result<(), Violation>) {
         if let Err(violation) = outcome {
             self.workload.book.trouble(violation.to_string());
+        }
+    }
+
+    /// Tells the model what the recovery has reported as lost.
+    async fn learn_loss(&self) {
+        if let Some(loss) = self.workload.signals.loss().await {
+            let lost = |key| {
+                loss.ranges(&Key(format!("{TOPIC}/{}", partition_of(key))))
+                    .collect()
+            };
+            self.model
+                .borrow_mut()
+                .lose((0..KEYS).map(|key| (key, lost(key))).collect());
         }
     }
 

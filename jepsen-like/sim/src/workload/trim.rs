@@ -124,7 +124,13 @@ async fn make(workload: &Workload, client: &Client, is_by_size: bool) -> bool {
             let kept_bytes = KEPT * STORED_BYTES;
             request = request.config("retention.bytes", kept_bytes.to_string());
         }
-        if request.replication(3).if_not_exists().send().await.is_ok() {
+        if request
+            .replication(workload.nodes)
+            .if_not_exists()
+            .send()
+            .await
+            .is_ok()
+        {
             return true;
         }
         tokio::time::sleep(RETRY).await;

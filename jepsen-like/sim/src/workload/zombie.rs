@@ -40,7 +40,7 @@ pub async fn run_zombies(workload: &Workload, env: &Env) {
     };
     let mut driver = Driver {
         workload,
-        caller: Caller::new(env, 3),
+        caller: Caller::new(env, workload.nodes),
         group,
         topic,
     };

@@ -23,7 +23,7 @@ use floe_model::Offset;
 use super::fetch::fetch;
 use super::tally::Tally;
 use super::wire::{TIMEOUT, Wire};
-use super::{GroupProtocol, NODES, classic, consumer};
+use super::{GroupProtocol, classic, consumer};
 use crate::signals::Phase;
 use crate::workload::{RETRY, Workload, member_pause};
 
@@ -69,7 +69,7 @@ pub async fn run(workload: &Workload, env: &Env, rng: &Rng) {
         let process = workload.book.new_process();
         let mut member = Member {
             workload,
-            wire: Wire::new(env, NODES),
+            wire: Wire::new(env, workload.nodes),
             process,
             id: String::new(),
             generation: 0,

@@ -15,7 +15,6 @@ use floe_kafka_codec::messages::{
 use floe_model::{Offset, ProducerEpoch, ProducerId, Sequence};
 use floe_record::{BatchBuilder, Compression, Record};
 
-use super::NODES;
 use super::tally::Tally;
 use super::wire::{TIMEOUT, Wire};
 use crate::cluster::wall_now_ms;
@@ -60,7 +59,7 @@ pub async fn run(workload: &Workload, env: &Env, rng: &Rng) {
     let partitions = workload.topic.partitions as usize;
     let mut producer = Producer {
         workload,
-        wire: Wire::new(env, NODES),
+        wire: Wire::new(env, workload.nodes),
         producer_id: ProducerId(-1),
         epoch: ProducerEpoch(0),
         sequences: vec![0; partitions],

@@ -67,7 +67,8 @@ impl Line {
 /// A client's connections to the nodes.
 pub struct Wire<'a> {
     env: &'a Env,
-    nodes: u32,
+    /// The number of nodes in the cluster.
+    pub nodes: u32,
     /// The node that receives the requests which any node can answer.
     any: u32,
     lines: BTreeMap<u32, Line>,

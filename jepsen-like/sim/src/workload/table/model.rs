@@ -8,12 +8,14 @@
 //! | `lost-latest` | a read finds no value, although no deletion can have followed the key's last record |
 //! | `watch-backwards` | a watch reports an older record after a newer one |
 //! | `watch-skipped` | a watch's cursor has passed a key's last write, and the watch has not reported that write |
+//! | `watch-kept-lost` | a watch reports a write from after a recovery, and has not retracted a record that was lost |
 //! | `watch-stuck` | a watch does not arrive at the final state after everything was healed |
 //!
 //! Invariant: a write without an acknowledgement may take effect at any later time, or never.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 use floe_client::Offset;
 use floe_jepsen::Value;
@@ -53,6 +55,10 @@ struct Write {
 pub struct Model {
     writes: BTreeMap<u32, BTreeMap<Value, Write>>,
     count: Value,
+    /// The number of writes before the recovery, once that has reported its loss.
+    recovered_at: Option<Value>,
+    /// For each key, the offsets of its partition that the recovery has reported as lost.
+    lost: BTreeMap<u32, Vec<Range<Offset>>>,
 }
 
 impl Model {
@@ -80,9 +86,50 @@ impl Model {
         self.writes.get(&key).into_iter().flatten()
     }
 
+    /// Notes the offsets that a recovery has reported as lost in the partition of each key.
+    pub fn lose(&mut self, lost: BTreeMap<u32, Vec<Range<Offset>>>) {
+        (self.recovered_at, self.lost) = (Some(self.count), lost);
+    }
+
+    /// Whether a recovery has reported its loss.
+    pub fn has_recovered(&self) -> bool {
+        self.recovered_at.is_some()
+    }
+
+    /// Whether this write began after a recovery.
+    pub fn is_after_recovery(&self, value: Value) -> bool {
+        self.recovered_at.is_some_and(|count| value > count)
+    }
+
+    /// Whether a recovery has reported this record as lost.
+    pub fn is_lost(&self, key: u32, seen: Seen) -> bool {
+        let mut lost = self.lost.get(&key).into_iter().flatten();
+        !self.is_after_recovery(seen.value) && lost.any(|range| range.contains(&seen.offset))
+    }
+
+    /// The writes whose records must be there unless they are superseded. A write in a gap also excuses the earlier
+    /// writes of its key, because compaction may have removed them in its favor.
+    fn binding_writes(&self, key: u32) -> impl Iterator<Item = (&Value, &Write)> {
+        let ranges = self.lost.get(&key).into_iter().flatten();
+        let has_write_in = |gap: &&Range<Offset>| {
+            let mut earlier = self
+                .writes_of(key)
+                .filter(|(value, _)| !self.is_after_recovery(**value));
+            earlier.any(|(_, write)| write.offset.is_none_or(|offset| gap.contains(&offset)))
+        };
+        let gaps = ranges.filter(|range| range.end < Offset(i64::MAX));
+        let excused_below = gaps.filter(has_write_in).map(|gap| gap.end).max();
+        self.writes_of(key).filter(move |(value, write)| {
+            let value = **value;
+            write.offset.is_none_or(|offset| {
+                Some(offset) >= excused_below && !self.is_lost(key, Seen { offset, value })
+            })
+        })
+    }
+
     /// What a read that begins now must at least return.
     pub fn floor(&self, key: u32) -> Floor {
-        let writes = self.writes_of(key);
+        let writes = self.binding_writes(key);
         writes
             .filter_map(|(_, write)| Some((write.offset?, write.deletes)))
             .max()
@@ -143,7 +190,7 @@ impl Model {
         view: Option<Seen>,
     ) -> Result<(), Violation> {
         let placed = self
-            .writes_of(key)
+            .binding_writes(key)
             .map(|(value, write)| Some((write.offset?, *value, write.deletes)));
         // A write with an unknown offset may be the last one.
         let last = placed
@@ -208,6 +255,24 @@ mod tests {
         assert_eq!(rule(model.check_record(1, Seen { offset, value })), "valid");
         assert_eq!(
             rule(model.check_read(1, model.floor(1), first)),
+            "stale-latest"
+        );
+    }
+
+    #[test]
+    fn a_recovery_excuses_only_the_earlier_writes_that_it_has_reported() {
+        let mut model = Model::default();
+        let kept = written(&mut model, false, 0);
+        written(&mut model, false, 5);
+        model.lose([(1, vec![Offset(3)..Offset(i64::MAX)])].into());
+        assert_eq!(rule(model.check_read(1, model.floor(1), kept)), "valid");
+        assert_eq!(
+            rule(model.check_read(1, model.floor(1), None)),
+            "lost-latest"
+        );
+        written(&mut model, false, 3);
+        assert_eq!(
+            rule(model.check_read(1, model.floor(1), kept)),
             "stale-latest"
         );
     }

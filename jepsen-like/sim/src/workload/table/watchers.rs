@@ -2,6 +2,7 @@
 //!
 //! A watcher sometimes sleeps for longer than tombstones are kept. The watcher of the prefix also resumes from its
 //! cursor in a new watch, and at the end from an early cursor, behind which compaction has removed tombstones.
+//! After a recovery, it resumes only when the log may have grown past its cursor again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use floe_env::Rng;
 use super::model::{Seen, Violation};
 use super::{KEYS, RETRY, TableRun, key_of, name_of, partition_of, seen_in};
 use crate::book::now;
-use crate::signals::{Phase, Progress};
+use crate::signals::{Phase, Progress, Recovery};
 
 /// The longest time for which a watcher does not poll its watch.
 const SLEEP_MAX: Duration = Duration::from_secs(10);
@@ -35,6 +36,8 @@ struct Watcher<'a> {
     view: BTreeMap<u32, Seen>,
     /// The highest offset that was reported for each key since the last restart.
     highest: BTreeMap<u32, Offset>,
+    /// Whether the watch has restarted since a recovery. Until then, its cursor can refer to lost offsets.
+    has_restarted: bool,
 }
 
 /// Watches until the writer has stopped and the view equals the table.
@@ -48,6 +51,7 @@ pub async fn watch(run: &TableRun<'_>, table: &Table, kind: Kind, rng: &Rng) {
         watch: builder().start(),
         view: BTreeMap::new(),
         highest: BTreeMap::new(),
+        has_restarted: false,
     };
     let mut early = None;
     while run.is_writing.get() {
@@ -59,6 +63,12 @@ pub async fn watch(run: &TableRun<'_>, table: &Table, kind: Kind, rng: &Rng) {
             let waking = run.workload.signals.until(Phase::Liveness);
             drop(tokio::time::timeout(rng.jitter(Duration::ZERO, SLEEP_MAX), waking).await);
         }
+        if kind == Kind::Prefix && run.workload.signals.recovery() == Recovery::Underway {
+            run.workload.signals.until_recovery(Recovery::Over).await;
+            tokio::time::sleep(rng.jitter(Duration::ZERO, SLEEP_MAX / 2)).await;
+            watcher.watch = builder().resume(watcher.watch.cursor().clone()).start();
+            watcher.has_restarted = false;
+        }
         if kind == Kind::Prefix && rng.chance(0.02) {
             watcher.watch = builder().resume(watcher.watch.cursor().clone()).start();
         }
@@ -67,6 +77,7 @@ pub async fn watch(run: &TableRun<'_>, table: &Table, kind: Kind, rng: &Rng) {
     if let Some((cursor, view)) = early.filter(|_| kind == Kind::Prefix) {
         tokio::time::sleep(EXPIRY).await;
         (watcher.watch, watcher.view) = (builder().resume(cursor).start(), view);
+        watcher.has_restarted = false;
         watcher.converge(table, kind).await;
     }
 }
@@ -123,6 +134,9 @@ impl Watcher<'_> {
                     }));
                 }
                 self.view.insert(key, seen);
+                if !self.has_restarted && run.model.borrow().is_after_recovery(seen.value) {
+                    self.check_retracted(partition_of(key));
+                }
                 run.workload
                     .signals
                     .made(Progress::Watch(message.partition.0));
@@ -131,11 +145,30 @@ impl Watcher<'_> {
             _ => {
                 self.view.clear();
                 self.highest.clear();
+                self.has_restarted = run.model.borrow().has_recovered();
             }
         }
     }
 
+    fn check_retracted(&self, partition: u32) {
+        let model = self.run.model.borrow();
+        let mut view = self
+            .view
+            .iter()
+            .filter(|(key, _)| partition_of(**key) == partition);
+        if let Some((&key, seen)) = view.find(|(key, seen)| model.is_lost(**key, **seen)) {
+            self.run.report(Err(Violation {
+                rule: "watch-kept-lost",
+                key,
+                evidence: format!("is still {seen:?}"),
+            }));
+        }
+    }
+
     fn check_cursor(&mut self) {
+        if self.run.model.borrow().has_recovered() && !self.has_restarted {
+            return;
+        }
         let cursor = self.watch.cursor().to_string();
         let position = |part: &str| {
             let (partition, offset) = part.split_once(':')?;

@@ -28,14 +28,14 @@ const LEADER_INTERVAL: Duration = Duration::from_secs(1);
 const MOVE_CHANCE: f64 = 0.1;
 const FETCH_BYTES: i32 = 16 << 10;
 
-/// Reads until the run stops. The cluster has `nodes` nodes.
-pub async fn run(workload: &Workload, env: &Env, nodes: u32) {
+/// Reads until the run stops.
+pub async fn run(workload: &Workload, env: &Env) {
     workload.signals.until(Phase::Faults).await;
     let read = |place| async move {
         let reported = Cell::new(Offset::ZERO);
         tokio::join!(
             watch_leader(workload, env, place, &reported),
-            follow(workload, env, place, nodes, &reported),
+            follow(workload, env, place, &reported),
         );
     };
     join_all(PLACES.map(read)).await;
@@ -43,7 +43,7 @@ pub async fn run(workload: &Workload, env: &Env, nodes: u32) {
 
 /// Keeps `reported` at the highest high watermark that a leader has reported.
 async fn watch_leader(workload: &Workload, env: &Env, place: Place, reported: &Cell<Offset>) {
-    let mut router = Router::new(env, &workload.book);
+    let mut router = Router::new(env, workload);
     while !workload.is_over() {
         let fetched = fetch(&mut router, place, reported.get(), Isolation::Committed, 1).await;
         if let Some(fetched) = fetched {
@@ -53,19 +53,19 @@ async fn watch_leader(workload: &Workload, env: &Env, place: Place, reported: &C
     }
 }
 
-async fn follow(workload: &Workload, env: &Env, place: Place, nodes: u32, reported: &Cell<Offset>) {
+async fn follow(workload: &Workload, env: &Env, place: Place, reported: &Cell<Offset>) {
     let book = &workload.book;
     let process = book.new_process();
     book.note(process, Action::Assign([key_of(place)].into()));
-    let mut router = Router::new(env, book);
+    let mut router = Router::new(env, workload);
     let mut tally = Tally::new("follower-fetch");
     let mut position = Offset::ZERO;
     // The high watermark that the follower has not reached, and when it first responded without it.
     let mut behind: Option<(Offset, Duration)> = None;
     while !workload.is_over() {
         if router.rack.is_empty() || (!router.is_redirected && env.rng.chance(MOVE_CHANCE)) {
-            let node = u32::try_from(env.rng.below(nodes.into())).unwrap_or(0) + 1;
-            router = Router::new(env, book);
+            let node = u32::try_from(env.rng.below(workload.nodes.into())).unwrap_or(0) + 1;
+            router = Router::new(env, workload);
             router.rack = rack_of(node);
         }
         let fetched = poll(&mut router, process, place, position).await;

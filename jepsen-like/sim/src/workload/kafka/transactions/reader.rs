@@ -32,7 +32,7 @@ pub async fn run(workload: &Workload, env: &Env) {
     let mut reader = Reader {
         workload,
         env,
-        router: Router::new(env, &workload.book),
+        router: Router::new(env, workload),
         replay: Replay::default(),
     };
     reader.follow().await;
@@ -144,7 +144,10 @@ impl Reader<'_> {
             look_up(&mut self.router, group, true).await?;
         }
         for (place, end) in ends {
-            self.replay.check(&mut self.router, place, end).await?;
+            let recovered_end = self.workload.signals.recovered_end(&key_of(place));
+            self.replay
+                .check(&mut self.router, place, recovered_end..end)
+                .await?;
         }
         Some(())
     }

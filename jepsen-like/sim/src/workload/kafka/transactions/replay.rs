@@ -7,6 +7,7 @@
 //! - Every transaction has a marker.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use floe_model::{Offset, TransactionMarker, TransactionOutcome};
 use floe_record::read_marker;
@@ -32,19 +33,20 @@ impl Replay {
         self.reported.insert((place, fetched.high, fetched.stable))
     }
 
-    /// Replays one partition up to `end`. Returns `None` if it cannot be read.
+    /// Replays one partition up to the end of `checked`. Returns `None` if it cannot be read. A recovery may have
+    /// lost or added markers before the start of `checked`.
     pub async fn check(
         &mut self,
         router: &mut Router<'_>,
         place: Place,
-        end: Offset,
+        checked: Range<Offset>,
     ) -> Option<()> {
         let (book, key) = (router.book, key_of(place));
         // The first offset of the open transaction, and the number of the last marker, of each producer.
         let mut open: BTreeMap<i64, Offset> = BTreeMap::new();
         let mut ended: BTreeMap<i64, u64> = BTreeMap::new();
         let mut position = Offset::ZERO;
-        while position < end {
+        while position < checked.end {
             let fetched =
                 fetch(router, place, position, Isolation::Uncommitted, READ_BYTES).await?;
             position = Some(fetched.next_offset()).filter(|next| *next > position)?;
@@ -52,19 +54,24 @@ impl Replay {
                 let (producer, offset) = (batch.header().producer_id.0, batch.base_offset());
                 if let Some(marker) = read_marker(batch) {
                     open.remove(&producer);
-                    if let Err(wrong) = self.add_marker(&marker, ended.entry(producer).or_default())
+                    if checked.contains(&offset)
+                        && let Err(wrong) =
+                            self.add_marker(&marker, ended.entry(producer).or_default())
                     {
                         book.trouble(format!("the marker at {key}@{offset} {wrong}"));
                     }
                 } else {
                     open.entry(producer).or_insert(offset);
                 }
+                if offset < checked.start {
+                    open.clear();
+                }
                 let high = batch.next_offset();
                 let stable = open.values().min().copied().unwrap_or(high);
                 let mut lower = self
                     .reported
                     .range((place, high, Offset(i64::MIN))..(place, high, stable));
-                if let Some((_, _, reported)) = lower.next() {
+                if let Some((_, _, reported)) = lower.next().filter(|_| offset >= checked.start) {
                     book.trouble(format!(
                         "{key} reported the last stable offset {reported} instead of {stable} at the high watermark {high}"
                     ));

@@ -9,7 +9,7 @@ use floe_kafka_codec::{ApiKey, KafkaError, Request};
 use super::{Place, index_of};
 use crate::book::Book;
 use crate::workload::RETRY;
-use crate::workload::kafka::NODES;
+use crate::workload::Workload;
 use crate::workload::kafka::wire::{Line, TIMEOUT, Wire};
 
 /// The number of attempts before a request is given up.
@@ -45,10 +45,10 @@ pub struct Router<'a> {
 
 impl<'a> Router<'a> {
     /// Creates a client without connections.
-    pub fn new(env: &'a Env, book: &'a Book) -> Self {
+    pub fn new(env: &'a Env, workload: &'a Workload) -> Self {
         Self {
-            wire: Wire::new(env, NODES),
-            book,
+            wire: Wire::new(env, workload.nodes),
+            book: &workload.book,
             nodes: BTreeMap::new(),
             has_stray_write: false,
             is_redirected: false,

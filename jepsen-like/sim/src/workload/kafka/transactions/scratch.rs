@@ -46,7 +46,7 @@ async fn create(session: &mut Session<'_>) {
         topics: vec![CreatableTopic {
             name: TOPIC.to_owned(),
             num_partitions: 1,
-            replication_factor: 3,
+            replication_factor: i16::try_from(session.router.wire.nodes).unwrap_or(1),
             ..CreatableTopic::default()
         }],
         timeout_ms: TIMEOUT_MS,

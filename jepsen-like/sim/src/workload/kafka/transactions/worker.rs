@@ -70,7 +70,7 @@ pub async fn run(workload: &Workload, env: &Env, rng: &Rng, client: u32) {
     let mut worker = Worker {
         workload,
         session: Session {
-            router: Router::new(env, &workload.book),
+            router: Router::new(env, workload),
             id,
             group,
             version: workload.transaction_version,

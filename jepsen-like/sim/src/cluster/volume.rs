@@ -1,0 +1,84 @@
+//! The faults that change what a machine's volume holds: damage to single files, and the restore of a snapshot.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use floe_env::{Env, SimClock, SimVfs, Spawn};
+
+use super::{IO_LATENCY, Server, wall_now_ms};
+
+/// The data directory of every node.
+pub const DATA_DIR: &str = "/data";
+
+impl Server {
+    /// The machine's disk.
+    pub fn disk(&self) -> &SimVfs {
+        &self.vfs
+    }
+
+    /// Flips one bit of a byte, or turns its sector into a bad sector. Returns `false` if there is no such byte.
+    pub fn damage(&self, path: &Path, byte: u64, is_unreadable: bool) -> bool {
+        let is_hit = match is_unreadable {
+            true => self.vfs.set_unreadable(path, byte..byte + 1),
+            false => self.vfs.flip_bit(path, byte, byte.to_le_bytes()[0]),
+        };
+        tracing::info!(
+            node = self.node_id,
+            ?path,
+            byte,
+            is_unreadable,
+            is_hit,
+            "damage"
+        );
+        self.life.lock().damages += u32::from(is_hit);
+        is_hit
+    }
+
+    /// Makes the next read of any file fail.
+    pub fn fail_next_read(&self) {
+        self.vfs.fail_next_reads(1);
+        self.life.lock().damages += 1;
+    }
+
+    /// Notes that votes or log ends may be lost, which allows the node to stay down.
+    pub fn note_rot(&self) {
+        self.life.lock().rots += 1;
+    }
+
+    /// Whether the disk has never lost or corrupted anything, so that no replica on it can need a replacement.
+    pub fn is_flawless(&self) -> bool {
+        let life = self.life.lock();
+        life.rots + life.wipes + life.damages == 0
+    }
+
+    /// Whether a fault has damaged any data on the disk.
+    pub fn was_damaged(&self) -> bool {
+        let life = self.life.lock();
+        life.rots + life.damages > 0
+    }
+
+    /// The damaged files that the node still uses.
+    pub fn damaged_files(&self) -> Vec<PathBuf> {
+        let set_aside = Path::new(DATA_DIR).join("damaged");
+        let mut files = self.vfs.damaged_files();
+        files.retain(|path| !path.starts_with(&set_aside));
+        files
+    }
+
+    /// Puts the volume back to a snapshot. Like an empty disk, it has forgotten votes and entries.
+    pub fn restore_disk(&self, snapshot: &SimVfs) {
+        self.vfs.restore(snapshot);
+        self.life.lock().wipes += 1;
+    }
+
+    /// The environment of a tool that works on the disk of this machine while its node is stopped.
+    pub fn tool_env(&self, operator: &Env) -> Env {
+        Env {
+            net: operator.net.clone(),
+            vfs: Arc::new(self.vfs.clone()),
+            clock: Arc::new(SimClock::new(wall_now_ms())),
+            rng: self.rng.fork(),
+            spawn: Spawn::sim(self.rng.fork(), IO_LATENCY).with_disk(self.vfs.clone()),
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Flipped bits and bad sectors in single files, on several nodes at once.
+//!
+//! One node of such a run is fragile: its disk may be replaced, and its votes and log ends may be damaged. Floe must
+//! lose nothing and need no operator, because of these invariants:
+//! - The other nodes keep their votes and log ends.
+//! - An entry is damaged on one of them only if the other one has it, and has never had it damaged.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use floe_env::{OpenMode, Rng, SimVfs, Vfs};
+use floe_model::RaftGroupId;
+use turmoil::Sim;
+
+use super::{FaultOutcome, Machines, Undo};
+use crate::cluster::{DATA_DIR, Server, node_name};
+use crate::plan::FileKind;
+
+const SEGMENT_HEADER_BYTES: usize = 64;
+/// The positions of the size and the index in the header of an entry.
+const ENTRY_SIZE: Range<usize> = 4..8;
+const ENTRY_INDEX: Range<usize> = 16..24;
+/// A read fails as a whole if it touches a bad sector, and no read is expected to be smaller than this.
+pub const PAGE_BYTES: u64 = 4096;
+/// The number of files and bytes that a fault tries before it gives up.
+const TRIES: u32 = 8;
+
+/// Entries of one replica that a fault has damaged.
+pub struct DamagedEntries {
+    node: u32,
+    group: RaftGroupId,
+    indexes: Range<u64>,
+}
+
+impl Machines {
+    /// Damages one byte of a file of this kind.
+    pub(super) fn damage(
+        &self,
+        sim: &mut Sim<'_>,
+        node: u32,
+        kind: FileKind,
+        is_unreadable: bool,
+        choice: u64,
+    ) -> FaultOutcome {
+        let (server, rng) = (self.server(node), Rng::from_seed(choice));
+        let mut outcome = FaultOutcome::on(node_name(node), Undo::Nothing);
+        if kind.is_vital() {
+            // The power fails first, so that no later write can make the damage look like a torn write.
+            outcome = self.crash(sim, &[node], Some(false));
+        }
+        let FaultOutcome::Landed { target, undo } = outcome else {
+            return outcome;
+        };
+        let files = intact_files(server, kind);
+        for _ in 0..TRIES {
+            let Some(path) = files.get(below(&rng, files.len())) else {
+                break;
+            };
+            let contents = contents(server.disk(), path);
+            let Some(byte) = written_byte(&contents, &rng) else {
+                continue;
+            };
+            let is_allowed = !server.disk().is_latest_write(path, byte)
+                && self.keeps_a_copy(node, kind, path, &contents, reach(byte, is_unreadable));
+            if is_allowed && server.damage(path, byte, is_unreadable) {
+                if kind.is_vital() {
+                    server.note_rot();
+                }
+                return FaultOutcome::on(format!("{target}:{}@{byte}", path.display()), undo);
+            }
+        }
+        self.undo(sim, &undo);
+        FaultOutcome::Missed { target }
+    }
+
+    /// Makes one read of a running node fail.
+    pub(super) fn fail_read(&self, node: u32) -> FaultOutcome {
+        let (server, target) = (self.server(node), node_name(node));
+        if !server.works() {
+            return FaultOutcome::Missed { target };
+        }
+        server.fail_next_read();
+        FaultOutcome::on(target, Undo::Nothing)
+    }
+
+    /// Whether another node that is not fragile has what these bytes hold. If so, they count as damaged from now on.
+    fn keeps_a_copy(
+        &self,
+        node: u32,
+        kind: FileKind,
+        path: &Path,
+        contents: &[u8],
+        bytes: Range<u64>,
+    ) -> bool {
+        if self.fragile == Some(node) || matches!(kind, FileKind::Index | FileKind::Keys) {
+            return true;
+        }
+        let Some(group) = group_of(path) else {
+            return false;
+        };
+        let progress = |node| Some(self.server(node).replica(group)?.log().progress());
+        let (indexes, needed) = match kind {
+            FileKind::Segment => {
+                let indexes = indexes_in(contents, &bytes);
+                (indexes.clone(), Some(indexes.end))
+            }
+            // These files stand for all entries before them.
+            _ => {
+                let applied = progress(node).and_then(|own| own.applied);
+                (0..u64::MAX, applied.map(|id| id.index.0))
+            }
+        };
+        let mut damaged = self.damaged.borrow_mut();
+        let is_intact = |other: u32| {
+            let overlaps = |known: &DamagedEntries| {
+                (known.node, known.group) == (other, group)
+                    && known.indexes.start < indexes.end
+                    && indexes.start < known.indexes.end
+            };
+            let applied = progress(other).and_then(|progress| progress.applied);
+            let has_them = applied
+                .zip(needed)
+                .is_some_and(|(id, needed)| id.index.0 >= needed);
+            has_them && !damaged.iter().any(overlaps)
+        };
+        let mut others = self
+            .nodes()
+            .filter(|other| *other != node && self.fragile != Some(*other));
+        let is_kept = others.any(is_intact);
+        if is_kept {
+            damaged.push(DamagedEntries {
+                node,
+                group,
+                indexes,
+            });
+        }
+        is_kept
+    }
+}
+
+/// The bytes that a flipped bit or a bad sector makes unreadable.
+pub fn reach(byte: u64, is_unreadable: bool) -> Range<u64> {
+    let page = byte / PAGE_BYTES * PAGE_BYTES;
+    match is_unreadable {
+        true => page..page + PAGE_BYTES,
+        false => byte..byte + 1,
+    }
+}
+
+fn below(rng: &Rng, bound: usize) -> usize {
+    usize::try_from(rng.below(bound as u64)).unwrap_or(0)
+}
+
+/// The files of one kind that have no damage.
+fn intact_files(server: &Server, kind: FileKind) -> Vec<PathBuf> {
+    let list = |dir: &Path, suffix: &str| -> Vec<PathBuf> {
+        let entries = server.disk().list(dir).unwrap_or_default().into_iter();
+        let entries = entries.filter(|entry| entry.name.ends_with(suffix));
+        entries.map(|entry| dir.join(entry.name)).collect()
+    };
+    let data = Path::new(DATA_DIR);
+    let of_replicas = |dir, suffix| -> Vec<Vec<PathBuf>> {
+        let replicas = list(&data.join(dir), "").into_iter();
+        replicas.map(|replica| list(&replica, suffix)).collect()
+    };
+    let mut files = match kind {
+        FileKind::Segment | FileKind::ActiveSegment => {
+            let select = |mut closed: Vec<PathBuf>| {
+                let active = closed.split_off(closed.len().saturating_sub(1));
+                if kind == FileKind::Segment {
+                    closed
+                } else {
+                    active
+                }
+            };
+            of_replicas("p", ".log")
+                .into_iter()
+                .flat_map(select)
+                .collect()
+        }
+        FileKind::Index => of_replicas("p", ".idx").concat(),
+        FileKind::State => of_replicas("p", ".state").concat(),
+        FileKind::Compacted => of_replicas("p", ".compacted").concat(),
+        FileKind::Manifest => of_replicas("p", "manifest").concat(),
+        FileKind::Keys => of_replicas("keys", ".keys").concat(),
+        FileKind::Journal => list(&data.join("journal"), ".seg"),
+        FileKind::Checkpoint => [list(data, "ckpt.0"), list(data, "ckpt.1")].concat(),
+        FileKind::Identity => [list(data, "node.meta"), list(data, "cluster.name")].concat(),
+    };
+    let damaged = server.damaged_files();
+    files.retain(|path| !damaged.contains(path));
+    files
+}
+
+/// The contents of an intact file. They are empty if a read error is pending.
+fn contents(disk: &SimVfs, path: &Path) -> Vec<u8> {
+    let read = || {
+        let file = disk.open(path, OpenMode::READ)?;
+        let mut bytes = vec![0; usize::try_from(file.len_bytes()?).unwrap_or(0)];
+        file.read_at(&mut bytes, 0)?;
+        Ok::<_, std::io::Error>(bytes)
+    };
+    read().unwrap_or_default()
+}
+
+/// A random byte before the padding at the end of a file. One in ten is in the file's header.
+fn written_byte(contents: &[u8], rng: &Rng) -> Option<u64> {
+    let written = contents.iter().rposition(|byte| *byte != 0)? + 1;
+    let bound = if rng.chance(0.1) {
+        written.min(SEGMENT_HEADER_BYTES)
+    } else {
+        written
+    };
+    Some(rng.below(bound as u64))
+}
+
+fn group_of(path: &Path) -> Option<RaftGroupId> {
+    let name = path.parent()?.file_name()?.to_str()?;
+    u64::from_str_radix(name, 16).ok().map(RaftGroupId)
+}
+
+/// The indexes of the entries of a partition segment that overlap `bytes`. The header stands for all entries.
+fn indexes_in(segment: &[u8], bytes: &Range<u64>) -> Range<u64> {
+    let field = |at: usize, field: Range<usize>| {
+        let bytes = segment.get(at + field.start..at + field.end)?.iter().rev();
+        Some(bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)))
+    };
+    let is_header_hit = bytes.start < SEGMENT_HEADER_BYTES as u64;
+    let (mut at, mut hit) = (SEGMENT_HEADER_BYTES, Vec::new());
+    while let (Some(size @ 1..), Some(index)) = (field(at, ENTRY_SIZE), field(at, ENTRY_INDEX)) {
+        if is_header_hit || ((at as u64) < bytes.end && bytes.start < at as u64 + size) {
+            hit.push(index);
+        }
+        at += usize::try_from(size).unwrap_or(segment.len());
+    }
+    match (hit.first(), hit.last()) {
+        (Some(first), Some(last)) => *first..last + 1,
+        _ => 0..u64::MAX,
+    }
+}
