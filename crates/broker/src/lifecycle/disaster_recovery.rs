@@ -74,6 +74,9 @@ pub struct KeptPartition {
     pub partition: PartitionIndex,
     /// The log end offset of the replica.
     pub end: Offset,
+    /// The offset up to which the replica is known to be committed. A later leader may have acknowledged other records
+    /// at the offsets from here to `end`, and those are lost too.
+    pub confirmed_end: Offset,
     /// When the replica's last entry was appended, in milliseconds since the Unix epoch. Records acknowledged after
     /// that are lost.
     pub last_appended_at_ms: Option<i64>,
@@ -225,6 +228,9 @@ fn inventory(journal: &Journal, state: &State) -> Survival {
                 topic,
                 partition,
                 end: survivor::end_offset(&log),
+                confirmed_end: log
+                    .high_watermark()
+                    .max(log.compacted_end().unwrap_or_default()),
                 last_appended_at_ms: log
                     .segments()
                     .last()

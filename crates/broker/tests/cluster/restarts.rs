@@ -36,6 +36,33 @@ async fn one_node_finds_its_records_and_its_producers_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_surviving_disk_reports_the_records_that_it_has_not_seen_committed() {
+    let mut cluster = Cluster::start(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    cluster.produce(key, &batch(&["x"], None)).await;
+    // A leader that has already fenced itself appends nothing, so try until one has not.
+    let (survivor, committed) = loop {
+        let (id, broker) = cluster.leader(key).await;
+        let mut logs = broker.replicas().into_iter().map(|one| one.log().clone());
+        let log = logs.find(|log| log.id() >= RaftGroupId::PARTITIONS_FIRST);
+        let log = log.unwrap();
+        cluster.cut_off(id);
+        let outcome = produce(&broker, key, batch(&["y"], None)).await;
+        if outcome.is_err() && log.next_offset() > log.high_watermark() {
+            break (id, log.high_watermark());
+        }
+        cluster.heal();
+    };
+    for id in cluster.ids() {
+        cluster.stop_node(id).await;
+    }
+    let (dir, env) = (cluster.data_dir(survivor), Env::real().unwrap());
+    let kept = survive(&dir, &env, true).await.unwrap().kept.remove(0);
+    assert_eq!(kept.confirmed_end, committed);
+    assert!(kept.end > committed);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_disk_of_three_goes_on_alone_and_gets_new_peers() {
     let mut cluster = Cluster::start(3).await;
     let topic = create_topic(&cluster.broker(1), "orders", 3).await;

@@ -32,6 +32,8 @@ struct PartitionRow {
     partition: u32,
     /// The log end offset, or `None` if the whole partition is lost.
     end: Option<i64>,
+    /// The offset below which no acknowledged record is lost.
+    confirmed_end: Option<i64>,
     last_append: Option<String>,
     /// The consumer groups' committed offsets that lie beyond the log end offset `end`. They are reset to `end`.
     reset_offsets: Vec<ResetRow>,
@@ -81,6 +83,14 @@ pub(super) async fn survive(args: SurviveArgs) -> Result<(), CommandError> {
 
 fn report_losses(survival: &Survival) {
     say("records that the other disks acknowledged beyond these log ends are lost");
+    for kept in &survival.kept {
+        if kept.confirmed_end < kept.end {
+            say(format_args!(
+                "{}/{} keeps its records from offset {} on, but the other disks may have acknowledged different ones there",
+                kept.topic, kept.partition, kept.confirmed_end
+            ));
+        }
+    }
     if !survival.lost.is_empty() {
         say(format_args!(
             "partitions without a readable replica on this disk, which start again empty: {}",
@@ -142,6 +152,7 @@ fn rows(survival: &Survival) -> Vec<PartitionRow> {
             topic: kept.topic.to_string(),
             partition: kept.partition.0,
             end: Some(kept.end.0),
+            confirmed_end: Some(kept.confirmed_end.0),
             last_append: at.map(|at| at.to_string()),
             reset_offsets: Vec::new(),
         }
@@ -150,6 +161,7 @@ fn rows(survival: &Survival) -> Vec<PartitionRow> {
         topic: topic.to_string(),
         partition: partition.0,
         end: None,
+        confirmed_end: None,
         last_append: None,
         reset_offsets: Vec::new(),
     });
