@@ -15,6 +15,7 @@ pub(crate) mod log_store;
 pub(crate) mod network;
 pub(crate) mod responder;
 pub(crate) mod runtime;
+pub(crate) mod saved_state;
 pub(crate) mod settings;
 pub(crate) mod type_config;
 pub(crate) mod wake_queue;

@@ -44,6 +44,23 @@ pub trait StateMachine: Send + 'static {
     /// # Errors
     /// The bytes cannot be decoded. The state machine is then unchanged.
     fn restore(&mut self, state: Option<&[u8]>) -> Result<(), CorruptState>;
+
+    /// Reports that state files hold the state up to `next_offset`. Until the next `restore`, snapshots may omit what
+    /// is only needed to read the records below that offset.
+    fn note_saved(&mut self, _next_offset: Offset) {}
+
+    /// The offset below which the restored state has omissions, if it has any.
+    fn omitted_before(&self) -> Option<Offset> {
+        None
+    }
+
+    /// Adds what the restored state omits from an earlier state, which reaches at least up to `omitted_before`.
+    ///
+    /// # Errors
+    /// The bytes cannot be decoded. The state machine is then unchanged.
+    fn restore_omitted(&mut self, _earlier: &[u8]) -> Result<(), CorruptState> {
+        Ok(())
+    }
 }
 
 /// An entry that only a newer version of Floe can decode.

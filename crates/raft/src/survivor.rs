@@ -24,6 +24,7 @@ use openraft::vote::RaftLeaderId as _;
 use tokio::sync::oneshot;
 
 use crate::binding::layout::{self, RaftGroupMeta, RaftGroupState};
+use crate::binding::saved_state;
 use crate::binding::type_config::{
     LogEntry, RaftMembership, RaftVote, ReplicaLocation, StoredMembership, invalid_data, to_raft,
 };
@@ -220,14 +221,9 @@ async fn take_over(
 /// # Errors
 /// The log or its state cannot be read.
 pub async fn replay(log: &RaftGroupLog, machine: &mut dyn StateMachine) -> io::Result<()> {
-    let (mut next, mut term) = (LogIndex(0), Term(0));
-    if let Some((id, bytes)) = log.latest_state() {
-        let state = layout::decode_state(&bytes).map_err(invalid_data)?;
-        machine
-            .restore(Some(&state.machine))
-            .map_err(invalid_data)?;
-        (next, term) = (id.index.next(), id.term);
-    }
+    let restored = saved_state::restore(log, machine).map_err(invalid_data)?;
+    let (mut next, mut term) =
+        restored.map_or((LogIndex(0), Term(0)), |(id, _)| (id.index.next(), id.term));
     let end = log.last_log_id().map_or(next, |last| last.index.next());
     while next < end {
         let entries = log.read_entries(next..end, REPLAY_BYTES).await;

@@ -38,7 +38,7 @@ pub use cluster_api::{
 pub use entry_form::WireEntry;
 pub use limits::{LinkLimits, ServerLimits};
 pub use link::health_report::HealthReport;
-pub use link::node_facts::{DiskSpeed, NodeFacts, PeerGuard, TokenFacts};
+pub use link::node_facts::{DiskSpeed, NodeFacts, PartitionStateUsage, PeerGuard, TokenFacts};
 pub use link::{LinkError, LinkState, PeerCalls, PeerLink, PeerTarget};
 pub use payload::Payload;
 pub use peer_api::*;

@@ -81,6 +81,9 @@ pub(crate) fn note(core: &Core, peer: NodeId, facts: &Payload) {
     let report = HealthReport::decode(facts);
     core.health.store(peer, report, clock.now());
     let facts = NodeFacts::decode(facts);
+    core.produce
+        .state_budgets
+        .note_peer(peer, facts.partition_state);
     core.cluster
         .peer_facts
         .note(peer, facts, clock.now(), clock.wall_ms());
@@ -113,6 +116,7 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
         running_ms: u64::try_from(running.as_millis()).unwrap_or(u64::MAX),
         is_upgrade_manual: core.config.is_upgrade_manual,
         peer_guard: core.peer_guard(),
+        partition_state: core.produce.state_budgets.usage(),
         console_record: core
             .security
             .logins

@@ -79,6 +79,7 @@ pub(crate) fn all(core: &Core, state: &State) -> Vec<BudgetUsage> {
     all.extend(connections(core));
     all.extend(crate::replicas::key_index::budgets(core));
     all.push(crate::compaction::budget(core));
+    all.extend(crate::produce::budgets::all(core));
     all
 }
 

@@ -38,6 +38,12 @@ impl Broker {
         self.core.metadata.state()
     }
 
+    /// What the node's partition replicas hold of producers and aborted transactions.
+    #[must_use]
+    pub fn partition_state_usage(&self) -> floe_rpc::PartitionStateUsage {
+        self.core.produce.state_budgets.usage()
+    }
+
     /// How many topics, Raft groups and consumer groups this node has examined in reaction to metadata changes.
     #[must_use]
     pub fn examined(&self) -> usize {

@@ -89,6 +89,12 @@ pub struct NodeConfig {
     pub socket_budget: Option<SocketBudget>,
     /// The memory limit for produce requests in progress. Further requests wait.
     pub produce_bytes_max: usize,
+    /// The memory limit for the producer state of all partition replicas. New producers wait for room.
+    pub producer_state_bytes_max: usize,
+    /// How long a producer must have been idle before it may be evicted. Only tests change it.
+    pub producer_idle_min: Duration,
+    /// The memory limit for the aborted transactions of all partition replicas. New transactions wait for room.
+    pub aborted_bytes_max: usize,
     /// The memory limit for fetch responses that have not been sent yet. Further fetches wait.
     pub answer_bytes_max: usize,
     /// The memory for the newest entries of all key indexes. Older entries are written to files.
@@ -203,6 +209,8 @@ impl Default for RaftTimings {
 }
 
 impl NodeConfig {
+    /// The idle time after which a producer may be evicted. It exceeds the delivery timeouts of common clients.
+    pub const PRODUCER_IDLE_MIN: Duration = Duration::from_secs(15 * 60);
     /// The default of `answer_bytes_max`.
     pub const ANSWER_BYTES_MAX: usize = 128 << 20;
     /// The default of `key_map_bytes_max`.
@@ -253,6 +261,9 @@ impl NodeConfig {
             memory: MemoryBound::default(),
             socket_budget: None,
             produce_bytes_max: 64 << 20,
+            producer_state_bytes_max: 512 << 20,
+            producer_idle_min: NodeConfig::PRODUCER_IDLE_MIN,
+            aborted_bytes_max: 128 << 20,
             answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,
             key_map_bytes_max: NodeConfig::KEY_MAP_BYTES_MAX,
             key_summary_bytes_max: NodeConfig::KEY_SUMMARY_BYTES_MAX,

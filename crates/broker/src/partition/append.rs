@@ -216,6 +216,9 @@ impl Partition {
         {
             let state = self.state.lock();
             for batch in batches {
+                if batch.identity.is_some() {
+                    sequencer.room = self.room();
+                }
                 match sequencer.append_checked(batch, verification, &state, now) {
                     Ok(one) => accepted.push(one),
                     Err(error) => {

@@ -2,6 +2,7 @@
 //!
 //! Layout, little-endian: version u8 = 1, kind u8, then the fields of that kind. Kind 1 (trim) has an offset
 //! i64. Kind 2 (compaction, from feature level 7 on) has the offsets `before` i64 and `tombstones_before` i64.
+//! Kind 3 (eviction of producers, from feature level 10 on) has `log_time_ms` i64 and `next_offset` i64.
 
 use bytes::Bytes;
 use floe_model::Offset;
@@ -9,6 +10,15 @@ use floe_model::Offset;
 const VERSION: u8 = 1;
 const TRIM_BEFORE: u8 = 1;
 const CLEAN_BEFORE: u8 = 2;
+const FORGET_PRODUCERS: u8 = 3;
+
+/// A point in the history of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LogPoint {
+    pub(super) log_time_ms: i64,
+    /// The partition's next offset at that point, or -1 if it is not known.
+    pub(super) next_offset: Offset,
+}
 
 /// How far the replicas of a partition may compact it. Both offsets only grow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,6 +52,8 @@ pub(crate) enum Control {
     TrimBefore(Offset),
     /// Raises the partition's compaction marks, but not beyond the high watermark.
     CleanBefore(CompactionMarks),
+    /// Forgets the producers that have written nothing since this point and have no open transaction.
+    ForgetProducers(LogPoint),
 }
 
 impl Control {
@@ -55,6 +67,12 @@ impl Control {
             Self::CleanBefore(marks) => [vec![VERSION, CLEAN_BEFORE], marks.encode()]
                 .concat()
                 .into(),
+            Self::ForgetProducers(point) => {
+                let mut bytes = vec![VERSION, FORGET_PRODUCERS];
+                bytes.extend_from_slice(&point.log_time_ms.to_le_bytes());
+                bytes.extend_from_slice(&point.next_offset.0.to_le_bytes());
+                bytes.into()
+            }
         }
     }
 
@@ -67,6 +85,13 @@ impl Control {
             }
             [VERSION, CLEAN_BEFORE, marks @ ..] => {
                 CompactionMarks::decode(marks).map(Self::CleanBefore)
+            }
+            [VERSION, FORGET_PRODUCERS, point @ ..] => {
+                let (log_time_ms, next_offset) = point.split_first_chunk()?;
+                Some(Self::ForgetProducers(LogPoint {
+                    log_time_ms: i64::from_le_bytes(*log_time_ms),
+                    next_offset: Offset(i64::from_le_bytes(next_offset.try_into().ok()?)),
+                }))
             }
             _ => None,
         }
@@ -87,6 +112,21 @@ mod tests {
         );
         assert_eq!(Control::decode(&bytes[..9]), None);
         assert_eq!(Control::decode(&[2, 1]), None);
+    }
+
+    #[test]
+    fn an_eviction_has_these_bytes() {
+        let command = Control::ForgetProducers(LogPoint {
+            log_time_ms: 258,
+            next_offset: Offset(7),
+        });
+        let bytes = command.encode();
+        assert_eq!(
+            floe_model::to_hex(&bytes),
+            "010302010000000000000700000000000000"
+        );
+        assert_eq!(Control::decode(&bytes), Some(command));
+        assert_eq!(Control::decode(&bytes[..17]), None);
     }
 
     #[test]

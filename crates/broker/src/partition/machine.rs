@@ -7,11 +7,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use floe_model::{Offset, RaftGroupId};
+use floe_model::{Level, Offset, RaftGroupId};
 use floe_raft::{CorruptState, StateMachine, UnreadableEntry};
 use floe_record::{Entry, EntryBody};
 use parking_lot::Mutex;
 
+use super::budget::ReplicaAccount;
 use super::control::{CompactionMarks, Control};
 use super::due_queue::DueQueue;
 use super::snapshot;
@@ -26,6 +27,10 @@ pub(crate) struct PartitionMachine {
     state: Arc<Mutex<PartitionState>>,
     due: DueQueue,
     metadata: MetadataWatch,
+    /// `None` in the offline tools.
+    account: Option<Arc<ReplicaAccount>>,
+    /// State files hold the aborted transactions whose markers lie below this offset.
+    saved_before: Offset,
 }
 
 impl PartitionMachine {
@@ -40,6 +45,27 @@ impl PartitionMachine {
             state,
             due,
             metadata,
+            account: None,
+            saved_before: Offset::ZERO,
+        }
+    }
+
+    /// Counts the state against the node's budgets.
+    pub(crate) fn charged_to(self, account: Arc<ReplicaAccount>) -> Self {
+        let account = Some(account);
+        Self { account, ..self }
+    }
+
+    fn charge(&self, state: &PartitionState) {
+        if let Some(account) = &self.account {
+            account.update(state);
+        }
+    }
+
+    fn corrupt(&self, error: snapshot::SnapshotError) -> CorruptState {
+        tracing::error!(group = %self.group, %error, "partition state is unreadable");
+        CorruptState {
+            reason: "not a partition state",
         }
     }
 
@@ -63,6 +89,7 @@ impl StateMachine for PartitionMachine {
         let mut state = self.state.lock();
         let was_empty = state.is_empty();
         state.apply(entry);
+        self.charge(&state);
         drop(state);
         if was_empty || matches!(entry.body, EntryBody::Control(_)) {
             self.request_checks();
@@ -77,27 +104,47 @@ impl StateMachine for PartitionMachine {
     fn compacts_before(&self, command: &[u8]) -> Option<Offset> {
         match Control::decode(command)? {
             Control::CleanBefore(marks) => Some(marks.before),
-            Control::TrimBefore(_) => None,
+            Control::TrimBefore(_) | Control::ForgetProducers(_) => None,
         }
     }
 
     fn snapshot(&mut self) -> Bytes {
         self.due.add(self.group);
-        snapshot::encode(&self.state.lock())
+        match self.metadata.state().level() >= Level::SAFETY {
+            true => snapshot::encode_omitting(&self.state.lock(), self.saved_before),
+            false => snapshot::encode(&self.state.lock()),
+        }
     }
 
     fn restore(&mut self, state: Option<&[u8]>) -> Result<(), CorruptState> {
         let restored = match state {
-            Some(bytes) => snapshot::decode(bytes).map_err(|error| {
-                tracing::error!(group = %self.group, %error, "partition state is unreadable");
-                CorruptState {
-                    reason: "not a partition state",
-                }
-            })?,
+            Some(bytes) => snapshot::decode(bytes).map_err(|error| self.corrupt(error))?,
             None => PartitionState::default(),
         };
-        *self.state.lock() = restored;
+        self.saved_before = Offset::ZERO;
+        let mut state = self.state.lock();
+        *state = restored;
+        self.charge(&state);
+        drop(state);
         self.request_checks();
+        Ok(())
+    }
+
+    fn note_saved(&mut self, next_offset: Offset) {
+        self.saved_before = self.saved_before.max(next_offset);
+    }
+
+    fn omitted_before(&self) -> Option<Offset> {
+        self.state.lock().transactions.aborted.omitted_before
+    }
+
+    fn restore_omitted(&mut self, earlier: &[u8]) -> Result<(), CorruptState> {
+        let earlier = snapshot::decode_aborted(earlier).map_err(|error| self.corrupt(error))?;
+        let mut state = self.state.lock();
+        let log_start_offset = state.log_start_offset;
+        state.transactions.aborted.restore_omitted(&earlier);
+        state.transactions.aborted.forget_before(log_start_offset);
+        self.charge(&state);
         Ok(())
     }
 }

@@ -47,6 +47,7 @@ impl Partition {
     ) -> Result<Option<Answer>, Error> {
         let mut sequencer = self.sequencer.lock();
         self.enter(&mut sequencer)?;
+        sequencer.room = self.room();
         let answer = append(&mut sequencer, &self.state.lock())?;
         self.propose_soon(&mut sequencer);
         Ok(answer)

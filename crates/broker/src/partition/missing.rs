@@ -14,23 +14,72 @@ use std::time::Duration;
 
 use floe_model::{LeaderEpoch, ProducerId};
 
-use super::producer::BatchIdentity;
+use super::budget::Charge;
+use super::producer::{BatchIdentity, IDLE_STEP_MAX_MS};
 
 /// The maximum number of producers for which the leader tracks a missing batch. Further producers are told to retry,
 /// and are tracked once the table has space again.
 const PRODUCERS_MAX: usize = 8192;
+/// A partition may track this many producers even if the tables of all partitions have used up the node's budget.
+const PRODUCERS_MIN: usize = 16;
 /// How long the leader waits for an idempotent producer to resend a missing batch. The time exceeds the longest request
 /// timeout of common clients (one minute), after which those clients resend.
-const RETRY_WAIT: Duration = Duration::from_secs(65);
-/// How long the leader waits for the earlier batches of an unknown producer during a partition's first leader epoch.
-/// The wait is short because there was no previous leader that could have received those batches, so they arrive within
-/// the client's retry interval. Transactional batches always wait this long, because a transaction would time out
-/// before [`RETRY_WAIT`]. If an earlier batch does arrive later, its sequence error aborts the transaction.
-const FIRST_EPOCH_RETRY_WAIT: Duration = Duration::from_secs(3);
+pub(super) const RETRY_WAIT: Duration = Duration::from_secs(65);
+/// How long the leader waits for the earlier batches of an unknown producer if no former leader can still have them.
+/// They then arrive within the client's retry interval. Transactional batches always wait this long, because a
+/// transaction would time out before [`RETRY_WAIT`]. If an earlier batch does arrive later, its sequence error aborts
+/// the transaction.
+const SHORT_RETRY_WAIT: Duration = Duration::from_secs(3);
 /// The epoch of a partition's first leader, if the first election had a winner.
 const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(1);
-/// When the table is full, a producer that has not been seen for this long is evicted.
+/// A producer that has not been seen for this long is dropped from the table.
 const EVICT_AFTER: Duration = RETRY_WAIT.saturating_mul(3);
+
+/// How long this replica has served as the leader.
+#[derive(Default)]
+pub(crate) struct Tenure {
+    epoch: LeaderEpoch,
+    since: Duration,
+    /// The append time of the first batch that was committed in the epoch.
+    first_commit_ms: Option<i64>,
+    /// Whether it is known without the monotonic clock that no client still waits for a former leader.
+    is_settled: bool,
+}
+
+impl Tenure {
+    /// The only replica of a partition succeeds itself, and the connections to its former process are closed.
+    pub(super) fn begun(epoch: LeaderEpoch, now: Duration, is_alone: bool) -> Self {
+        Self {
+            epoch,
+            since: now,
+            first_commit_ms: None,
+            is_settled: is_alone,
+        }
+    }
+
+    /// Notes a committed entry. Its time also covers a suspended machine, whose monotonic clock stands still.
+    pub(super) fn committed(&mut self, epoch: LeaderEpoch, appended_at_ms: i64) {
+        if epoch == self.epoch && !self.is_settled {
+            let first_ms = *self.first_commit_ms.get_or_insert(appended_at_ms);
+            self.is_settled = appended_at_ms.saturating_sub(first_ms) > 2 * IDLE_STEP_MAX_MS;
+        }
+    }
+
+    /// How long the replica has served in `epoch` without interruption.
+    pub(super) fn served(&self, epoch: LeaderEpoch, now: Duration) -> Duration {
+        match epoch == self.epoch {
+            true => now.saturating_sub(self.since),
+            false => Duration::ZERO,
+        }
+    }
+
+    /// Whether every request that was sent to a former leader has been answered or has timed out.
+    pub(super) fn is_settled(&self, epoch: LeaderEpoch, now: Duration) -> bool {
+        epoch <= FIRST_EPOCH
+            || (epoch == self.epoch && self.is_settled)
+            || self.served(epoch, now) > RETRY_WAIT
+    }
+}
 
 struct MissingBatch {
     /// The producer's earliest batch that was refused with a retriable error. Later batches wait for it.
@@ -47,9 +96,24 @@ pub(crate) struct MissingBatches {
     by_producer: BTreeMap<ProducerId, MissingBatch>,
     /// The tracked producers, ordered by the time when each was last seen.
     by_time: BTreeSet<(Duration, ProducerId)>,
+    /// When a refused batch last found no room in the table. Any producer may then have a missing batch.
+    overflowed_at: Option<Duration>,
+    charge: Charge,
 }
 
 impl MissingBatches {
+    pub(super) fn charged_to(charge: Charge) -> Self {
+        Self {
+            charge,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the producer is tracked.
+    pub(super) fn has(&self, id: ProducerId) -> bool {
+        self.by_producer.contains_key(&id)
+    }
+
     /// Records that a batch was refused with a retriable error.
     pub(crate) fn refused(&mut self, batch: BatchIdentity, now: Duration) {
         let known = self.of_same_epoch(&batch);
@@ -57,10 +121,11 @@ impl MissingBatches {
             return;
         }
         let first_seen = known.map_or(now, |one| one.first_seen);
-        self.forget(&batch);
-        if !self.has_capacity(now) {
+        if !self.has(batch.producer_id) && !self.has_capacity(now) {
+            self.overflowed_at = Some(now);
             return;
         }
+        self.forget(&batch);
         self.by_time.insert((now, batch.producer_id));
         let missing = MissingBatch {
             batch,
@@ -68,19 +133,22 @@ impl MissingBatches {
             last_seen: now,
         };
         self.by_producer.insert(batch.producer_id, missing);
+        self.charge.set(self.by_producer.len());
     }
 
     fn has_capacity(&mut self, now: Duration) -> bool {
-        while self.by_producer.len() >= PRODUCERS_MAX {
-            let oldest = self.by_time.first().copied();
-            let gone = oldest.filter(|(last_seen, _)| now.saturating_sub(*last_seen) > EVICT_AFTER);
-            let Some((_, producer_id)) = gone else {
-                return false;
-            };
-            self.by_time.pop_first();
-            self.by_producer.remove(&producer_id);
+        self.forget_stale(now);
+        let count = self.by_producer.len();
+        count < PRODUCERS_MIN || (count < PRODUCERS_MAX && self.charge.has_room())
+    }
+
+    /// Stops tracking the producers that have given up.
+    pub(super) fn forget_stale(&mut self, now: Duration) {
+        while let Some(&(last_seen, id)) = self.by_time.first()
+            && now.saturating_sub(last_seen) > EVICT_AFTER
+        {
+            self.forget_producer(id);
         }
-        true
     }
 
     /// Stops tracking the producer of `batch`, because none of its earlier batches is missing any more.
@@ -91,6 +159,7 @@ impl MissingBatches {
     pub(crate) fn forget_producer(&mut self, id: ProducerId) {
         if let Some(forgotten) = self.by_producer.remove(&id) {
             self.by_time.remove(&(forgotten.last_seen, id));
+            self.charge.set(self.by_producer.len());
         }
     }
 
@@ -105,24 +174,24 @@ impl MissingBatches {
         }
     }
 
-    /// Whether an earlier batch of the same producer was refused and is expected to be retried.
+    /// Whether an earlier batch of the same producer may have been refused, and is expected to be retried.
     pub(crate) fn is_missing_before(&self, batch: &BatchIdentity, now: Duration) -> bool {
+        let is_recent = |at: Duration| now.saturating_sub(at) <= RETRY_WAIT;
         let known = self.of_same_epoch(batch);
-        known.is_some_and(|one| {
-            is_before(&one.batch, batch) && now.saturating_sub(one.last_seen) <= RETRY_WAIT
-        })
+        known.is_some_and(|one| is_before(&one.batch, batch) && is_recent(one.last_seen))
+            || self.overflowed_at.is_some_and(is_recent)
     }
 
     /// Whether to accept `batch` although the leader does not know its producer. Returns true once the leader has
-    /// waited long enough for any earlier batch of that producer. `epoch` is the current leader epoch.
+    /// waited long enough for any earlier batch of that producer. See [`Tenure::is_settled`].
     pub(crate) fn may_be_next(
         &self,
         batch: &BatchIdentity,
-        epoch: LeaderEpoch,
+        is_settled: bool,
         now: Duration,
     ) -> bool {
-        let wait = match epoch <= FIRST_EPOCH || batch.is_transactional {
-            true => FIRST_EPOCH_RETRY_WAIT,
+        let wait = match is_settled || batch.is_transactional {
+            true => SHORT_RETRY_WAIT,
             false => RETRY_WAIT,
         };
         let known = self.of_same_epoch(batch);
@@ -216,27 +285,57 @@ mod tests {
     #[test]
     fn patience_with_an_unknown_producer_counts_from_its_first_batch() {
         let mut missing = MissingBatches::default();
-        assert!(!missing.may_be_next(&batch(1, 0, 9), LATER, START));
+        assert!(!missing.may_be_next(&batch(1, 0, 9), false, START));
         missing.refused(batch(1, 0, 9), START);
         let late = START + RETRY_WAIT;
         missing.refused(batch(1, 0, 9), late);
-        assert!(!missing.may_be_next(&batch(1, 0, 9), LATER, late));
-        assert!(missing.may_be_next(&batch(1, 0, 9), LATER, late + SECOND));
+        assert!(!missing.may_be_next(&batch(1, 0, 9), false, late));
+        assert!(missing.may_be_next(&batch(1, 0, 9), false, late + SECOND));
         assert!(
-            !missing.may_be_next(&batch(1, 0, 10), LATER, late + SECOND),
+            !missing.may_be_next(&batch(1, 0, 10), false, late + SECOND),
             "it would overtake the one that was seen before it"
         );
     }
 
     /// A producer keeps its sequence numbers when its topic is deleted and recreated.
     #[test]
-    fn the_first_leader_of_a_partition_has_nobody_to_wait_long_for() {
+    fn a_settled_leader_has_nobody_to_wait_long_for() {
         let mut missing = MissingBatches::default();
         missing.refused(batch(1, 0, 9), START);
-        let soon = START + FIRST_EPOCH_RETRY_WAIT + SECOND;
-        assert!(missing.may_be_next(&batch(1, 0, 9), FIRST_EPOCH, soon));
-        assert!(!missing.may_be_next(&batch(1, 0, 9), LATER, soon));
-        assert!(!missing.may_be_next(&batch(1, 0, 10), FIRST_EPOCH, soon));
+        let soon = START + SHORT_RETRY_WAIT + SECOND;
+        assert!(missing.may_be_next(&batch(1, 0, 9), true, soon));
+        assert!(!missing.may_be_next(&batch(1, 0, 9), false, soon));
+        assert!(!missing.may_be_next(&batch(1, 0, 10), true, soon));
+    }
+
+    #[test]
+    fn the_long_wait_counts_from_the_election() {
+        assert!(Tenure::default().is_settled(FIRST_EPOCH, START));
+        assert!(Tenure::begun(LATER, START, true).is_settled(LATER, START));
+        let mut tenure = Tenure::begun(LATER, START, false);
+        assert!(!tenure.is_settled(LATER, START + RETRY_WAIT));
+        assert!(tenure.is_settled(LATER, START + RETRY_WAIT + SECOND));
+        assert!(!tenure.is_settled(LeaderEpoch(3), START + RETRY_WAIT + SECOND));
+        tenure.committed(LATER, 86_400_000);
+        assert!(!tenure.is_settled(LATER, START));
+        tenure.committed(LATER, 2 * 86_400_000);
+        assert!(tenure.is_settled(LATER, START));
+    }
+
+    #[test]
+    fn the_tables_of_a_node_share_a_budget_and_an_untracked_gap_is_retriable() {
+        let account = crate::partition::budget::StateBudgets::new(100 << 10, 0).account();
+        let mut tables = [(); 2].map(|()| MissingBatches::charged_to(account.refused_batches()));
+        for table in &mut tables {
+            (0..500).for_each(|id| table.refused(batch(id, 0, 5), START));
+        }
+        let counts = tables.each_ref().map(|table| table.by_producer.len());
+        assert_eq!(counts, [100, PRODUCERS_MIN]);
+        assert!(tables[1].is_missing_before(&batch(499, 0, 6), START));
+        let later = START + EVICT_AFTER + SECOND;
+        assert!(!tables[1].is_missing_before(&batch(499, 0, 6), later));
+        tables[0].forget_stale(later);
+        assert!(tables[0].by_producer.is_empty() && tables[1].charge.has_room());
     }
 
     #[test]
@@ -245,7 +344,7 @@ mod tests {
         let crowd = i64::try_from(PRODUCERS_MAX).unwrap() + 1000;
         let ask = |missing: &mut MissingBatches, id, now| {
             let batch = batch(id, 0, 9);
-            let may = missing.may_be_next(&batch, LATER, now);
+            let may = missing.may_be_next(&batch, false, now);
             match may {
                 true => missing.forget(&batch),
                 false => missing.refused(batch, now),

@@ -9,8 +9,10 @@
 //!   a producer.
 
 mod append;
+pub(crate) mod budget;
 mod control;
 mod due_queue;
+mod eviction;
 mod gaps;
 mod machine;
 mod markers;
@@ -46,8 +48,10 @@ use crate::error::{Error, not_leader};
 use crate::partition::produce_policy::ProducePolicy;
 
 pub(crate) use append::PendingAppend;
+use budget::ReplicaAccount;
 pub(crate) use control::{CompactionMarks, Control};
 pub(crate) use due_queue::DueQueue;
+pub(crate) use eviction::LogHistory;
 pub(crate) use gaps::end_at_gap;
 pub(crate) use machine::PartitionMachine;
 pub(crate) use parking::Verifier;
@@ -89,6 +93,8 @@ pub(crate) struct Partition {
     /// The replicated state of the partition: its producers, leader epochs and log start offset. Only the Raft state
     /// machine changes this value. The lock is never held across a call to other code.
     state: Arc<Mutex<PartitionState>>,
+    /// What the state takes of the node's budgets.
+    account: Arc<ReplicaAccount>,
     /// The leader's queue of produced batches. The lock is held while batches are checked, queued and proposed, so that
     /// they reach the log in the order of the queue.
     sequencer: Mutex<Sequencer>,
@@ -103,21 +109,27 @@ pub(crate) struct Partition {
 }
 
 impl Partition {
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "the parts are created separately and are combined only here"
+    )]
     pub(crate) fn new(
         key: TopicIdPartition,
         topic: TopicName,
         raft: RaftGroup,
         state: Arc<Mutex<PartitionState>>,
+        account: Arc<ReplicaAccount>,
         env: Env,
         tasks: TaskTracker,
         append_seconds: Histogram,
     ) -> Arc<Self> {
-        let sequencer = Mutex::default();
+        let sequencer = Mutex::new(Sequencer::charged_to(&account));
         Arc::new(Self {
             key,
             topic,
             raft,
             state,
+            account,
             sequencer,
             queued: Notify::new(),
             policy: Mutex::default(),
@@ -229,6 +241,20 @@ impl Partition {
         let now = self.env.clock.now();
         let mut sequencer = self.sequencer.lock();
         identities.for_each(|identity| sequencer.remember_refused(identity, now));
+    }
+
+    /// Frees what the sequencer keeps for producers that have stopped sending.
+    pub(crate) fn release_idle_memory(&self) {
+        let now = self.env.clock.now();
+        self.sequencer.lock().release_idle_memory(now);
+    }
+
+    /// Notes the time if this replica has just begun to serve as the leader.
+    pub(crate) fn note_elected(&self) {
+        if let Ok(epoch) = self.serving_epoch() {
+            let (now, is_alone) = (self.env.clock.now(), self.raft.voters().len() == 1);
+            self.sequencer.lock().tenure = missing::Tenure::begun(epoch, now, is_alone);
+        }
     }
 
     /// Fails all pending batches because this replica has stopped leading. Batches that were already proposed

@@ -6,6 +6,7 @@
 //! - The state changes only with committed entries, so it is equal on all replicas at the same log index.
 //! - A producer expires [`PRODUCER_EXPIRATION_MS`] after its last batch or marker, unless it has an open
 //!   transaction. That time is measured by the timestamps of log entries, never by a replica's own clock.
+//! - A replicated command can evict a producer earlier: see `eviction.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -100,6 +101,22 @@ impl Producers {
         self.by_id.iter()
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// The producers whose last batch or marker has a log time before `before_ms`.
+    pub(super) fn seen_before(&self, before_ms: i64) -> impl Iterator<Item = ProducerId> {
+        let earlier = self.by_time.range(..(before_ms, ProducerId(i64::MIN)));
+        earlier.map(|(_, id)| *id)
+    }
+
+    pub(super) fn remove(&mut self, id: ProducerId) {
+        if let Some(removed) = self.by_id.remove(&id) {
+            self.by_time.remove(&(removed.last_seen_ms, id));
+        }
+    }
+
     /// Restores a producer from a snapshot.
     pub(crate) fn restore(&mut self, id: ProducerId, producer: Producer) {
         self.by_time.insert((producer.last_seen_ms, id));
@@ -123,6 +140,8 @@ impl Producers {
         if producer.batches.len() == PRODUCER_BATCHES_KEPT {
             producer.batches.pop_front();
         }
+        // Doubling would allocate room for four batches at first, and for eight in the end.
+        producer.batches.reserve_exact(1);
         producer.batches.push_back(KeptBatch {
             base_sequence: identity.base_sequence,
             last_sequence: identity.last_sequence,

@@ -188,7 +188,10 @@ fn settle(
     now: Duration,
 ) {
     match outcome {
-        Ok(applied) => sequencer.committed(ids, applied.base_offset, epoch),
+        Ok(applied) => {
+            sequencer.tenure.committed(epoch, applied.appended_at_ms);
+            sequencer.committed(ids, applied.base_offset, epoch);
+        }
         Err(ProposeError::Unknown) => {
             sequencer.unknown(ids, &Error::Timeout, epoch, now);
         }

@@ -13,6 +13,7 @@
 //!   fails the whole queue and pauses the sequencer. An unknown outcome closes the epoch.
 //! - Batches of an earlier epoch are kept only until their producers have received the outcome.
 
+mod admission;
 mod transactions;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -27,7 +28,8 @@ use tokio::sync::oneshot;
 use self::transactions::PendingMarker;
 pub(crate) use self::transactions::Verification;
 use super::append::HeldRequest;
-use super::missing::MissingBatches;
+use super::budget::{Charge, ReplicaAccount, Room};
+use super::missing::{MissingBatches, Tenure};
 use super::parking::ParkedRequest;
 use super::produce_memory::ProduceMemory;
 use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, check_sequence};
@@ -97,6 +99,8 @@ struct AcceptedBatch {
     waiters: Vec<Waiter>,
     /// `None` for a marker.
     admitted: Option<Arc<ProduceMemory>>,
+    /// The place in the producer budget that the batch needs if it is its producer's first.
+    reserved: Option<Charge>,
 }
 
 /// The leader's queue of batches for one partition. It uses no heap memory while nothing is produced.
@@ -123,6 +127,11 @@ pub(crate) struct Sequencer {
     /// Until a transactional batch or a marker arrives, the checks for transactions are skipped.
     has_seen_transactions: bool,
     missing: MissingBatches,
+    pub(super) tenure: Tenure,
+    /// How far the partition's state may grow. The caller sets it before it appends a batch or a marker.
+    pub(super) room: Room,
+    /// An empty charge against the producer budget, from which reservations are derived.
+    reservations: Charge,
     entries_in_flight: usize,
     /// While producers are slowed down for the log cleaner, the bytes that may still be proposed. An entry is never
     /// split, so the value can become negative.
@@ -132,6 +141,14 @@ pub(crate) struct Sequencer {
 }
 
 impl Sequencer {
+    pub(super) fn charged_to(account: &ReplicaAccount) -> Self {
+        Self {
+            missing: MissingBatches::charged_to(account.refused_batches()),
+            reservations: account.producers.another(0),
+            ..Self::default()
+        }
+    }
+
     /// Switches to the leader epoch `epoch`, and returns an error if no batches can be accepted now. Batches that were
     /// queued in an earlier epoch are refused, because another leader may have changed the producer state in the
     /// meantime.
@@ -164,8 +181,13 @@ impl Sequencer {
         producers: &Producers,
         now: Duration,
     ) -> Result<SequencedBatch, Error> {
+        let mut is_new = false;
         if let Some(identity) = &new.identity {
             let id = identity.producer_id;
+            is_new = self.is_new(id, producers);
+            if is_new && self.producer_count(producers) >= self.room.producers {
+                return Err(self.delay(*identity, is_new, now));
+            }
             let none = VecDeque::new();
             let unapplied = self.unapplied.get(&id).unwrap_or(&none);
             match check_sequence(identity, producers.get(id), unapplied) {
@@ -191,7 +213,11 @@ impl Sequencer {
                 }
             }
         }
-        Ok(SequencedBatch::Pending(self.accept(new)))
+        let answer = self.accept(new);
+        if is_new {
+            self.reserve_for_newest();
+        }
+        Ok(SequencedBatch::Pending(answer))
     }
 
     /// Queues a gap batch, for which nobody waits. Call [`Sequencer::enter`] first.
@@ -209,6 +235,12 @@ impl Sequencer {
         self.missing.refused(identity, now);
     }
 
+    /// Drops the refused batches that nobody retries, and the space that a burst has left in the queue.
+    pub(super) fn release_idle_memory(&mut self, now: Duration) {
+        self.missing.forget_stale(now);
+        self.queue.shrink_to_fit();
+    }
+
     /// Handles a batch that comes from an unknown producer and has a first sequence number other than 0. The batch is
     /// refused until the leader has waited long enough for the producer's earlier batches.
     fn wait_for_predecessor(
@@ -216,7 +248,8 @@ impl Sequencer {
         identity: &BatchIdentity,
         now: Duration,
     ) -> Result<(), Error> {
-        if self.missing.may_be_next(identity, self.epoch, now) {
+        let is_settled = self.tenure.is_settled(self.epoch, now);
+        if self.missing.may_be_next(identity, is_settled, now) {
             self.missing.forget(identity);
             return Ok(());
         }
@@ -407,6 +440,7 @@ impl Sequencer {
             offset_count: i64::from(batch.offset_count()),
             waiters: vec![Waiter { acks, answer }],
             admitted,
+            reserved: None,
         };
         self.accepted.insert(id, accepted);
         self.queued_bytes += batch.size_bytes();
@@ -486,7 +520,7 @@ impl AcceptedBatch {
 
     fn answer(self, outcome: &Result<BatchPosition, Error>) {
         // Release the memory first, because a producer sends its next batch as soon as it has the response.
-        drop(self.admitted);
+        drop((self.admitted, self.reserved));
         for waiter in self.waiters {
             // The caller may have stopped waiting.
             drop(waiter.answer.send(outcome.clone()));

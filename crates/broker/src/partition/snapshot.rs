@@ -5,7 +5,8 @@
 //! i64, batch count u8, each {`base_sequence` i32, `last_sequence` i32, `base_offset` i64}}.
 //!
 //! Version 2 appends numbered sections to these fields, each {number u16, length u32, body}. Section 1 holds the
-//! compaction marks, and section 2 the transactions. A section is written only once its feature is in use, and a state
+//! compaction marks, and section 2 the transactions. Section 3 holds an offset i64, below which the markers of aborted
+//! transactions are left to earlier state files. A section is written only once its feature is in use, and a state
 //! without sections is written as version 1. A partition that uses no newer feature therefore stays readable for older
 //! releases.
 //!
@@ -20,7 +21,7 @@ use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use super::control::CompactionMarks;
 use super::producer::{KeptBatch, Producer, Producers};
 use super::state::PartitionState;
-use super::transactions::Transactions;
+use super::transactions::{AbortedList, Transactions};
 
 const WITHOUT_SECTIONS: u8 = 1;
 const VERSION: u8 = 2;
@@ -28,6 +29,8 @@ const VERSION: u8 = 2;
 const COMPACTION: u16 = 1;
 /// The number of the section with the transactions.
 const TRANSACTIONS: u16 = 2;
+/// The number of the section that says which aborted transactions are omitted.
+const OMITTED_ABORTS: u16 = 3;
 
 /// Why an encoded partition state cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,8 +48,13 @@ pub(crate) enum SnapshotError {
 }
 
 pub(crate) fn encode(state: &PartitionState) -> Bytes {
+    encode_omitting(state, Offset::ZERO)
+}
+
+/// Encodes the state without the aborted transactions whose markers lie below `saved_before`.
+pub(super) fn encode_omitting(state: &PartitionState, saved_before: Offset) -> Bytes {
     let mut out = Vec::with_capacity(64 + state.epochs.len() * 12);
-    let sections = sections(state);
+    let sections = sections(state, saved_before);
     out.put_u8(if sections.is_empty() {
         WITHOUT_SECTIONS
     } else {
@@ -82,7 +90,8 @@ pub(crate) fn encode(state: &PartitionState) -> Bytes {
 
 /// Encodes the part of the state that is equal on all replicas at the same log index.
 pub(crate) fn encode_replicated(state: &PartitionState) -> Bytes {
-    if state.transactions.aborted.is_empty() {
+    let aborted = &state.transactions.aborted;
+    if aborted.is_empty() && aborted.omitted_before.is_none() {
         return encode(state);
     }
     let mut state = state.clone();
@@ -91,13 +100,17 @@ pub(crate) fn encode_replicated(state: &PartitionState) -> Bytes {
 }
 
 /// The sections that the state needs, in ascending order of their numbers.
-fn sections(state: &PartitionState) -> Vec<(u16, Vec<u8>)> {
+fn sections(state: &PartitionState, saved_before: Offset) -> Vec<(u16, Vec<u8>)> {
     let mut sections = Vec::new();
     if state.compaction != CompactionMarks::default() {
         sections.push((COMPACTION, state.compaction.encode()));
     }
+    let aborted = state.transactions.aborted.omitting_before(saved_before);
     if !state.transactions.is_empty() {
-        sections.push((TRANSACTIONS, state.transactions.encode()));
+        sections.push((TRANSACTIONS, state.transactions.encode(&aborted)));
+    }
+    if let Some(before) = aborted.omitted_before {
+        sections.push((OMITTED_ABORTS, before.0.to_le_bytes().to_vec()));
     }
     sections
 }
@@ -110,6 +123,10 @@ fn read_section(rest: &mut &[u8], state: &mut PartitionState) -> Result<(), Snap
     match number {
         COMPACTION => state.compaction = CompactionMarks::decode(body).ok_or(unreadable)?,
         TRANSACTIONS => state.transactions = Transactions::decode(body).ok_or(unreadable)?,
+        OMITTED_ABORTS => {
+            let before = i64::from_le_bytes(body.try_into().map_err(|_| unreadable)?);
+            state.transactions.aborted.omitted_before = Some(Offset(before));
+        }
         // Skipping an unknown section would lose its data and make the replicas diverge.
         _ => return Err(unreadable),
     }
@@ -117,12 +134,25 @@ fn read_section(rest: &mut &[u8], state: &mut PartitionState) -> Result<(), Snap
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<PartitionState, SnapshotError> {
+    decode_with(bytes, read_producers)
+}
+
+/// Decodes only the aborted transactions, which is faster if the state has many producers.
+pub(super) fn decode_aborted(bytes: &[u8]) -> Result<AbortedList, SnapshotError> {
+    Ok(decode_with(bytes, skip_producers)?.transactions.aborted)
+}
+
+fn decode_with(
+    bytes: &[u8],
+    producers: fn(&mut &[u8]) -> Result<Producers, SnapshotError>,
+) -> Result<PartitionState, SnapshotError> {
     let mut rest = bytes;
     let version = rest.try_get_u8().map_err(|_| SnapshotError::Short)?;
     if !(WITHOUT_SECTIONS..=VERSION).contains(&version) {
         return Err(SnapshotError::Version(version));
     }
     let mut state = read_state(&mut rest)?;
+    state.producers = producers(&mut rest)?;
     while version > WITHOUT_SECTIONS && !rest.is_empty() {
         read_section(&mut rest, &mut state)?;
     }
@@ -144,8 +174,17 @@ fn read_state(rest: &mut &[u8]) -> Result<PartitionState, SnapshotError> {
             .epochs
             .push((LeaderEpoch(read_i32(rest)?), Offset(read_i64(rest)?)));
     }
-    state.producers = read_producers(rest)?;
     Ok(state)
+}
+
+fn skip_producers(rest: &mut &[u8]) -> Result<Producers, SnapshotError> {
+    for _ in 0..read_u32(rest)? {
+        let batch_count = usize::from(*rest.get(18).ok_or(SnapshotError::Short)?);
+        *rest = rest
+            .get(19 + 16 * batch_count..)
+            .ok_or(SnapshotError::Short)?;
+    }
+    Ok(Producers::default())
 }
 
 fn read_producers(rest: &mut &[u8]) -> Result<Producers, SnapshotError> {

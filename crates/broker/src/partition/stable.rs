@@ -85,7 +85,9 @@ impl Partition {
     /// Forgets the aborted transactions that compaction has removed, and that the Raft log no longer holds either.
     pub(crate) fn forget_compacted_aborts(&self) {
         let purged_before = self.log().first_entry_offset();
-        self.state.lock().forget_compacted_aborts(purged_before);
+        let mut state = self.state.lock();
+        state.forget_compacted_aborts(purged_before);
+        self.account.update(&state);
     }
 
     /// Whether the replica has an open transaction or keeps an aborted one.

@@ -12,7 +12,7 @@
 use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use floe_record::{Entry, EntryBody, StampedBatch, read_gap, read_marker};
 
-use super::control::{CompactionMarks, Control};
+use super::control::{CompactionMarks, Control, LogPoint};
 use super::producer::{BatchIdentity, IDLE_STEP_MAX_MS, Producers};
 use super::transactions::{Opening, Transactions};
 
@@ -53,6 +53,7 @@ impl PartitionState {
             EntryBody::Control(bytes) => match Control::decode(bytes) {
                 Some(Control::TrimBefore(offset)) => self.trim_before(offset),
                 Some(Control::CleanBefore(marks)) => self.clean_before(marks),
+                Some(Control::ForgetProducers(since)) => self.forget_producers(since),
                 None => {}
             },
             EntryBody::Blank | EntryBody::Membership(_) => {}
@@ -125,6 +126,30 @@ impl PartitionState {
             }
             self.epochs.push((epoch, entry.base_offset));
         }
+    }
+
+    /// The log time before which a producer must have been last seen to have been silent since `point`.
+    pub(super) fn idle_before_ms(&self, point: LogPoint) -> i64 {
+        match self.next_offset == point.next_offset {
+            true => i64::MAX,
+            false => point.log_time_ms,
+        }
+    }
+
+    /// The producers without an open transaction that were last seen before the log time `before_ms`.
+    pub(super) fn idle_producers(&self, before_ms: i64) -> impl Iterator<Item = ProducerId> {
+        let idle = self.producers.seen_before(before_ms);
+        idle.filter(|id| self.transactions.opening_of(*id).is_none())
+    }
+
+    fn forget_producers(&mut self, since: LogPoint) {
+        let idle: Vec<_> = self.idle_producers(self.idle_before_ms(since)).collect();
+        for id in idle {
+            self.transactions.forget_idle(id);
+            self.producers.remove(id);
+        }
+        // Log time stands still after a clock was ahead. Advancing it tells later writes from earlier ones.
+        self.log_time_ms = self.log_time_ms.max(since.log_time_ms.saturating_add(1));
     }
 
     fn clean_before(&mut self, marks: CompactionMarks) {

@@ -8,6 +8,7 @@
 //!
 //! Futures for rare cases are boxed, because they would enlarge the future of every request.
 
+pub(crate) mod budgets;
 pub(crate) mod producer_ids;
 pub(crate) mod transactions;
 pub(crate) mod validation;

@@ -8,6 +8,7 @@
 mod contents;
 mod delete_records;
 mod limits;
+pub(crate) mod producers;
 
 use std::sync::Arc;
 

@@ -29,6 +29,7 @@ mod moves;
 mod nodes;
 mod offset_expiry;
 mod overload;
+mod producer_budget;
 mod released;
 mod restarts;
 mod restored;

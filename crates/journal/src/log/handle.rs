@@ -261,6 +261,18 @@ impl RaftGroupLog {
         self.core.latest_state()
     }
 
+    /// The state files that a restart could use, oldest first: the last entry that each covers, and the next offset.
+    #[must_use]
+    pub fn state_files(&self) -> Vec<(LogId, Offset)> {
+        self.core.state_files()
+    }
+
+    /// Reads one of the [`state_files`](Self::state_files). Returns `None` if it is missing or unreadable.
+    #[must_use]
+    pub fn read_state_file(&self, id: LogId) -> Option<Bytes> {
+        self.core.read_state_file(id)
+    }
+
     /// Returns the serialized state machine to use as a Raft snapshot. May read one file.
     ///
     /// For a `LogKind::Data` log, this is the state at the log start that `advance_log_start` selected. For a

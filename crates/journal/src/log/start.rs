@@ -126,6 +126,23 @@ impl RaftGroupCore {
         }
     }
 
+    pub(crate) fn state_files(&self) -> Vec<(LogId, Offset)> {
+        let state = self.lock();
+        let floor = state.applied_floor();
+        let usable = state.segments.states.iter().filter(|at| at.id <= floor);
+        usable
+            .filter_map(|at| Some((at.id?, at.next_offset)))
+            .collect()
+    }
+
+    pub(crate) fn read_state_file(&self, id: LogId) -> Option<Bytes> {
+        let node = self.node().ok()?;
+        let name = file_name(id.index.next(), FileKind::State);
+        let read = state_file::read(&*node.vfs, &node.group_dir(self.id).join(name), self.id);
+        let (position, bytes) = read.ok()??;
+        (position.id == Some(id)).then_some(bytes)
+    }
+
     fn read_state(&self, position: &LogPosition) -> Option<(LogId, Bytes)> {
         let node = self.node().ok()?;
         let index = position.next_index();

@@ -350,6 +350,7 @@ impl LogState {
     /// Records a snapshot of the state machine that was taken at the last applied entry.
     fn note_state(&mut self, captured: &Bytes) {
         self.bytes_since_state = 0;
+        self.segments.state_bytes = captured.len() as u64;
         // Take large snapshots less often, so that their cost stays small relative to the bytes of entries applied.
         self.state_every_bytes = STATE_EVERY_BYTES.max(16 * captured.len() as u64);
         let small = captured.len() <= RECENT_STATE_BYTES_MAX;

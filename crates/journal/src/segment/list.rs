@@ -18,6 +18,14 @@ use crate::log::position::LogPosition;
 use crate::segment::format::SEGMENT_HEADER_BYTES;
 use crate::segment::sparse_index::{IndexWalk, SparseIndex};
 
+/// Every segment has a state file. Above this size, the state makes the segments longer, so that a partition with very
+/// many producers does not fill the disk with copies of their table.
+const LARGE_STATE_BYTES: u64 = 64 << 10;
+/// With a large state, the size limit of a segment is at least this multiple of the state's size.
+const SEGMENT_BYTES_PER_STATE_BYTE: u64 = 16;
+/// With a large state, the time limit of a segment is at least this long.
+const LARGE_STATE_SEGMENT_MS: i64 = 15 * 60_000;
+
 /// One partition segment.
 #[derive(Clone)]
 pub(crate) struct SegmentMeta {
@@ -70,6 +78,8 @@ pub(crate) struct SegmentList {
     pub(crate) rolls: VecDeque<Roll>,
     /// Positions with a state file, ascending.
     pub(crate) states: Vec<LogPosition>,
+    /// The size of the last snapshot of the state machine.
+    pub(crate) state_bytes: u64,
     /// Applied bytes since the last roll decision.
     pub(crate) planned_bytes: u64,
     /// The total size of the entries that were applied since the log was opened.
@@ -153,8 +163,12 @@ impl SegmentList {
         appended_at_ms: i64,
         config: &JournalConfig,
     ) -> bool {
-        let max_bytes = self.roll_bytes.unwrap_or(config.partition_segment_bytes);
-        let max_ms = self.roll_ms.unwrap_or(config.partition_segment_ms);
+        let mut max_bytes = self.roll_bytes.unwrap_or(config.partition_segment_bytes);
+        let mut max_ms = self.roll_ms.unwrap_or(config.partition_segment_ms);
+        if self.state_bytes > LARGE_STATE_BYTES {
+            max_bytes = max_bytes.max(SEGMENT_BYTES_PER_STATE_BYTE * self.state_bytes);
+            max_ms = max_ms.max(LARGE_STATE_SEGMENT_MS);
+        }
         self.planned_bytes += size_bytes;
         self.applied_bytes += size_bytes;
         // A log begins with Raft membership entries that have no append time. Those entries must not count toward
@@ -170,6 +184,21 @@ impl SegmentList {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_state_makes_segments_longer() {
+        let config = JournalConfig::new(std::path::PathBuf::new());
+        let mut segments = SegmentList {
+            roll_bytes: Some(1 << 20),
+            roll_ms: Some(1000),
+            state_bytes: 1 << 20,
+            ..SegmentList::default()
+        };
+        assert!(!segments.plan(15 << 20, 1, &config));
+        assert!(!segments.plan(0, LARGE_STATE_SEGMENT_MS, &config));
+        assert!(segments.plan(0, 1 + LARGE_STATE_SEGMENT_MS, &config));
+        assert!(segments.plan(1 << 20, 1, &config));
+    }
 
     #[test]
     fn what_stands_before_the_first_record_does_not_age_a_segment() {

@@ -23,6 +23,7 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 
 use super::layout::{self, RaftGroupState};
+use super::saved_state;
 use super::type_config::{
     LogEntry, RaftLogId, StoredMembership, Types, from_raft, invalid_data, to_raft,
 };
@@ -85,14 +86,7 @@ impl Applier {
         watch: Arc<dyn ApplyWatch>,
         state_bytes: u64,
     ) -> Result<Self, RestoreError> {
-        let (applied, state) = match log.latest_state() {
-            None => (None, None),
-            Some((id, bytes)) => {
-                let state = layout::decode_state(&bytes).map_err(invalid_data)?;
-                (Some(id), Some(state))
-            }
-        };
-        machine.restore(state.as_ref().map(|state| &state.machine[..]))?;
+        let (applied, state) = saved_state::restore(&log, machine.as_mut())?.unzip();
         let snapshot_bytes = state.as_ref().map_or(0, |state| state.machine.len() as u64);
         let (membership, next_offset) = match state {
             Some(state) => (state.membership, state.next_offset),
@@ -172,16 +166,7 @@ impl Applier {
         };
         self.applied = Some(id);
         self.next_offset = entry.next_offset();
-        let Self {
-            log,
-            machine,
-            membership,
-            next_offset,
-            ..
-        } = self;
-        log.applied(id, &mut || {
-            state_bytes(membership, *next_offset, machine.get_mut().as_mut())
-        });
+        self.offer_state(|log, state| log.applied(id, state));
         self.watch.applied(id);
         if self.log.kind() == LogKind::State {
             self.logged_bytes += entry.encoded_len() as u64;
@@ -199,16 +184,19 @@ impl Applier {
     /// Closes the segment that ends with the last applied entry.
     fn close_segment(&mut self) {
         let Some(applied) = self.applied else { return };
-        let Self {
-            log,
-            machine,
-            membership,
-            next_offset,
-            ..
-        } = self;
-        log.close_segment(applied, &mut || {
-            state_bytes(membership, *next_offset, machine.get_mut().as_mut())
+        self.offer_state(|log, state| log.close_segment(applied, state));
+    }
+
+    /// Runs `call`, which may take a snapshot, and tells the state machine if that snapshot goes into a state file.
+    fn offer_state(&mut self, call: impl FnOnce(&RaftGroupLog, &mut dyn FnMut() -> Bytes)) {
+        let (machine, mut is_taken) = (self.machine.get_mut().as_mut(), false);
+        call(&self.log, &mut || {
+            is_taken = true;
+            state_bytes(&self.membership, self.next_offset, machine)
         });
+        if is_taken && self.log.growing_from() == self.next_offset {
+            machine.note_saved(self.next_offset);
+        }
     }
 
     fn state(&mut self) -> Bytes {

@@ -48,6 +48,23 @@ pub struct NodeFacts {
     pub console_record: Option<ScramRecord>,
     /// The node's single sign-on state, or `None` if its release does not report it.
     pub tokens: Option<TokenFacts>,
+    /// How much of its budgets for partition state the node uses.
+    pub partition_state: PartitionStateUsage,
+}
+
+/// What the partition replicas of a node hold, and may hold. A release without these budgets reports zeros.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PartitionStateUsage {
+    /// The number of replicas.
+    pub replicas: u64,
+    /// The number of producers, summed over the replicas.
+    pub producers: u64,
+    /// The limit on `producers`.
+    pub producers_max: u64,
+    /// The number of aborted transactions, summed over the replicas.
+    pub aborts: u64,
+    /// The limit on `aborts`.
+    pub aborts_max: u64,
 }
 
 /// What a node reports about single sign-on. A node without an identity provider reports the default.
@@ -131,6 +148,11 @@ const SEGMENT_US_PER_MIB: u16 = 31;
 const IS_DISK_BEHIND: u16 = 32;
 const IS_DISK_SLOW: u16 = 33;
 const TOKENS: u16 = 40;
+const REPLICAS: u16 = 60;
+const PRODUCERS: u16 = 61;
+const PRODUCERS_MAX: u16 = 62;
+const ABORTS: u16 = 63;
+const ABORTS_MAX: u16 = 64;
 
 /// Longest text in a field, bytes.
 const TEXT_BYTES_MAX: usize = 256;
@@ -147,6 +169,11 @@ impl NodeFacts {
             (DISK_SIZE_BYTES, self.disk_size_bytes),
             (DISK_FREE_BYTES, self.disk_free_bytes),
             (IS_DISK_FULL, u64::from(self.is_disk_full)),
+            (REPLICAS, self.partition_state.replicas),
+            (PRODUCERS, self.partition_state.producers),
+            (PRODUCERS_MAX, self.partition_state.producers_max),
+            (ABORTS, self.partition_state.aborts),
+            (ABORTS_MAX, self.partition_state.aborts_max),
             (IS_FIT, u64::from(self.is_fit)),
             (
                 IS_FALLBACK_CONTROLLER,
@@ -229,6 +256,11 @@ impl NodeFacts {
                 SEGMENT_US_PER_MIB => found.disk_speed.segment_time_per_mib = time,
                 IS_DISK_BEHIND => found.disk_speed.is_behind = value != 0,
                 IS_DISK_SLOW => found.disk_speed.is_slow = value != 0,
+                REPLICAS => found.partition_state.replicas = value,
+                PRODUCERS => found.partition_state.producers = value,
+                PRODUCERS_MAX => found.partition_state.producers_max = value,
+                ABORTS => found.partition_state.aborts = value,
+                ABORTS_MAX => found.partition_state.aborts_max = value,
                 IS_FIT => found.is_fit = value != 0,
                 IS_FALLBACK_CONTROLLER => found.is_fallback_controller = value != 0,
                 RUNNING_MS => found.running_ms = value,
@@ -284,6 +316,13 @@ mod tests {
             running_ms: 60_000,
             is_upgrade_manual: true,
             peer_guard: PeerGuard::Network,
+            partition_state: PartitionStateUsage {
+                replicas: 1,
+                producers: 2,
+                producers_max: 3,
+                aborts: 4,
+                aborts_max: 5,
+            },
             console_record: Some(ScramRecord {
                 salt: vec![1; 16],
                 iterations: 4096,

@@ -383,6 +383,24 @@ fn a_second_batch_never_overtakes_the_first_of_a_new_producer() {
 }
 
 #[test]
+fn a_delayed_first_batch_is_not_overtaken_when_room_comes_and_goes() {
+    let (mut sequencer, none) = (Sequencer::default(), Producers::default());
+    sequencer.enter(EPOCH, NOW).unwrap();
+    let mut refusal = |room, sequence, after_s| {
+        sequencer.room.producers = room;
+        let now = NOW + std::time::Duration::from_secs(after_s);
+        let batch = new_batch(1, Some(sequence));
+        sequencer.append(batch, &none, now).err()
+    };
+    for after_s in [0, 40, 80] {
+        assert_eq!(refusal(0, 0, after_s), Some(Error::Busy));
+        assert_eq!(refusal(1, 1, after_s), Some(Error::NotLeader(None)));
+    }
+    assert_eq!(refusal(1, 0, 81), None);
+    assert_eq!(refusal(0, 1, 81), None, "it is known by now");
+}
+
+#[test]
 fn a_forgotten_producer_goes_on_where_it_was() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();

@@ -96,6 +96,10 @@ impl Sequencer {
                 return Ok(());
             }
             self.check_verification(batch, verification, state, now)?;
+            if state.transactions.aborted.len() as u64 >= self.room.aborts {
+                let is_new = self.is_new(batch.producer_id, &state.producers);
+                return Err(self.delay(*batch, is_new, now));
+            }
         }
         // The batch would become part of an open transaction that it does not belong to.
         match open_epoch {
@@ -175,7 +179,16 @@ impl Sequencer {
         if marker.number <= state.transactions.last_ended(id) {
             return Ok(None);
         }
-        Ok(Some(self.accept_marker(marker, timestamp_ms)))
+        // A transaction that has added the partition without writing to it would add its producer with the marker.
+        let is_new = self.is_new(id, &state.producers);
+        if is_new && self.producer_count(&state.producers) >= self.room.marked_producers {
+            return Err(Error::Busy);
+        }
+        let answer = self.accept_marker(marker, timestamp_ms);
+        if is_new {
+            self.reserve_for_newest();
+        }
+        Ok(Some(answer))
     }
 
     /// Queues a marker that aborts a transaction without its coordinator. Returns `None` if the producer has no open

@@ -3,7 +3,11 @@
 //! A reader takes a copy of the list before it reads the log, so that a concurrent trim cannot make aborted records
 //! pass for committed ones. Copies share their chunks, and a change copies only the chunk that it affects.
 //!
-//! Invariant: the list is sorted by marker offset, and no chunk is empty.
+//! A state file omits the transactions that earlier state files hold, so that each is stored only once.
+//!
+//! Invariants:
+//! - The list is sorted by marker offset. No chunk is empty, and all but the first and the last are full.
+//! - The list has every transaction whose marker is at or above both `omitted_before` and the start of the log.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -42,6 +46,8 @@ impl Chunk {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AbortedList {
     chunks: Option<Arc<Vec<Arc<Chunk>>>>,
+    /// One past the marker of the last transaction that was left out of the saved state that this list comes from.
+    pub(in crate::partition) omitted_before: Option<Offset>,
 }
 
 impl PartialEq for AbortedList {
@@ -66,7 +72,13 @@ impl AbortedList {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.chunks().iter().map(|chunk| chunk.entries.len()).sum()
+        match self.chunks() {
+            [] => 0,
+            [only] => only.entries.len(),
+            [first, full @ .., last] => {
+                first.entries.len() + full.len() * CHUNK_ENTRIES_MAX + last.entries.len()
+            }
+        }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &AbortedTransaction> {
@@ -89,8 +101,45 @@ impl AbortedList {
         }
     }
 
+    /// A copy without the transactions whose markers lie below `offset`, which records where they end.
+    pub(in crate::partition) fn omitting_before(&self, offset: Offset) -> Self {
+        let chunks = self.chunks();
+        let reached = chunks.partition_point(|chunk| chunk.ends_before(offset));
+        let near = chunks.iter().take(reached + 1).rev();
+        let mut near = near.flat_map(|chunk| chunk.entries.iter().rev());
+        let last = near.find(|one| one.marker_offset < offset);
+        let mut rest = self.clone();
+        rest.forget_before(offset);
+        rest.omitted_before = last
+            .map(|last| last.marker_offset + 1)
+            .max(self.omitted_before);
+        rest
+    }
+
+    /// Adds the omitted transactions from the list of an earlier state that reaches up to `omitted_before`.
+    pub(in crate::partition) fn restore_omitted(&mut self, earlier: &Self) {
+        let Some(before) = self.omitted_before else {
+            return;
+        };
+        let omitted = earlier.iter().take_while(|one| one.marker_offset < before);
+        let (first, later) = self.chunks().split_at(self.chunks().len().min(1));
+        let first = first.iter().flat_map(|chunk| &chunk.entries);
+        let front: Vec<_> = omitted.chain(first).copied().collect();
+        let front = front.rchunks(CHUNK_ENTRIES_MAX).rev().map(|entries| {
+            let first_offsets = entries.iter().map(|one| one.first_offset);
+            Arc::new(Chunk {
+                lowest_first_offset: first_offsets.min().unwrap_or_default(),
+                entries: entries.to_vec(),
+            })
+        });
+        let chunks: Vec<_> = front.chain(later.iter().cloned()).collect();
+        self.chunks = (!chunks.is_empty()).then(|| Arc::new(chunks));
+        self.omitted_before = self.omitted_before.min(earlier.omitted_before);
+    }
+
     /// Removes the transactions whose markers lie below `offset`.
     pub(crate) fn forget_before(&mut self, offset: Offset) {
+        self.omitted_before = self.omitted_before.filter(|before| *before > offset);
         let is_gone = |aborted: &AbortedTransaction| aborted.marker_offset < offset;
         if !self.iter().next().is_some_and(is_gone) {
             return;
@@ -203,6 +252,13 @@ mod tests {
                 model.push(aborted);
             }
             let copy = list.clone();
+            let mut saved = list.omitting_before(Offset(trimmed));
+            prop_assert!(saved.iter().all(|one| one.marker_offset.0 >= trimmed));
+            for earlier in [list.omitting_before(Offset(start)), copy.clone()] {
+                saved.restore_omitted(&earlier);
+            }
+            prop_assert!(saved.iter().eq(&model));
+            prop_assert_eq!((saved.len(), saved.omitted_before), (model.len(), None));
             list.forget_before(Offset(trimmed));
             prop_assert!(copy.iter().eq(&model));
             model.retain(|one| one.marker_offset.0 >= trimmed);

@@ -7,10 +7,11 @@
 use bytes::{Buf as _, BufMut as _};
 use floe_model::{LeaderEpoch, Offset, ProducerId, TransactionNumber};
 
-use super::{AbortedTransaction, Ending, Opening, Transactions};
+use super::{AbortedList, AbortedTransaction, Ending, Opening, Transactions};
 
 impl Transactions {
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    /// Encodes the transactions with `aborted` in the place of their own list.
+    pub(crate) fn encode(&self, aborted: &AbortedList) -> Vec<u8> {
         let mut out = Vec::new();
         put_count(&mut out, self.open.len());
         for (id, opening) in &self.open {
@@ -24,8 +25,8 @@ impl Transactions {
             out.put_u64_le(ending.number.0);
             out.put_i32_le(ending.coordinator_epoch.0);
         }
-        put_count(&mut out, self.aborted.len());
-        for aborted in self.aborted.iter() {
+        put_count(&mut out, aborted.len());
+        for aborted in aborted.iter() {
             out.put_i64_le(aborted.producer_id.0);
             out.put_i64_le(aborted.first_offset.0);
             out.put_i64_le(aborted.marker_offset.0);

@@ -82,6 +82,24 @@ fn stable(state: &PartitionState) -> i64 {
 }
 
 #[test]
+fn a_state_that_omits_aborts_has_these_bytes_and_keeps_saying_so() {
+    let mut state = PartitionState::default();
+    for number in 1..=2 {
+        write(&mut state, 1);
+        end(&mut state, &marker(1, 0, number, Abort));
+    }
+    let saved = snapshot::encode_omitting(&state, Offset(3));
+    let last_abort = [1_i64, 2, 3].map(i64::to_le_bytes).concat();
+    let section = [&[3, 0, 8, 0, 0, 0][..], &2_i64.to_le_bytes()].concat();
+    assert!(saved.ends_with(&[&[1, 0, 0, 0][..], &last_abort, &section].concat()));
+    let mut restored = snapshot::decode(&saved).unwrap();
+    assert_eq!(snapshot::encode(&restored), saved);
+    let earlier = snapshot::decode_aborted(&snapshot::encode(&state)).unwrap();
+    restored.transactions.aborted.restore_omitted(&earlier);
+    assert_eq!(snapshot::encode(&restored), snapshot::encode(&state));
+}
+
+#[test]
 fn the_oldest_open_transaction_holds_the_last_stable_offset() {
     let mut state = PartitionState::default();
     for id in [1, 2, 1] {

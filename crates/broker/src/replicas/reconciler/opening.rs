@@ -51,21 +51,34 @@ pub(super) async fn open(
                 return Ok(());
             };
             let applied = Arc::new(Mutex::default());
+            let account = core.produce.state_budgets.account();
             let machine = PartitionMachine::new(
                 group,
                 Arc::clone(&applied),
                 core.due.clone(),
                 core.metadata.clone(),
             );
+            let machine = machine.charged_to(Arc::clone(&account));
             let raft = run_unless_outdated(core, assigned, spec, Box::new(machine)).await?;
             let (segment_bytes, segment_ms) = roll_of(topic);
             raft.log().set_roll(segment_bytes, segment_ms);
             let name = topic.name.clone();
             let (env, tasks) = (core.env.clone(), core.tasks.clone());
             let append_seconds = core.metrics.append_seconds.clone();
-            let partition = Partition::new(key, name, raft, applied, env, tasks, append_seconds);
+            let partition = Partition::new(
+                key,
+                name,
+                raft,
+                applied,
+                account,
+                env,
+                tasks,
+                append_seconds,
+            );
             let was_compacted = partition.compaction_marks() != CompactionMarks::default();
-            core.partitions.insert(partition);
+            core.partitions.insert(Arc::clone(&partition));
+            // An election that ended before the insertion was not noted.
+            partition.note_elected();
             if was_compacted || topic.config.requires_keys() {
                 core.due.watch_compaction(group);
             }

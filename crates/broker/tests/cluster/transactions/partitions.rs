@@ -1,5 +1,6 @@
 //! A partition's part in transactions: verification, markers, the last stable offset and committed reads.
 
+mod aborts;
 mod moves;
 mod storage;
 mod writer;

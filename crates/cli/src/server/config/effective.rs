@@ -49,6 +49,11 @@ fn memory_bytes(key: &Key, config: &NodeConfig) -> Option<u64> {
         (keys::UNCOMMITTED, journal.uncommitted_group_bytes),
         (keys::PRODUCE_MEMORY, config.produce_bytes_max as u64),
         (
+            keys::PRODUCER_STATE_MEMORY,
+            config.producer_state_bytes_max as u64,
+        ),
+        (keys::ABORTED_MEMORY, config.aborted_bytes_max as u64),
+        (
             keys::COMPACTION_MEMORY,
             config.compaction_memory_bytes as u64,
         ),

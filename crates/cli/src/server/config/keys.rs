@@ -232,6 +232,13 @@ keys! {
     PRODUCE_MEMORY = "limits.produce_memory", Kind::Bytes(16 * MIB, TIB), "64 MiB",
         "The memory limit for produce requests in progress on this node. Further requests wait \
          for memory until they time out.";
+    PRODUCER_STATE_MEMORY = "limits.producer_state_memory", Kind::Bytes(1024, TIB), "512 MiB",
+        "The memory limit for the state of idempotent producers, which takes 256 bytes per \
+         producer and partition replica. Near the limit, idle producers are evicted and new ones \
+         wait.";
+    ABORTED_MEMORY = "limits.aborted_transactions_memory", Kind::Bytes(1024, TIB), "128 MiB",
+        "The memory limit for aborted transactions, which take 24 bytes per partition replica \
+         until their records are deleted. Near the limit, new transactions wait.";
     COMPACTION_MEMORY = "limits.compaction_memory", Kind::Bytes(MIB, 2 * GIB), "64 MiB",
         "The memory limit for the keys that one pass of log compaction handles. More keys take \
          more passes.";

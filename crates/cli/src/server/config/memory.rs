@@ -48,6 +48,12 @@ fn bound_within(
     if let Some(bytes) = explicit(&keys::PRODUCE_MEMORY) {
         config.produce_bytes_max = bytes as usize;
     }
+    if let Some(bytes) = explicit(&keys::PRODUCER_STATE_MEMORY) {
+        config.producer_state_bytes_max = bytes as usize;
+    }
+    if let Some(bytes) = explicit(&keys::ABORTED_MEMORY) {
+        config.aborted_bytes_max = bytes as usize;
+    }
     if let Some(bytes) = explicit(&keys::COMPACTION_MEMORY) {
         config.compaction_memory_bytes = bytes as usize;
     }

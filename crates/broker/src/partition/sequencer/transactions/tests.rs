@@ -90,6 +90,19 @@ impl Leader {
 }
 
 #[test]
+fn without_room_only_the_marker_of_a_new_producer_waits() {
+    let mut leader = Leader::new();
+    leader.send(write(0, 0), passed(1)).unwrap();
+    leader.sequencer.room.marked_producers = 0;
+    let mut end = |id| {
+        let marker = marker(id, 0, 1, Abort);
+        let queued = leader.sequencer.append_marker(&marker, 0, &leader.state);
+        queued.err()
+    };
+    assert_eq!((end(ID), end(ID + 1)), (None, Some(Error::Busy)));
+}
+
+#[test]
 fn only_the_first_batch_of_a_transaction_needs_verification_even_at_a_new_leader() {
     let mut leader = Leader::new();
     assert!(leader.needs_verification(&write(0, 0)));
