@@ -115,4 +115,12 @@ impl StateMachine for GapObserver {
     fn restore(&mut self, state: Option<&[u8]>) -> Result<(), CorruptState> {
         self.machine.restore(state)
     }
+
+    fn omitted_before(&self) -> Option<Offset> {
+        self.machine.omitted_before()
+    }
+
+    fn restore_omitted(&mut self, earlier: &[u8]) -> Result<(), CorruptState> {
+        self.machine.restore_omitted(earlier)
+    }
 }
