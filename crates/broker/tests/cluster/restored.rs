@@ -172,12 +172,15 @@ async fn an_only_replica_continues_in_a_higher_epoch_and_one_of_two_waits_for_th
     .await;
     let mut rewound = Vec::new();
     for &key in single.iter().chain(&absent) {
-        cluster.produce(key, &batch(&["new"], None)).await;
+        let offset = cluster.produce(key, &batch(&["new"], None)).await;
         if cluster.leader(key).await.0 == TWO {
-            rewound.push(values(&cluster, key).await);
+            assert!(offset.0 >= 1 << 30, "a lost offset was used again");
+            let records = read_all(&cluster, key).await.into_iter();
+            let old = records.filter(|(at, _)| *at < offset);
+            rewound.push(old.map(|(_, value)| value).collect::<Vec<_>>());
         }
     }
-    assert_eq!(rewound, [vec!["before", "new"], vec!["new"]]);
+    assert_eq!(rewound, [vec!["before"], vec![]]);
     let mut only = broker.status().partitions;
     only.retain(|one| ["single", "absent"].contains(&one.topic.as_str()));
     assert!(only.len() == 2 && only.iter().all(|one| one.leader_epoch.0 > 100_000));

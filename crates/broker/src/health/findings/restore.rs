@@ -99,7 +99,7 @@ impl RestoreStage {
             ),
             Self::Rewound(groups) => Message::new(
                 format!("{restored}, and it had the only replica of {groups}, so any later records are lost"),
-                "new records reuse the lost offsets, so restart the clients and check the offsets of consumer groups",
+                "new records follow a gap in the offsets; restart any producer that has failed",
             ),
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use floe_journal::{LogKind, StoreError};
 use floe_metadata::{Command, MetadataEffect, MetadataRefusal, RaftGroupOwner, State};
-use floe_model::{Level, RaftGroupId, ReplicaId};
+use floe_model::{Level, RaftGroupId, ReplicaId, Term};
 use floe_raft::{OpenRaftGroupError, RaftGroupSpec, survivor};
 use floe_rpc::{ClusterReply, ClusterRequest, Payload};
 use futures::stream::{self, StreamExt as _};
@@ -229,6 +229,7 @@ async fn keep_only_replicas(core: &Core, state: &State, only: Vec<(RaftGroupId, 
 }
 
 /// Moves the replica to a term above all that it may have forgotten, because clients ignore a leader with an older epoch.
+/// The size of the jump tells the state machine that the end of the log is lost (ADR 62).
 async fn prepare_only_replica(
     core: &Core,
     state: &State,
@@ -256,5 +257,8 @@ async fn prepare_only_replica(
             survivor::create_empty(&core.journal, group, kind, replica).await?
         }
     };
-    survivor::make_only_member(&core.journal, &log, newest_term(state, group)).await
+    let last = log.last_log_id().or_else(|| log.log_start());
+    let newest = newest_term(state, group).max(last.unwrap_or_default().term);
+    let after_loss = Term(newest.0 + survivor::TERMS_AFTER_LOSS);
+    survivor::make_only_member(&core.journal, &log, after_loss).await
 }
