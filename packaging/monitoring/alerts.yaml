@@ -37,6 +37,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions are unavailable."
+      - alert: FloeRecordsUnreadable
+        expr: floe_storage_unreadable_files > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damaged files that no other replica could heal. Run floe doctor."
       - alert: FloeUnderReplicatedPartitions
         expr: max by (job) (floe_partitions_under_replicated) > 0
         for: 10m

@@ -10,6 +10,8 @@ tests:
       - {series: 'floe_finding{job="floe", instance="a", severity="warning"}', values: 1x70}
       - {series: 'floe_partitions_without_leader{job="floe", instance="a"}', values: 2x70}
       - {series: 'floe_partitions_under_replicated{job="floe", instance="a"}', values: 2x70}
+      - {series: 'floe_storage_unreadable_files{job="floe", instance="a"}', values: 1x70}
+      - {series: 'floe_storage_unreadable_files{job="floe-ok", instance="b"}', values: 0x70}
       - {series: 'floe_finding{job="floe-ok", instance="b", severity="error"}', values: 0x70}
       - {series: 'floe_finding{job="floe-ok", instance="b", severity="warning"}', values: 0x70}
       - {series: 'floe_partitions_without_leader{job="floe-ok", instance="b"}', values: 0x70}
@@ -22,6 +24,7 @@ tests:
           - {labels: '{alertname="FloeError", job="floe"}', value: 1}
           - {labels: '{alertname="FloeWarning", job="floe"}', value: 1}
           - {labels: '{alertname="FloePartitionsOffline", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeRecordsUnreadable", job="floe"}', value: 1}
           - {labels: '{alertname="FloeUnderReplicatedPartitions", job="floe"}', value: 1}
 
   - name: failed scrapes

@@ -18,6 +18,7 @@ from . import (
     memory,
     operations,
     scale,
+    scrub,
     transactions,
     watchers,
 )
@@ -40,6 +41,7 @@ DRILLS = {
     "scale-users": scale.users,
     "scale-acls": scale.acls,
     "transactional-ids": transactions.idle_ids,
+    "scrub": scrub.latency,
     "follower-fetch": followers.latency,
     "memory-bound": memory.bound,
     "limits": limits.fill_all,

@@ -14,6 +14,7 @@
 
 pub(crate) mod cleaner;
 mod filter;
+mod healing;
 mod key_map;
 pub(crate) mod manifest;
 mod output;
@@ -28,4 +29,5 @@ pub(crate) mod status;
 pub(crate) mod store;
 pub(crate) mod transfer;
 
+pub(crate) use manifest::MANIFEST_NAME;
 pub(crate) use segment::OpenSegments;

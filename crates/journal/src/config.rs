@@ -46,6 +46,9 @@ pub struct JournalConfig {
     /// The number of partition segment files kept open. If more partitions are active, each write
     /// has to reopen its file.
     pub segment_files_open: usize,
+    /// Whether the owner runs [`Journal::heal`](crate::Journal::heal). If so, from feature level 10 on, damage to
+    /// committed entries does not mark the log as damaged.
+    pub heals: bool,
 }
 
 impl JournalConfig {
@@ -73,6 +76,7 @@ impl Default for JournalConfig {
             prewrite: true,
             checkpoint_interval_ms: 30_000,
             segment_files_open: 512,
+            heals: false,
         }
     }
 }

@@ -135,6 +135,9 @@ pub enum Damage {
     /// A file that the rest of the directory depends on is missing.
     #[error("file is missing")]
     Missing,
+    /// A file cannot be read, and healing it is not possible.
+    #[error("a file is unreadable and cannot be healed")]
+    Unreadable,
     /// The group was marked as damaged earlier. The node's log output from that time has the
     /// details.
     #[error("previously marked as damaged")]
@@ -323,6 +326,12 @@ pub enum ReadError {
     /// A checksum failed, and the group is now marked as damaged.
     #[error("the log is damaged: {0}")]
     Damaged(Damage),
+    /// The records are in a damaged part of a file, which is being healed. The rest of the log remains usable.
+    #[error("a part of {file} is damaged and is being fetched from the other replicas")]
+    Unreadable {
+        /// The name of the file.
+        file: String,
+    },
     /// The operating system failed.
     #[error("{}: {source}", path.display())]
     Io {

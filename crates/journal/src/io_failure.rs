@@ -50,3 +50,12 @@ impl IoFailure {
 pub(crate) fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
 }
+
+/// Whether a read failed because the disk or the file system could not return the stored bytes. File systems report a
+/// failed checksum of their own as `EBADMSG` or `EUCLEAN`.
+pub(crate) fn is_read_fault(error: &io::Error) -> bool {
+    const EIO: i32 = 5;
+    const EBADMSG: i32 = 74;
+    const EUCLEAN: i32 = 117;
+    matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))
+}

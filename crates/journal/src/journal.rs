@@ -2,6 +2,7 @@
 //! shutdown.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use floe_env::{DirLock, IoThread};
@@ -156,6 +157,9 @@ impl Journal {
             unwritten_bytes: node.budget.unwritten_bytes(),
             queued_bytes: node.queue.bytes(),
             journal_writes: node.write_mode.seen(),
+            healed_files: node.healing.healed_files.load(Ordering::Relaxed),
+            scrubbed_bytes: node.healing.scrubbed_bytes.load(Ordering::Relaxed),
+            scrub_rounds: node.healing.scrub_rounds.load(Ordering::Relaxed),
             ..node.counters.read()
         }
     }

@@ -49,6 +49,7 @@ pub use durable::{OnDurable, SyncReceipt};
 pub use error::{AppendError, Damage, OpenError, PoisonCause, ReadError, StoreError, StoreStatus};
 pub use journal::Journal;
 pub use log::handle::{LogProgress, RaftGroupLog, SegmentInfo};
+pub use log::healing::protocol::{Peers, Replay};
 pub use metrics::JournalMetrics;
 pub use node_meta::{DIRECTORY_VERSION, stored_cluster_name, stored_identity};
 pub use segment::format::SEGMENT_VERSION;

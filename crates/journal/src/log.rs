@@ -2,6 +2,7 @@
 
 pub(crate) mod core;
 pub(crate) mod handle;
+pub(crate) mod healing;
 pub(crate) mod position;
 pub(crate) mod read;
 pub(crate) mod renewal;

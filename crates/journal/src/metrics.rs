@@ -45,6 +45,12 @@ pub struct JournalMetrics {
     /// Whether the journal (the node's write-ahead log) is written with direct or buffered I/O. This is `None`
     /// until the node starts writing to the journal.
     pub journal_writes: Option<JournalWrites>,
+    /// Damaged files that were written anew.
+    pub healed_files: u64,
+    /// Bytes that the scrub has checked.
+    pub scrubbed_bytes: u64,
+    /// Finished rounds of the scrub.
+    pub scrub_rounds: u64,
     /// Latency of synced journal writes.
     pub sync_latency: SyncLatency,
 }

@@ -13,6 +13,7 @@ use crate::compacted::OpenSegments;
 use crate::crash_recovery::starts::StartsFile;
 use crate::health::Health;
 use crate::io_failure::IoFailure;
+use crate::log::healing::suspects::Healing;
 use crate::log::table::RaftGroupTable;
 use crate::log::tail_budget::TailBudget;
 use crate::metrics::Counters;
@@ -42,6 +43,7 @@ pub(crate) struct Node {
     pub(crate) cache: SegmentCache,
     pub(crate) compacted: OpenSegments,
     pub(crate) counters: Counters,
+    pub(crate) healing: Healing,
     pub(crate) cold_reads: ColdReads,
     pub(crate) write_mode: WriteMode,
     pub(crate) groups: Mutex<RaftGroupTable>,

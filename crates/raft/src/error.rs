@@ -39,6 +39,12 @@ pub enum OpenRaftGroupError {
         /// What was found.
         damage: Damage,
     },
+    /// Files that the replica needs in order to start are being healed. Try again later.
+    #[error("the replica of Raft group {group} is waiting for damaged files to be healed")]
+    Healing {
+        /// The group.
+        group: RaftGroupId,
+    },
     /// This disk holds a different replica of the group.
     #[error("this disk holds replica {ours} of Raft group {group}, not replica {asked}")]
     OtherReplica {

@@ -5,6 +5,7 @@ mod beats;
 mod compacted;
 pub(crate) mod core;
 mod elections;
+pub(crate) mod healing;
 mod opening;
 mod peer_listener;
 mod progress;

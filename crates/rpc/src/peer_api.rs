@@ -1,9 +1,9 @@
 //! The protocol between nodes: the `PeerApi` service and its messages.
 //!
 //! The encoding is positional, so methods and fields may only be appended, together with a new
-//! protocol version. `append` uses the data connection, `snapshot_chunk` and `compacted_transfer` the bulk
-//! connection, and everything else the control connection. Raft votes are opaque bytes here. A message names the
-//! replica and the disk that it is addressed to, and any other replica rejects it.
+//! protocol version. `append` uses the data connection, `snapshot_chunk`, `compacted_transfer` and `read_stored` the
+//! bulk connection, and everything else the control connection. Raft votes are opaque bytes here. A Raft message names
+//! the replica and the disk that it is addressed to, and any other replica rejects it.
 
 use floe_model::{Incarnation, LeaderEpoch, LogId, NodeUuid, Offset, RaftGroupId, ReplicaId, Term};
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,9 @@ pub trait PeerApi {
     /// Asks where the receiver's logs of these groups end, on behalf of repaired replicas. The reply is in the same
     /// order, with `None` for a group without a log. The receiver must support feature level 10.
     async fn report_logs(groups: Vec<RaftGroupId>) -> Vec<Option<LogReport>>;
+    /// Reads from the receiver's files of a group, for a replica that heals its own. The `journal` crate encodes the
+    /// request and the reply. Requires feature level 10.
+    async fn read_stored(group: RaftGroupId, request: Payload) -> Payload;
 }
 
 /// The sender and the recipient of a Raft message.

@@ -35,7 +35,10 @@ pub(super) async fn run(
             true => KEPT_FOR_REACHABLE * (status.size_bytes + segment_bytes),
             false => KEPT_FOR_UNREACHABLE * status.size_bytes,
         };
-        purgeable_bytes <= limit_bytes && !core.has_full_disk(core.config.node_id)
+        // A member cannot be sent entries that are unreadable, so it needs a snapshot anyway.
+        purgeable_bytes <= limit_bytes
+            && !log.has_holes()
+            && !core.has_full_disk(core.config.node_id)
     };
     let needed_from = needed_by_members(partition, may_keep_for);
     let before = needed_from.map_or(status.end, |needed| needed.min(status.end));

@@ -288,6 +288,8 @@ pub(crate) fn read_failure(partition: &Partition, error: &ReadError) -> Error {
     match error {
         ReadError::OffsetOutOfRange { .. } | ReadError::Purged { .. } => Error::OffsetRemoved,
         ReadError::Gap { .. } => Error::OffsetNotAvailable,
+        // The healer logs the damage once, and the client's retry succeeds when it has been healed.
+        ReadError::Unreadable { .. } => Error::StorageFailed,
         ReadError::Damaged(_) | ReadError::Io { .. } => {
             let (topic, index) = (&partition.topic, partition.key.partition);
             tracing::error!(%topic, partition = %index, %error, "failed to read records from the log");

@@ -15,6 +15,7 @@ mod gauges;
 mod key_indexes;
 mod partitions;
 mod replication;
+mod scrub;
 mod storage;
 mod transactions;
 
@@ -70,6 +71,7 @@ pub(crate) fn render(core: &Core) -> String {
     budgets::add(core, &state, own);
     replication::add(core, own);
     storage::add(core, own);
+    scrub::add(core, own);
     compaction::add(core, own);
     key_indexes::add(core, own);
     transactions::add(core, own);

@@ -20,6 +20,7 @@ use crate::lifecycle::removal;
 use crate::lifecycle::restore::{self, witness};
 use crate::lifecycle::seeds;
 use crate::metadata::{MetadataMachine, MetadataPublisher, ProposalError};
+use crate::replicas::healing;
 use crate::replicas::reconciler;
 use crate::replicas::reconfiguration;
 
@@ -76,6 +77,9 @@ async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailu
     let Some(spec) = spec else {
         return Ok(());
     };
+    if !starts.is_all_outdated() {
+        healing::wait_for_metadata(core).await;
+    }
     let machine = Box::new(MetadataMachine::new(publisher));
     match core.raft.open_group(spec, machine).await {
         Ok(group) => {

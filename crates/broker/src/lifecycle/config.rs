@@ -71,6 +71,8 @@ pub struct NodeConfig {
     pub consumer_groups: floe_group::consumer::Limits,
     /// How often the node checks for expired records, committed offsets and transactional ids.
     pub retention_check: Duration,
+    /// The time within which the scrub checks every file.
+    pub scrub_period: Duration,
     /// The rate limit of the log cleaner. Four bytes that it reads count as one byte that it writes.
     pub compaction_bytes_per_s: u64,
     /// The memory limit for the log cleaner's map of keys. More keys take more passes.
@@ -252,6 +254,7 @@ impl NodeConfig {
             classic_groups: floe_group::classic::Limits::default(),
             consumer_groups: floe_group::consumer::Limits::default(),
             retention_check: Duration::from_secs(30),
+            scrub_period: Duration::from_secs(7 * 86_400),
             compaction_bytes_per_s: 16 << 20,
             compaction_memory_bytes: 64 << 20,
             state_limits: StateLimits::default(),

@@ -26,6 +26,7 @@ use crate::lifecycle::cluster_handler::PeerRequestHandler;
 use crate::metadata;
 use crate::native::listener;
 use crate::operations::upgrade;
+use crate::replicas::healing;
 use crate::replicas::key_index;
 use crate::retention;
 use crate::security::audit;
@@ -75,6 +76,7 @@ pub fn start_node(
         let dir = config.data_dir.clone();
         let settings = JournalConfig {
             dir: dir.clone(),
+            heals: true,
             ..config.journal.clone()
         };
         let begun = env.clock.now();
@@ -135,6 +137,7 @@ fn start_background_tasks(core: &Arc<Core>) {
     core.spawn_until_stop(retention::run(Arc::clone(core)));
     core.spawn_until_stop(retention::producers::run(Arc::clone(core)));
     core.spawn_until_stop(compaction::run(Arc::clone(core)));
+    core.spawn_until_stop(healing::run(Arc::clone(core)));
     core.spawn(key_index::run(Arc::clone(core)));
     core.spawn_until_stop(expiry::run(Arc::clone(core)));
     core.spawn_until_stop(transactions::expiry::run(Arc::clone(core)));

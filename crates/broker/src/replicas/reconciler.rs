@@ -158,6 +158,7 @@ impl Reconciler {
                     tracing::error!(%group, %replica, %damage, "the replica is damaged and will be rebuilt from the other replicas");
                     damaged.push((group, replica));
                 }
+                Err(error @ OpenRaftGroupError::Healing { .. }) => tracing::debug!(%error),
                 Err(error) if is_deleted(&error) => {
                     tracing::debug!(group = %assigned.group, "the replica is already deleted");
                 }

@@ -1,12 +1,14 @@
 //! Disks that rot: nothing wrong is served, and what is damaged comes back from the peers.
 
+mod healing;
+
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
 use floe_broker::api::Error;
 use floe_broker::{Broker, NodeConfig, NotReadyReason};
-use floe_model::{ErrorCode, LogIndex, NodeId, Offset, RaftGroupId, ReplicaId};
+use floe_model::{ErrorCode, Level, LogIndex, NodeId, Offset, RaftGroupId, ReplicaId};
 use floe_raft::RaftGroup;
 use floe_rpc::{PartitionKey, Severity};
 
@@ -15,10 +17,16 @@ use crate::harness::{Cluster, PATIENCE, batch, create_topic, eventually, fetch, 
 
 /// The group of the first partition.
 const PARTITION: RaftGroupId = RaftGroupId(1000);
+/// A byte of a segment's header. Without the header of its newest segment, a replica cannot trust the end of its log.
+const IN_HEADER: u64 = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_cannot_read_its_disk_lets_another_lead() {
-    let cluster = Cluster::start_with(3, small_segments).await;
+async fn before_feature_level_10_a_leader_that_cannot_read_its_disk_lets_another_lead() {
+    let cluster = Cluster::start_with(3, |config| {
+        small_segments(config);
+        config.level_newest = Level::PLATFORM;
+    })
+    .await;
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
     let key = key_of(&topic, 0);
     produce_quarters(&cluster, key, 12).await;
@@ -56,7 +64,10 @@ async fn a_damaged_replica_is_replaced_from_its_peers() {
     let (damaged, other) = (others[0], others[1]);
     let former = placed(&cluster.broker(damaged.0), PARTITION, damaged);
     cluster.stop_node(damaged).await;
-    rot(cluster.segments(damaged, PARTITION).last().unwrap(), 100);
+    rot(
+        cluster.segments(damaged, PARTITION).last().unwrap(),
+        IN_HEADER,
+    );
     cluster.start_node(damaged).await;
     replaced(&cluster, damaged, PARTITION, former).await;
     // It is one of the two that must agree.
@@ -91,7 +102,7 @@ async fn a_damaged_replica_of_an_offsets_partition_is_replaced_as_well() {
     })
     .await;
     cluster.stop_node(node).await;
-    rot(cluster.segments(node, group).last().unwrap(), 100);
+    rot(cluster.segments(node, group).last().unwrap(), IN_HEADER);
     cluster.start_node(node).await;
     replaced(&cluster, node, group, former).await;
     cluster.stop().await;

@@ -64,7 +64,7 @@ pub(crate) fn clean(
         Err(error) => return Err(error),
     };
     let needless = |name: &str| match parse_name(name) {
-        Some((index, FileKind::Log | FileKind::Index)) => index < first_kept,
+        Some((index, FileKind::Log | FileKind::Index | FileKind::Gaps)) => index < first_kept,
         Some((index, FileKind::State)) => index < first_state && index > LogIndex(0),
         None => false,
     };

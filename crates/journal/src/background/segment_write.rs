@@ -15,8 +15,11 @@ use floe_env::OpenMode;
 use floe_model::{LogIndex, Term};
 use floe_record::Entry;
 
+use crate::Damage;
 use crate::background::direct_write::DirectWriter;
+use crate::io_failure::is_read_fault;
 use crate::log::core::RaftGroupCore;
+use crate::log::healing::suspects::GroupFile;
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
 use crate::log::tail_budget::WRITE_CHUNK_BYTES_MAX;
@@ -209,10 +212,13 @@ fn carry_out_fill(
     let damage = match scanned {
         Ok(_) => None,
         Err(ScanError::Damage(damage)) => Some(damage),
+        Err(ScanError::Io(error)) if is_read_fault(&error) && node.heals() => {
+            Some(Damage::Unreadable)
+        }
         Err(ScanError::Io(error)) => return Err(error),
     };
     if let Some(damage) = damage {
-        group.set_damage(damage);
+        group.found_damage(GroupFile::Segment(first_index), damage);
     }
     let mut state = group.lock();
     if damage.is_some()

@@ -14,7 +14,7 @@ use floe_model::{Offset, RaftGroupId};
 
 use crate::compacted::status::FinishedPass;
 
-pub(super) const MANIFEST_NAME: &str = "manifest";
+pub(crate) const MANIFEST_NAME: &str = "manifest";
 /// An offset above all others, which stands for "none" in fields that hold a lowest offset.
 pub(super) const NO_OFFSET: Offset = Offset(i64::MAX);
 

@@ -19,6 +19,7 @@ use crate::compacted::segment_file::parse_name;
 use crate::compacted::store::{ManifestState, SegmentSet};
 use crate::crash_recovery::segments::RecoveryMode;
 use crate::log::core::RaftGroupCore;
+use crate::log::healing::suspects::{GroupFile, Suspects};
 use crate::segment::state_file::read_whole;
 use crate::shared::Node;
 
@@ -38,6 +39,7 @@ pub(crate) fn recover_compaction(
     entries: &[DirEntry],
     group: RaftGroupId,
     mode: RecoveryMode,
+    suspects: &mut Suspects,
 ) -> io::Result<Option<Box<RecoveredCompaction>>> {
     let files = entries.iter();
     let files = files.filter_map(|entry| Some((parse_name(&entry.name)?, entry.len_bytes)));
@@ -52,9 +54,11 @@ pub(crate) fn recover_compaction(
         vfs.sync_dir(dir)?;
     }
     let bytes = has_manifest.then(|| read_whole(vfs, &dir.join(MANIFEST_NAME)));
-    let manifest = bytes
-        .transpose()?
-        .and_then(|bytes| Manifest::decode(group, &bytes));
+    let bytes = match bytes.transpose() {
+        Err(error) if mode.heals(&error) => None,
+        read => read?,
+    };
+    let manifest = bytes.and_then(|bytes| Manifest::decode(group, &bytes));
     let damage = match &manifest {
         None if has_manifest => Some(Damage::Checksum { position: 0 }),
         None => Some(Damage::Missing),
@@ -68,9 +72,19 @@ pub(crate) fn recover_compaction(
                 }
             }),
     };
+    if mode == RecoveryMode::Healing {
+        let listed = manifest.iter().flat_map(|manifest| &manifest.segments);
+        for one in listed.filter(|one| lengths.get(&one.id) != Some(&one.len_bytes)) {
+            suspects.add(GroupFile::Compacted(one.id));
+        }
+        if manifest.is_none() {
+            suspects.add_essential(GroupFile::Manifest);
+        }
+    }
+    let is_tolerated = matches!(mode, RecoveryMode::AcceptLoss | RecoveryMode::Healing);
     Ok(Some(Box::new(RecoveredCompaction {
         manifest,
-        damage: damage.filter(|_| mode != RecoveryMode::AcceptLoss),
+        damage: damage.filter(|_| !is_tolerated),
         next_id: lengths.last_key_value().map_or(0, |(id, _)| id + 1),
     })))
 }

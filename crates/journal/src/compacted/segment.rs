@@ -15,6 +15,7 @@ use crate::background::queue::FileWork;
 use crate::compacted::manifest::SegmentSummary;
 use crate::compacted::segment_file::{FileError, SegmentFile, file_name};
 use crate::log::core::RaftGroupCore;
+use crate::log::healing::suspects::GroupFile;
 use crate::shared::Node;
 use crate::{Damage, ReadError};
 
@@ -87,7 +88,7 @@ impl Segment {
         Ok(file)
     }
 
-    /// Runs `read` on the open file, on the blocking pool. Damage that it finds marks the group as damaged.
+    /// Runs `read` on the open file, on the blocking pool. Damage that it finds is reported to the group.
     pub(super) async fn read<T: Send + 'static>(
         self: &Arc<Self>,
         group: &Arc<RaftGroupCore>,
@@ -106,16 +107,21 @@ impl Segment {
             read(&*segment.open(&blocking, &owner)?)
         };
         let outcome = node.cold_reads.run(work).await.map_err(|_| stopped())?;
+        let file = GroupFile::Compacted(self.summary.id);
         match outcome {
             // The files of a deleted group are removed regardless of leases, and a new group may reuse their names.
             _ if group.lock().deleted => Err(stopped()),
             Ok(value) => Ok(value),
-            Err(FileError::Io(error)) => Err(failed(self.path(&node, group), error)),
-            Err(FileError::Damage(damage)) => {
-                group.set_damage(damage);
-                Err(ReadError::Damaged(damage))
+            Err(FileError::Io(error)) => {
+                Err(group.failed_to_read(file, failed(self.path(&node, group), error)))
             }
+            Err(FileError::Damage(damage)) => Err(group.found_damage(file, damage)),
         }
+    }
+
+    /// Makes the next read open the file again.
+    pub(super) fn close(&self) {
+        self.opened.lock().take();
     }
 
     fn path(&self, node: &Node, group: &RaftGroupCore) -> PathBuf {

@@ -151,19 +151,14 @@ impl SegmentFile {
     ) -> Result<(), FileError> {
         let mut position = block.position;
         let damage = |position| FileError::Damage(Damage::Checksum { position });
-        let mut rest = read_exactly(&*self.file, position, block.len_bytes.into())?;
-        if crc32c::crc32c(&rest) != block.crc {
+        let bytes = read_exactly(&*self.file, position, block.len_bytes.into())?;
+        if crc32c::crc32c(&bytes) != block.crc {
             return Err(damage(position));
         }
-        while !rest.is_empty() {
-            let length = rest
-                .get(8..BATCH_LENGTH_END)
-                .map(|mut field| field.get_u32());
-            let size_bytes = length.map(|length| length as usize + BATCH_LENGTH_END);
-            let size_bytes = size_bytes.filter(|size_bytes| *size_bytes <= rest.len());
-            let size_bytes = size_bytes.ok_or_else(|| damage(position))?;
-            let batch = StampedBatch::split(rest.split_to(size_bytes));
-            visit(batch.map_err(|_| damage(position))?, position);
+        for batch in split_batches(bytes) {
+            let batch = batch.ok_or_else(|| damage(position))?;
+            let size_bytes = batch.size_bytes();
+            visit(batch, position);
             position += size_bytes as u64;
         }
         Ok(())
@@ -206,6 +201,23 @@ impl SegmentFile {
     pub(super) fn raw(&self, position: u64, len_bytes: u64) -> Result<Bytes, FileError> {
         read_exactly(&*self.file, position, len_bytes)
     }
+}
+
+/// Splits `bytes` into batches. A malformed batch is `None`.
+pub(super) fn split_batches(mut bytes: Bytes) -> impl Iterator<Item = Option<StampedBatch>> {
+    std::iter::from_fn(move || {
+        let mut rest = Some(std::mem::take(&mut bytes)).filter(|rest| !rest.is_empty())?;
+        let length = rest
+            .get(8..BATCH_LENGTH_END)
+            .map(|mut field| field.get_u32());
+        let size_bytes = length.map(|length| length as usize + BATCH_LENGTH_END);
+        let Some(size_bytes) = size_bytes.filter(|size_bytes| *size_bytes <= rest.len()) else {
+            return Some(None);
+        };
+        let batch = StampedBatch::split(rest.split_to(size_bytes)).ok();
+        bytes = rest;
+        Some(batch)
+    })
 }
 
 fn read_exactly(file: &dyn VfsFile, position: u64, len_bytes: u64) -> Result<Bytes, FileError> {

@@ -197,7 +197,7 @@ impl RaftGroupCore {
     }
 
     /// Runs `change` on the group's directory. Changes run one at a time, and never after the group was deleted.
-    async fn change_directory<T: Send + 'static>(
+    pub(crate) async fn change_directory<T: Send + 'static>(
         self: &Arc<Self>,
         change: impl FnOnce(&Arc<Self>, &Node, &Path) -> Result<T, IoFailure> + Send + 'static,
     ) -> Result<T, CompactionError> {
@@ -229,7 +229,7 @@ impl RaftGroupCore {
     }
 
     /// Runs `work` on the blocking pool, unless the store has stopped. A failed write is reported to the store.
-    pub(super) async fn run_blocking<T: Send + 'static>(
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Node) -> Result<T, IoFailure> + Send + 'static,
     ) -> Result<T, CompactionError> {

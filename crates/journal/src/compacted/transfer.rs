@@ -61,7 +61,7 @@ impl OutgoingSegments {
     /// Reads the next chunk of at most `max_bytes`. Returns `None` after the last one.
     ///
     /// # Errors
-    /// The file cannot be read. If it is damaged, the log is marked as damaged.
+    /// The file cannot be read. Damage is reported to the group.
     pub async fn next_chunk(
         &mut self,
         max_bytes: usize,

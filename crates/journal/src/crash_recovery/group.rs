@@ -87,6 +87,7 @@ pub(crate) fn recover_group(
     state.damage_recorded = image.damaged && state.damage.is_some();
     state.vote.clone_from(&image.vote);
     state.terms = segments.terms;
+    state.suspects = segments.suspects;
     state.segments.list = segments.list;
     state.segments.states = segments.states;
     state.written = segments.written;
@@ -114,13 +115,15 @@ pub(crate) fn recover_group(
         state.synced_growing = None;
     }
     match mode {
-        RecoveryMode::Normal | RecoveryMode::AcceptLoss if state.damage.is_some() => {
+        RecoveryMode::Normal | RecoveryMode::Healing | RecoveryMode::AcceptLoss
+            if state.damage.is_some() =>
+        {
             rescue::write(vfs, dir, replay, slots)?;
             state.rescued = true;
         }
         // The Raft group is undamaged. Any rescue file (a copy of the entries of a damaged group) is therefore left
         // over from before a repair, and may contradict the current log.
-        RecoveryMode::Normal => rescue::remove(vfs, dir).map_err(io)?,
+        RecoveryMode::Normal | RecoveryMode::Healing => rescue::remove(vfs, dir).map_err(io)?,
         RecoveryMode::ReadOnly | RecoveryMode::AcceptLoss => {}
     }
     Ok(state)

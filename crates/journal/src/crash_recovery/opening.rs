@@ -26,6 +26,7 @@ use crate::health::Health;
 use crate::io_failure::IoFailure;
 use crate::journal::Machines;
 use crate::log::core::RaftGroupCore;
+use crate::log::healing::suspects::Healing;
 use crate::log::table::RaftGroupTable;
 use crate::log::tail_budget::TailBudget;
 use crate::metrics::Counters;
@@ -97,6 +98,7 @@ impl Journal {
             cache: SegmentCache::new(config.segment_files_open),
             compacted: OpenSegments::default(),
             counters: Counters::new(),
+            healing: Healing::default(),
             cold_reads: ColdReads::new(env.spawn.clone()),
             write_mode: WriteMode::default(),
             groups: Mutex::new(RaftGroupTable::default()),
@@ -197,6 +199,12 @@ fn prepare(
     for made in [journal_dir(dir), groups_dir(dir)] {
         vfs.create_dir_all(&made).map_err(io)?;
     }
+    let mode = match mode {
+        RecoveryMode::Normal if config.heals && meta.level >= Level::SAFETY => {
+            RecoveryMode::Healing
+        }
+        mode => mode,
+    };
     let recovered = recover(vfs, dir, &meta, config.journal_segment_bytes, mode)?;
     let starts = begin_start(env, config, &mut meta.identity)?;
     meta.note_segment(recovered.end.next_seg_seq - 1);

@@ -7,6 +7,8 @@
 //!   are rewritten, because they may exist only in the page cache.
 //! - Any remaining bytes are truncated, and those entries are restored from the journal.
 
+mod closed;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
@@ -22,6 +24,8 @@ use crate::background::checkpoint_image::RaftGroupImage;
 use crate::background::segment_write::note_entry;
 use crate::compacted::recovery::{RecoveredCompaction, recover_compaction};
 use crate::crash_recovery::write_back::{write_back, write_back_all};
+use crate::io_failure::is_read_fault;
+use crate::log::healing::suspects::{GroupFile, Suspects};
 use crate::log::position::LogPosition;
 use crate::log::term_index::TermIndex;
 use crate::segment::format::{
@@ -40,8 +44,17 @@ pub(crate) enum RecoveryMode {
     ReadOnly,
     /// Truncate invalid unsynced data and remove obsolete files.
     Normal,
+    /// Like `Normal`, but damage before the newest segment is left for the healer.
+    Healing,
     /// Like `Normal`, but also discard damaged entries and all entries after them.
     AcceptLoss,
+}
+
+impl RecoveryMode {
+    /// Whether a read that failed with `error` leaves its file to the healer, instead of failing the startup.
+    pub(crate) fn heals(self, error: &io::Error) -> bool {
+        self == Self::Healing && is_read_fault(error)
+    }
 }
 
 /// The files of a group as found.
@@ -53,6 +66,7 @@ pub(crate) struct RecoveredSegments {
     pub(crate) written: LogPosition,
     pub(crate) damage: Option<Damage>,
     pub(crate) compaction: Option<Box<RecoveredCompaction>>,
+    pub(crate) suspects: Suspects,
 }
 
 /// Reads the directory of a group.
@@ -74,6 +88,8 @@ pub(crate) fn recover_segments(
         .collect();
     let logs = named.iter().filter(|(kind, _)| *kind == FileKind::Log);
     let logs: Vec<LogIndex> = logs.map(|(_, index)| *index).collect();
+    let mut suspects = Suspects::default();
+    let compaction = recover_compaction(vfs, dir, &entries, image.id, mode, &mut suspects)?;
     let mut found = Recovery {
         vfs,
         dir,
@@ -85,14 +101,16 @@ pub(crate) fn recover_segments(
             terms: TermIndex::default(),
             written: image.start,
             damage: None,
-            compaction: recover_compaction(vfs, dir, &entries, image.id, mode)?,
+            compaction,
+            suspects,
         },
+        skipped: None,
     };
     for (nth, first_index) in logs.iter().enumerate() {
         let next = logs.get(nth + 1);
         if next.is_some_and(|next| *next <= image.start.next_index()) {
             found.remove(&[*first_index])?;
-        } else if !found.take_segment(*first_index)? {
+        } else if !found.take_or_skip(*first_index, next.copied())? {
             if found.out.damage.is_none() {
                 found.remove(&logs[nth..])?;
             }
@@ -101,6 +119,7 @@ pub(crate) fn recover_segments(
     }
     found.check_synced_end();
     found.take_states(&named)?;
+    found.prepare_healing(&named, &entries)?;
     Ok(found.out)
 }
 
@@ -110,6 +129,8 @@ struct Recovery<'a> {
     image: &'a RaftGroupImage,
     mode: RecoveryMode,
     out: RecoveredSegments,
+    /// The first index of the damaged segment that follows those in `out`, if there is one.
+    skipped: Option<LogIndex>,
 }
 
 impl Recovery<'_> {
@@ -248,6 +269,7 @@ impl Recovery<'_> {
         let bytes = match state_file::read_whole(self.vfs, &path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            Err(error) if self.mode.heals(&error) => return Ok(false),
             Err(error) => return Err(error),
         };
         let Some((summary, _)) = decode_summary(self.image.id, &bytes) else {
@@ -318,12 +340,18 @@ impl Recovery<'_> {
         let path = self.dir.join(file_name(index, FileKind::State));
         if unsynced && self.may_write() {
             match write_back_all(self.vfs, &path) {
+                // The file may have been synced long ago. If it is unreadable, the read below fails too.
+                Err(error)
+                    if self.mode.heals(&error)
+                        && state_file::read_whole(self.vfs, &path).is_err() => {}
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
-        let read = state_file::read(self.vfs, &path, self.image.id)?;
-        Ok(read.map(|(position, _)| position))
+        match state_file::read(self.vfs, &path, self.image.id) {
+            Err(error) if self.mode.heals(&error) => Ok(None),
+            read => Ok(read?.map(|(position, _)| position)),
+        }
     }
 
     fn take_states(&mut self, named: &BTreeSet<(FileKind, LogIndex)>) -> io::Result<()> {
@@ -367,7 +395,10 @@ impl Recovery<'_> {
             .states
             .iter()
             .any(|state| state.next_index() >= start);
-        if start > LogIndex(0) && !covered {
+        if start > LogIndex(0) && !covered && self.mode == RecoveryMode::Healing {
+            self.out.states.push(self.image.start);
+            self.out.suspects.add(GroupFile::State(start));
+        } else if start > LogIndex(0) && !covered {
             self.out
                 .damage
                 .get_or_insert(Damage::StateMissing { index: start });

@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId};
 use floe_record::Entry;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
 use crate::background::queue::FileWork;
@@ -36,6 +36,9 @@ pub(crate) struct RaftGroupCore {
     /// Serializes the writes of state machine snapshot files. The thread that writes the file holds the guard,
     /// because the async caller can be cancelled during the write.
     pub(crate) state_file_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Shared by the threads that read a segment, and exclusive while a healed file takes a segment's place. It is taken
+    /// before the group's lock.
+    pub(crate) segment_reads: RwLock<()>,
     /// Whether the group's directory entry has been synced to disk.
     dir_is_durable: AtomicBool,
     /// Set once the group has compacted segments.
@@ -59,6 +62,7 @@ impl RaftGroupCore {
             state: Mutex::new(state),
             high_watermark,
             state_file_turn: Arc::default(),
+            segment_reads: RwLock::new(()),
             dir_is_durable: AtomicBool::new(false),
             compacted: OnceLock::new(),
         }

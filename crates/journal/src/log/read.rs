@@ -19,6 +19,7 @@ use floe_model::{LogIndex, Offset, limits};
 use floe_record::{Entry, Limits, StampedBatch, records};
 
 use crate::log::core::RaftGroupCore;
+use crate::log::healing::suspects::GroupFile;
 use crate::log::state::LogState;
 use crate::segment::cache::CachedSegment;
 use crate::segment::format::SEGMENT_HEADER_BYTES;
@@ -43,6 +44,10 @@ struct ColdRead {
     position: Option<u64>,
     /// Collects the missing sparse index entries during the read, if part of the segment is not indexed yet.
     walk: Option<IndexWalk>,
+    /// The bytes between the known holes before and after the wanted entry.
+    readable: Range<u64>,
+    /// How many segments had been healed when the read was planned.
+    rewrites: u64,
 }
 
 /// What a cold read looks for.
@@ -54,19 +59,40 @@ enum Seek {
 }
 
 impl ColdRead {
-    fn of(segment: &SegmentMeta, seek: Seek) -> Self {
+    /// Plans a read. Fails if it would start in a known hole.
+    fn of(state: &LogState, segment: &SegmentMeta, seek: Seek) -> Result<Self, ReadError> {
+        let (first_index, mut readable) = (segment.first.next_index(), 0..segment.len_bytes);
+        for hole in state.suspects.holes.get(&first_index).into_iter().flatten() {
+            let (is_before, is_after) = match seek {
+                Seek::Index(at) => (hole.indexes.end <= at, at < hole.indexes.start),
+                Seek::Offset(at) => (hole.offsets.end <= at, at < hole.offsets.start),
+                // The search fails if it reaches the hole, which may hold its result.
+                Seek::Timestamp(_) if hole.indexes.end > state.start.next_index() => break,
+                Seek::Timestamp(_) => (true, false),
+            };
+            if is_before {
+                readable.start = hole.bytes.end;
+            } else if is_after {
+                readable.end = readable.end.min(hole.bytes.start);
+            } else {
+                let file = GroupFile::Segment(first_index).name();
+                return Err(ReadError::Unreadable { file });
+            }
+        }
         let index = segment.index.as_ref();
         let position = index.map(|index| match seek {
             Seek::Index(at) => index.position_of_index(at),
             Seek::Offset(at) => index.position_of_offset(at),
             Seek::Timestamp(at) => index.position_of_timestamp(at),
         });
-        Self {
-            first_index: segment.first.next_index(),
+        Ok(Self {
+            first_index,
             len_bytes: segment.len_bytes,
             position: position.map(|position| position.unwrap_or(SEGMENT_HEADER_BYTES)),
             walk: index.and_then(SparseIndex::walk),
-        }
+            readable,
+            rewrites: state.suspects.rewrites,
+        })
     }
 }
 
@@ -87,7 +113,7 @@ impl RaftGroupCore {
                     return Ok(entries_in_tail(&state, &range, max_bytes));
                 }
                 match state.segments.by_index(range.start) {
-                    Some(segment) => ColdRead::of(segment, Seek::Index(range.start)),
+                    Some(segment) => ColdRead::of(&state, segment, Seek::Index(range.start))?,
                     None => return Err(gap(&state, range.start)),
                 }
             };
@@ -141,7 +167,7 @@ impl RaftGroupCore {
                     return Ok(taken.out);
                 }
                 match state.segments.by_offset(from) {
-                    Some(segment) => (ColdRead::of(segment, Seek::Offset(from)), upto),
+                    Some(segment) => (ColdRead::of(&state, segment, Seek::Offset(from))?, upto),
                     None => return Err(out_of_range(&state)),
                 }
             };
@@ -175,7 +201,7 @@ impl RaftGroupCore {
                     segment.max_timestamp_ms >= timestamp_ms && segment.end.next_index() > from
                 });
                 match later {
-                    Some(segment) => ColdRead::of(segment, Seek::Timestamp(timestamp_ms)),
+                    Some(segment) => ColdRead::of(&state, segment, Seek::Timestamp(timestamp_ms))?,
                     None => return Ok(timestamp_in_tail(&state, timestamp_ms)),
                 }
             };
@@ -217,7 +243,7 @@ impl RaftGroupCore {
     }
 
     /// Passes a segment's entries to `collect`, starting at the indexed position for `seek`.
-    /// Returns `None` if the segment was removed concurrently.
+    /// Returns `None` if the segment was removed or healed concurrently.
     async fn scan_cold<T: Default + Send + 'static>(
         self: &Arc<Self>,
         mut cold: ColdRead,
@@ -231,12 +257,14 @@ impl RaftGroupCore {
         let turn = node.cold_reads.turn().await;
         let read = move || {
             let _turn = turn;
-            let opened = group.open_cold(&blocking, &cold)?;
+            let _reading = group.segment_reads.read();
+            let opened = group.open_cold(&blocking, &cold).map_err(ScanError::Io)?;
             let position = cold
                 .position
                 .unwrap_or_else(|| position_in_sealed(&blocking, &group, &opened, &cold, seek));
+            let position = position.max(cold.readable.start);
             let mut out = T::default();
-            let range = position..cold.len_bytes;
+            let range = position..cold.readable.end;
             let mut walk = cold.walk.take();
             let mut appended_at_ms = i64::MAX;
             let scanned = scan(&*opened.file, range, |entry, at| {
@@ -261,41 +289,42 @@ impl RaftGroupCore {
             if let Some(walk) = walk.filter(|walk| walk.passed_bytes() > 0) {
                 group.lock().segments.fill_gap(cold.first_index, walk);
             }
-            match scanned {
-                Ok(_) => Ok(out),
-                Err(ScanError::Io(error)) => Err(error),
-                // This is not corruption. The segment was removed from the log, and the file of a removed segment
-                // is truncated even while readers still have it open.
-                Err(ScanError::Damage(_)) if !group.has_segment(cold.first_index) => {
-                    Err(io::ErrorKind::NotFound.into())
-                }
-                Err(ScanError::Damage(damage)) => {
-                    group.set_damage(damage);
-                    Err(io::Error::from(io::ErrorKind::InvalidData))
-                }
-            }
+            scanned.map(|_| out)
         };
         match node.cold_reads.run(read).await.map_err(|_| stopped())? {
             Ok(out) => Ok(Some(out)),
-            // The segment's file is gone. If the segment was purged, return `None`, which makes the caller retry.
-            // If the whole Raft group was deleted, return an error, because the caller would retry forever.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let state = self.lock();
-                if state.deleted {
-                    Err(gap(&state, first_index))
-                } else {
-                    Ok(None)
-                }
-            }
-            Err(error) => Err(match self.lock().damage {
-                Some(damage) if error.kind() == io::ErrorKind::InvalidData => {
-                    ReadError::Damaged(damage)
-                }
-                _ => ReadError::Io {
+            Err(error) => self
+                .failed_read(&node, first_index, error)
+                .map_or(Ok(None), Err),
+        }
+    }
+
+    /// Handles a failed read of the segment that starts at `first_index`. Returns the read's error, or `None` if the
+    /// read must be planned again.
+    fn failed_read(
+        &self,
+        node: &Node,
+        first_index: LogIndex,
+        error: ScanError,
+    ) -> Option<ReadError> {
+        let file = GroupFile::Segment(first_index);
+        match error {
+            ScanError::Io(error) if error.kind() != io::ErrorKind::NotFound => {
+                let failed = ReadError::Io {
                     path: node.group_dir(self.id),
                     source: Arc::new(error),
-                },
-            }),
+                };
+                Some(self.failed_to_read(file, failed))
+            }
+            ScanError::Damage(damage) if self.has_segment(first_index) => {
+                Some(self.found_damage(file, damage))
+            }
+            // The segment was purged or healed. The file of a purged segment is truncated even while readers still
+            // have it open, which looks like damage. If the whole Raft group was deleted, a retry would never end.
+            ScanError::Io(_) | ScanError::Damage(_) => {
+                let state = self.lock();
+                state.deleted.then(|| gap(&state, first_index))
+            }
         }
     }
 
@@ -308,6 +337,9 @@ impl RaftGroupCore {
     fn open_cold(&self, node: &Node, cold: &ColdRead) -> io::Result<Arc<CachedSegment>> {
         let dir = node.group_dir(self.id);
         let key = (self.id, cold.first_index);
+        if self.lock().suspects.rewrites != cold.rewrites {
+            return Err(io::ErrorKind::NotFound.into());
+        }
         let opened = node.cache.open(&*node.vfs, &dir, key, false);
         if self.lock().deleted {
             // Evict the file from the cache of open files. Otherwise, a new Raft group that reuses this id would

@@ -16,6 +16,7 @@ use crate::background::queue::FileWork;
 use crate::durable::on_durable;
 use crate::io_failure::IoFailure;
 use crate::log::core::{RaftGroupCore, check_open, refuse};
+use crate::log::healing::suspects::GroupFile;
 use crate::log::position::{LogPosition, next_index};
 use crate::log::state::LogState;
 use crate::node_meta::replace_file;
@@ -89,6 +90,7 @@ impl RaftGroupCore {
                 && position.next_index() < synced
                 // Keep at least one entry, because an empty log can be replicated only by snapshot.
                 && position.id < last
+                && !state.suspects.has(GroupFile::State(position.next_index()))
         };
         let found = state.segments.states.iter().rev().find(usable).copied()?;
         state.wanted_start = found;
@@ -139,8 +141,11 @@ impl RaftGroupCore {
         let node = self.node().ok()?;
         let name = file_name(id.index.next(), FileKind::State);
         let read = state_file::read(&*node.vfs, &node.group_dir(self.id).join(name), self.id);
-        let (position, bytes) = read.ok()??;
-        (position.id == Some(id)).then_some(bytes)
+        let found = read.ok().flatten().filter(|(at, _)| at.id == Some(id));
+        if found.is_none() {
+            self.suspect(GroupFile::State(id.index.next()));
+        }
+        found.map(|(_, bytes)| bytes)
     }
 
     fn read_state(&self, position: &LogPosition) -> Option<(LogId, Bytes)> {
@@ -158,16 +163,24 @@ impl RaftGroupCore {
                     LogKind::Data => Some(state.wanted_start),
                 };
                 drop(state);
+                // A restart reads the newest state, which is not the one at the start of a partition's log.
+                if wanted != Some(*position)
+                    && self.state_at(index).is_some()
+                    && self.suspect(GroupFile::State(index))
+                {
+                    return None;
+                }
                 if wanted != Some(*position) {
                     // A newer snapshot replaced the one that was being read, and the old file was removed before it
                     // could be opened. Retry with the newer snapshot.
                     return self.state_at_log_start();
                 }
-                self.set_damage(Damage::StateMissing { index });
+                self.found_damage(GroupFile::State(index), Damage::StateMissing { index });
                 None
             }
             Err(error) => {
                 tracing::error!(path = %path.display(), %error, "cannot read a state file");
+                self.suspect(GroupFile::State(index));
                 None
             }
         }
@@ -281,7 +294,7 @@ impl RaftGroupCore {
     }
 
     /// Makes the state file of `position` durable.
-    async fn write_state(
+    pub(crate) async fn write_state(
         &self,
         node: &Arc<Node>,
         position: LogPosition,

@@ -20,6 +20,7 @@ use floe_record::{Entry, EntryKind};
 
 use crate::background::checkpoint_image::{GrowingImage, RaftGroupImage};
 use crate::compacted::recovery::RecoveredCompaction;
+use crate::log::healing::suspects::Suspects;
 use crate::log::position::{LogPosition, next_index};
 use crate::log::tail::{Tail, TailSlot};
 use crate::log::term_index::TermIndex;
@@ -85,6 +86,7 @@ pub(crate) struct LogState {
     pub(crate) cache_use: CacheUse,
     /// The compacted segments that crash recovery found, until the group takes them over.
     pub(crate) recovered_compaction: Option<Box<RecoveredCompaction>>,
+    pub(crate) suspects: Suspects,
     pub(crate) in_write_queue: bool,
     pub(crate) in_eviction_queue: bool,
 }
@@ -121,6 +123,7 @@ impl LogState {
             segments: SegmentList::default(),
             cache_use: CacheUse::default(),
             recovered_compaction: None,
+            suspects: Suspects::default(),
             in_write_queue: false,
             in_eviction_queue: false,
         }
@@ -359,7 +362,7 @@ impl LogState {
 
     /// Schedules the active segment to be closed after the last applied entry, so that later entries go to a new
     /// segment. `state` is the snapshot of the state machine at that entry, if one was taken.
-    fn roll(&mut self, state: Option<Bytes>) {
+    pub(crate) fn roll(&mut self, state: Option<Bytes>) {
         self.segments.planned_bytes = 0;
         self.segments.planned_first_ms = None;
         self.segments.rolls.push_back(Roll {

@@ -4,6 +4,8 @@
 //!
 //! Invariant: the list is strictly ascending in both index and term.
 
+use std::ops::Range;
+
 use floe_model::{LogIndex, Term};
 
 /// The first index of each term in a log.
@@ -17,6 +19,15 @@ impl TermIndex {
     pub(crate) fn push(&mut self, index: LogIndex, term: Term) {
         if self.starts.last().is_none_or(|(_, last)| *last < term) {
             self.starts.push((index, term));
+        }
+    }
+
+    /// Replaces the terms of the entries in `range` with `starts`, which lists the first index of each.
+    pub(crate) fn replace(&mut self, range: Range<LogIndex>, starts: &[(LogIndex, Term)]) {
+        let later = self.between(range.end, LogIndex(u64::MAX));
+        self.truncate_from(range.start);
+        for (index, term) in starts.iter().chain(&later) {
+            self.push(*index, *term);
         }
     }
 

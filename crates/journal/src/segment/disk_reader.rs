@@ -29,7 +29,8 @@ pub(crate) struct DiskReader {
     len_bytes: u64,
     window_at: u64,
     window: Bytes,
-    has_failed: bool,
+    has_read_errors: bool,
+    is_short: bool,
 }
 
 impl DiskReader {
@@ -53,7 +54,8 @@ impl DiskReader {
         };
         Ok(Self {
             direct: buffered.as_ref().and_then(|_| vfs.open(path, mode).ok()),
-            has_failed: buffered.is_none(),
+            has_read_errors: false,
+            is_short: buffered.is_none(),
             buffered,
             len_bytes,
             window_at: 0,
@@ -68,13 +70,18 @@ impl DiskReader {
 
     /// Whether zeros have taken the place of any bytes. A checksum cannot tell if the lost bytes were zeros too.
     pub(crate) fn has_failed(&self) -> bool {
-        self.has_failed
+        self.has_read_errors || self.is_short
+    }
+
+    /// Whether the disk has repeatedly failed to return a block.
+    pub(crate) fn has_read_errors(&self) -> bool {
+        self.has_read_errors
     }
 
     /// Returns exactly `len_bytes` from `position`.
     pub(crate) fn read(&mut self, position: u64, len_bytes: usize) -> Bytes {
         let end = position + len_bytes as u64;
-        self.has_failed |= end > self.len_bytes;
+        self.is_short |= end > self.len_bytes;
         if position < self.window_at || end > self.window_at + self.window.len() as u64 {
             let skipped = (position % BLOCK_BYTES as u64) as usize;
             let left_bytes = self.len_bytes.saturating_sub(position);
@@ -97,7 +104,7 @@ impl DiskReader {
             for (block, at) in aligned.chunks_mut(BLOCK_BYTES).zip(positions) {
                 if (0..ATTEMPTS).all(|_| self.read_at(block, at).is_err()) {
                     block.fill(0);
-                    self.has_failed = true;
+                    self.has_read_errors = true;
                 }
             }
         }

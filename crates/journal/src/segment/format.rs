@@ -21,6 +21,9 @@ pub(crate) const SEGMENT_HEADER_BYTES: u64 = 64;
 /// Version of partition segments.
 pub const SEGMENT_VERSION: u16 = 1;
 
+/// The name of a segment while it is being written anew.
+pub(crate) const HEALING_NAME: &str = "healing";
+
 const MAGIC: u32 = u32::from_le_bytes(*b"FSEG");
 const HEADER_LEN: usize = SEGMENT_HEADER_BYTES as usize;
 
@@ -82,6 +85,8 @@ pub(crate) enum FileKind {
     Log,
     Index,
     State,
+    /// An empty file that marks a segment in which a repair has left gaps.
+    Gaps,
 }
 
 /// The name of the file of `kind` that belongs to `index`.
@@ -90,6 +95,7 @@ pub(crate) fn file_name(index: LogIndex, kind: FileKind) -> String {
         FileKind::Log => "log",
         FileKind::Index => "idx",
         FileKind::State => "state",
+        FileKind::Gaps => "gaps",
     };
     format!("{:020}.{extension}", index.0)
 }
@@ -101,6 +107,7 @@ pub(crate) fn parse_name(name: &str) -> Option<(LogIndex, FileKind)> {
         "log" => FileKind::Log,
         "idx" => FileKind::Index,
         "state" => FileKind::State,
+        "gaps" => FileKind::Gaps,
         _ => return None,
     };
     let index = LogIndex(digits.parse().ok()?);

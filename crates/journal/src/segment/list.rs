@@ -107,6 +107,12 @@ impl SegmentList {
         (index < segment.end.next_index()).then_some(segment)
     }
 
+    /// The segment that starts at `first_index`.
+    pub(crate) fn starting_at(&mut self, first_index: LogIndex) -> Option<&mut SegmentMeta> {
+        let mut list = self.list.iter_mut();
+        list.find(|segment| segment.first.next_index() == first_index)
+    }
+
     /// The segment that holds the record at `offset`.
     pub(crate) fn by_offset(&self, offset: Offset) -> Option<&SegmentMeta> {
         self.list
@@ -127,8 +133,7 @@ impl SegmentList {
 
     /// Adds the index points that a read collected to the segment that starts at `first_index`.
     pub(crate) fn fill_gap(&mut self, first_index: LogIndex, walk: IndexWalk) {
-        let mut list = self.list.iter_mut();
-        let segment = list.find(|segment| segment.first.next_index() == first_index);
+        let segment = self.starting_at(first_index);
         if let Some(index) = segment.and_then(|segment| segment.index.as_mut()) {
             index.fill(walk);
         }

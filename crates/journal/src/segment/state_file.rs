@@ -14,11 +14,12 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use floe_env::{OpenMode, Vfs};
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId, Term};
 
+use crate::io_failure::is_read_fault;
 use crate::log::position::LogPosition;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"FSTA");
 const VERSION: u16 = 1;
-const HEADER_BYTES: usize = 64;
+pub(crate) const HEADER_BYTES: usize = 64;
 
 /// Encodes the file that stores `state`, a snapshot of the state machine as of entry `position.id`.
 pub(crate) fn encode(group: RaftGroupId, position: &LogPosition, state: &[u8]) -> Vec<u8> {
@@ -67,6 +68,20 @@ pub(crate) fn decode(group: RaftGroupId, bytes: &Bytes) -> Option<(LogPosition, 
     sound.then_some((position, state))
 }
 
+/// For a check in steps, returns the CRC of the file's `header`, and the CRC that the state must extend it to. The
+/// latter is `None` if the header is not that of the state before `index`.
+pub(crate) fn checksums(group: RaftGroupId, index: LogIndex, header: &[u8]) -> (u32, Option<u32>) {
+    let Some((fields, crc)) = header.split_last_chunk::<4>() else {
+        return (0, None);
+    };
+    let field = |at: usize| fields.get(at..at + 8).map(|mut field| field.get_u64_le());
+    let is_ours = field(8) == Some(group.0) && field(24) == index.0.checked_sub(1);
+    (
+        crc32c::crc32c(fields),
+        is_ours.then_some(u32::from_le_bytes(*crc)),
+    )
+}
+
 /// Reads a whole file; `None` when it is missing or damaged.
 pub(crate) fn read(
     vfs: &dyn Vfs,
@@ -80,12 +95,15 @@ pub(crate) fn read(
     }
 }
 
-/// All bytes of a file.
+/// All bytes of a file. A read that the disk fails is repeated once, because only a repeated failure is damage.
 pub(crate) fn read_whole(vfs: &dyn Vfs, path: &Path) -> io::Result<Bytes> {
     let file = vfs.open(path, OpenMode::READ)?;
     let len = usize::try_from(file.len_bytes()?).map_err(io::Error::other)?;
     let mut bytes = vec![0; len];
-    let read = file.read_at(&mut bytes, 0)?;
+    let read = match file.read_at(&mut bytes, 0) {
+        Err(error) if is_read_fault(&error) => file.read_at(&mut bytes, 0)?,
+        read => read?,
+    };
     bytes.truncate(read);
     Ok(bytes.into())
 }

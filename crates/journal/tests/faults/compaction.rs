@@ -1,7 +1,7 @@
 //! Log compaction under crashes, damage and concurrent reads: each key keeps its newest value, and no deleted key
 //! returns.
 
-mod history;
+pub(crate) mod history;
 mod special_batches;
 mod transactions;
 

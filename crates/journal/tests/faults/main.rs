@@ -9,6 +9,7 @@ mod deletion;
 mod direct_writes;
 mod emptied;
 mod gaps;
+mod healing;
 mod lagging_consumer;
 mod lost_journal;
 mod point_reads;

@@ -40,6 +40,10 @@ const SNAPSHOT_BYTES_PER_ENTRY: u64 = 256;
 /// The delay before a snapshot is saved again after the disk was full.
 const FULL_RETRY: Duration = Duration::from_millis(500);
 
+/// How often, and at which interval, a damaged state file is read again before the replica stops.
+const HEALING_POLLS: u32 = 50;
+const HEALING_POLL: Duration = Duration::from_millis(100);
+
 /// An observer that is notified of every applied entry, in order to detect when a new leader is ready to serve.
 pub(crate) trait ApplyWatch: Send + Sync + 'static {
     /// The entry `id` is applied.
@@ -88,6 +92,9 @@ impl Applier {
     ) -> Result<Self, RestoreError> {
         let (applied, state) = saved_state::restore(&log, machine.as_mut())?.unzip();
         let snapshot_bytes = state.as_ref().map_or(0, |state| state.machine.len() as u64);
+        if log.lacks_state() {
+            return Err(io::Error::other("a state file is damaged and is being healed").into());
+        }
         let (membership, next_offset) = match state {
             Some(state) => (state.membership, state.next_offset),
             None => (StoredMembership::default(), Offset::ZERO),
@@ -302,11 +309,23 @@ impl RaftStateMachine<Types> for Applier {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Bytes>>> {
-        self.log
-            .state_at_log_start()
+        saved_snapshot(&self.log)
+            .await
             .map(|(id, bytes)| snapshot_of(id, bytes))
             .transpose()
     }
+}
+
+/// Reads the state that serves as the snapshot. If its file is damaged, waits a while for it to be healed, because
+/// openraft stops a replica that has no snapshot.
+async fn saved_snapshot(log: &RaftGroupLog) -> Option<(LogId, Bytes)> {
+    for _ in 0..HEALING_POLLS {
+        match log.state_at_log_start() {
+            None if log.lacks_state() => tokio::time::sleep(HEALING_POLL).await,
+            saved => return saved,
+        }
+    }
+    None
 }
 
 fn snapshot_of(id: LogId, bytes: Bytes) -> io::Result<SnapshotOf<Types, Bytes>> {
@@ -341,7 +360,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
                 Err(StoreError::StateBehind { .. }) => self.log.latest_state().ok_or_else(none)?,
                 Err(error) => return Err(io::Error::other(error)),
             },
-            None => self.log.state_at_log_start().ok_or_else(none)?,
+            None => saved_snapshot(&self.log).await.ok_or_else(none)?,
         };
         snapshot_of(id, bytes)
     }

@@ -68,7 +68,7 @@ impl LogStore {
     /// Reads the entries that a follower needs, starting exactly at `range.start`.
     ///
     /// If the read hits a disk error, the next call of `limited_get_log_entries` stops this replica, so that a replica
-    /// with a healthy disk becomes leader.
+    /// with a healthy disk becomes leader. Entries that are being healed only fail this read, which is retried.
     ///
     /// # Errors
     /// See [`RaftGroupLog::read_entries`].

@@ -110,7 +110,13 @@ impl NodeCore {
         } else {
             None
         };
-        let replica = Arc::new(self.start_raft(spec, log, machine).await?);
+        // No state, key index or cleaner may see a gap that a peer can fill.
+        let has_open_gaps = !log.gaps_settled() && self.repaired.lock().contains_key(&group);
+        if log.awaits_healing() || has_open_gaps {
+            return Err(OpenRaftGroupError::Healing { group });
+        }
+        let started = self.start_raft(spec, log.clone(), machine).await;
+        let replica = Arc::new(started.inspect_err(|_| log.note_failed_opening())?);
         self.liveness.lock().open(group, restarted_with);
         self.insert(replica.clone());
         self.refresh(&replica);

@@ -10,9 +10,9 @@ use floe_model::{LeaderEpoch, RaftGroupId};
 use floe_rpc::{
     AgreeLeaderless, AgreeLeaderlessReply, AppendEntries, AppendReply, Beat, BeatReply,
     ClusterReply, ClusterRequest, CompactedReply, CompactedTransfer, Context, Failure, LastLogIds,
-    LastLogIdsReply, LeaderlessQuestion, LeaderlessVerdict, LogEnd, PeerApi, PeerApiRequest,
-    PeerApiResponse, PeerIdentity, Route, Serve as _, ServerError, SnapshotChunk, SnapshotReply,
-    TransferLeader, TransferReply, VoteReply, VoteRequest,
+    LastLogIdsReply, LeaderlessQuestion, LeaderlessVerdict, LogEnd, Payload, PeerApi,
+    PeerApiRequest, PeerApiResponse, PeerIdentity, Route, Serve as _, ServerError, SnapshotChunk,
+    SnapshotReply, TransferLeader, TransferReply, VoteReply, VoteRequest,
 };
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -280,5 +280,12 @@ impl PeerApi for PeerService {
             .into_iter()
             .map(|group| super::rejoin::report(&self.core, group))
             .collect()
+    }
+
+    async fn read_stored(self, _: Context, group: RaftGroupId, request: Payload) -> Payload {
+        match self.core.journal.group(group) {
+            Some(log) => Box::pin(log.serve_peer(&request)).await.into(),
+            None => Vec::new().into(),
+        }
     }
 }

@@ -163,6 +163,20 @@ pub(crate) enum Finding {
         /// The groups.
         groups: Names,
     },
+    /// Replicas with damaged files that could not be healed from the other replicas.
+    RecordsUnreadable {
+        /// On which node.
+        node: NodeId,
+        /// The groups.
+        groups: Names,
+    },
+    /// The scrub has not checked every file within its period.
+    ScrubOverdue {
+        /// The node.
+        node: NodeId,
+        /// The time within which it has checked every file.
+        age_s: u64,
+    },
     /// Topics with record timestamps in the future.
     DatedAhead(Names),
     /// Topics with the `compact` policy that keep every record, because they predate compaction and have not opted in.
@@ -241,6 +255,7 @@ impl Finding {
             | Self::StoreFailed(_)
             | Self::DiskHangs { .. }
             | Self::RecordsLost { .. }
+            | Self::RecordsUnreadable { .. }
             | Self::DiskFull { leads: true, .. }
             | Self::JournalFull { leads: true, .. }
             | Self::JwksUnavailable(_)
@@ -269,6 +284,7 @@ impl Finding {
             | Self::DiskFilling { .. }
             | Self::DiskSlow { .. }
             | Self::ReplicasDamaged { .. }
+            | Self::ScrubOverdue { .. }
             | Self::DatedAhead(_)
             | Self::NotCompacted(_)
             | Self::LongTransaction { .. }
@@ -312,6 +328,8 @@ impl Finding {
             Self::JournalFull { .. } => "journal_full",
             Self::ReplicasDamaged { .. } => "replicas_damaged",
             Self::RecordsLost { .. } => "records_lost",
+            Self::RecordsUnreadable { .. } => "records_unreadable",
+            Self::ScrubOverdue { .. } => "scrub_overdue",
             Self::DatedAhead(_) => "dated_ahead",
             Self::NotCompacted(_) => "not_compacted",
             Self::LongTransaction { .. } => "long_transaction",
@@ -358,6 +376,8 @@ impl Finding {
             | Self::CertificateEnds { node, .. }
             | Self::CertificateKept { node, .. }
             | Self::JournalFull { node, .. }
+            | Self::RecordsUnreadable { node, .. }
+            | Self::ScrubOverdue { node, .. }
             | Self::ReplicasDamaged { node, .. }
             | Self::RecordsLost { node, .. } => Some(*node),
             Self::WithoutController(_)

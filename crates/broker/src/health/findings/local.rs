@@ -1,6 +1,7 @@
 //! Findings about this node: its disk, replicas, clock, certificates and network.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use floe_access::Phase;
 use floe_env::{CertificateState, Port};
@@ -18,6 +19,8 @@ use crate::lifecycle::seeds;
 const USED_PERCENT_MAX: u64 = 80;
 /// How far a record's timestamp may be ahead of the broker's clock, because client clocks are imprecise.
 const AHEAD_MAX_MS: i64 = 3_600_000;
+/// How far the scrub may exceed its period. A period of seconds would otherwise be missed at every restart.
+const SCRUB_GRACE: Duration = Duration::from_secs(120);
 const DAY_MS: i64 = 86_400_000;
 /// A certificate is reported when it has fewer days left than this.
 const CERTIFICATE_DAYS_MIN: i64 = 30;
@@ -41,6 +44,8 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
         speed: core.disk_speed(node),
     }));
     findings.extend(check_damage(core, state));
+    findings.extend(check_unreadable(core, state));
+    findings.extend(check_scrub(core));
     findings.extend(check_dates(core));
     findings.extend(check_offsets(core));
     let awaited = seeds::awaited(core).into_iter();
@@ -134,6 +139,22 @@ fn check_damage(core: &Core, state: &State) -> Vec<Finding> {
     let replaced = (replicas > 0).then_some(Finding::ReplicasDamaged { node, replicas });
     let lost = (!groups.is_empty()).then_some(Finding::RecordsLost { node, groups });
     lost.into_iter().chain(replaced).collect()
+}
+
+fn check_unreadable(core: &Core, state: &State) -> Option<Finding> {
+    let (node, mut groups) = (core.config.node_id, Names::default());
+    for (group, _) in core.journal.unreadable_files() {
+        groups.add(|| name_of(state, group));
+    }
+    (!groups.is_empty()).then_some(Finding::RecordsUnreadable { node, groups })
+}
+
+fn check_scrub(core: &Core) -> Option<Finding> {
+    let age = core.journal.scrub_age()?;
+    (age > core.config.scrub_period + SCRUB_GRACE).then_some(Finding::ScrubOverdue {
+        node: core.config.node_id,
+        age_s: age.as_secs(),
+    })
 }
 
 fn check_offsets(core: &Core) -> Option<Finding> {

@@ -100,6 +100,8 @@ pub(super) fn of(finding: &Finding) -> Message {
         Finding::JournalFull { node, leads } => journal_full(*node, *leads),
         Finding::ReplicasDamaged { node, replicas } => replicas_damaged(*node, *replicas),
         Finding::RecordsLost { node, groups } => records_lost(*node, groups),
+        Finding::RecordsUnreadable { node, groups } => storage::records_unreadable(*node, groups),
+        Finding::ScrubOverdue { node, age_s } => storage::scrub_overdue(*node, *age_s),
         Finding::DatedAhead(topics) => dated_ahead(topics),
         Finding::NotCompacted(topics) => not_compacted(topics),
         Finding::DiskFilling {

@@ -217,6 +217,9 @@ keys! {
          segments and synced.";
     DISK_RESERVE = "storage.disk_reserve", Kind::Bytes(0, TIB), "256 MiB",
         "Produce requests are refused while the disk has less free space than this.";
+    SCRUB_PERIOD = "storage.scrub_period", Kind::Time(SECOND, 3650 * DAY), "7d",
+        "The time within which the background scrub verifies every file of every replica. Damage \
+         that it finds is healed from the other replicas.";
     COMPACTION_RATE = "storage.compaction_rate", Kind::Bytes(MIB, TIB), "16 MiB",
         "The bytes per second that log compaction may write. Bytes that it reads count a quarter. \
          Compaction exceeds the limit if producers would otherwise outrun it.";

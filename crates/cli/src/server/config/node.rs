@@ -52,6 +52,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
             session_timeout_ms: small(settings, &keys::CONSUMER_SESSION),
         },
         retention_check: time(settings, &keys::RETENTION_CHECK),
+        scrub_period: time(settings, &keys::SCRUB_PERIOD),
         compaction_bytes_per_s: settings.number(&keys::COMPACTION_RATE),
         compaction_memory_bytes: settings.number(&keys::COMPACTION_MEMORY) as usize,
         state_limits: state_limits(settings),
@@ -182,6 +183,7 @@ mod tests {
         assert_eq!(ours.consumer_groups, theirs.consumer_groups);
         assert_eq!(ours.auto_create_topics, theirs.auto_create_topics);
         assert_eq!(ours.retention_check, theirs.retention_check);
+        assert_eq!(ours.scrub_period, theirs.scrub_period);
         assert_eq!(ours.offsets_retention, theirs.offsets_retention);
         assert_eq!(ours.transaction_timeout_max, theirs.transaction_timeout_max);
         assert_eq!(ours.transactional_id_expiry, theirs.transactional_id_expiry);

@@ -58,7 +58,7 @@ impl RaftGroupCore {
             return None;
         }
         let segment = state.segments.by_offset(offset)?;
-        Some(ColdRead::of(segment, Seek::Offset(offset)))
+        ColdRead::of(&state, segment, Seek::Offset(offset)).ok()
     }
 
     async fn point_read(self: &Arc<Self>, cold: ColdRead, offset: Offset) -> Option<StampedBatch> {
@@ -67,6 +67,7 @@ impl RaftGroupCore {
         let turn = node.cold_reads.turn().await;
         let read = move || {
             let _turn = turn;
+            let _reading = group.segment_reads.read();
             let opened = group.open_cold(&blocking, &cold).ok()?;
             let seek = Seek::Offset(offset);
             let in_sealed = || position_in_sealed(&blocking, &group, &opened, &cold, seek);

@@ -11,7 +11,7 @@ use floe_record::{Compression, Entry, EntryBody, Limits, Record, StampedBatch, r
 
 use crate::{applied, id, until};
 
-pub(super) const DIR: &str = "/data/p/00000000000003e8";
+pub(crate) const DIR: &str = "/data/p/00000000000003e8";
 const KEYS: u64 = 12;
 const LIMITS: Limits = Limits {
     batch_bytes_max: 1 << 20,
@@ -31,7 +31,7 @@ fn records_of(index: u64) -> Vec<Record> {
 }
 
 /// Appends and applies entries until the log has `count`. Returns `None` if the store fails.
-pub(super) async fn fill(log: &RaftGroupLog, count: u64) -> Option<()> {
+pub(crate) async fn fill(log: &RaftGroupLog, count: u64) -> Option<()> {
     let first = log.last_log_id().map_or(0, |last| last.index.0 + 1);
     log.last_log_id().inspect(|last| applied(log, last.index.0));
     for index in first..count {
@@ -47,7 +47,7 @@ pub(super) async fn fill(log: &RaftGroupLog, count: u64) -> Option<()> {
 }
 
 /// Appends and applies one batch as the entry at `index`. Returns `None` if the store fails.
-pub(super) async fn append(log: &RaftGroupLog, index: u64, batch: StampedBatch) -> Option<()> {
+pub(crate) async fn append(log: &RaftGroupLog, index: u64, batch: StampedBatch) -> Option<()> {
     let entry = Entry {
         term: Term(1),
         index: LogIndex(index),
@@ -64,7 +64,7 @@ pub(super) async fn append(log: &RaftGroupLog, index: u64, batch: StampedBatch) 
 }
 
 /// A request for everything up to the high watermark, with all tombstones expired. The map holds about half the keys.
-pub(super) fn everything(log: &RaftGroupLog) -> CleanerRequest {
+pub(crate) fn everything(log: &RaftGroupLog) -> CleanerRequest {
     CleanerRequest {
         before: log.high_watermark(),
         tombstones_before: log.high_watermark(),
@@ -76,7 +76,7 @@ pub(super) fn everything(log: &RaftGroupLog) -> CleanerRequest {
 }
 
 /// Runs passes until nothing is left to do, and returns their number.
-pub(super) async fn clean(
+pub(crate) async fn clean(
     log: &RaftGroupLog,
     request: CleanerRequest,
 ) -> Result<u32, CompactionError> {
@@ -92,7 +92,7 @@ pub(super) async fn clean(
 }
 
 /// Waits for a checkpoint, and then purges the Raft log behind the compacted segments.
-pub(super) async fn purge(log: &RaftGroupLog) -> Option<()> {
+pub(crate) async fn purge(log: &RaftGroupLog) -> Option<()> {
     tokio::time::sleep(Duration::from_millis(300)).await;
     match log.advance_log_start(log.compaction_status().end) {
         Some(upto) => log.purge(upto).ok(),
@@ -101,7 +101,7 @@ pub(super) async fn purge(log: &RaftGroupLog) -> Option<()> {
 }
 
 /// Writes, compacts and purges in rounds of 20 entries until the log has `count`. Returns `None` if the store fails.
-pub(super) async fn live(log: &RaftGroupLog, count: u64) -> Option<()> {
+pub(crate) async fn live(log: &RaftGroupLog, count: u64) -> Option<()> {
     for end in (20..=count).step_by(20) {
         fill(log, end).await?;
         clean(log, everything(log)).await.ok()?;
@@ -122,7 +122,7 @@ async fn batches(log: &RaftGroupLog, mut from: Offset) -> Vec<StampedBatch> {
     all
 }
 
-pub(super) async fn read(log: &RaftGroupLog, from: Offset) -> Vec<(Offset, Record)> {
+pub(crate) async fn read(log: &RaftGroupLog, from: Offset) -> Vec<(Offset, Record)> {
     let all = batches(log, from).await;
     let all = all
         .iter()
@@ -131,14 +131,14 @@ pub(super) async fn read(log: &RaftGroupLog, from: Offset) -> Vec<(Offset, Recor
 }
 
 /// Everything that was written to the log so far.
-pub(super) fn written(log: &RaftGroupLog) -> Vec<(Offset, Record)> {
+pub(crate) fn written(log: &RaftGroupLog) -> Vec<(Offset, Record)> {
     let all = (0..).map(Offset).zip((0..).flat_map(records_of));
     all.take_while(|(offset, _)| *offset < log.high_watermark())
         .collect()
 }
 
 /// The newest record of each key that is not deleted, in offset order.
-pub(super) fn table(records: &[(Offset, Record)]) -> Vec<(Offset, Record)> {
+pub(crate) fn table(records: &[(Offset, Record)]) -> Vec<(Offset, Record)> {
     let newest: BTreeMap<_, _> = records
         .iter()
         .map(|one| (one.1.key.clone(), one.clone()))
@@ -152,7 +152,7 @@ pub(super) fn table(records: &[(Offset, Record)]) -> Vec<(Offset, Record)> {
 }
 
 /// Checks that the log holds only written records, and gives each key its newest value.
-pub(super) async fn check_table(log: &RaftGroupLog, context: &str) {
+pub(crate) async fn check_table(log: &RaftGroupLog, context: &str) {
     assert_eq!(log.is_damaged(), None, "{context}");
     let (found, written) = (read(log, Offset::ZERO).await, written(log));
     assert!(found.is_sorted_by(|one, next| one.0 < next.0), "{context}");
@@ -167,7 +167,7 @@ pub(super) async fn check_table(log: &RaftGroupLog, context: &str) {
 }
 
 /// Checks a fetch at every offset, and a search for every timestamp.
-pub(super) async fn check_seeks(log: &RaftGroupLog) {
+pub(crate) async fn check_seeks(log: &RaftGroupLog) {
     let (all, end) = (batches(log, Offset::ZERO).await, log.high_watermark());
     for from in (0..end.0).map(Offset) {
         let next = all.iter().find(|batch| batch.next_offset() > from);
@@ -202,7 +202,7 @@ pub(super) async fn check_seeks(log: &RaftGroupLog) {
 }
 
 /// The names and sizes of the compacted segment files.
-pub(super) fn files(vfs: &SimVfs) -> Vec<(String, u64)> {
+pub(crate) fn files(vfs: &SimVfs) -> Vec<(String, u64)> {
     let all = vfs.list(DIR.as_ref()).unwrap_or_default().into_iter();
     let compacted = all.filter(|entry| entry.name.ends_with(".compacted"));
     compacted
@@ -211,7 +211,7 @@ pub(super) fn files(vfs: &SimVfs) -> Vec<(String, u64)> {
 }
 
 /// Waits until the only compacted segment files are those in use.
-pub(super) async fn check_no_leftovers(vfs: &SimVfs, log: &RaftGroupLog) {
+pub(crate) async fn check_no_leftovers(vfs: &SimVfs, log: &RaftGroupLog) {
     let on_disk = || {
         files(vfs)
             .iter()
@@ -222,7 +222,7 @@ pub(super) async fn check_no_leftovers(vfs: &SimVfs, log: &RaftGroupLog) {
 }
 
 /// Installs the snapshot at the start of `leader`'s log.
-pub(super) async fn install_snapshot(leader: &RaftGroupLog, follower: &RaftGroupLog) -> Option<()> {
+pub(crate) async fn install_snapshot(leader: &RaftGroupLog, follower: &RaftGroupLog) -> Option<()> {
     let start = leader.log_start().unwrap();
     let offsets: usize = (0..=start.index.0)
         .map(|index| records_of(index).len())

@@ -1,0 +1,117 @@
+//! Runs the scrub and the healing of damaged files, and tells the storage which nodes hold the other replicas.
+//!
+//! Healing needs neither a leader nor the controller. It must work before the metadata replica has opened, because the
+//! damage may be in that replica.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use floe_journal::{Peers, Replay};
+use floe_metadata::RaftGroupOwner;
+use floe_model::{NodeId, RaftGroupId};
+use floe_raft::{PeerAddr, StateMachine};
+use futures::future::BoxFuture;
+
+use crate::core::Core;
+use crate::metadata::{self, MetadataMachine};
+use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
+use crate::partition::{DueQueue, PartitionMachine};
+
+/// How long a node that knows of no other node waits for one to connect, before it concludes that it is alone.
+const ALONE_AFTER: Duration = Duration::from_secs(3);
+/// The interval between two attempts to read a metadata replica that is being healed.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Runs until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    let peers = OtherReplicas {
+        started_at: core.env.clock.now(),
+        core: &core,
+    };
+    let journal = &core.journal;
+    tokio::join!(
+        journal.heal(&peers),
+        journal.scrub(core.config.scrub_period)
+    );
+}
+
+/// Waits until the metadata replica on this disk, if there is one, can be opened or is beyond healing.
+pub(crate) async fn wait_for_metadata(core: &Core) {
+    let Some(log) = core.journal.group(RaftGroupId::METADATA) else {
+        return;
+    };
+    if log.can_open().await {
+        return;
+    }
+    tracing::warn!(
+        "the metadata replica is damaged; waiting for the other nodes to send the damaged part"
+    );
+    let (mut peers, caller) = (core.seed_peers(), core.raft.caller());
+    while !log.can_open().await {
+        // Without the metadata, the members that are not seeds are known only when they connect.
+        if let Some(peer) = caller.borrow().clone() {
+            peers.entry(peer.node_id).or_insert(PeerAddr {
+                addr: peer.peer_addr,
+                other_addr: None,
+                node_uuid: None,
+            });
+            core.raft.set_peers(peers.clone());
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+struct OtherReplicas<'a> {
+    core: &'a Core,
+    started_at: Duration,
+}
+
+impl Peers for OtherReplicas<'_> {
+    fn holders(&self, group: RaftGroupId) -> Option<Vec<NodeId>> {
+        let core = self.core;
+        if group == RaftGroupId::METADATA {
+            // Every node has a replica of the metadata.
+            let nodes: Vec<_> = core.raft.peer_addresses().into_keys().collect();
+            let is_known =
+                !nodes.is_empty() || core.env.clock.now() >= self.started_at + ALONE_AFTER;
+            return is_known.then_some(nodes);
+        }
+        let state = core.metadata.state();
+        let nodes = state.replica_set(group)?.kept().map(|one| one.node_id);
+        Some(nodes.filter(|node| *node != core.config.node_id).collect())
+    }
+
+    fn ask(
+        &self,
+        node: NodeId,
+        group: RaftGroupId,
+        request: Bytes,
+    ) -> BoxFuture<'_, Option<Bytes>> {
+        self.core.raft.read_stored(node, group, request)
+    }
+
+    fn replay(&self, group: RaftGroupId, state: Option<&Bytes>) -> Option<Box<dyn Replay>> {
+        let watch = self.core.metadata.clone();
+        let machine: Box<dyn StateMachine> = match watch.state().owner_of(group) {
+            _ if group == RaftGroupId::METADATA => {
+                Box::new(MetadataMachine::new(metadata::publisher().0))
+            }
+            Some(RaftGroupOwner::Partition(_)) => Box::new(PartitionMachine::new(
+                group,
+                Arc::default(),
+                DueQueue::default(),
+                watch,
+            )),
+            Some(RaftGroupOwner::Offsets(_)) => {
+                Box::new(OffsetsMachine::new(OffsetsPartitionState::default(), watch))
+            }
+            Some(RaftGroupOwner::Metadata) | None => return None,
+        };
+        floe_raft::replay_on(machine, state)
+    }
+
+    fn purge(&self, group: RaftGroupId) -> BoxFuture<'_, ()> {
+        self.core.raft.purge_now(group)
+    }
+}

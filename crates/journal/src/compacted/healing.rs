@@ -1,0 +1,434 @@
+//! Heals compacted segments and their manifest, and serves them to a peer that heals its own.
+//!
+//! Compacted segments differ between replicas, so a damaged block is fetched by its offsets. Mixing two replicas'
+//! records could revive a key: one may have removed a tombstone whose older record the other still has. The peer's
+//! batches are therefore used only in one of these cases:
+//! - They have the checksum of the damaged block.
+//! - This replica is clean up to the block's end, so it has no older record of any key in the block. The peer is clean
+//!   at least as far as this replica, so it has no record whose tombstone this replica has removed.
+//!
+//! Otherwise a peer's segments replace this replica's as a whole.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use floe_env::OpenMode;
+use floe_model::{NodeId, Offset};
+use floe_record::StampedBatch;
+
+use crate::background::queue::FileWork;
+use crate::compacted::manifest::{Coverage, Manifest, SegmentSummary};
+use crate::compacted::output::{NewFile, Output, WRITE_BYTES};
+use crate::compacted::segment::Segment;
+use crate::compacted::segment_file::{Block, SegmentFile, file_name, split_batches};
+use crate::compacted::store::{CompactionError, ManifestState, SegmentSet};
+use crate::log::core::RaftGroupCore;
+use crate::log::healing::healer::{Healer, Outcome};
+use crate::log::healing::protocol::Want;
+use crate::log::healing::suspects::GroupFile;
+
+/// The batches that a peer has from some offset up to `before`.
+struct PeerBatches {
+    before: Offset,
+    clean_before: Offset,
+    unfiltered_from: Offset,
+    batches: Vec<StampedBatch>,
+}
+
+impl PeerBatches {
+    /// Little-endian: the three offsets, the batches, crc32c u32 of all that.
+    fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        for offset in [self.before, self.clean_before, self.unfiltered_from] {
+            out.put_i64_le(offset.0);
+        }
+        for batch in &self.batches {
+            out.put_slice(&batch.prefix()[..]);
+            out.put_slice(&batch.body()[..]);
+        }
+        out.put_u32_le(crc32c::crc32c(&out));
+        out.into()
+    }
+
+    fn decode(mut bytes: Bytes) -> Option<Self> {
+        let crc = bytes.split_off(bytes.len().checked_sub(4)?);
+        if crc != crc32c::crc32c(&bytes).to_le_bytes()[..] {
+            return None;
+        }
+        let mut offset = || bytes.try_get_i64_le().ok().map(Offset);
+        Some(Self {
+            before: offset()?,
+            clean_before: offset()?,
+            unfiltered_from: offset()?,
+            batches: split_batches(bytes).collect::<Option<_>>()?,
+        })
+    }
+
+    /// Whether these batches may take the place of those of a replica with the coverage `own`.
+    fn can_mix_with(&self, own: &Coverage) -> bool {
+        self.before <= own.clean_before
+            && own.clean_before <= self.clean_before
+            && own.unfiltered_from == self.unfiltered_from
+    }
+}
+
+impl RaftGroupCore {
+    fn manifest_state(&self) -> ManifestState {
+        let log = self.compacted.get();
+        log.map_or(ManifestState::NotWritten, |log| log.files.lock().manifest)
+    }
+
+    /// The manifest and the compacted segments, with their sizes.
+    pub(crate) fn compacted_files(&self) -> Vec<(GroupFile, u64)> {
+        let set = self
+            .stored_set()
+            .filter(|_| self.manifest_state() == ManifestState::Valid);
+        let segments = set.iter().flat_map(|set| &set.segments);
+        let segments =
+            segments.map(|one| (GroupFile::Compacted(one.summary.id), one.summary.len_bytes));
+        segments
+            .chain(set.as_ref().map(|_| (GroupFile::Manifest, 0)))
+            .collect()
+    }
+
+    /// The CRC that the manifest or a compacted segment must have, or `None` if the log does not need that file.
+    pub(crate) fn compacted_crc(&self, file: GroupFile) -> Option<u32> {
+        let GroupFile::Compacted(id) = file else {
+            let set = self
+                .stored_set()
+                .filter(|_| self.manifest_state() == ManifestState::Valid);
+            return Some(crc32c::crc32c(&set?.manifest().encode(self.id)));
+        };
+        let set = self.readable_set()?;
+        let segment = set.segments.iter().find(|one| one.summary.id == id)?;
+        Some(segment.summary.crc)
+    }
+
+    /// Encodes the offset at which the Raft log starts, and the manifest if there are compacted segments.
+    pub(crate) fn offered_manifest(&self) -> Option<Bytes> {
+        let start = self.lock().start.next_offset;
+        let mut out = start.0.to_le_bytes().to_vec();
+        if self.manifest_state() == ManifestState::Lost {
+            return None;
+        }
+        let set = self.readable_set();
+        out.extend(set.map_or(Vec::new(), |set| set.manifest().encode(self.id)));
+        Some(out.into())
+    }
+
+    /// Encodes the batches of the first block that reaches into `offsets`.
+    pub(crate) async fn compacted_batches(
+        self: &Arc<Self>,
+        offsets: Range<Offset>,
+    ) -> Option<Bytes> {
+        let (set, from) = (self.readable_set()?, offsets.start);
+        let coverage = &set.coverage;
+        if !(coverage.first_offset..coverage.end).contains(&from) {
+            return None;
+        }
+        let segment = set
+            .segments
+            .iter()
+            .find(|one| one.summary.next_offset > from);
+        let (before, mut batches) = match segment {
+            None => (coverage.end, Vec::new()),
+            Some(later) if later.summary.base_offset > from => {
+                (later.summary.base_offset, Vec::new())
+            }
+            Some(segment) => {
+                let read = segment.read(self, move |file| {
+                    match file.blocks.iter().find(|one| one.next_offset > from) {
+                        Some(block) => Ok((block.next_offset, file.batches(block)?)),
+                        None => Ok((file.offsets.end, Vec::new())),
+                    }
+                });
+                read.await.ok()?
+            }
+        };
+        let before = before.min(offsets.end);
+        batches.retain(|batch| batch.next_offset() > from && batch.next_offset() <= before);
+        let part = PeerBatches {
+            before,
+            clean_before: coverage.clean_before,
+            unfiltered_from: coverage.unfiltered_from,
+            batches,
+        };
+        Some(part.encode())
+    }
+}
+
+impl Healer<'_> {
+    pub(crate) async fn heal_manifest(&mut self) -> Result<Outcome, CompactionError> {
+        if self.group.manifest_state() == ManifestState::Lost {
+            let start = self.group.lock().start.next_offset;
+            if start == Offset::ZERO {
+                // The Raft log still has every record, so the cleaner can start over.
+                self.replace_set(|_| Some(SegmentSet::empty())).await?;
+                return Ok(Outcome::Healed);
+            }
+            return self.adopt_any_set(start).await;
+        }
+        if self.group.is_sound(GroupFile::Manifest).await? {
+            return Ok(Outcome::Sound);
+        }
+        self.replace_set(|own| {
+            Some(SegmentSet {
+                coverage: own.coverage.clone(),
+                segments: own.segments.clone(),
+            })
+        })
+        .await?;
+        Ok(Outcome::Healed)
+    }
+
+    pub(crate) async fn heal_compacted(&mut self, id: u64) -> Result<Outcome, CompactionError> {
+        let Some(set) = self.group.readable_set() else {
+            return Ok(Outcome::Sound);
+        };
+        let Some(damaged) = set.segments.iter().find(|one| one.summary.id == id) else {
+            return Ok(Outcome::Sound);
+        };
+        if self.group.is_sound(GroupFile::Compacted(id)).await? {
+            damaged.close();
+            return Ok(Outcome::Sound);
+        }
+        let loaded = self.group.read_blocking(move |node, group| {
+            let path = node.group_dir(group.id).join(file_name(id));
+            let file = node.vfs.open(&path, OpenMode::READ).ok();
+            Ok(file.and_then(|file| SegmentFile::load(file, group.id).ok()))
+        });
+        let (file, summary) = (loaded.await?.map(Arc::new), damaged.summary);
+        // The first pass writes nothing, so that repeated failures cost no writes.
+        if self
+            .gather(&set.coverage, &summary, file.as_ref(), &mut None)
+            .await?
+        {
+            let appended_ms = summary.first_appended_at_ms..summary.last_appended_at_ms;
+            let mut output = Some(Output::new(summary.base_offset, appended_ms));
+            if self
+                .gather(&set.coverage, &summary, file.as_ref(), &mut output)
+                .await?
+                && let Some(mut output) = output
+            {
+                output.first_tombstone = output.first_tombstone.min(summary.first_tombstone);
+                let healed = output.finish(&self.group, summary.next_offset).await?;
+                self.replace_set(|own| {
+                    // The batches were chosen for this coverage.
+                    let mut segments = own.segments.clone();
+                    let nth = segments.iter().position(|one| one.summary.id == id)?;
+                    segments.splice(nth..=nth, healed);
+                    let coverage = own.coverage.clone();
+                    (coverage == set.coverage).then_some(SegmentSet { coverage, segments })
+                })
+                .await?;
+                return Ok(Outcome::Healed);
+            }
+        }
+        self.adopt_any_set(set.coverage.end).await
+    }
+
+    /// Passes the intact blocks of a segment to `output`, and the peers' batches in the place of the others. Returns
+    /// whether all were available. `file` is `None` if the segment's index is unreadable.
+    async fn gather(
+        &mut self,
+        own: &Coverage,
+        summary: &SegmentSummary,
+        file: Option<&Arc<SegmentFile>>,
+        output: &mut Option<Output>,
+    ) -> Result<bool, CompactionError> {
+        let Some(file) = file else {
+            let offsets = summary.base_offset..summary.next_offset;
+            return self.gather_mixed(own, offsets, output).await;
+        };
+        let mut from = summary.base_offset;
+        for block in file.blocks.clone() {
+            let (source, offsets) = (file.clone(), from..block.next_offset);
+            from = block.next_offset;
+            let read = self
+                .group
+                .read_blocking(move |_, _| Ok(source.batches(&block).ok()));
+            let batches = match read.await? {
+                Some(batches) => Some(batches),
+                None => self.same_block(&block, offsets.clone()).await,
+            };
+            match batches {
+                Some(batches) => self.add(output, batches).await?,
+                None if self.gather_mixed(own, offsets, output).await? => {}
+                None => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    async fn add(
+        &self,
+        output: &mut Option<Output>,
+        batches: Vec<StampedBatch>,
+    ) -> Result<(), CompactionError> {
+        if let Some(open) = output.take() {
+            *output = Some(open.extend(&self.group, batches, WRITE_BYTES).await?);
+        }
+        Ok(())
+    }
+
+    async fn batches_of(&mut self, peer: NodeId, offsets: Range<Offset>) -> Option<PeerBatches> {
+        let (from, before) = (offsets.start, offsets.end);
+        let fetched = self.fetch(peer, Want::Batches { from, before }).await?;
+        PeerBatches::decode(fetched).filter(|part| from < part.before && part.before <= before)
+    }
+
+    /// Searches for a peer that has exactly the batches of `block`.
+    async fn same_block(
+        &mut self,
+        block: &Block,
+        offsets: Range<Offset>,
+    ) -> Option<Vec<StampedBatch>> {
+        for peer in self.holders.clone() {
+            let (mut from, mut batches, mut crc, mut len_bytes) = (offsets.start, Vec::new(), 0, 0);
+            while from < offsets.end
+                && len_bytes <= block.len_bytes as usize
+                && let Some(part) = self.batches_of(peer, from..offsets.end).await
+            {
+                for batch in &part.batches {
+                    crc = crc32c::crc32c_append(crc, &batch.prefix()[..]);
+                    crc = crc32c::crc32c_append(crc, &batch.body()[..]);
+                    len_bytes += batch.size_bytes();
+                }
+                from = part.before;
+                batches.extend(part.batches);
+            }
+            if (crc, len_bytes) == (block.crc, block.len_bytes as usize) {
+                return Some(batches);
+            }
+        }
+        None
+    }
+
+    /// Passes the batches of `offsets` to `output`, from the peers that are at least as clean as this replica.
+    async fn gather_mixed(
+        &mut self,
+        own: &Coverage,
+        mut offsets: Range<Offset>,
+        output: &mut Option<Output>,
+    ) -> Result<bool, CompactionError> {
+        if let Some(output) = output {
+            // The peer may have kept a tombstone that this replica had removed. The next pass finds out.
+            output.first_tombstone = output.first_tombstone.min(offsets.start);
+        }
+        'parts: while !offsets.is_empty() {
+            for peer in self.holders.clone() {
+                let part = self.batches_of(peer, offsets.clone()).await;
+                if let Some(part) = part.filter(|part| part.can_mix_with(own)) {
+                    offsets.start = part.before;
+                    self.add(output, part.batches).await?;
+                    continue 'parts;
+                }
+            }
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    async fn adopt_any_set(&mut self, end: Offset) -> Result<Outcome, CompactionError> {
+        for peer in self.holders.clone() {
+            if self.adopt_set(peer, end).await? {
+                return Ok(Outcome::Healed);
+            }
+        }
+        Ok(Outcome::Unhealed)
+    }
+
+    /// Makes sure that the records below `end` need not be read from the Raft log, which `peer` has purged up to there.
+    pub(crate) async fn cover_with_compacted(
+        &mut self,
+        peer: NodeId,
+        end: Offset,
+    ) -> Result<bool, CompactionError> {
+        match self.group.compacted_end() >= Some(end) {
+            true => Ok(true),
+            false => self.adopt_set(peer, end).await,
+        }
+    }
+
+    /// Replaces this replica's compacted segments with those of `peer`, if they hold what is left of the records below
+    /// `end`.
+    async fn adopt_set(&mut self, peer: NodeId, end: Offset) -> Result<bool, CompactionError> {
+        let Some(mut offer) = self.fetch(peer, Want::Manifest).await else {
+            return Ok(false);
+        };
+        let peer_start = offer.try_get_i64_le().map_or(Offset::ZERO, Offset);
+        // Segments that end before the Raft log starts would hide that records are missing.
+        let reaches =
+            |own: &SegmentSet, theirs: Offset| theirs >= end && theirs >= own.coverage.end;
+        let own = self.group.stored_set();
+        if offer.is_empty() {
+            // The peer has deleted the records below its start.
+            let is_deleted = own
+                .as_ref()
+                .map_or(peer_start >= end, |own| reaches(own, peer_start));
+            if is_deleted && own.is_some() {
+                self.replace_set(|own| reaches(own, peer_start).then(SegmentSet::empty))
+                    .await?;
+            }
+            return Ok(is_deleted);
+        }
+        let own = own.unwrap_or_else(|| Arc::new(SegmentSet::empty()));
+        let offered = Manifest::decode(self.group.id, &offer);
+        let Some(offered) = offered.filter(|offered| reaches(&own, offered.coverage.end)) else {
+            return Ok(false);
+        };
+        let mut segments = Vec::new();
+        for summary in &offered.segments {
+            let is_reusable = |one: &&Arc<Segment>| {
+                let file = GroupFile::Compacted(one.summary.id);
+                one.summary.has_content_of(summary) && !self.group.lock().suspects.has(file)
+            };
+            let segment = match own.segments.iter().find(is_reusable).cloned() {
+                Some(same) => Some(same),
+                None => self.copy_file(peer, summary).await?,
+            };
+            let Some(segment) = segment else {
+                return Ok(false);
+            };
+            segments.push(segment);
+        }
+        let coverage = offered.coverage;
+        self.replace_set(|own| {
+            reaches(own, coverage.end).then_some(SegmentSet { coverage, segments })
+        })
+        .await?;
+        Ok(true)
+    }
+
+    async fn copy_file(
+        &mut self,
+        peer: NodeId,
+        summary: &SegmentSummary,
+    ) -> Result<Option<Arc<Segment>>, CompactionError> {
+        let mut file = NewFile::create(&self.group).await?;
+        while file.len_bytes < summary.len_bytes {
+            let part = self.fetch_part(peer, Want::CompactedFile(summary.id), file.len_bytes);
+            let Some((data, _)) = part.await.filter(|(data, _)| !data.is_empty()) else {
+                return Ok(None);
+            };
+            file = file.append(&self.group, data).await?;
+        }
+        let is_intact = (file.len_bytes, file.crc) == (summary.len_bytes, summary.crc);
+        Ok(is_intact.then(|| Segment::new(*summary, file.lease)))
+    }
+
+    /// Commits the set that `next` derives from the current one. Fails if it returns `None`.
+    async fn replace_set(
+        &self,
+        next: impl FnOnce(&SegmentSet) -> Option<SegmentSet>,
+    ) -> Result<(), CompactionError> {
+        let own = self.group.compacted_log().files.lock().current.clone();
+        let next = next(&own).ok_or(CompactionError::Superseded)?;
+        self.group.commit_set(&own, next).await?;
+        // The files of a lost manifest have no lease whose end would remove them.
+        let removal = FileWork::RemoveCompacted(self.group.clone());
+        self.node.work.push_files(removal);
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! Fetches the entries of a hole from the peers. Entries have the same bytes on every replica.
+//!
+//! Each peer sends what it has intact, so one hole can be filled from several of them. One entry can hold thousands of
+//! records. If it is damaged on every replica, two copies are combined into one that passes its checksums.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use floe_model::{LogIndex, limits};
+use floe_record::Entry;
+
+use crate::log::core::RaftGroupCore;
+use crate::log::healing::healer::{Healer, REFUSALS_FINAL};
+use crate::log::healing::protocol::Want;
+use crate::log::healing::suspects::GroupFile;
+use crate::segment::disk_reader::DiskReader;
+use crate::segment::survey::Hole;
+use crate::shared::Node;
+
+/// Two copies are combined only if they differ in at most this many places. Every combination is tried, and each gives
+/// wrong bytes one chance in 2^32 of passing.
+const DIFFERENCES_MAX: usize = 5;
+/// If two copies differ in more places, differences this close to each other count as one.
+const SECTOR_BYTES: usize = 512;
+
+/// What a replica has in the place of the entries that it asks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lack {
+    Unreadable,
+    Gaps,
+}
+
+impl Healer<'_> {
+    /// Fetches the first entries of `hole`, which lies in the segment that starts at `first_index`.
+    pub(super) async fn fetch_entries(
+        &mut self,
+        first_index: LogIndex,
+        hole: &Hole,
+        lack: Lack,
+    ) -> Option<Vec<Entry>> {
+        let (from, before, group) = (hole.indexes.start, hole.indexes.end, self.group.clone());
+        let file = GroupFile::Segment(first_index);
+        let (term, failures) = {
+            let state = group.lock();
+            // The term of a gap may be a guess.
+            let is_known = lack == Lack::Unreadable && !state.suspects.essential.contains(&file);
+            let id = state.log_id_at(from).filter(|_| is_known);
+            let suspect = state.suspects.files.get(&file);
+            (
+                id.map(|id| id.term),
+                suspect.map_or(0, |suspect| suspect.failures),
+            )
+        };
+        let fits = |entries: &Vec<Entry>| {
+            let is_ours =
+                |entry: &Entry| group.lock().log_id_at(entry.index) == Some(entry.log_id());
+            starts(hole, entries) && (term.is_none() || entries.iter().all(is_ours))
+        };
+        for peer in self.holders.clone() {
+            let fetched = self.fetch(peer, Want::Entries { from, before, term }).await;
+            if let Some(entries) = fetched.and_then(decode_entries).filter(fits) {
+                return Some(entries);
+            }
+        }
+        if lack == Lack::Gaps {
+            return None;
+        }
+        for peer in self
+            .holders
+            .clone()
+            .into_iter()
+            .filter(|_| from.next() == before)
+        {
+            let Some(theirs) = self.fetch(peer, Want::DamagedEntry(from)).await else {
+                continue;
+            };
+            let bytes = hole.bytes.clone();
+            let combined = group.read_blocking(move |node, group| {
+                let ours = group.read_raw(node, first_index, bytes)?;
+                Ok(combine(&ours, &theirs))
+            });
+            if let Some(entries) = combined.await.ok()?.filter(fits) {
+                return Some(entries);
+            }
+        }
+        // No replica has the entries, so an operator's decision to give them up on one replica holds for this one too.
+        for peer in self.holders.clone() {
+            if !self.has_heard_all || failures < REFUSALS_FINAL {
+                break;
+            }
+            let fetched = self.fetch(peer, Want::EntriesOrGaps { from, before }).await;
+            let is_whole = |entries: &Vec<Entry>| {
+                entries
+                    .last()
+                    .is_some_and(|last| last.index.next() == before)
+            };
+            if let Some(entries) = fetched
+                .and_then(decode_entries)
+                .filter(fits)
+                .filter(is_whole)
+            {
+                return Some(entries);
+            }
+        }
+        None
+    }
+}
+
+impl RaftGroupCore {
+    /// Reads the bytes of a hole as they are, up to the size of the largest entry. Blocks.
+    pub(super) fn read_raw(
+        &self,
+        node: &Node,
+        first_index: LogIndex,
+        bytes: Range<u64>,
+    ) -> std::io::Result<Bytes> {
+        let name = GroupFile::Segment(first_index).name();
+        let mut reader = DiskReader::open(&*node.vfs, &node.group_dir(self.id).join(name))?;
+        let len_bytes = bytes.end.saturating_sub(bytes.start);
+        let len_bytes = len_bytes.min(limits::ENTRY_BYTES_MAX as u64);
+        Ok(reader.read(bytes.start, len_bytes as usize))
+    }
+}
+
+/// Decodes and verifies a sequence of entries.
+pub(super) fn decode_entries(mut bytes: Bytes) -> Option<Vec<Entry>> {
+    let mut entries = Vec::new();
+    while !bytes.is_empty() {
+        let (entry, size_bytes) = Entry::decode(&bytes).ok()?;
+        if !entry.verify_bodies() {
+            return None;
+        }
+        bytes = bytes.slice(size_bytes..);
+        entries.push(entry);
+    }
+    (!entries.is_empty()).then_some(entries)
+}
+
+/// Whether `entries` have the first indexes and offsets of `hole`.
+fn starts(hole: &Hole, entries: &[Entry]) -> bool {
+    let (mut index, mut offset) = (hole.indexes.start, hole.offsets.start);
+    for entry in entries {
+        if entry.index != index || entry.verify_offsets(offset).is_err() {
+            return false;
+        }
+        (index, offset) = (index.next(), entry.next_offset());
+    }
+    match index == hole.indexes.end {
+        true => offset == hole.offsets.end,
+        false => index < hole.indexes.end && offset <= hole.offsets.end,
+    }
+}
+
+/// Searches for an intact entry that agrees with one of two damaged copies wherever they differ.
+fn combine(ours: &[u8], theirs: &[u8]) -> Option<Vec<Entry>> {
+    if ours.len() != theirs.len() {
+        return None;
+    }
+    let places =
+        differences(ours, theirs, 0).or_else(|| differences(ours, theirs, SECTOR_BYTES))?;
+    (1..1_u32 << places.len()).find_map(|choice| {
+        let mut bytes = ours.to_vec();
+        for (nth, place) in places.iter().enumerate() {
+            if choice & (1 << nth) != 0 {
+                bytes[place.clone()].copy_from_slice(&theirs[place.clone()]);
+            }
+        }
+        decode_entries(bytes.into())
+    })
+}
+
+/// The places in which two copies differ, each with at most `equal_bytes` in a row. `None` if there are too many.
+fn differences(ours: &[u8], theirs: &[u8], equal_bytes: usize) -> Option<Vec<Range<usize>>> {
+    let mut places: Vec<Range<usize>> = Vec::new();
+    for at in (0..ours.len()).filter(|at| ours[*at] != theirs[*at]) {
+        let near = places.pop_if(|last| at <= last.end + equal_bytes);
+        places.push(near.map_or(at, |near| near.start)..at + 1);
+        if places.len() > DIFFERENCES_MAX {
+            return None;
+        }
+    }
+    Some(places)
+}

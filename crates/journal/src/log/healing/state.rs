@@ -1,0 +1,238 @@
+//! Heals state files, and takes a peer's snapshot where the peers have purged what a replica lacks.
+//!
+//! Replicas save their states at different log indexes. A damaged state is therefore rebuilt from an earlier one, of
+//! this replica or of a peer, by replaying the entries in between.
+//!
+//! Invariant: the log start moves to a peer's snapshot only after the compacted segments reach that snapshot.
+
+use bytes::{Buf as _, Bytes};
+use floe_model::{LogIndex, NodeId};
+use floe_record::Entry;
+
+use crate::log::core::RaftGroupCore;
+use crate::log::healing::entries::decode_entries;
+use crate::log::healing::healer::{Healer, Outcome};
+use crate::log::healing::protocol::{PART_BYTES, Want};
+use crate::log::healing::suspects::GroupFile;
+use crate::log::position::LogPosition;
+use crate::log::start::newest_state;
+use crate::segment::state_file;
+use crate::{CompactionError, LogKind};
+
+impl RaftGroupCore {
+    /// The positions of the state files that the log needs, ascending.
+    pub(crate) fn needed_states(&self) -> Vec<LogPosition> {
+        let state = self.lock();
+        let mut states = match self.kind {
+            LogKind::State => return newest_state(&state).into_iter().collect(),
+            LogKind::Data => state.segments.states.clone(),
+        };
+        let start = state.start.next_index();
+        states.retain(|at| at.next_index() > start);
+        if state.start.id.is_some() {
+            states.insert(0, state.start);
+        }
+        states
+    }
+
+    /// The position of the state file before `index`, if the log needs that file.
+    pub(crate) fn state_at(&self, index: LogIndex) -> Option<LogPosition> {
+        let mut states = self.needed_states().into_iter();
+        states.find(|at| at.next_index() == index)
+    }
+}
+
+impl Healer<'_> {
+    pub(super) async fn heal_state(&mut self, index: LogIndex) -> Result<Outcome, CompactionError> {
+        let is_sound = self.group.is_sound(GroupFile::State(index)).await?;
+        let Some(position) = self.group.state_at(index).filter(|_| !is_sound) else {
+            return Ok(Outcome::Sound);
+        };
+        Ok(match self.rebuild_state(position).await? {
+            true => Outcome::Healed,
+            false => Outcome::Unhealed,
+        })
+    }
+
+    /// Writes the state file of `position`. Returns `false` if no replica has what that takes.
+    pub(super) async fn rebuild_state(
+        &mut self,
+        position: LogPosition,
+    ) -> Result<bool, CompactionError> {
+        let resets = self.group.lock().resets;
+        let mut state = match self.own_state_before(position.next_index()).await? {
+            Some((from, base)) => self.replay(from, base.as_ref(), position).await,
+            None => None,
+        };
+        for peer in self.holders.clone() {
+            if state.is_some() {
+                break;
+            }
+            let indexes = self.states_of(peer).await;
+            let Some(from) = indexes.iter().rfind(|at| **at <= position.next_index()) else {
+                self.ahead.extend(indexes.first().map(|_| peer));
+                continue;
+            };
+            if *from == LogIndex(0) {
+                state = self.replay(LogPosition::ORIGIN, None, position).await;
+            } else if let Some((at, base)) = self.fetch_state(peer, *from).await {
+                state = self.replay(at, Some(&base), position).await;
+            }
+        }
+        let Some(state) = state else {
+            return Ok(false);
+        };
+        self.group.write_state(self.node, position, state).await?;
+        let mut log = self.group.lock();
+        if log.resets == resets && log.start.next_index() <= position.next_index() {
+            log.segments.add_state(position);
+        }
+        Ok(true)
+    }
+
+    /// The newest readable state before the one at `index`. The state of a log's origin is `None`.
+    async fn own_state_before(
+        &self,
+        index: LogIndex,
+    ) -> Result<Option<(LogPosition, Option<Bytes>)>, CompactionError> {
+        let states = self.group.needed_states().into_iter().rev();
+        for at in states.filter(|at| at.next_index() < index) {
+            let read = self.group.read_blocking(move |node, group| {
+                let name = GroupFile::State(at.next_index()).name();
+                let path = node.group_dir(group.id).join(name);
+                Ok(state_file::read(&*node.vfs, &path, group.id).unwrap_or_default())
+            });
+            if let Some((_, state)) = read.await?.filter(|(found, _)| found.id == at.id) {
+                return Ok(Some((at, Some(state))));
+            }
+        }
+        let is_whole = self.group.lock().start.id.is_none();
+        Ok(is_whole.then_some((LogPosition::ORIGIN, None)))
+    }
+
+    /// Computes the state at `upto` from the state `base` at `from`.
+    async fn replay(
+        &mut self,
+        from: LogPosition,
+        base: Option<&Bytes>,
+        upto: LogPosition,
+    ) -> Option<Bytes> {
+        if from.id == upto.id {
+            return base.cloned();
+        }
+        let mut machine = self.peers.replay(self.group.id, base)?;
+        let (mut next, mut last) = (from.next_index(), from.id);
+        while next < upto.next_index() {
+            for entry in self.entries_of_any_replica(next, upto.next_index()).await? {
+                if entry.index != next || !machine.apply(&entry) {
+                    return None;
+                }
+                (next, last) = (next.next(), Some(entry.log_id()));
+            }
+        }
+        (last == upto.id).then(|| machine.state())
+    }
+
+    async fn entries_of_any_replica(
+        &mut self,
+        from: LogIndex,
+        before: LogIndex,
+    ) -> Option<Vec<Entry>> {
+        if let Ok(entries) = self.group.read_entries(from..before, PART_BYTES).await {
+            return Some(entries);
+        }
+        for peer in self.holders.clone() {
+            let term = None;
+            let fetched = self.fetch(peer, Want::Entries { from, before, term }).await;
+            if let Some(entries) = fetched.and_then(decode_entries) {
+                return Some(entries);
+            }
+        }
+        None
+    }
+
+    async fn states_of(&mut self, peer: NodeId) -> Vec<LogIndex> {
+        let listed = self.fetch(peer, Want::States).await.unwrap_or_default();
+        let fields = listed.chunks_exact(8);
+        fields
+            .map(|mut index| LogIndex(index.get_u64_le()))
+            .collect()
+    }
+
+    async fn fetch_state(&mut self, peer: NodeId, index: LogIndex) -> Option<(LogPosition, Bytes)> {
+        let file = self.fetch(peer, Want::StateFile(index)).await?;
+        state_file::decode(self.group.id, &file).filter(|(at, _)| at.next_index() == index)
+    }
+
+    /// Makes the log start where that of `peer` does, which has purged what this replica lacks after `lacking`. Returns
+    /// whether that has happened, or will once the running replica has purged its log.
+    pub(super) async fn adopt_snapshot(
+        &mut self,
+        peer: NodeId,
+        lacking: LogIndex,
+    ) -> Result<bool, CompactionError> {
+        let is_data = self.group.kind == LogKind::Data;
+        let Some(&index) = self
+            .states_of(peer)
+            .await
+            .first()
+            .filter(|at| **at > lacking)
+        else {
+            return Ok(false);
+        };
+        let Some((position, state)) = self.fetch_state(peer, index).await else {
+            return Ok(false);
+        };
+        let (applied, start) = {
+            let log = self.group.lock();
+            (log.applied_floor(), log.start.next_index())
+        };
+        let is_applied = applied.is_some_and(|applied| applied.index.next() >= index);
+        let Some(id) = position
+            .id
+            .filter(|_| index > start && (is_applied || self.is_closed))
+        else {
+            return Ok(false);
+        };
+        if is_data
+            && !self
+                .cover_with_compacted(peer, position.next_offset)
+                .await?
+        {
+            return Ok(false);
+        }
+        tracing::warn!(group = %self.group.id, %peer, ?id, "the other replicas have purged the damaged entries; purging them here too");
+        if !is_applied {
+            self.group.reset(id, position.next_offset, state).await?;
+            return Ok(true);
+        }
+        {
+            let mut log = self.group.lock();
+            let segment = log.segments.by_index(id.index);
+            let file = segment.map(|segment| GroupFile::Segment(segment.first.next_index()));
+            // The segment's terms are unknown, and the entries before the snapshot are about to be purged.
+            if file.is_some_and(|file| log.suspects.essential.contains(&file)) {
+                log.terms
+                    .replace(LogIndex(0)..index, &[(id.index, id.term)]);
+            }
+            if log.log_id_at(id.index) != Some(id) {
+                return Ok(false);
+            }
+        }
+        self.group.write_state(self.node, position, state).await?;
+        {
+            let mut log = self.group.lock();
+            if log.start.next_index() < index {
+                log.segments.add_state(position);
+            }
+            if is_data && log.wanted_start.next_index() < index {
+                log.wanted_start = position;
+            }
+        }
+        if !self.is_closed {
+            self.peers.purge(self.group.id).await;
+            return Ok(true);
+        }
+        Ok(self.group.purge(id).is_ok())
+    }
+}

@@ -1,0 +1,113 @@
+//! Healing compacted segments: each key keeps its newest value, and no deleted key returns.
+
+use floe_env::Env;
+use floe_journal::{CleanerRequest, LogKind};
+use floe_model::Offset;
+
+use super::replicas::{Replica, healing};
+use crate::compaction::history::{check_no_leftovers, check_table, clean, everything, fill, purge};
+use crate::{disk, life, until};
+
+/// A replica with `count` entries, of which it has compacted the first `cleaned`.
+async fn compacted(env: &Env, cleaned: u64, count: u64, segment_bytes: u64) -> Replica {
+    let replica = Replica::open(env, &disk(), LogKind::Data, 8).await.unwrap();
+    fill(&replica.log, cleaned).await.unwrap();
+    let request = CleanerRequest {
+        segment_bytes,
+        ..everything(&replica.log)
+    };
+    clean(&replica.log, request).await.unwrap();
+    purge(&replica.log).await.unwrap();
+    fill(&replica.log, count).await.unwrap();
+    replica.restart(env, |_| {}).await
+}
+
+/// Runs the cleaners, as a node does, until no disk has damage left.
+async fn heal(all: &[&Replica]) {
+    let clean_until_healed = async || {
+        for replica in all {
+            drop(clean(&replica.log, everything(&replica.log)).await);
+        }
+        let is_healed = |one: &&Replica| {
+            one.vfs.damaged_files().is_empty() && !one.log.needs_cleaning(&everything(&one.log))
+        };
+        all.iter().all(is_healed)
+    };
+    let limit = 5 * super::replicas::PERIOD;
+    healing(
+        all,
+        floe_testkit::eventually_within(limit, "healed segments", clean_until_healed),
+    )
+    .await;
+    for replica in all {
+        check_table(&replica.log, "").await;
+    }
+}
+
+#[test]
+fn replicas_that_are_all_damaged_heal_each_other_however_far_they_have_cleaned() {
+    for cleaned in [[60, 60, 60], [40, 50, 60], [60, 55, 50]] {
+        life(&disk(), async |env| {
+            let mut all = Vec::new();
+            for cleaned in cleaned {
+                all.push(compacted(env, cleaned, 60, 700).await);
+            }
+            all[0].flip(".compacted", 0, 100);
+            let last = all[1].files(".compacted").pop().unwrap();
+            assert!(all[1].vfs.set_unreadable(&last, 0..1));
+            all[2].flip("manifest", 0, 20);
+            heal(&all.iter().collect::<Vec<_>>()).await;
+        });
+    }
+}
+
+/// The peer still has values whose tombstones the damaged replica has removed.
+#[test]
+fn records_are_not_taken_from_a_peer_that_has_cleaned_less() {
+    life(&disk(), async |env| {
+        let (ahead, behind) = (
+            compacted(env, 60, 60, 1 << 20).await,
+            compacted(env, 20, 60, 1 << 20).await,
+        );
+        ahead.flip(".compacted", 0, 100);
+        let reported = until(|| !ahead.journal.unreadable_files().is_empty());
+        healing(&[&ahead, &behind], reported).await;
+        assert_eq!(ahead.journal.metrics().healed_files, 0);
+        heal(&[&ahead, &behind]).await;
+    });
+}
+
+#[test]
+fn a_lost_manifest_or_segment_is_fetched_at_startup() {
+    for suffix in ["manifest", ".compacted"] {
+        life(&disk(), async |env| {
+            let (peer, replica) = (
+                compacted(env, 60, 60, 1500).await,
+                compacted(env, 40, 60, 700).await,
+            );
+            let replica = replica.restart(env, |one| one.remove(suffix, 0)).await;
+            assert_eq!(replica.log.awaits_healing(), suffix == "manifest");
+            let healed = until(|| replica.journal.metrics().healed_files > 0);
+            healing(&[&replica, &peer], healed).await;
+            assert!(!replica.log.awaits_healing());
+            check_table(&replica.log, suffix).await;
+            check_no_leftovers(&replica.vfs, &replica.log).await;
+        });
+    }
+}
+
+#[test]
+fn entries_that_the_peer_has_compacted_are_replaced_by_its_compacted_segments() {
+    life(&disk(), async |env| {
+        let (peer, replica) = (
+            compacted(env, 60, 60, 1500).await,
+            compacted(env, 20, 60, 1500).await,
+        );
+        replica.flip(".log", 1, 100);
+        let purged = until(|| replica.log.log_start() == peer.log.log_start());
+        healing(&[&replica, &peer], purged).await;
+        assert_eq!(replica.log.first_offset(), Offset::ZERO);
+        check_table(&replica.log, "").await;
+        check_table(&replica.restart(env, |_| {}).await.log, "after a restart").await;
+    });
+}
