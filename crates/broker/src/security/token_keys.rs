@@ -28,6 +28,8 @@ use crate::{Broker, NotReadyReason};
 
 /// The interval at which the downloaded keys are compared with the stored ones.
 const INTERVAL: Duration = Duration::from_millis(200);
+/// How long a login that has caused a download waits until the keys are stored.
+const STORE_WAIT: Duration = Duration::from_millis(300);
 /// How long a node with current metadata waits for missing clocks. A running peer reports its clock within this time.
 const CLOCKS_WAIT: Duration = Duration::from_secs(10);
 
@@ -50,27 +52,31 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut tracker = Tracker::new(downloader.age_max());
     loop {
         let (own, state) = (downloader.latest(), core.metadata.state());
-        let stored = state.token_keys(source);
-        match tracker.advance(own.as_ref(), stored, core.clock.now(), core.clock.bounds()) {
+        let (stored, began_at) = (
+            state.token_keys(source),
+            own.as_ref().map(|own| own.began_at),
+        );
+        let step = tracker.advance(own.as_ref(), stored, core.clock.now(), core.clock.bounds());
+        shared
+            .stored_download
+            .send_replace(began_at.filter(|_| tracker.is_stored()));
+        match step {
             Step::Download => downloader.request_download(),
-            Step::FallBack { keys, age } => {
-                downloader.fall_back_on(keys, age, own.map(|own| own.began_at));
-            }
+            Step::FallBack { keys, age } => downloader.fall_back_on(keys, age, began_at),
             Step::Store(keys) if state.level() >= Level::SAFETY => {
-                shared.are_keys_stored.store(false, Ordering::Relaxed);
                 let command = Command::StoreTokenKeys { source, keys };
                 // The next round finds out from the metadata whether to try again.
                 drop(broker.propose_once(&command, METADATA_TIMEOUT).await);
+                if core.metadata.state().token_keys(source) != stored {
+                    continue;
+                }
             }
             Step::Store(_) | Step::Nothing => {}
         }
         shared
-            .are_keys_stored
-            .store(tracker.is_stored(), Ordering::Relaxed);
-        shared
             .had_keys
             .fetch_or(verifier.has_keys(), Ordering::Relaxed);
-        tokio::time::sleep(INTERVAL).await;
+        let _is_woken = tokio::time::timeout(INTERVAL, shared.has_downloaded.notified()).await;
     }
 }
 
@@ -120,13 +126,31 @@ impl Core {
         is_worse.then_some(NotReadyReason::WithoutTokenKeys)
     }
 
+    /// When this node's latest download of keys began.
+    pub(crate) fn latest_key_download(&self) -> Option<Duration> {
+        let download = self.config.tokens.as_ref()?.downloader()?.latest()?;
+        Some(download.began_at)
+    }
+
+    /// Waits briefly until the latest download is stored, so that a key that was refused stays refused after a crash.
+    pub(crate) async fn await_stored_keys(&self) {
+        if self.metadata.state().level() >= Level::SAFETY {
+            let (shared, latest) = (&self.security.tokens, self.latest_key_download());
+            shared.has_downloaded.notify_one();
+            let mut stored = shared.stored_download.subscribe();
+            let waiting = stored.wait_for(|&stored| stored >= latest);
+            let _is_stored = tokio::time::timeout(STORE_WAIT, waiting).await.is_ok();
+        }
+    }
+
     /// Checks that this node would not lose its keys in a restart.
     pub(crate) async fn check_keys_survive_restart(&self) -> Result<(), Error> {
         let verifier = self.config.tokens.as_ref().filter(|one| one.has_keys());
         let Some(downloader) = verifier.and_then(|verifier| verifier.downloader()) else {
             return Ok(());
         };
-        let is_stored = || self.security.tokens.are_keys_stored.load(Ordering::Relaxed);
+        let is_stored =
+            || *self.security.tokens.stored_download.borrow() == self.latest_key_download();
         match is_stored() || downloader.is_provider_up().await || is_stored() {
             true => Ok(()),
             false => Err(Error::TokenKeysNotStored),

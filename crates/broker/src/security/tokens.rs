@@ -58,8 +58,12 @@ impl Broker {
         if waiting.await.is_err() {
             return Err(TokenError::TimeUnknown);
         }
-        let verified = verifier.verify(token).await?;
-        let now = self.core.clock.bounds();
+        let download = self.core.latest_key_download();
+        let verified = verifier.verify(token).await;
+        if self.core.latest_key_download() != download {
+            self.core.await_stored_keys().await;
+        }
+        let (verified, now) = (verified?, self.core.clock.bounds());
         match verified.check_time(now.latest_ms) {
             Ok(()) => Ok(Arc::new(verified)),
             // Kafka clients do not retry after a refusal, and the later clock may be the wrong one.

@@ -6,9 +6,10 @@ pub(super) mod logins;
 pub(super) mod quota_meters;
 
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use self::access_log::AccessLog;
 use self::audit_log::AuditLog;
@@ -33,8 +34,10 @@ pub(crate) struct TokenState {
     pub(crate) is_time_known: watch::Sender<bool>,
     /// Whether the node has had keys at any time since it started.
     pub(crate) had_keys: AtomicBool,
-    /// Whether the metadata has the keys that the node would need after a restart.
-    pub(crate) are_keys_stored: AtomicBool,
+    /// When the node's latest download began, if the metadata has its keys or newer ones.
+    pub(crate) stored_download: watch::Sender<Option<Duration>>,
+    /// Wakes the task when a login has caused a download.
+    pub(crate) has_downloaded: Notify,
 }
 
 /// The stored ACLs that can never match.
