@@ -442,6 +442,8 @@ impl Server {
         config.seeds = (1..=self.nodes).map(seed).collect();
         // Purge a trimmed log within seconds, so that a replica that was down needs a snapshot.
         config.retention_check = Duration::from_millis(500);
+        // Scrub so often that damage is found during the run, also in files that no client reads.
+        config.scrub_period = Duration::from_secs(10);
         // Write a key file after a few keys, so that files are merged within seconds.
         config.key_map_bytes_max = 512;
         config.indexing_delay = Duration::from_millis(40);

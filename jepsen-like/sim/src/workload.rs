@@ -26,7 +26,7 @@ mod zombie;
 
 pub use bytes_compared::compare_replicas;
 pub use churn::churn;
-pub use hoard::hoard;
+pub use hoard::{hoard, hoard_producers};
 pub use kafka::{GroupProtocol, KAFKA_GROUP, transactions};
 pub use liveness::{BACKLOG_TOPIC, witness, write_backlog};
 pub use lookups::look_up;

@@ -3,6 +3,8 @@
 //! Simulated bytes cost CPU time, so a run exceeds a limit by lowering the limit and not by writing more.
 //! Invariant: the largest entry that the workload produces fits into a journal segment.
 
+use std::time::Duration;
+
 use floe_broker::NodeConfig;
 use floe_env::Rng;
 use floe_journal::JournalConfig;
@@ -12,6 +14,8 @@ use super::Scenario;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
+/// The idle time after which a producer may be evicted. No client retries a batch for this long under one leader.
+const PRODUCER_IDLE: Duration = Duration::from_secs(15);
 
 /// The limits of every node in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +52,8 @@ pub struct Budgets {
     pub offsets_bytes: u64,
     /// Transactional ids, over all coordinators.
     pub transactions_bytes: u64,
+    /// The producer state of one node.
+    pub producers_bytes: u64,
 }
 
 impl Default for Limits {
@@ -96,6 +102,7 @@ impl Limits {
                     // The groups fill the smaller of their two budgets.
                     offsets_bytes: pick(rng, &[128 * KIB, MIB]),
                     transactions_bytes: 64 * KIB,
+                    producers_bytes: 192 * KIB,
                 });
             }
             _ => {}
@@ -119,6 +126,8 @@ impl Limits {
             limits.groups_bytes = budgets.groups_bytes;
             limits.offsets_bytes = budgets.offsets_bytes;
             limits.transactions_bytes = budgets.transactions_bytes;
+            config.producer_state_bytes_max = size(budgets.producers_bytes);
+            config.producer_idle_min = PRODUCER_IDLE;
         }
         config.journal = JournalConfig {
             journal_bytes: self.journal_segments * self.journal_segment_bytes,

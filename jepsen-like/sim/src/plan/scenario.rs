@@ -77,6 +77,8 @@ pub enum Episode {
         /// The average delay of a disk operation.
         stall_ms: u64,
     },
+    /// Short-lived producers fill the budget of producer state, and must be evicted.
+    Producers,
     /// All nodes stop, log entries are damaged, and `floe log repair` runs on every node.
     Repair {
         /// The seed that selects the entries.
@@ -98,7 +100,8 @@ impl Episode {
     pub(super) fn draw(rng: &Rng, scenario: Scenario) -> Option<Self> {
         let node = pick(rng, &[1, 2, 3]);
         Some(match scenario {
-            Scenario::Ordinary | Scenario::Damage | Scenario::Budgets => return None,
+            Scenario::Ordinary | Scenario::Damage => return None,
+            Scenario::Budgets => Self::Producers,
             Scenario::Restore => Self::Restore {
                 node,
                 witness: 1 + (node + pick(rng, &[0, 1])) % 3,

@@ -1,16 +1,17 @@
-//! The episodes of the scenarios: restored volumes and slow disks here, and recoveries in [`recovery`](super::recovery).
+//! The episodes of the scenarios: restored volumes, slow disks and idle producers here, and recoveries in [`recovery`](super::recovery).
 //!
 //! Invariant: an episode begins with all faults healed, so that it stays within what Floe guarantees to survive.
 
 use std::time::Duration;
 
+use floe_env::Env;
 use floe_model::{LeaderEpoch, NodeId};
 use turmoil::Sim;
 
 use super::{SETTLE_LIMIT, SETTLE_PERIOD_STEPS, Stage, UNTIL_HEALED};
-use crate::cluster::Server;
+use crate::cluster::{Server, client_seeds};
 use crate::plan::{Episode, Fault, Victim};
-use crate::workload::TOPIC;
+use crate::workload::{TOPIC, hoard_producers};
 
 /// The time in which the nodes replicate what they lack after they have reconnected.
 const CALM: Duration = Duration::from_secs(1);
@@ -46,6 +47,7 @@ impl Stage {
             }
             Episode::SlowDisk { stall_ms } => self.slow_down_a_leader(sim, stall_ms)?,
             Episode::SlowDisks { stall_ms } => self.slow_down_all(sim, stall_ms)?,
+            Episode::Producers => self.crowd_with_producers(sim)?,
             Episode::Repair {
                 choice,
                 is_power_cut,
@@ -206,6 +208,18 @@ impl Stage {
                     "{TOPIC}/{partition} changed its leader repeatedly, although all disks are equally slow"
                 ));
             }
+        }
+        Ok(())
+    }
+
+    fn crowd_with_producers(&mut self, sim: &mut Sim<'_>) -> turmoil::Result {
+        let (seeds, book) = (client_seeds(self.nodes()), self.book.clone());
+        let signals = self.signals.clone();
+        let crowd =
+            move |env: Env| async move { hoard_producers(&seeds, &env, &book, &signals).await };
+        if self.operate(sim, "producers", crowd)?.is_none() {
+            let what = "a new producer still waits, although the idle ones could be evicted";
+            self.book.at(sim.elapsed()).trouble(what);
         }
         Ok(())
     }

@@ -164,12 +164,12 @@ impl Stage {
         })
     }
 
-    fn nodes(&self) -> u32 {
+    pub(super) fn nodes(&self) -> u32 {
         self.servers.iter().map(Server::node).max().unwrap_or(1)
     }
 
     /// Runs `work` on a new host. Returns `None` if it does not finish in time.
-    fn operate<T: 'static, F: Future<Output = T> + 'static>(
+    pub(super) fn operate<T: 'static, F: Future<Output = T> + 'static>(
         &mut self,
         sim: &mut Sim<'_>,
         host: &'static str,

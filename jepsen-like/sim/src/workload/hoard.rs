@@ -6,19 +6,26 @@
 
 use std::time::Duration;
 
-use floe_client::{Client, Error, ErrorKind};
+use floe_client::{Client, Error, ErrorKind, Record};
 use floe_env::Env;
 use floe_metadata::{offsets_partition_of, transaction_partition_of};
 use floe_model::{GroupName, Offset, PartitionIndex, TopicName, TopicPartition, TransactionalId};
+use futures::future::join_all;
 
 use super::transactions::PRODUCERS;
-use super::{GROUP, RETRY, TOPIC, Workload};
-use crate::signals::Phase;
+use super::{BACKLOG_TOPIC, GROUP, RETRY, TOPIC, Workload, connect};
+use crate::book::Book;
+use crate::signals::{Phase, Signals};
 
 /// Twice the number of items that the largest budget has room for.
 const ITEMS_MAX: usize = 100;
 /// The longest time for which a budget stays full.
 const FULL_MAX: Duration = Duration::from_secs(4);
+/// Twice the number of producers that their budget has room for.
+const PRODUCERS_MAX: usize = 1_536;
+const PRODUCERS_AT_ONCE: usize = 32;
+/// A healthy cluster acknowledges a record within this time, unless the producer has to wait for room.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 /// A kind of state. Groups and transactional ids go to the coordinators that the other clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +76,35 @@ pub async fn hoard(workload: &Workload, env: &Env) {
         cycle(Item::TransactionalId).await;
     };
     tokio::join!(cycle(Item::Group), cycle(Item::Topic), ids);
+}
+
+/// Writes with ever new producers until they are delayed, and then waits until evictions have made room.
+pub async fn hoard_producers(seeds: &str, env: &Env, book: &Book, signals: &Signals) {
+    let client = &connect(seeds, env).await;
+    let write = || async move {
+        let builder = client.producer(BACKLOG_TOPIC).delivery_timeout(PATIENCE);
+        match builder.build().await {
+            Ok(producer) => producer.send(Record::new("hoard")).await.is_ok(),
+            Err(_) => false,
+        }
+    };
+    let mut written = 0;
+    while join_all((0..PRODUCERS_AT_ONCE).map(|_| write()))
+        .await
+        .contains(&true)
+    {
+        written += PRODUCERS_AT_ONCE;
+        if written > PRODUCERS_MAX {
+            return book.trouble(format!(
+                "the budget of producers accepted {written} of them"
+            ));
+        }
+    }
+    signals.count_effect("producers-before-a-delay", written as u64);
+    while !write().await {
+        tokio::time::sleep(RETRY).await;
+    }
+    signals.count_effect("delayed-producers-admitted", 1);
 }
 
 /// Creates items until one is refused. `tried` gets every item that may exist.

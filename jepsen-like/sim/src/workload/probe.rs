@@ -83,7 +83,10 @@ pub async fn probe(workload: &Workload, env: &Env) {
     };
     while !workload.is_over() {
         prober.round(&mut placed).await;
-        prober.repeat(&placed).await;
+        // A small budget evicts the producers of the earlier rounds.
+        if !workload.has_small_budgets {
+            prober.repeat(&placed).await;
+        }
         tokio::time::sleep(env.rng.jitter(RETRY, RETRY * 8)).await;
     }
 }
