@@ -30,4 +30,5 @@ pub(crate) mod store;
 pub(crate) mod transfer;
 
 pub(crate) use manifest::MANIFEST_NAME;
+pub(crate) use salvage::GAPS_NAME;
 pub(crate) use segment::OpenSegments;

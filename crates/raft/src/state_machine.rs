@@ -21,8 +21,8 @@ pub trait StateMachine: Send + 'static {
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry>;
 
     /// Makes the state safe after a repair, because the entries that had followed the last applied one may be lost on
-    /// all replicas. Every replica calls this before the same entry, whose append time is `at_ms`.
-    fn reconcile_after_loss(&mut self, _at_ms: i64) {}
+    /// all replicas. Every replica calls this before the same entry.
+    fn reconcile_after_loss(&mut self) {}
 
     /// Whether all records applied so far have been deleted from the partition. If so, the segment that held them is
     /// closed when the next entry without records is applied, so that the segment's file can be deleted.

@@ -263,7 +263,7 @@ pub fn replay_readable(log: &ReadableLog, machine: &mut dyn StateMachine) -> io:
 
 fn apply(machine: &mut dyn StateMachine, previous: Term, entry: &Entry) -> io::Result<()> {
     if is_after_loss(previous, entry.term) {
-        machine.reconcile_after_loss(entry.appended_at_ms);
+        machine.reconcile_after_loss();
     }
     if matches!(entry.body, EntryBody::Data(_) | EntryBody::Control(_)) {
         machine.apply(entry).map_err(invalid_data)?;

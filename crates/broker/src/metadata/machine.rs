@@ -109,7 +109,7 @@ impl StateMachine for MetadataMachine {
         Ok(outcome)
     }
 
-    fn reconcile_after_loss(&mut self, _at_ms: i64) {
+    fn reconcile_after_loss(&mut self) {
         // The next command publishes the change. Nothing has to act on it before.
         let state = Arc::make_mut(&mut self.state);
         state.skip_lost_ids();

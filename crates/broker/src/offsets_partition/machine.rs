@@ -72,7 +72,7 @@ impl StateMachine for OffsetsMachine {
         }
     }
 
-    fn reconcile_after_loss(&mut self, _at_ms: i64) {
+    fn reconcile_after_loss(&mut self) {
         // Staged offsets depend on other coordinators, so their leader resolves them with commands.
         self.state.transactions.lock().retire_producers();
     }

@@ -109,7 +109,7 @@ impl RaftGroupCore {
     pub(crate) fn offered_manifest(&self) -> Option<Bytes> {
         let start = self.lock().start.next_offset;
         let mut out = start.0.to_le_bytes().to_vec();
-        if self.manifest_state() == ManifestState::Lost {
+        if self.manifest_state() == ManifestState::Lost || self.lock().suspects.has_compacted_gaps {
             return None;
         }
         let set = self.readable_set();
@@ -124,7 +124,9 @@ impl RaftGroupCore {
     ) -> Option<Bytes> {
         let (set, from) = (self.readable_set()?, offsets.start);
         let coverage = &set.coverage;
-        if !(coverage.first_offset..coverage.end).contains(&from) {
+        // A peer would take the records that a repair has discarded for compacted ones.
+        let has_gaps = self.lock().suspects.has_compacted_gaps;
+        if has_gaps || !(coverage.first_offset..coverage.end).contains(&from) {
             return None;
         }
         let segment = set
@@ -159,7 +161,24 @@ impl RaftGroupCore {
 }
 
 impl Healer<'_> {
+    /// Heals the manifest, and replaces compacted segments from which a repair has discarded records.
     pub(crate) async fn heal_manifest(&mut self) -> Result<Outcome, CompactionError> {
+        let outcome = self.heal_manifest_file().await?;
+        if outcome == Outcome::Unhealed || !self.group.lock().suspects.has_compacted_gaps {
+            return Ok(outcome);
+        }
+        let end = self.group.readable_set().map(|set| set.coverage.end);
+        if let Some(end) = end
+            && self.adopt_any_set(end).await? == Outcome::Unhealed
+        {
+            return Ok(Outcome::HasGaps);
+        }
+        super::salvage::mark_gaps(&self.group, false).await?;
+        self.group.lock().suspects.has_compacted_gaps = false;
+        Ok(Outcome::Healed)
+    }
+
+    async fn heal_manifest_file(&mut self) -> Result<Outcome, CompactionError> {
         if self.group.manifest_state() == ManifestState::Lost {
             let start = self.group.lock().start.next_offset;
             if start == Offset::ZERO {

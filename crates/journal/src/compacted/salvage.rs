@@ -19,6 +19,9 @@ use crate::io_failure::IoFailure;
 use crate::log::core::RaftGroupCore;
 use crate::tools::repair::is_unreadable;
 
+/// An empty file that exists while the compacted segments lack what a repair has discarded.
+pub(crate) const GAPS_NAME: &str = "manifest.gaps";
+
 impl RaftGroupLog {
     /// Discards the parts of the compacted segments that are damaged or lie beyond the end of the Raft log. Nothing
     /// else may use the log during the call. Returns the offsets of the damaged parts.
@@ -73,12 +76,36 @@ impl RaftGroupLog {
         coverage
             .passes
             .retain(|pass| pass.clean_before <= end.next_offset);
+        lost.retain(|offsets| !offsets.is_empty());
+        if !lost.is_empty() {
+            mark_gaps(group, true).await?;
+        }
         group
             .commit_set(&set, SegmentSet { coverage, segments })
             .await?;
-        lost.retain(|offsets| !offsets.is_empty());
         Ok(lost)
     }
+}
+
+/// Durably creates or removes the file [`GAPS_NAME`].
+pub(super) async fn mark_gaps(
+    group: &RaftGroupCore,
+    has_gaps: bool,
+) -> Result<(), CompactionError> {
+    let id = group.id;
+    let marked = group.run_blocking(move |node| {
+        let dir = node.group_dir(id);
+        let path = dir.join(GAPS_NAME);
+        let changed = match has_gaps {
+            true => node.vfs.open(&path, OpenMode::CREATE).map(drop),
+            false => node.vfs.remove_file(&path),
+        };
+        changed.map_err(|error| IoFailure::write(&path, error))?;
+        node.vfs
+            .sync_dir(&dir)
+            .map_err(|error| IoFailure::sync(&dir, error))
+    });
+    marked.await
 }
 
 /// Opens a segment file. Returns `None` if it is missing or its index is damaged.

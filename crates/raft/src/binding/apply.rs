@@ -143,9 +143,7 @@ impl Applier {
             .applied
             .is_some_and(|applied| is_after_loss(applied.term, id.term))
         {
-            self.machine
-                .get_mut()
-                .reconcile_after_loss(entry.appended_at_ms);
+            self.machine.get_mut().reconcile_after_loss();
         }
         // If all records of the partition have been deleted, close the active segment so that its file can be deleted
         // too. Closing had to wait for this new entry, because a log always keeps the segment that holds its last

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_journal::Replay;
-use floe_model::{NodeId, Offset, RaftGroupId};
+use floe_model::{NodeId, Offset, RaftGroupId, Term};
 use floe_record::{Entry, EntryBody};
 use floe_rpc::LinkState;
 use futures::future::BoxFuture;
 
 use crate::binding::layout::{self, RaftGroupState};
 use crate::binding::type_config::{StoredMembership, to_raft};
+use crate::survivor::is_after_loss;
 use crate::{RaftNode, StateMachine};
 
 /// A peer checks a whole file before it sends the first part.
@@ -83,7 +84,10 @@ struct Replaying {
 }
 
 impl Replay for Replaying {
-    fn apply(&mut self, entry: &Entry) -> bool {
+    fn apply(&mut self, previous: Term, entry: &Entry) -> bool {
+        if is_after_loss(previous, entry.term) {
+            self.machine.reconcile_after_loss();
+        }
         self.next_offset = entry.next_offset();
         match &entry.body {
             EntryBody::Blank => true,

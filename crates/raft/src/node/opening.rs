@@ -160,10 +160,7 @@ impl NodeCore {
         machine: Box<dyn StateMachine>,
     ) -> Result<Replica, OpenRaftGroupError> {
         let group = spec.group;
-        let signals = Arc::new(Signals::default());
-        if self.repaired.lock().contains_key(&group) {
-            signals.restraint.hold();
-        }
+        let signals = self.signals_of(group);
         let state_bytes = self.config.state_bytes;
         let applier = Applier::restore(log.clone(), machine, signals.clone(), state_bytes).await;
         let applier = applier.map_err(|error| match error {
@@ -232,6 +229,15 @@ impl NodeCore {
             inbox: Mutex::new(SnapshotInbox::default()),
             closed: self.stop.child_token(),
         })
+    }
+
+    /// The signals of a replica that is being opened. A repaired replica starts held.
+    fn signals_of(&self, group: RaftGroupId) -> Arc<Signals> {
+        let signals = Signals::default();
+        if self.repaired.lock().contains_key(&group) {
+            signals.restraint.hold();
+        }
+        Arc::new(signals)
     }
 
     fn disk_patience_of(self: &Arc<Self>, group: RaftGroupId) -> DiskPatience {

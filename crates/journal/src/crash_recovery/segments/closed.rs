@@ -153,6 +153,15 @@ impl Recovery<'_> {
                 .unsettled
                 .insert(GroupFile::Segment(*index), 0);
         }
+        if entries
+            .iter()
+            .any(|entry| entry.name == crate::compacted::GAPS_NAME)
+        {
+            let suspects = &mut self.out.suspects;
+            suspects.add(GroupFile::Manifest);
+            suspects.unsettled.insert(GroupFile::Manifest, 0);
+            suspects.has_compacted_gaps = true;
+        }
         match entries.iter().any(|entry| entry.name == HEALING_NAME) {
             true => self.vfs.remove_file(&self.dir.join(HEALING_NAME)),
             false => Ok(()),

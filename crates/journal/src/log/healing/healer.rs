@@ -153,7 +153,7 @@ impl Healer<'_> {
             GroupFile::Segment(first_index) => (self.heal_segment(first_index).await?, first_index),
             GroupFile::State(index) => (self.heal_state(index).await?, index),
         };
-        if outcome == Outcome::Unhealed {
+        if matches!(outcome, Outcome::Unhealed | Outcome::HasGaps) {
             for peer in std::mem::take(&mut self.ahead) {
                 if self.adopt_snapshot(peer, needed).await? {
                     break;

@@ -32,8 +32,8 @@ pub trait Peers: Send + Sync {
 
 /// A state machine that only serves to rebuild a saved state.
 pub trait Replay: Send {
-    /// Applies the next entry. Returns `false` if the entry cannot be decoded.
-    fn apply(&mut self, entry: &Entry) -> bool;
+    /// Applies the entry after one of the term `previous`. Returns `false` if the entry cannot be decoded.
+    fn apply(&mut self, previous: Term, entry: &Entry) -> bool;
 
     /// The state after the last entry, as it is saved.
     fn state(&mut self) -> Bytes;

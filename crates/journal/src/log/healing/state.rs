@@ -124,7 +124,8 @@ impl Healer<'_> {
         let (mut next, mut last) = (from.next_index(), from.id);
         while next < upto.next_index() {
             for entry in self.entries_of_any_replica(next, upto.next_index()).await? {
-                if entry.index != next || !machine.apply(&entry) {
+                let previous = last.map_or(entry.term, |id| id.term);
+                if entry.index != next || !machine.apply(previous, &entry) {
                     return None;
                 }
                 (next, last) = (next.next(), Some(entry.log_id()));

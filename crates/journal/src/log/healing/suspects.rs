@@ -66,6 +66,8 @@ pub(crate) struct Suspects {
     /// The segments in which a repair has left gaps, until the peers have been asked for them. The number counts the
     /// attempts in which every peer replied.
     pub(crate) unsettled: BTreeMap<GroupFile, u32>,
+    /// Whether a repair has discarded parts of the compacted segments, which a peer may still have.
+    pub(crate) has_compacted_gaps: bool,
     /// Whether the replica has failed to open, and must stay closed until the next attempt to heal it has ended.
     pub(crate) is_held: bool,
     /// The attempts that found the replica closed and healed nothing.

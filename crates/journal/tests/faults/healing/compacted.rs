@@ -111,3 +111,26 @@ fn entries_that_the_peer_has_compacted_are_replaced_by_its_compacted_segments() 
         check_table(&replica.restart(env, |_| {}).await.log, "after a restart").await;
     });
 }
+
+#[test]
+fn compacted_records_that_a_repair_has_discarded_are_fetched_from_a_peer() {
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let replica = Replica::open(env, &vfs, LogKind::Data, 8).await.unwrap();
+        fill(&replica.log, 60).await.unwrap();
+        clean(&replica.log, everything(&replica.log)).await.unwrap();
+        purge(&replica.log).await.unwrap();
+        replica.journal.clone().shutdown().await.unwrap();
+        replica.flip(".compacted", 0, 100);
+        drop(replica);
+        let given_up = floe_journal::repair::repair("/data".as_ref(), env).await;
+        assert!(!given_up.unwrap()[0].gaps.is_empty());
+
+        let replica = Replica::open(env, &vfs, LogKind::Data, 8).await.unwrap();
+        assert!(!replica.log.gaps_settled());
+        let peer = compacted(env, 60, 60, 1500).await;
+        healing(&[&replica, &peer], until(|| replica.log.gaps_settled())).await;
+        check_table(&replica.log, "after the repair").await;
+        assert!(replica.files(".gaps").is_empty());
+    });
+}

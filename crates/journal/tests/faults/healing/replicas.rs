@@ -146,7 +146,7 @@ pub(super) fn state_before(index: u64) -> Bytes {
 struct Counting(u64);
 
 impl Replay for Counting {
-    fn apply(&mut self, entry: &Entry) -> bool {
+    fn apply(&mut self, _: floe_model::Term, entry: &Entry) -> bool {
         self.0 += 1;
         entry.index.0 + 1 == self.0
     }
