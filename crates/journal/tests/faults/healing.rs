@@ -100,7 +100,9 @@ fn a_range_that_no_replica_has_is_reported_and_the_rest_is_served() {
         [&one, &two]
             .into_iter()
             .for_each(|replica| replica.flip_entry(3, 500));
-        one.flip_entry(5, 500);
+        [2, 4, 5]
+            .into_iter()
+            .for_each(|index| one.flip_entry(index, 500));
         let reported = until(|| one.journal.unreadable_files() == [(GROUP, 1)]);
         healing(&[&one, &two], reported).await;
         for offset in 0..ENTRIES.cast_signed() {

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use floe_model::{LogIndex, limits};
+use floe_model::{LogIndex, Offset, limits};
 use floe_record::Entry;
 
 use crate::log::core::RaftGroupCore;
@@ -103,6 +103,31 @@ impl Healer<'_> {
             }
         }
         None
+    }
+
+    /// For a `hole` whose first entry no peer has, returns its part from the first entry that one of them does have.
+    pub(super) async fn fetchable_part(
+        &mut self,
+        first_index: LogIndex,
+        hole: &Hole,
+    ) -> Option<Hole> {
+        let (from, before, mut firsts) = (hole.indexes.start.next(), hole.indexes.end, Vec::new());
+        for peer in self.holders.clone().into_iter().filter(|_| from < before) {
+            let fetched = self.fetch(peer, Want::FirstIntact { from, before }).await;
+            let entries = fetched.and_then(decode_entries).into_iter().flatten();
+            firsts.extend(entries.map(|entry| (entry.index, entry.base_offset)));
+        }
+        let is_inside =
+            |(index, offset): &(LogIndex, Offset)| *index >= from && *offset >= hole.offsets.start;
+        let (index, offset) = firsts.into_iter().filter(is_inside).min()?;
+        let part = Hole {
+            indexes: index..before,
+            offsets: offset..hole.offsets.end,
+            bytes: hole.bytes.clone(),
+        };
+        self.fetch_entries(first_index, &part, Lack::Unreadable)
+            .await?;
+        Some(part)
     }
 }
 

@@ -53,6 +53,11 @@ pub(crate) enum Want {
         from: LogIndex,
         before: LogIndex,
     },
+    /// The first entry of a range that the server has intact.
+    FirstIntact {
+        from: LogIndex,
+        before: LogIndex,
+    },
     /// The bytes of an entry that fails its checksums on the server too.
     DamagedEntry(LogIndex),
     /// The indexes of the usable state files, ascending.
@@ -75,6 +80,7 @@ impl Want {
                 (1, [from.0, before.0, term.map_or(u64::MAX, |term| term.0)])
             }
             Self::EntriesOrGaps { from, before } => (8, [from.0, before.0, 0]),
+            Self::FirstIntact { from, before } => (9, [from.0, before.0, 0]),
             Self::DamagedEntry(index) => (2, [index.0, 0, 0]),
             Self::States => (3, [0; 3]),
             Self::StateFile(index) => (4, [index.0, 0, 0]),
@@ -111,6 +117,10 @@ impl Want {
                 before: Offset(second.cast_signed()),
             },
             8 => Self::EntriesOrGaps {
+                from: LogIndex(first),
+                before: LogIndex(second),
+            },
+            9 => Self::FirstIntact {
                 from: LogIndex(first),
                 before: LogIndex(second),
             },
@@ -187,6 +197,7 @@ mod tests {
                 [2, 3, 0],
             ),
             (Want::EntriesOrGaps { from, before }, [2, 3, 0]),
+            (Want::FirstIntact { from, before }, [2, 3, 0]),
         ];
         for (kind, (want, [first, second, third])) in (1..).zip(wants) {
             let mut bytes = [0; 33];

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use floe_env::{OpenMode, VfsFile};
 use floe_model::LogIndex;
-use floe_record::{ENTRY_HEADER_BYTES, Entry};
+use floe_record::{ENTRY_HEADER_BYTES, Entry, EntryOutline};
 
 use crate::background::queue::FileWork;
 use crate::io_failure::IoFailure;
@@ -99,7 +99,8 @@ impl Healer<'_> {
                 is_worthwhile = self
                     .fetch_entries(first_index, &needed, Lack::Unreadable)
                     .await
-                    .is_some();
+                    .is_some()
+                    || self.fetchable_part(first_index, &needed).await.is_some();
             }
         }
         let mut gaps = Vec::new();
@@ -374,7 +375,7 @@ impl Healer<'_> {
         Ok(())
     }
 
-    /// Adds the entries of `hole` from its front for as long as a peer has them, and keeps the rest as a hole.
+    /// Adds the entries of `hole` that the peers have, and keeps the others as holes.
     async fn fill(
         &mut self,
         copy: &mut NewSegment,
@@ -399,13 +400,24 @@ impl Healer<'_> {
                 if lack == Lack::Gaps {
                     return Err(CompactionError::Superseded);
                 }
-                // The damaged bytes may yet be combined with those of a peer.
+                let later = self.fetchable_part(first_index, &rest).await;
+                // The damaged bytes may yet be combined with those of a peer, or salvaged by a repair.
                 let bytes = rest.bytes.clone();
                 let raw = self
                     .group
                     .read_blocking(move |node, group| group.read_raw(node, first_index, bytes));
-                copy.push_hole(rest, &raw.await?);
-                break;
+                let raw = raw.await?;
+                let Some(mut later) = later else {
+                    copy.push_hole(rest, &raw);
+                    break;
+                };
+                (rest.indexes.end, rest.offsets.end) = (later.indexes.start, later.offsets.start);
+                let is_one_entry = rest.indexes.start.next() == rest.indexes.end;
+                let outline = EntryOutline::read(&raw).ok().filter(|_| is_one_entry);
+                let len_bytes = outline.map_or(raw.len(), |one| one.size_bytes.min(raw.len()));
+                later.bytes.start += len_bytes as u64;
+                copy.push_hole(std::mem::replace(&mut rest, later), &raw[..len_bytes]);
+                continue;
             };
             entries.iter().for_each(|entry| copy.push(entry));
             rest = after(&rest, &entries);

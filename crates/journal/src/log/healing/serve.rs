@@ -39,6 +39,7 @@ impl RaftGroupCore {
             Want::EntriesOrGaps { from, before } => {
                 encode(self.committed(from, before, None).await.ok()?.iter())?
             }
+            Want::FirstIntact { from, before } => self.first_intact(from, before).await?,
             Want::DamagedEntry(index) => self.damaged_entry(index).await?,
             Want::States => self.usable_states(),
             Want::StateFile(index) => {
@@ -67,6 +68,21 @@ impl RaftGroupCore {
             state.applied.next_index().max(known).min(before)
         };
         self.read_entries(from..end, PART_BYTES).await
+    }
+
+    async fn first_intact(self: &Arc<Self>, mut from: LogIndex, before: LogIndex) -> Option<Bytes> {
+        loop {
+            for hole in self.lock().suspects.holes.values().flatten() {
+                if hole.indexes.contains(&from) {
+                    from = hole.indexes.end;
+                }
+            }
+            let entries = self.committed(from, before, None).await.ok()?;
+            if let Some(intact) = entries.iter().find(|entry| !entry.is_gap()) {
+                return encode(std::iter::once(intact));
+            }
+            from = entries.last()?.index.next();
+        }
     }
 
     async fn damaged_entry(self: &Arc<Self>, index: LogIndex) -> Option<Bytes> {
