@@ -68,23 +68,14 @@ pub(crate) async fn answer(
             }
             request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
         }
-        ClientApiRequest::Latest { request } => {
+        ClientApiRequest::Latest { request: asked }
+        | ClientApiRequest::LatestInHistory { request: asked, .. } => {
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
             hold(wait).await;
             if wait > HOLD_MAX {
-                return Ok(ClientApiResponse::Latest(Err(Error::AboveQuota.into())));
+                return Ok(latest_above_quota(&request));
             }
-            request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
-        }
-        ClientApiRequest::LatestInHistory { request, .. } => {
-            let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
-            hold(wait).await;
-            if wait > HOLD_MAX {
-                return Ok(ClientApiResponse::LatestInHistory(Err(
-                    Error::AboveQuota.into()
-                )));
-            }
-            request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
+            asked.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, asked.bytes_max);
         }
         _ => {}
     }
@@ -102,6 +93,15 @@ pub(crate) async fn answer(
     let wait = charge(QuotaKey::RequestPercentage, busy.as_secs_f64() * 100.0);
     hold(wait.max(answer_at.saturating_sub(clock.now()))).await;
     answer
+}
+
+/// The refusal of either request for the newest records of keys.
+fn latest_above_quota(request: &ClientApiRequest) -> ClientApiResponse {
+    let failure = Error::AboveQuota.into();
+    match request {
+        ClientApiRequest::Latest { .. } => ClientApiResponse::Latest(Err(failure)),
+        _ => ClientApiResponse::LatestInHistory(Err(failure)),
+    }
 }
 
 async fn hold(wait: Duration) {

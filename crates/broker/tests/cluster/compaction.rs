@@ -465,3 +465,39 @@ async fn a_partition_that_outgrows_its_wait_for_the_cleaner_is_slowed_down_and_r
     drop(broker);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compaction_and_retention_pass_the_gaps_of_a_repair() {
+    let (mut cluster, node) = (Cluster::start_with(1, often).await, NodeId(1));
+    let topic = create(&cluster.broker(1), "table", &[]).await;
+    let key = key_of(&topic, 0);
+    for (name, value) in [("a", "old"), ("b", "rotten"), ("a", "new"), ("c", "rotten")] {
+        put(&cluster, key, &[(name, Some(value))]).await;
+    }
+    cluster.stop_node(node).await;
+    let segment = &cluster.segments(node, floe_model::RaftGroupId(1000))[0];
+    let mut bytes = std::fs::read(segment).unwrap();
+    while let Some(at) = bytes.windows(6).position(|found| found == b"rotten") {
+        bytes[at] ^= 1;
+    }
+    std::fs::write(segment, bytes).unwrap();
+    let (dir, env) = (cluster.data_dir(node), floe_env::Env::real().unwrap());
+    Box::pin(floe_broker::repair(&dir, &env)).await.unwrap();
+    start(&mut cluster).await;
+    for (setting, value) in EAGER {
+        set(&cluster.broker(1), setting, value).await;
+    }
+    all_purged(&cluster, Offset(4)).await;
+    let (_, broker) = cluster.leader(key).await;
+    let read = fetch(&broker, key, Offset(0), 0).await.unwrap();
+    assert_eq!(read, [(Offset(2), "new".to_owned())]);
+    set(&broker, "cleanup.policy", "delete").await;
+    set(&broker, "retention.ms", "1").await;
+    eventually("retention", || async {
+        broker
+            .log_ends(key)
+            .is_some_and(|ends| ends.log_start_offset == Offset(4))
+    })
+    .await;
+    cluster.stop().await;
+}
