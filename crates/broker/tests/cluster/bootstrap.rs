@@ -100,6 +100,10 @@ async fn lose_the_only_seed(mut cluster: Cluster) -> Cluster {
         states.is_ok_and(|states| states.iter().filter(|node| node.votes).count() == 3)
     })
     .await;
+    // A node that has current metadata is ready only once it really votes.
+    for broker in cluster.brokers() {
+        broker.node_states().await.unwrap();
+    }
     cluster.ready().await;
     stop_all(&mut cluster).await;
     cluster.wipe(NodeId(1));

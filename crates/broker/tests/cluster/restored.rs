@@ -185,6 +185,7 @@ async fn an_only_replica_continues_in_a_higher_epoch_and_one_of_two_waits_for_th
     only.retain(|one| ["single", "absent"].contains(&one.topic.as_str()));
     assert!(only.len() == 2 && only.iter().all(|one| one.leader_epoch.0 > 100_000));
 
+    drop(broker);
     cluster.stop_node(TWO).await;
     accept_restore(&cluster, TWO).await;
     for id in [ONE, THREE] {
