@@ -34,7 +34,6 @@ mod metrics;
 mod node_meta;
 mod segment;
 mod shared;
-mod sync_latency;
 mod tools;
 mod wal;
 
@@ -53,7 +52,7 @@ pub use log::healing::protocol::{Peers, Replay};
 pub use metrics::JournalMetrics;
 pub use node_meta::{DIRECTORY_VERSION, stored_cluster_name, stored_identity};
 pub use segment::format::SEGMENT_VERSION;
-pub use sync_latency::{SYNC_BUCKETS_S, SyncLatency};
 pub use tools::{bench, offline, repair};
 pub use wal::file::JournalWrites;
 pub use wal::file_header::JOURNAL_VERSION;
+pub use wal::sync_latency::{SYNC_BUCKETS_S, SyncLatency};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::disk_work::Stopwatch;
-use crate::sync_latency::SyncTimes;
+use crate::wal::sync_latency::SyncTimes;
 use crate::{JournalWrites, SyncLatency};
 
 /// A reading of all counters.

@@ -9,4 +9,5 @@ pub(crate) mod frame;
 pub(crate) mod prewriter;
 pub(crate) mod queue;
 pub(crate) mod space;
+pub(crate) mod sync_latency;
 pub(crate) mod writer;
