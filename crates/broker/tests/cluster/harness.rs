@@ -170,7 +170,7 @@ impl Cluster {
 
     /// Every write and sync of one node takes this much longer.
     pub(crate) fn slow_disk(&self, id: NodeId, by: Duration) {
-        self.faults[&id].break_disk(DiskFault::Slow(by), PATIENCE);
+        self.faults[&id].break_disk(DiskFault::Slow(by), FOR_GOOD);
     }
 
     /// Sets how far the node's wall clock is off from now on.
