@@ -42,11 +42,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         default_partitions: small(settings, &keys::DEFAULT_PARTITIONS),
         journal: journal_config(settings),
         raft: raft_timings(settings),
-        classic_groups: ClassicGroupLimits {
-            initial_rebalance_delay_ms: small(settings, &keys::INITIAL_REBALANCE_DELAY),
-            session_timeout_ms_min: small(settings, &keys::SESSION_TIMEOUT_MIN),
-            session_timeout_ms_max: small(settings, &keys::SESSION_TIMEOUT_MAX),
-        },
+        classic_groups: classic_group_limits(settings),
         consumer_groups: ConsumerGroupLimits {
             heartbeat_interval_ms: small(settings, &keys::CONSUMER_HEARTBEAT),
             session_timeout_ms: small(settings, &keys::CONSUMER_SESSION),
@@ -91,6 +87,14 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
     memory::bound(settings, &mut config)?;
     config.settings = effective::settings(settings, &config);
     Ok(config)
+}
+
+fn classic_group_limits(settings: &Settings) -> ClassicGroupLimits {
+    ClassicGroupLimits {
+        initial_rebalance_delay_ms: small(settings, &keys::INITIAL_REBALANCE_DELAY),
+        session_timeout_ms_min: small(settings, &keys::SESSION_TIMEOUT_MIN),
+        session_timeout_ms_max: small(settings, &keys::SESSION_TIMEOUT_MAX),
+    }
 }
 
 /// Development clusters on the loopback interface start without a delay, unless a single seed suggests that other nodes
