@@ -41,7 +41,6 @@ pub use floe_group::consumer::Limits as ConsumerGroupLimits;
 pub use floe_rpc::PeerGuard;
 pub use health::inspection::ReplicatedState;
 pub use health::status::{NodeStatus, NotReadyReason, PartitionStatus};
-pub use lifecycle::config::state_limits::StateLimits;
 pub use lifecycle::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};
 pub use lifecycle::disaster_recovery::{
     HiddenTransaction, KeptPartition, Repair, RepairError, RepairedGroup, ResetOffset, Survival,
@@ -50,6 +49,7 @@ pub use lifecycle::disaster_recovery::{
 pub use lifecycle::failure::{NodeFailure, ShutdownError, StartError};
 pub use lifecycle::memory::MemoryBound;
 pub use lifecycle::node::{Node, start_node};
+pub use metadata::StateLimits;
 pub use native::accept::{BoundPort, accept_all, bind_client_port};
 pub use partition::ProducerAccount;
 pub use produce::ProduceAdmission;

@@ -3,7 +3,6 @@
 //! These types are plain data. The CLI fills them from files, flags and environment variables.
 
 pub(crate) mod listeners;
-pub(crate) mod state_limits;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,8 +16,8 @@ use floe_model::{Level, NodeId};
 use floe_rpc::{NodeSetting, PeerGuard};
 
 use self::listeners::{AuthenticationMethods, NamedListener};
-use self::state_limits::StateLimits;
 use crate::MemoryBound;
+use crate::metadata::StateLimits;
 
 /// Configuration of one node.
 #[derive(Clone, Debug)]

@@ -70,7 +70,8 @@ impl NodeConfig {
         // One partition without a quorum must not use up the uncommitted entries of all, a quarter of `tail_bytes`.
         lower_journal(&mut self.journal.uncommitted_group_bytes, 128);
         self.socket_budget = Some(SocketBudget::new(bound.share_bytes(8, usize::MAX)));
-        self.state_limits.lower_to(total_bytes);
+        self.state_limits
+            .lower_to(total_bytes.max(MemoryBound::TOTAL_BYTES_MIN));
         self.memory = bound;
     }
 }

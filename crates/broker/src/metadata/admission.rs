@@ -11,8 +11,8 @@ use floe_env::Clock;
 use floe_metadata::{Command, State};
 use floe_model::RequestId;
 
+use super::StateLimits;
 use super::budget::{Budget, Grower, Reservation, StateKind};
-use crate::StateLimits;
 use crate::error::Error;
 
 /// The budgets of the metadata.

@@ -11,14 +11,17 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_env::Clock;
 use floe_model::limits::OFFSETS_PARTITIONS;
 use parking_lot::Mutex;
 
-use crate::StateLimits;
-use crate::core::WarningLimit;
+use super::StateLimits;
 use crate::error::Error;
+
+/// A budget logs at most one refusal in this time.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A kind of replicated state that has a budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +120,7 @@ pub(crate) struct Budget {
     kind: StateKind,
     limit: u64,
     clock: Arc<dyn Clock>,
-    warnings: WarningLimit,
+    next_warning: Mutex<Duration>,
     usage: Mutex<Usage>,
 }
 
@@ -148,7 +151,7 @@ impl Budget {
             kind,
             limit: kind.limit(limits),
             clock,
-            warnings: WarningLimit::default(),
+            next_warning: Mutex::default(),
             usage: Mutex::default(),
         }
     }
@@ -254,8 +257,10 @@ impl Budget {
             needed,
             limit,
         };
-        if let Some(suppressed) = self.warnings.allow(self.clock.now()) {
-            tracing::warn!(suppressed, "refused a request: {refusal}");
+        let (now, mut next_warning) = (self.clock.now(), self.next_warning.lock());
+        if now >= *next_warning {
+            *next_warning = now + WARNING_INTERVAL;
+            tracing::warn!("refused a request: {refusal}");
         }
         refusal
     }

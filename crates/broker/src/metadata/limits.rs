@@ -1,7 +1,5 @@
 //! The budgets of the replicated state that clients can grow.
 
-use crate::MemoryBound;
-
 const MIB: u64 = 1 << 20;
 /// The part of a memory bound that does not depend on the number of replicas.
 const FIXED_BYTES: u64 = 128 * MIB;
@@ -41,11 +39,10 @@ impl Default for StateLimits {
 impl StateLimits {
     /// Lowers each budget to its share of a bound on the node's total memory.
     pub(crate) fn lower_to(&mut self, total_bytes: u64) {
-        let total_bytes = total_bytes.max(MemoryBound::TOTAL_BYTES_MIN);
         for (limit, share) in [
             (
                 &mut self.replicas,
-                (total_bytes - FIXED_BYTES) / REPLICA_BYTES,
+                total_bytes.saturating_sub(FIXED_BYTES) / REPLICA_BYTES,
             ),
             (&mut self.topics_bytes, total_bytes / 64),
             (&mut self.access_bytes, total_bytes / 32),
@@ -84,6 +81,5 @@ mod tests {
     #[test]
     fn a_bound_never_raises_a_budget() {
         assert_eq!(within(u64::MAX), StateLimits::default());
-        assert_eq!(within(0), within(MemoryBound::TOTAL_BYTES_MIN));
     }
 }
