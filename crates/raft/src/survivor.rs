@@ -58,6 +58,21 @@ pub fn state_with_voters(
     voters: &[Voter],
     machine: Bytes,
 ) -> Option<Bytes> {
+    let membership = membership_of(voters)?;
+    Some(layout::encode_state(&RaftGroupState {
+        membership: StoredMembership::new(Some(to_raft(id)), membership),
+        next_offset,
+        machine,
+    }))
+}
+
+/// Encodes the body of an entry that makes these replicas the voters. Returns `None` if there are none.
+#[must_use]
+pub fn membership_entry(voters: &[Voter]) -> Option<Bytes> {
+    Some(layout::encode_membership(&membership_of(voters)?))
+}
+
+fn membership_of(voters: &[Voter]) -> Option<RaftMembership> {
     let location = |voter: &Voter| ReplicaLocation {
         node_id: voter.node_id,
         node_uuid: voter.node_uuid,
@@ -66,13 +81,10 @@ pub fn state_with_voters(
         .iter()
         .map(|one| (one.replica_id.0, location(one)))
         .collect();
-    let membership =
-        RaftMembership::new(vec![locations.keys().copied().collect()], locations).ok()?;
-    Some(layout::encode_state(&RaftGroupState {
-        membership: StoredMembership::new(Some(to_raft(id)), membership),
-        next_offset,
-        machine,
-    }))
+    let ids = locations.keys().copied().collect();
+    RaftMembership::new(vec![ids], locations)
+        .ok()
+        .filter(|_| !voters.is_empty())
 }
 
 /// The replica that a log belongs to.

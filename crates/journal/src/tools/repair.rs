@@ -82,6 +82,8 @@ pub struct LogPlan {
     pub markers: BTreeMap<Offset, LostMarkers>,
     /// The replacement for a lost state file at the start of a partition's log.
     pub start_state: Option<StartState>,
+    /// The membership in the group's first entry. It is restored if that entry is lost.
+    pub founders: Option<Bytes>,
 }
 
 /// Describes the data that a repair discarded from one group.

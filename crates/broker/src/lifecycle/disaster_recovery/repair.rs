@@ -14,7 +14,7 @@ use std::sync::Arc;
 use floe_env::Env;
 use floe_journal::repair::{self as storage, GapPolicy, GivenUp, Inspection, LogPlan, StartState};
 use floe_journal::{Damage, Journal, OpenError};
-use floe_metadata::{ReplicaSet, State};
+use floe_metadata::{Replica, ReplicaSet, State};
 use floe_model::{Level, LogIndex, NodeId, Offset, PartitionIndex, RaftGroupId, TopicName};
 use floe_raft::{Voter, survivor};
 
@@ -125,8 +125,9 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
     let journal = storage::open_stopped(dir, env).await?;
     repair.has_raised_format = journal.level() > found.level;
     let examined = examine_gaps(&journal, &metadata, &mut repair, &mut plans).await;
+    let restated = restate_only_members(&journal, &state, &repair).await;
     journal.shutdown().await.map_err(SurvivalError::from)?;
-    examined?;
+    examined.and(restated)?;
     let mut refined = found.damages;
     refined.retain(|group, _| {
         plans
@@ -174,6 +175,7 @@ fn plans(
         let plan = LogPlan {
             gaps,
             markers: BTreeMap::new(),
+            founders: survivor::membership_entry(&voters(&set.founding)),
             start_state: Some(start_state(set, found.node_id, is_only)),
         };
         plans.insert(group, plan);
@@ -183,12 +185,7 @@ fn plans(
 
 /// Builds the state of a partition that remembers nothing from before the start of its log.
 fn start_state(set: &ReplicaSet, node_id: NodeId, is_only: bool) -> StartState {
-    let voter = |replica: &floe_metadata::Replica| Voter {
-        replica_id: replica.replica_id,
-        node_id: replica.node_id,
-        node_uuid: replica.node_uuid,
-    };
-    let voters: Vec<_> = set.replicas.iter().map(voter).collect();
+    let voters = voters(&set.replicas);
     let is_only = is_only && set.replica_on(node_id).is_some();
     Arc::new(move |start: storage::LogStart| {
         // Without a later state the replica itself would rely on these voters, but the metadata may be outdated.
@@ -207,6 +204,44 @@ fn start_state(set: &ReplicaSet, node_id: NodeId, is_only: bool) -> StartState {
             snapshot::encode(&state),
         )
     })
+}
+
+fn voters(replicas: &[Replica]) -> Vec<Voter> {
+    let voter = |replica: &Replica| Voter {
+        replica_id: replica.replica_id,
+        node_id: replica.node_id,
+        node_uuid: replica.node_uuid,
+    };
+    replicas.iter().map(voter).collect()
+}
+
+/// Makes each only replica the only member of its group again, because a gap may hide a change of the membership.
+/// Such a replica has made every change itself, after this node's metadata had recorded it.
+async fn restate_only_members(
+    journal: &Journal,
+    state: &State,
+    repair: &Repair,
+) -> Result<(), SurvivalError> {
+    if !repair.has_peers
+        || repair
+            .groups
+            .iter()
+            .any(|one| one.group == RaftGroupId::METADATA)
+    {
+        return Ok(());
+    }
+    for one in repair.groups.iter().filter(|one| one.partition.is_some()) {
+        let group = one.group;
+        if let Some((log, set)) = readable(journal, group).zip(state.replica_set(group))
+            && let ([only], None) = (&set.replicas[..], &set.moving)
+            && survivor::replica_of(&log).is_ok_and(|stored| stored == only.replica_id)
+        {
+            let restated =
+                survivor::make_only_member(journal, &log, super::newest_term(state, group));
+            restated.await.map_err(in_group(group))?;
+        }
+    }
+    Ok(())
 }
 
 fn described(given_up: GivenUp, state: &State) -> RepairedGroup {

@@ -363,3 +363,30 @@ async fn a_pending_commit_does_not_expose_an_earlier_transaction_after_a_disaste
     assert_eq!(values(&cluster, key).await, ["new"]);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitions_continue_after_their_memberships_were_lost_with_all_segments() {
+    let mut cluster = started(3).await;
+    let moved = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    moves::order(&cluster, Some(&ALL[..1])).await.unwrap();
+    moves::settled(&cluster, &ALL[..1]).await;
+    let replicated = key_of(&create_topic(&cluster.broker(1), "other", 1).await, 0);
+    for key in [moved, replicated] {
+        cluster.produce(key, &batch(&["lost"], None)).await;
+    }
+    stop_all(&mut cluster).await;
+    for node in ALL {
+        for group in [PARTITION, RaftGroupId(PARTITION.0 + 1)] {
+            for segment in cluster.segments(node, group) {
+                std::fs::remove_file(segment).unwrap();
+            }
+        }
+        repaired(&cluster, node).await;
+    }
+    start_all(&mut cluster, &ALL).await;
+    for key in [moved, replicated] {
+        assert!(cluster.produce(key, &batch(&["new"], None)).await > Offset(0));
+        assert_eq!(values(&cluster, key).await, ["new"]);
+    }
+    cluster.stop().await;
+}

@@ -162,7 +162,9 @@ impl Mending {
         }
         if !self.rescued.is_empty() {
             let mut file = NewFile::create(vfs, dir, rescue::RESCUE_FILE.to_owned())?;
-            self.rescued.iter().try_for_each(|entry| file.push(entry))?;
+            self.rescued
+                .iter()
+                .try_for_each(|entry| file.push(&founded(entry.clone(), plan)))?;
             file.finish()?;
         }
         vfs.sync_dir(dir)?;
@@ -190,7 +192,7 @@ impl Mending {
                 Part::Kept(bytes) => file.copy(&mut old, bytes.clone())?,
                 Part::Replaced(entry) => file.push(&refined(entry, &plan.markers))?,
                 Part::Lost(from, to) => replacements(*from, *to, &self.outline.terms)
-                    .try_for_each(|entry| file.push(&entry))?,
+                    .try_for_each(|entry| file.push(&founded(entry, plan)))?,
             }
         }
         // The positions in the index file no longer hold. The first read builds it again.
@@ -282,6 +284,17 @@ fn bridged(
         entries.clear();
     }
     entries
+}
+
+/// Restores the first entry of a log, without which its replicas might not know each other.
+fn founded(mut entry: Entry, plan: &LogPlan) -> Entry {
+    if let Some(founders) = &plan.founders
+        && entry.index == LogIndex(0)
+        && entry.body == EntryBody::LOST
+    {
+        entry.body = EntryBody::Membership(founders.clone());
+    }
+    entry
 }
 
 /// `entry` with the payloads of `markers` in its gap batches.
