@@ -73,6 +73,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "prepared-outcome-flipped" "epoch-kept-at-end" "old-instance-accepted"
         "leaderless-counts-as-deleted" "open-producer-expires" "begun-before-all-ended"
         "follower-ignores-lease" "follower-reads-unstable"
+        "scrub-idle" "repair-not-reconciled" "restore-unnoticed" "slow-disk-leads"
         "nemesis-idle" "drain-skipped" "clock-not-monotone" "checker-skips" "oracle-blind"
     }
 });
