@@ -125,7 +125,8 @@ impl Oracle {
     /// The reason why the run is inconclusive, if the oracle made too few observations.
     pub fn doubt(&self) -> Option<String> {
         let compared = self.logs.compared();
-        (self.looks < LOOKS_MIN || compared == 0 || self.states.compared() == 0).then(|| {
+        let lacks_states = self.nodes.len() > 1 && self.states.compared() == 0;
+        (self.looks < LOOKS_MIN || compared == 0 || lacks_states).then(|| {
             format!(
                 "the oracle looked {} times and compared {compared} logs and {} states",
                 self.looks,

@@ -8,7 +8,7 @@
 //! | `lost-latest` | a read finds no value, although no deletion can have followed the key's last record |
 //! | `watch-backwards` | a watch reports an older record after a newer one |
 //! | `watch-skipped` | a watch's cursor has passed a key's last write, and the watch has not reported that write |
-//! | `watch-kept-lost` | a watch reports a write from after a recovery, and has not retracted a record that was lost |
+//! | `watch-kept-lost` | a watch of a prefix reports a write from after a recovery, and has not retracted a record that was lost |
 //! | `watch-stuck` | a watch does not arrive at the final state after everything was healed |
 //!
 //! Invariant: a write without an acknowledgement may take effect at any later time, or never.

@@ -32,10 +32,11 @@ pub enum Kind {
 
 struct Watcher<'a> {
     run: &'a TableRun<'a>,
+    kind: Kind,
     watch: Watch,
     view: BTreeMap<u32, Seen>,
-    /// The highest offset that was reported for each key since the last restart.
-    highest: BTreeMap<u32, Offset>,
+    /// The last record that was reported for each key since the last restart.
+    highest: BTreeMap<u32, Seen>,
     /// Whether the watch has restarted since a recovery. Until then, its cursor can refer to lost offsets.
     has_restarted: bool,
 }
@@ -48,6 +49,7 @@ pub async fn watch(run: &TableRun<'_>, table: &Table, kind: Kind, rng: &Rng) {
     };
     let mut watcher = Watcher {
         run,
+        kind,
         watch: builder().start(),
         view: BTreeMap::new(),
         highest: BTreeMap::new(),
@@ -124,17 +126,20 @@ impl Watcher<'_> {
                 let key = message.key.as_deref().and_then(key_of).unwrap_or(KEYS);
                 let seen = seen_in(message);
                 run.report(run.model.borrow_mut().check_record(key, seen));
-                if let Some(highest) = self.highest.insert(key, seen.offset)
-                    && highest > seen.offset
+                if let Some(highest) = self.highest.insert(key, seen)
+                    && highest.offset > seen.offset
+                    && !run.model.borrow().is_lost(key, highest)
                 {
                     run.report(Err(Violation {
                         rule: "watch-backwards",
                         key,
-                        evidence: format!("went from offset {highest} to {seen:?}"),
+                        evidence: format!("went from {highest:?} to {seen:?}"),
                     }));
                 }
                 self.view.insert(key, seen);
-                if !self.has_restarted && run.model.borrow().is_after_recovery(seen.value) {
+                // A watch of keys does not restart, but reports each key again.
+                let must_restart = self.kind == Kind::Prefix && !self.has_restarted;
+                if must_restart && run.model.borrow().is_after_recovery(seen.value) {
                     self.check_retracted(partition_of(key));
                 }
                 run.workload
@@ -166,12 +171,16 @@ impl Watcher<'_> {
     }
 
     fn check_cursor(&mut self) {
-        if self.run.model.borrow().has_recovered() && !self.has_restarted {
-            return;
-        }
+        let may_be_outdated = self.run.model.borrow().has_recovered() && !self.has_restarted;
         let cursor = self.watch.cursor().to_string();
         let position = |part: &str| {
             let (partition, offset) = part.split_once(':')?;
+            // A position has a history once the watch has noticed the recovery.
+            let offset = match offset.split_once('.') {
+                Some((offset, _)) => offset,
+                None if may_be_outdated => return None,
+                None => offset,
+            };
             Some((partition.parse().ok()?, Offset(offset.parse().ok()?)))
         };
         let offsets: BTreeMap<u32, Offset> = cursor.split('-').filter_map(position).collect();
