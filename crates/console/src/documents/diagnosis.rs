@@ -241,7 +241,15 @@ impl Diagnosis {
             // A node that is cut off from the cluster sees all other nodes as unreachable, so keep only the problems
             // that such a node reports about itself.
             let knows = one.hears_controller || !somebody_knows;
-            let is_explained = |finding: &FindingReport| finding.name == "controller_unreachable";
+            let is_explained = |finding: &FindingReport| {
+                let name = finding.name.as_str();
+                [
+                    "controller_unreachable",
+                    "node_restored",
+                    "waiting_for_init",
+                ]
+                .contains(&name)
+            };
             if !knows && !one.findings.iter().any(is_explained) {
                 one.findings.push(cut_off(&one));
             }
