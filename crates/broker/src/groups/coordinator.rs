@@ -110,7 +110,7 @@ async fn serve(
     if !commit_epoch(core, coordinator.replica.index, epoch, requests).await {
         return End::Fenced;
     }
-    let mut active = ActiveCoordinator::begin(core, coordinator, epoch);
+    let mut active = ActiveCoordinator::begin(core, coordinator, epoch).await;
     let mut metadata = core.metadata.clone();
     loop {
         active.publish_usage();
@@ -198,7 +198,7 @@ struct ActiveCoordinator {
 impl ActiveCoordinator {
     /// Takes over the groups of the previous coordinator. Groups with members are loaded at once, so that the
     /// sessions of failed members time out. Other groups are loaded on first use.
-    fn begin(core: &Arc<Core>, coordinator: &Arc<Coordinator>, epoch: LeaderEpoch) -> Self {
+    async fn begin(core: &Arc<Core>, coordinator: &Arc<Coordinator>, epoch: LeaderEpoch) -> Self {
         let state = core.metadata.state();
         let mut active = Self {
             core: Arc::clone(core),
@@ -215,10 +215,16 @@ impl ActiveCoordinator {
         };
         active.follow_topics(&state);
         let mine = |name: &GroupName| offsets_partition_of(name) == coordinator.replica.index;
-        for (name, record) in state.groups().filter(|(name, _)| mine(name)) {
-            if !record.members.is_empty() {
-                active.load(name, record.kind, &state);
+        let mut occupied = Vec::new();
+        for (name, record) in state.groups() {
+            if mine(name) && !record.members.is_empty() {
+                occupied.push((name.clone(), record.kind));
             }
+        }
+        for (name, kind) in occupied {
+            active.load(&name, kind, &state);
+            // Loading many groups at once would delay the node's heartbeats.
+            tokio::task::yield_now().await;
         }
         active.forget_topics(coordinator.topics_gone_from(&state));
         active
