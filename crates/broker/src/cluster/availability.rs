@@ -131,7 +131,11 @@ impl Core {
             raft.is_none_or(|raft| raft.role().state == RoleState::Stopped)
         };
         let damaged = self.journal.damaged_groups().into_iter();
-        let damaged = damaged.map(|(group, _)| group).filter(is_stopped);
+        let unhealed = self.journal.unreadable_files().into_iter();
+        let damaged = damaged
+            .map(|(group, _)| group)
+            .chain(unhealed.map(|(group, _)| group));
+        let damaged = damaged.filter(is_stopped);
         let state = self.metadata.state();
         let outdated = self.outdated_replicas(&state).into_iter();
         damaged

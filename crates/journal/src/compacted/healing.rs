@@ -21,12 +21,14 @@ use crate::background::queue::FileWork;
 use crate::compacted::manifest::{Coverage, Manifest, SegmentSummary};
 use crate::compacted::output::{NewFile, Output, WRITE_BYTES};
 use crate::compacted::segment::Segment;
-use crate::compacted::segment_file::{Block, SegmentFile, file_name, split_batches};
+use crate::compacted::segment_file::{Block, SegmentFile, file_name, parse_name, split_batches};
 use crate::compacted::store::{CompactionError, ManifestState, SegmentSet};
 use crate::log::core::RaftGroupCore;
+use crate::log::healing::entries::combine;
 use crate::log::healing::healer::{Healer, Outcome};
 use crate::log::healing::protocol::Want;
 use crate::log::healing::suspects::GroupFile;
+use crate::segment::disk_reader::DiskReader;
 
 /// The batches that a peer has from some offset up to `before`.
 struct PeerBatches {
@@ -115,6 +117,32 @@ impl RaftGroupCore {
         let set = self.readable_set();
         out.extend(set.map_or(Vec::new(), |set| set.manifest().encode(self.id)));
         Some(out.into())
+    }
+
+    /// Reads a block without verifying it. It searches the directory, because the manifest may be lost.
+    pub(crate) async fn raw_block(
+        self: &Arc<Self>,
+        next_offset: Offset,
+        crc: u32,
+    ) -> Option<Bytes> {
+        let read = self.read_blocking(move |node, group| {
+            let dir = node.group_dir(group.id);
+            for entry in node.vfs.list(&dir)? {
+                let path = dir.join(&entry.name);
+                let file =
+                    parse_name(&entry.name).and_then(|_| node.vfs.open(&path, OpenMode::READ).ok());
+                let file = file.and_then(|file| SegmentFile::load(file, group.id).ok());
+                let mut blocks = file.into_iter().flat_map(|file| file.blocks);
+                if let Some(block) =
+                    blocks.find(|one| (one.next_offset, one.crc) == (next_offset, crc))
+                {
+                    let mut reader = DiskReader::open(&*node.vfs, &path)?;
+                    return Ok(Some(reader.read(block.position, block.len_bytes as usize)));
+                }
+            }
+            Ok(None)
+        });
+        read.await.ok()?
     }
 
     /// Encodes the batches of the first block that reaches into `offsets`.
@@ -271,6 +299,10 @@ impl Healer<'_> {
                 Some(batches) => Some(batches),
                 None => self.same_block(&block, offsets.clone()).await,
             };
+            let batches = match batches {
+                Some(batches) => Some(batches),
+                None => self.combined_block(summary.id, block).await,
+            };
             match batches {
                 Some(batches) => self.add(output, batches).await?,
                 None if self.gather_mixed(own, offsets, output).await? => {}
@@ -318,6 +350,31 @@ impl Healer<'_> {
                 batches.extend(part.batches);
             }
             if (crc, len_bytes) == (block.crc, block.len_bytes as usize) {
+                return Some(batches);
+            }
+        }
+        None
+    }
+
+    /// Takes a block of the file `id` from a peer that cannot serve it by offset. One batch can hold thousands of
+    /// records, so a copy that is damaged too is combined with this replica's.
+    async fn combined_block(&mut self, id: u64, block: Block) -> Option<Vec<StampedBatch>> {
+        let (next_offset, crc) = (block.next_offset, block.crc);
+        let decode = move |bytes: Bytes| -> Option<Vec<StampedBatch>> {
+            let intact = Some(bytes).filter(|bytes| crc32c::crc32c(bytes) == crc)?;
+            split_batches(intact).collect()
+        };
+        for peer in self.holders.clone() {
+            let Some(theirs) = self.fetch(peer, Want::Block { next_offset, crc }).await else {
+                continue;
+            };
+            let combined = self.group.read_blocking(move |node, group| {
+                let path = node.group_dir(group.id).join(file_name(id));
+                let ours = DiskReader::open(&*node.vfs, &path)?
+                    .read(block.position, block.len_bytes as usize);
+                Ok(decode(theirs.clone()).or_else(|| combine(&ours, &theirs, decode)))
+            });
+            if let Some(batches) = combined.await.ok()? {
                 return Some(batches);
             }
         }

@@ -10,7 +10,7 @@
 //! - Nothing is healed before every node supports feature level 10. Until then, damage stops the replica.
 
 pub(crate) mod check;
-mod entries;
+pub(crate) mod entries;
 pub(crate) mod healer;
 pub(crate) mod protocol;
 pub(crate) mod scrub;

@@ -77,7 +77,7 @@ impl Healer<'_> {
             let bytes = hole.bytes.clone();
             let combined = group.read_blocking(move |node, group| {
                 let ours = group.read_raw(node, first_index, bytes)?;
-                Ok(combine(&ours, &theirs))
+                Ok(combine(&ours, &theirs, decode_entries))
             });
             if let Some(entries) = combined.await.ok()?.filter(fits) {
                 return Some(entries);
@@ -176,8 +176,12 @@ fn starts(hole: &Hole, entries: &[Entry]) -> bool {
     }
 }
 
-/// Searches for an intact entry that agrees with one of two damaged copies wherever they differ.
-fn combine(ours: &[u8], theirs: &[u8]) -> Option<Vec<Entry>> {
+/// Searches for bytes that pass `decode`, and agree with one of two damaged copies wherever those differ.
+pub(crate) fn combine<T>(
+    ours: &[u8],
+    theirs: &[u8],
+    decode: impl Fn(Bytes) -> Option<T>,
+) -> Option<T> {
     if ours.len() != theirs.len() {
         return None;
     }
@@ -190,7 +194,7 @@ fn combine(ours: &[u8], theirs: &[u8]) -> Option<Vec<Entry>> {
                 bytes[place.clone()].copy_from_slice(&theirs[place.clone()]);
             }
         }
-        decode_entries(bytes.into())
+        decode(bytes.into())
     })
 }
 

@@ -66,6 +66,11 @@ pub(crate) enum Want {
     /// The offset at which the Raft log starts, and the manifest if there are compacted segments.
     Manifest,
     CompactedFile(u64),
+    /// The bytes of the compacted block with this end and checksum, even if they fail it on the server too.
+    Block {
+        next_offset: Offset,
+        crc: u32,
+    },
     /// The next compacted batches of a range of offsets.
     Batches {
         from: Offset,
@@ -81,6 +86,9 @@ impl Want {
             }
             Self::EntriesOrGaps { from, before } => (8, [from.0, before.0, 0]),
             Self::FirstIntact { from, before } => (9, [from.0, before.0, 0]),
+            Self::Block { next_offset, crc } => {
+                (10, [next_offset.0.cast_unsigned(), crc.into(), 0])
+            }
             Self::DamagedEntry(index) => (2, [index.0, 0, 0]),
             Self::States => (3, [0; 3]),
             Self::StateFile(index) => (4, [index.0, 0, 0]),
@@ -123,6 +131,10 @@ impl Want {
             9 => Self::FirstIntact {
                 from: LogIndex(first),
                 before: LogIndex(second),
+            },
+            10 => Self::Block {
+                next_offset: Offset(first.cast_signed()),
+                crc: second.try_into().ok()?,
             },
             _ => return None,
         };
@@ -198,6 +210,13 @@ mod tests {
             ),
             (Want::EntriesOrGaps { from, before }, [2, 3, 0]),
             (Want::FirstIntact { from, before }, [2, 3, 0]),
+            (
+                Want::Block {
+                    next_offset: Offset(2),
+                    crc: 3,
+                },
+                [2, 3, 0],
+            ),
         ];
         for (kind, (want, [first, second, third])) in (1..).zip(wants) {
             let mut bytes = [0; 33];

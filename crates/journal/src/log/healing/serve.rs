@@ -45,6 +45,7 @@ impl RaftGroupCore {
             Want::StateFile(index) => {
                 return self.file_part(GroupFile::State(index), position).await;
             }
+            Want::Block { next_offset, crc } => self.raw_block(next_offset, crc).await?,
             Want::Manifest => self.offered_manifest()?,
             Want::CompactedFile(id) => {
                 return self.file_part(GroupFile::Compacted(id), position).await;

@@ -61,6 +61,22 @@ fn replicas_that_are_all_damaged_heal_each_other_however_far_they_have_cleaned()
     }
 }
 
+#[test]
+fn a_block_is_healed_from_a_peer_that_has_damage_in_the_same_block_or_no_manifest() {
+    for (suffix, byte) in [(".compacted", 200), ("manifest", 20)] {
+        life(&disk(), async |env| {
+            let one = compacted(env, 60, 60, 1 << 20).await;
+            let two = compacted(env, 60, 60, 1 << 20).await;
+            one.flip(".compacted", 0, 100);
+            let two = two.restart(env, |two| two.flip(suffix, 0, byte)).await;
+            let is_healed = |replica: &Replica| replica.journal.metrics().healed_files > 0;
+            healing(&[&one, &two], until(|| is_healed(&one) && is_healed(&two))).await;
+            check_table(&one.log, suffix).await;
+            check_table(&two.log, suffix).await;
+        });
+    }
+}
+
 /// The peer still has values whose tombstones the damaged replica has removed.
 #[test]
 fn records_are_not_taken_from_a_peer_that_has_cleaned_less() {
