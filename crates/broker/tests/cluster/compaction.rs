@@ -469,6 +469,11 @@ async fn a_partition_that_outgrows_its_wait_for_the_cleaner_is_slowed_down_and_r
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_and_retention_pass_the_gaps_of_a_repair() {
     let (mut cluster, node) = (Cluster::start_with(1, often).await, NodeId(1));
+    // After a restart, a new cluster would wait a day before it raises its level.
+    eventually("the newest feature level", || async {
+        cluster.broker(1).metadata_state().level() >= Level::SAFETY
+    })
+    .await;
     let topic = create(&cluster.broker(1), "table", &[]).await;
     let key = key_of(&topic, 0);
     for (name, value) in [("a", "old"), ("b", "rotten"), ("a", "new"), ("c", "rotten")] {
