@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - A repair may report only the records of damaged entries as lost.
-//! - A record counts as lost only if every node has reported it, because a gap never overrides an intact replica.
+//! - A record counts as lost only if every node that had it has reported it, because a gap never overrides an intact
+//!   replica.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -15,6 +16,7 @@ use floe_jepsen::{Key, Loss};
 use floe_journal::offline::{EntryLocation, OfflineStore};
 use floe_metadata::{offsets_partition_of, transaction_partition_of};
 use floe_model::{GroupName, LogIndex, Offset, RaftGroupId, TransactionalId};
+use floe_record::Entry;
 
 use crate::book::Book;
 use crate::cluster::{DATA_DIR, Server};
@@ -125,8 +127,9 @@ pub(super) async fn repair_all(
     signals: &Signals,
 ) -> Result<Loss, String> {
     let targets = logs.targets(servers, rng)?;
+    let lags = lags(servers, logs, &targets)?;
     let mut everywhere: Option<Lost> = None;
-    for server in servers {
+    for (server, lag) in servers.iter().zip(lags) {
         let mut damaged = BTreeMap::new();
         for target in targets
             .iter()
@@ -134,7 +137,7 @@ pub(super) async fn repair_all(
         {
             damaged.extend(damage(server, target, rng)?.map(|offsets| (target.group, offsets)));
         }
-        let lost = repair(server, operator).await?;
+        let mut lost = repair(server, operator).await?;
         for (group, key) in &logs.partitions {
             let allowed = damaged.get(group).cloned().unwrap_or(NO_END..NO_END);
             let mut reported = lost.get(group).into_iter().flatten();
@@ -146,6 +149,14 @@ pub(super) async fn repair_all(
                     server.name()
                 ));
             }
+        }
+        for (group, missing) in lag {
+            let ranges = lost.entry(group).or_default();
+            ranges.retain(|range| range.start < missing.start);
+            ranges
+                .iter_mut()
+                .for_each(|range| range.end = range.end.min(missing.start));
+            ranges.push(missing);
         }
         everywhere = Some(match everywhere {
             Some(others) => intersection(&others, &lost),
@@ -179,6 +190,36 @@ pub(super) async fn repair_all(
     Ok(loss)
 }
 
+/// For each node, what its replicas lack of the longest logs that will be damaged.
+fn lags(
+    servers: &[Server],
+    logs: &Logs,
+    targets: &[Target],
+) -> Result<Vec<BTreeMap<RaftGroupId, Range<Offset>>>, String> {
+    let mut lags = vec![BTreeMap::new(); servers.len()];
+    for &Target { group, .. } in targets {
+        let mut ends = Vec::new();
+        for server in servers {
+            let mut end = (LogIndex(0), Offset::ZERO);
+            read_log(server, group, |entry, _| {
+                end = end.max((entry.index, entry.next_offset()))
+            })?;
+            ends.push(end);
+        }
+        for (lag, end) in lags.iter_mut().zip(&ends) {
+            if ends.iter().any(|other| other.0 > end.0) {
+                let from = if logs.partitions.contains_key(&group) {
+                    end.1
+                } else {
+                    Offset::ZERO
+                };
+                lag.insert(group, from..NO_END);
+            }
+        }
+    }
+    Ok(lags)
+}
+
 /// Damages an entry if the node has it in a segment. Returns the offsets that a repair may then give up.
 fn damage(server: &Server, target: &Target, rng: &Rng) -> Result<Option<Range<Offset>>, String> {
     let entries = stored_entries(server, target.group)?;
@@ -201,11 +242,8 @@ fn damage(server: &Server, target: &Target, rng: &Rng) -> Result<Option<Range<Of
 }
 
 fn stored_entries(server: &Server, group: RaftGroupId) -> Result<Vec<StoredEntry>, String> {
-    let failed = |error| format!("cannot read the disk of {}: {error}", server.name());
-    let disk = Arc::new(server.disk().clone());
-    let store = OfflineStore::open(disk, Path::new(DATA_DIR)).map_err(failed)?;
     let mut entries = Vec::new();
-    let read = store.read_group(group, &mut |entry, location| {
+    read_log(server, group, |entry, location| {
         if let EntryLocation::Segment(path, position) = location {
             entries.push(StoredEntry {
                 index: entry.index,
@@ -214,10 +252,23 @@ fn stored_entries(server: &Server, group: RaftGroupId) -> Result<Vec<StoredEntry
                 bytes: *position..position + entry.encoded_len() as u64,
             });
         }
+    })?;
+    Ok(entries)
+}
+
+fn read_log(
+    server: &Server,
+    group: RaftGroupId,
+    mut visit: impl FnMut(&Entry, &EntryLocation),
+) -> Result<(), String> {
+    let failed = |error| format!("cannot read the disk of {}: {error}", server.name());
+    let disk = Arc::new(server.disk().clone());
+    let store = OfflineStore::open(disk, Path::new(DATA_DIR)).map_err(failed)?;
+    let read = store.read_group(group, &mut |entry, location| {
+        visit(entry, location);
         ControlFlow::Continue(())
     });
-    read.map_err(failed)?;
-    Ok(entries)
+    read.map(drop).map_err(failed)
 }
 
 /// Runs `floe log repair`.

@@ -70,7 +70,10 @@ async fn compare(
         for entry in entries {
             next = entry.index.next();
             let mut bytes = Vec::new();
-            entry.encode_into(&mut bytes);
+            // Each repair writes its own gap. The oracle checks that they have the same effect.
+            if !entry.is_gap() {
+                entry.encode_into(&mut bytes);
+            }
             let mut digest = Fnv64::default();
             digest.add(&bytes);
             let known = first
