@@ -42,8 +42,11 @@ impl Healer<'_> {
         let file = GroupFile::Segment(first_index);
         let (term, failures) = {
             let state = group.lock();
-            // The term of a gap may be a guess.
-            let is_known = lack == Lack::Unreadable && !state.suspects.essential.contains(&file);
+            // The term of a gap may be guessed too low, unless the log still has that term after the gap.
+            let later = state.log_id_at(before).or(state.tail.end().id);
+            let is_exact = state.log_id_at(from).map(|id| id.term) == later.map(|id| id.term);
+            let is_known =
+                (lack == Lack::Unreadable || is_exact) && !state.suspects.essential.contains(&file);
             let id = state.log_id_at(from).filter(|_| is_known);
             let suspect = state.suspects.files.get(&file);
             (
