@@ -113,7 +113,8 @@ async fn read(log: &RaftGroupLog, start: Offset, end: Offset) -> Result<Option<T
             .last()
             .ok_or_else(|| format!("a reader is stuck at offset {from}"))?;
         from = last.next_offset();
-        for batch in &batches {
+        // The gap of a repair is a control batch without records.
+        for batch in batches.iter().filter(|batch| !batch.header().is_control()) {
             let decoded = records(batch, &LIMITS).map_err(|error| error.to_string())?;
             for (offset, record) in decoded.into_iter().filter(|(offset, _)| *offset >= start) {
                 let key = record.key.as_deref().unwrap_or_default().to_vec();
