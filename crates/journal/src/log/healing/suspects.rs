@@ -161,7 +161,15 @@ impl RaftGroupCore {
             return ReadError::Unreadable { file: file.name() };
         }
         self.set_damage(damage);
-        ReadError::Damaged(damage)
+        let recorded = self.lock().damage;
+        match recorded {
+            Some(damage) => ReadError::Damaged(damage),
+            // The store has stopped after a failed sync, and the next startup restores the data from the journal.
+            None => ReadError::Io {
+                path: file.name().into(),
+                source: Arc::new(std::io::ErrorKind::InvalidData.into()),
+            },
+        }
     }
 }
 
