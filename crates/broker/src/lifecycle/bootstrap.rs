@@ -122,13 +122,13 @@ async fn complete_founding(core: Arc<Core>) {
             continue;
         }
         // Wait until another node has written the creation of the cluster to the metadata log, or until this node
-        // becomes the controller.
+        // becomes the controller. That may have happened since the check above, so the wait has a timeout.
         let formed = core
             .metadata
             .wait_for(|view| view.state.formation().is_some());
         tokio::select! {
             _ = formed => {}
-            () = core.controller.role_changed() => {}
+            _ = tokio::time::timeout(RETRY, core.controller.role_changed()) => {}
         }
     }
 }
