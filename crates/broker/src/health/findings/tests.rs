@@ -85,6 +85,16 @@ fn a_majority_that_needs_more_than_one_node_says_how_many() {
 }
 
 #[test]
+fn giving_up_records_is_not_advised_while_an_intact_replica_may_be_on_a_stopped_node() {
+    let advice = |unreachable: &[u32]| {
+        let damaged = shortage(&["orders-3"], 3, unreachable, &[1, 2]);
+        Finding::WithoutLeader(damaged).report().advice
+    };
+    assert!(advice(&[3]).starts_with("start node 3;"));
+    assert!(advice(&[]).contains("repair a damaged replica"));
+}
+
+#[test]
 fn a_replica_on_a_full_disk_is_not_expected_to_catch_up() {
     let full = |unreachable: &[u32]| {
         let mut full = shortage(&["orders-3"], 3, unreachable, &[]);
