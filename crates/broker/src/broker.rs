@@ -10,6 +10,7 @@ use floe_metadata::{Command, MetadataEffect, State};
 use floe_model::{LeaderEpoch, NodeId, Offset, RequestId};
 use floe_raft::RaftGroup;
 use floe_rpc::{PartitionKey, StoreHealth};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::api::ListenerId;
 use crate::core::{Core, METADATA_TIMEOUT};
@@ -116,6 +117,17 @@ impl Broker {
     /// Resolves when fetches stay blocked because unsent responses have used up the fetch memory budget.
     pub async fn fetch_budget_exhausted(&self) {
         self.core.fetch_budget.exhausted().await;
+    }
+
+    /// Reserves memory for a large response from the fetch memory budget, if it is free now.
+    #[must_use]
+    pub fn try_reserve_response(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.core.fetch_budget.take(None, bytes)
+    }
+
+    /// Waits until the fetch memory budget has room for a large response, and reserves it.
+    pub async fn reserve_response(&self, bytes: usize) -> OwnedSemaphorePermit {
+        self.core.fetch_budget.wait(bytes).await
     }
 
     /// All metrics of the node, in the OpenMetrics text format.

@@ -313,11 +313,12 @@ async fn write_answers<W: AsyncWrite + Unpin>(
 ) {
     while let Some(mut next) = pipeline.next().await {
         let mut is_last = false;
-        let frame = match (&mut next.answer).await {
-            Answer::Frame(frame) => frame,
+        let (frame, _memory) = match (&mut next.answer).await {
+            Answer::Frame(frame) => (frame, None),
+            Answer::Reserved(frame, memory) => (frame, Some(memory)),
             Answer::Last(frame) => {
                 is_last = true;
-                frame
+                (frame, None)
             }
             Answer::Nothing => continue,
             Answer::Close => {

@@ -24,10 +24,14 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, Frame, Request, RequestHeader};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::api;
 use crate::api::produce::{Outcome, Producer};
 use crate::context::RequestContext;
+
+/// A response up to this size fits the buffer of any socket, and needs no share of the memory budget.
+const UNRESERVED_BYTES_MAX: usize = 16 << 10;
 
 /// A request before its body is decoded.
 pub(crate) struct RawRequest {
@@ -39,6 +43,8 @@ pub(crate) struct RawRequest {
 pub(crate) enum Answer {
     /// Sends a response.
     Frame(Frame),
+    /// Sends a response, and then releases its share of the memory budget.
+    Reserved(Frame, OwnedSemaphorePermit),
     /// Sends a response and then closes the connection.
     Last(Frame),
     /// Sends nothing, as for a Produce request with `acks=0`.
@@ -60,17 +66,17 @@ macro_rules! served {
             }
         }
 
-        async fn answer(api: ApiKey, cx: RequestContext, received: RawRequest) -> Answer {
+        async fn answer(api: ApiKey, cx: &RequestContext, received: &RawRequest) -> Answer {
             match api {
                 $(ApiKey::$key => {
-                    let request = match decode::<$request>(&cx, &received) {
+                    let request = match decode::<$request>(cx, received) {
                         Some(request) => request,
                         None => return Answer::Close,
                     };
                     let version = received.header.api_version;
                     // Box the handler, so that the largest handler does not determine the size of
                     // every future.
-                    let handling = Box::pin(api::$module::handle(&cx, version, request));
+                    let handling = Box::pin(api::$module::handle(cx, version, request));
                     let response = cx.timed(handling).await;
                     encode::<$request>(&response, &received.header)
                 })*
@@ -179,7 +185,52 @@ pub(crate) async fn begin(
     if api == ApiKey::Produce {
         return begin_produce(&cx, received, producer).await;
     }
-    answer(api, cx, received).boxed()
+    if lists_state(api) {
+        return answer_within_budget(api, cx, received).boxed();
+    }
+    async move { answer(api, &cx, &received).await }.boxed()
+}
+
+/// Whether a small request of this API can have a large response, and can safely be handled twice.
+fn lists_state(api: ApiKey) -> bool {
+    matches!(
+        api,
+        ApiKey::Metadata
+            | ApiKey::OffsetFetch
+            | ApiKey::DescribeGroups
+            | ApiKey::ListGroups
+            | ApiKey::DescribeAcls
+            | ApiKey::DescribeConfigs
+            | ApiKey::DescribeLogDirs
+            | ApiKey::ListPartitionReassignments
+            | ApiKey::DescribeClientQuotas
+            | ApiKey::DescribeUserScramCredentials
+            | ApiKey::DescribeProducers
+            | ApiKey::DescribeTransactions
+            | ApiKey::ListTransactions
+            | ApiKey::ConsumerGroupDescribe
+            | ApiKey::ListConfigResources
+            | ApiKey::DescribeTopicPartitions
+    )
+}
+
+/// The size of a response is known only once it is built. If there is no memory for it, it is therefore dropped, and
+/// built again after the wait.
+async fn answer_within_budget(api: ApiKey, cx: RequestContext, received: RawRequest) -> Answer {
+    let bytes = match answer(api, &cx, &received).await {
+        Answer::Frame(frame) if frame.size_bytes() > UNRESERVED_BYTES_MAX => {
+            match cx.broker().try_reserve_response(frame.size_bytes()) {
+                Some(memory) => return Answer::Reserved(frame, memory),
+                None => frame.size_bytes(),
+            }
+        }
+        other => return other,
+    };
+    let memory = cx.broker().reserve_response(bytes).await;
+    match answer(api, &cx, &received).await {
+        Answer::Frame(frame) => Answer::Reserved(frame, memory),
+        other => other,
+    }
 }
 
 /// Queues the batches before returning, so that they are appended in request order.

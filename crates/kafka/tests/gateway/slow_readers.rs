@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use floe_kafka::GatewayLimits;
 use floe_kafka_codec::KafkaError;
-use floe_kafka_codec::messages::{FetchRequest, FetchResponse};
+use floe_kafka_codec::messages::{
+    DescribeConfigsRequest, DescribeConfigsResource, FetchRequest, FetchResponse,
+};
 use floe_testkit::eventually;
 
 use crate::server::{PATIENCE, Server, batch, fetch_request};
@@ -75,6 +77,39 @@ async fn readers_that_take_nothing_share_a_bounded_memory_and_others_still_read(
         assert!(begun.elapsed() < PATIENCE, "at offset {offset}");
     }
     drop(idlers);
+    until(&server, |held| held == 0).await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_description_waits_for_memory_and_a_small_one_does_not() {
+    let server = Server::start().await;
+    let replicas: Vec<_> = (0..4000).map(|n| format!("{n}:1")).collect();
+    let replicas = replicas.join(",");
+    let setting = ("leader.replication.throttled.replicas", replicas.as_str());
+    server.topic("large", 1, &[setting]).await;
+    server.topic("small", 1, &[]).await;
+    let describe = |topic: &str| DescribeConfigsRequest {
+        resources: vec![DescribeConfigsResource {
+            resource_type: 2,
+            resource_name: topic.to_owned(),
+            configuration_keys: None,
+        }],
+        ..DescribeConfigsRequest::default()
+    };
+    let broker = server.broker();
+    let all = broker.reserve_response(usize::MAX).await;
+    let (mut waiting, mut other) = (server.connect().await, server.connect().await);
+    waiting.send(4, &describe("large")).await;
+    let exhausted = tokio::time::timeout(PATIENCE, broker.fetch_budget_exhausted());
+    exhausted.await.unwrap();
+    let small = other.call(4, &describe("small")).await;
+    assert_eq!(small.results[0].error_code, KafkaError::NONE);
+
+    drop(all);
+    let (_, large) = waiting.answer::<DescribeConfigsRequest>(4).await;
+    let mut settings = large.results[0].configs.iter();
+    assert!(settings.any(|one| one.value.as_deref() == Some(replicas.as_str())));
     until(&server, |held| held == 0).await;
     server.stop().await;
 }
