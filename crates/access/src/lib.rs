@@ -45,7 +45,7 @@ pub use scram::{
 pub use scram_record::{FoundRecord, Mechanism, ScramRecord};
 pub use secret::Secret;
 pub use session::{Credential, Session};
-pub use state::{Access, Phase, USERS_MAX, USERS_MAX_BEFORE_LEVEL_5, User};
+pub use state::{Access, Phase, QUOTAS_MAX, USERS_MAX, USERS_MAX_BEFORE_LEVEL_5, User};
 pub use token::keys::{Fingerprint, KeyDownload, KeyDownloader, PublicKeys, TokenSettings};
 pub use token::{TOKEN_BYTES_MAX, TokenError, TokenVerification, TokenVerifier, VerifiedToken};
 pub use user_name::{InvalidUserName, UserName};

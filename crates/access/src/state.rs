@@ -29,7 +29,7 @@ pub const USERS_MAX: usize = 100_000;
 /// Floe, and all nodes must enforce the same limit.
 pub const USERS_MAX_BEFORE_LEVEL_5: usize = 10_000;
 /// The maximum number of entities with quotas.
-const QUOTAS_MAX: usize = 10_000;
+pub const QUOTAS_MAX: usize = 10_000;
 /// The maximum length in bytes of a resource name in an ACL, or of an entity name in a quota.
 const NAME_BYTES_MAX: usize = 1024;
 /// The salt length of the decoy (fake) credential for an unknown user, if the cluster has no real credential to
@@ -128,6 +128,12 @@ impl Access {
     #[must_use]
     pub fn range_acls(&self) -> Vec<Acl> {
         self.acls.iter_ranges().collect()
+    }
+
+    /// The numbers of users, of ACLs, and of entities with quotas.
+    #[must_use]
+    pub fn counts(&self) -> [usize; 3] {
+        [self.users.len(), self.acls.len(), self.quotas.len()]
     }
 
     /// The estimated memory of all users, ACLs and quotas.

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use floe_access::{AccessChange, Permission};
 use floe_env::Clock;
 use floe_metadata::{Command, State};
 use floe_model::RequestId;
@@ -14,6 +15,9 @@ use floe_model::RequestId;
 use super::StateLimits;
 use super::budget::{Budget, Grower, Reservation, StateKind};
 use crate::error::Error;
+
+/// A change of a topic's settings that adds at most this much may use the reserve, so that retention can be shortened.
+const SMALL_CHANGE_BYTES: u64 = 1 << 10;
 
 /// The budgets of the metadata.
 pub(crate) struct Admission {
@@ -42,13 +46,17 @@ impl Admission {
         if !can_grow(&command) {
             return Ok(Vec::new());
         }
+        let of_access = match only_denies(&command) {
+            true => Grower::Existing,
+            false => Grower::New,
+        };
         let mut next = state.clone();
         // A refused command changes nothing here. The state machine reports the refusal.
         drop(match request {
             Some(id) => floe_metadata::apply_request(&mut next, id, command),
             None => floe_metadata::apply(&mut next, command),
         });
-        self.admit_change(state, &next)
+        self.reserve(state, &next, of_access)
     }
 
     /// Reserves what `next` has more than `state`.
@@ -57,21 +65,51 @@ impl Admission {
         state: &State,
         next: &State,
     ) -> Result<Vec<Reservation<'_>>, Error> {
+        self.reserve(state, next, Grower::New)
+    }
+
+    fn reserve(
+        &self,
+        state: &State,
+        next: &State,
+        of_access: Grower,
+    ) -> Result<Vec<Reservation<'_>>, Error> {
         let nodes = state.nodes().map(|node| node.registration.node_id);
         let replicas =
             nodes.map(|node| (state.load_of(node).replicas, next.load_of(node).replicas));
         let grown = replicas.filter(|(before, after)| after > before);
-        let fullest = grown.max_by_key(|&(_, after)| after).unwrap_or_default();
+        let fullest = grown.max_by_key(|&(_, after)| after);
         let sizes = |of: fn(&State) -> usize| (of(state) as u64, of(next) as u64);
+        let topics = sizes(State::topics_bytes);
+        let access = sizes(|state| state.access().size_bytes());
+        let of_topics = match fullest.is_none() && topics.1 <= topics.0 + SMALL_CHANGE_BYTES {
+            true => Grower::Existing,
+            false => Grower::New,
+        };
         let changes = [
-            (&self.replicas, fullest),
-            (&self.topics, sizes(State::topics_bytes)),
-            (&self.access, sizes(|state| state.access().size_bytes())),
+            (&self.replicas, fullest.unwrap_or_default(), Grower::New),
+            (&self.topics, topics, of_topics),
+            (&self.access, access, of_access),
         ];
-        let reserved = changes.into_iter().map(|(budget, (before, after))| {
-            budget.reserve(before, after.saturating_sub(before), Grower::New)
-        });
+        let reserved = changes
+            .into_iter()
+            .map(|(budget, (before, after), grower)| {
+                budget.reserve(before, after.saturating_sub(before), grower)
+            });
         reserved.collect()
+    }
+}
+
+/// Whether the command only adds deny ACLs. It may use the reserve, so that a user can be locked out in a full budget.
+fn only_denies(command: &Command) -> bool {
+    let denies = |change: &AccessChange| {
+        let added = change.added_acl();
+        added.is_some_and(|acl| acl.permission == Permission::Deny)
+    };
+    match command {
+        Command::AlterAccess { edits, .. } => edits.iter().all(|edit| denies(&edit.clone().into())),
+        Command::AlterAccessWithRanges { changes, .. } => changes.iter().all(denies),
+        _ => false,
     }
 }
 

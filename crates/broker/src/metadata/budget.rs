@@ -111,7 +111,8 @@ impl fmt::Display for OverBudget {
 pub(crate) enum Grower {
     /// It may fill the budget.
     New,
-    /// A group that exists. It may also use the reserve, so that new groups cannot keep it from working.
+    /// A group that exists, or a change that an operator may need urgently. It may also use the reserve, so that new
+    /// state cannot block it.
     Existing,
 }
 

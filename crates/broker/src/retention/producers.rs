@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 
 use crate::core::Core;
 use crate::partition::LogHistory;
-use crate::partition::budget::pressures;
+use crate::partition::budget::{Pressure, pressures};
 
 /// How often per idle time the progress of the partitions is noted. Eviction is late by at most one such step.
 const NOTES_PER_IDLE_TIME: u32 = 15;
@@ -21,6 +21,7 @@ const NOTES_PER_IDLE_TIME: u32 = 15;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The shortest interval between two reports to the peers.
 const REPORT_PAUSE: Duration = Duration::from_millis(50);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const EVICTIONS_IN_FLIGHT_MAX: usize = 64;
 
 /// Runs until it is dropped.
@@ -31,16 +32,35 @@ pub(crate) async fn run(core: Arc<Core>) {
 async fn report_pressure(core: &Core) {
     let budgets = &core.produce.state_budgets;
     let mut reported = pressures(&budgets.usage());
+    let mut next_warning = Duration::ZERO;
     loop {
-        budgets.set_enforced(core.metadata.state().level() >= Level::SAFETY);
+        let is_enforced = core.metadata.state().level() >= Level::SAFETY;
+        budgets.set_enforced(is_enforced);
         budgets.retain_peers(|peer| core.is_alive(peer));
         let pressure = pressures(&budgets.usage());
+        let now = core.env.clock.now();
+        if is_enforced && pressure.0.max(pressure.1) >= Pressure::Full && now >= next_warning {
+            next_warning = now + WARNING_INTERVAL;
+            warn_of_waits(pressure);
+        }
         if std::mem::replace(&mut reported, pressure) != pressure {
             core.health.own_report_changed.notify_one();
             tokio::time::sleep(REPORT_PAUSE).await;
         }
         // The checks above are due in either case.
         drop(tokio::time::timeout(CHECK_INTERVAL, budgets.pressure_changed.notified()).await);
+    }
+}
+
+/// Logs why clients wait, because their retriable error does not say it.
+fn warn_of_waits((producers, aborts): (Pressure, Pressure)) {
+    if producers >= Pressure::Full {
+        tracing::warn!("new producers may wait: limits.producer_state_memory is nearly used up");
+    }
+    if aborts >= Pressure::Full {
+        tracing::warn!(
+            "new transactions may wait: limits.aborted_transactions_memory is nearly used up"
+        );
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use floe_access::{AccessEdit, Principal, UserName};
+use floe_access::{
+    AccessEdit, Acl, AclHost, NamePattern, Permission, Principal, ResourceKind, UserName,
+};
 use floe_broker::api::{
     Claimant, CommittedOffset, ConfigEdit, Error, Intent, StateKind, TopicPlan,
     TransactionalProducer,
@@ -299,5 +301,41 @@ async fn settings_and_users_have_budgets_of_their_own() {
     assert_eq!(refused_kind(set("c", true).await), StateKind::Access);
     set("b", false).await.unwrap();
     set("c", true).await.unwrap();
+    let add = |permission| {
+        let acl = Acl {
+            kind: ResourceKind::Topic,
+            name: NamePattern::Any,
+            user: None,
+            permission,
+            operation: None,
+            host: AclHost::Any,
+        };
+        let edit = AccessEdit::AddRule(acl.into_rule().unwrap());
+        broker.alter_access(&administrator, vec![edit])
+    };
+    assert_eq!(
+        refused_kind(add(Permission::Allow).await),
+        StateKind::Access
+    );
+    add(Permission::Deny).await.unwrap();
+    let metrics = broker.metrics_text();
+    for (kind, count) in [("users", 2), ("acls", 1), ("quota_entities", 0)] {
+        let line = format!("floe_budget_used{{kind=\"{kind}\"}} {count}\n");
+        assert!(metrics.contains(&line), "{metrics}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retention_can_be_shortened_in_a_full_budget() {
+    let cluster = Cluster::start_with(1, |config| config.state_limits.topics_bytes = 1500).await;
+    let (broker, name) = (cluster.broker(1), topic_name("orders"));
+    create_topic(&broker, "orders", 1).await;
+    let shorter = ConfigEdit::Set("60000".to_owned());
+    let edits = BTreeMap::from([("retention.ms".to_owned(), shorter)]);
+    let edited = broker.edit_topic_config(&name, false, edits, CARRY_OUT);
+    edited.await.unwrap();
+    let refused = broker.make_topic(plan("next", 1), CARRY_OUT).await;
+    assert_eq!(refused_kind(refused), StateKind::Topics);
     cluster.stop().await;
 }

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use floe_access::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
 use floe_metadata::State;
 
 use super::{Budget, BudgetUsage};
@@ -20,7 +21,7 @@ const TOPICS: Budget = Budget {
     kind: "topics_bytes",
     what: "the metadata of topics",
     is_cluster_wide: true,
-    at_limit: "new topics, partitions and settings are refused",
+    at_limit: "new topics, partitions and long settings are refused",
     advice: "delete topics, or raise limits.topics_memory",
 };
 
@@ -30,6 +31,27 @@ const ACCESS: Budget = Budget {
     is_cluster_wide: true,
     at_limit: "new ones are refused",
     advice: "delete unused users and ACLs, or raise limits.access_memory",
+};
+
+const USERS: Budget = Budget {
+    kind: "users",
+    what: "users",
+    advice: "delete unused users, or use single sign-on",
+    ..ACCESS
+};
+
+const ACLS: Budget = Budget {
+    kind: "acls",
+    what: "ACLs",
+    advice: "delete unused ACLs, or replace them with ACLs for prefixes",
+    ..ACCESS
+};
+
+const QUOTAS: Budget = Budget {
+    kind: "quota_entities",
+    what: "entities with quotas",
+    advice: "delete unused quotas, or replace them with default quotas",
+    ..ACCESS
 };
 
 const GROUPS: Budget = Budget {
@@ -57,7 +79,7 @@ const TRANSACTIONS: Budget = Budget {
 };
 
 /// A budget that the coordinators share is reported for the fullest one that this node runs.
-pub(super) fn all(core: &Core, state: &State) -> [BudgetUsage; 6] {
+pub(super) fn all(core: &Core, state: &State) -> [BudgetUsage; 9] {
     let (mut groups, mut offsets, mut transactions) = (0, 0, 0);
     for coordinator in core.coordinators.all() {
         if coordinator.replica.serving_epoch().is_ok() {
@@ -70,10 +92,14 @@ pub(super) fn all(core: &Core, state: &State) -> [BudgetUsage; 6] {
     }
     let limit = |kind: StateKind| kind.limit(&core.config.state_limits);
     let replicas = state.load_of(core.config.node_id).replicas;
+    let [users, acls, quotas] = state.access().counts();
     [
         REPLICAS.usage(replicas, limit(StateKind::Replicas)),
         TOPICS.usage(state.topics_bytes() as u64, limit(StateKind::Topics)),
         ACCESS.usage(state.access().size_bytes() as u64, limit(StateKind::Access)),
+        USERS.usage(users as u64, USERS_MAX as u64),
+        ACLS.usage(acls as u64, ACLS_MAX as u64),
+        QUOTAS.usage(quotas as u64, QUOTAS_MAX as u64),
         GROUPS.usage(groups, limit(StateKind::Groups)),
         OFFSETS.usage(offsets as u64, limit(StateKind::Offsets)),
         TRANSACTIONS.usage(transactions as u64, limit(StateKind::Transactions)),
