@@ -1,7 +1,7 @@
 """Grows every kind of state to its limit on one node, and checks that the node stays within `limits.memory`.
 
 One node is the worst case, because it holds every replica and runs every coordinator. `FLOE_DRILL_DIVISOR=N` divides
-the budgets and the loads by N, for a quick run.
+the budgets and the loads by N, which can be up to 8, for a quick run.
 """
 
 import asyncio
@@ -27,13 +27,13 @@ DIVISOR = int(os.environ.get("FLOE_DRILL_DIVISOR", "1"))
 BOUND_MIB, NODE, MIB = 512, 1, 1 << 20
 # The budgets that the node derives from the bound. A reduced run sets a part of each.
 BUDGETS = {
-    "replicas_per_node": 1024,
-    "topics_memory": 8 * MIB,
-    "access_memory": 16 * MIB,
-    "groups_memory": 32 * MIB,
-    "offsets_memory": 32 * MIB,
-    "transactions_memory": 16 * MIB,
-    "producer_state_memory": 64 * MIB,
+    "replicas_per_node": 256,
+    "topics_memory": 4 * MIB,
+    "access_memory": 8 * MIB,
+    "groups_memory": 16 * MIB,
+    "offsets_memory": 16 * MIB,
+    "transactions_memory": 8 * MIB,
+    "producer_state_memory": 32 * MIB,
     "aborted_transactions_memory": 16 * MIB,
 }
 # The labels in the metrics of the budgets that the drill fills and that must still be full after a restart.
@@ -48,7 +48,8 @@ KINDS = (
     "aborted_transactions_bytes",
 )
 FULL = 0.85
-PARTITIONS, SMALL_TOPICS = 512 // DIVISOR, 128 // DIVISOR
+# Most replicas are written to, because only then do they take their full memory.
+PARTITIONS, SMALL_TOPICS = 208 // DIVISOR, 32 // DIVISOR
 LONG_KEYS, KEY_BYTES = 40_000 // DIVISOR, 8 << 10
 CONNECTIONS = memory.CONNECTIONS // DIVISOR
 TOPIC, TABLE, GROUP = "records", "table", "existing"
@@ -69,6 +70,8 @@ def fill_all(cluster: Cluster) -> None:
     check(files_max >= 4 * CONNECTIONS, f"this drill needs a hard limit of {4 * CONNECTIONS} open files")
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     cluster.settings += [f"limits.memory={BOUND_MIB}MiB", "groups.initial_rebalance_delay=0s"]
+    # Refused commits leave empty groups, which must be gone before the budget for groups is filled.
+    cluster.settings.append("topics.retention_check=2s")
     if DIVISOR > 1:
         cluster.settings += [f"limits.{name}={limit // DIVISOR}" for name, limit in BUDGETS.items()]
     goals = figures.Goals()
@@ -78,7 +81,7 @@ def fill_all(cluster: Cluster) -> None:
         create_admin(cluster)
         with closing(connect(cluster)) as link:
             check(join(link, GROUP, 0) == 0, "the first group was refused")
-        steps = (topics, access, aborts, producers, transactional_ids, offsets, groups, long_keys, waiting_sockets)
+        steps = (topics, access, aborts, producers, offsets, transactional_ids, long_keys, groups, waiting_sockets)
         for step in steps:
             timed(cluster, step)
         check_full(cluster)
@@ -183,15 +186,15 @@ def topics(cluster: Cluster) -> None:
 
     def lengthen_setting(link: Connection, number: int) -> int:
         replicas = ",".join(f"{partition}:1" for partition in range(4000))
-        setting = string("leader.replication.throttled.replicas") + string(replicas)
-        topic = b"\2" + string(f"small-{number % SMALL_TOPICS}") + array([setting])
+        settings = [string(f"{of}.replication.throttled.replicas") + string(replicas) for of in ("leader", "follower")]
+        topic = b"\2" + string(f"small-{number % SMALL_TOPICS}") + array(settings)
         response = link.call(ALTER_CONFIGS, 0, array([topic]) + b"\0")
         response.take(8)
         return response.integer(2)
 
     with closing(connect(cluster)) as link:
         check(all(create(link, f"small-{number}", 1) == 0 for number in range(SMALL_TOPICS)), "a topic was refused")
-        until_refused(cluster, lambda link, number: create(link, f"filler-{number}", 4), INVALID_REQUEST)
+        until_refused(cluster, lambda link, number: create(link, f"filler-{number}", 1), INVALID_REQUEST)
         codes = {lengthen_setting(link, number) for number in range(SMALL_TOPICS)}
     check(codes == {0, INVALID_REQUEST}, f"the long settings got the Kafka errors {codes}")
 

@@ -55,15 +55,19 @@ impl NodeConfig {
             *limit_bytes = bound.share_bytes(divisor, *limit_bytes);
         };
         lower(&mut self.produce_bytes_max, 16);
-        lower(&mut self.producer_state_bytes_max, 8);
+        lower(&mut self.producer_state_bytes_max, 16);
         lower(&mut self.aborted_bytes_max, 32);
         lower(&mut self.answer_bytes_max, 16);
         lower(&mut self.key_map_bytes_max, 32);
         lower(&mut self.key_summary_bytes_max, 32);
         lower(&mut self.compaction_memory_bytes, 32);
         lower(&mut self.raft.recovery_window_bytes, 64);
+        // A small node needs most of its memory for what does not shrink with the bound.
+        let spare = MemoryBound {
+            total_bytes: Some(total_bytes.saturating_sub(MemoryBound::TOTAL_BYTES_MIN)),
+        };
         let lower_journal = |limit_bytes: &mut u64, divisor| {
-            *limit_bytes = (*limit_bytes).min(bound.share_bytes(divisor, usize::MAX) as u64);
+            *limit_bytes = (*limit_bytes).min(spare.share_bytes(divisor, usize::MAX) as u64);
         };
         // An overloaded follower may hold twice this limit.
         lower_journal(&mut self.journal.tail_bytes, 8);
@@ -103,7 +107,7 @@ mod tests {
     #[test]
     fn the_limits_for_512_mib_are_the_documented_ones() {
         let limits_mib = limits_bytes(Some(512 * MIB)).map(|bytes| bytes / MIB);
-        assert_eq!(limits_mib, [64, 32, 32, 32, 16, 16, 8, 4]);
+        assert_eq!(limits_mib, [32, 32, 32, 32, 16, 16, 8, 2]);
     }
 
     #[test]

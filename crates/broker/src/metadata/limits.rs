@@ -2,9 +2,12 @@
 
 const MIB: u64 = 1 << 20;
 /// The part of a memory bound that does not depend on the number of replicas.
-const FIXED_BYTES: u64 = 128 * MIB;
-/// The part of a memory bound that one replica needs, including its share of the buffers.
-const REPLICA_BYTES: u64 = 384 << 10;
+const FIXED_BYTES: u64 = 256 * MIB;
+/// The part of a memory bound that one replica needs, of which half is its share of the buffers and the other state. A
+/// new replica takes much less, but openraft's ring of 4,096 commands becomes resident as entries pass through it.
+const REPLICA_BYTES: u64 = MIB;
+/// The number of replicas that even the lowest bound allows.
+const REPLICAS_MIN: u64 = 128;
 
 /// The budgets of replicated state. Sizes are estimates of a node's memory, and include the copies in snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,13 +45,13 @@ impl StateLimits {
         for (limit, share) in [
             (
                 &mut self.replicas,
-                total_bytes.saturating_sub(FIXED_BYTES) / REPLICA_BYTES,
+                (total_bytes.saturating_sub(FIXED_BYTES) / REPLICA_BYTES).max(REPLICAS_MIN),
             ),
-            (&mut self.topics_bytes, total_bytes / 64),
-            (&mut self.access_bytes, total_bytes / 32),
-            (&mut self.groups_bytes, total_bytes / 16),
-            (&mut self.offsets_bytes, total_bytes / 16),
-            (&mut self.transactions_bytes, total_bytes / 32),
+            (&mut self.topics_bytes, total_bytes / 128),
+            (&mut self.access_bytes, total_bytes / 64),
+            (&mut self.groups_bytes, total_bytes / 32),
+            (&mut self.offsets_bytes, total_bytes / 32),
+            (&mut self.transactions_bytes, total_bytes / 64),
         ] {
             *limit = share.min(*limit);
         }
@@ -68,14 +71,15 @@ mod tests {
     #[test]
     fn the_budgets_for_512_mib_are_the_documented_ones() {
         let documented = StateLimits {
-            replicas: 1024,
-            topics_bytes: 8 * MIB,
-            access_bytes: 16 * MIB,
-            groups_bytes: 32 * MIB,
-            offsets_bytes: 32 * MIB,
-            transactions_bytes: 16 * MIB,
+            replicas: 256,
+            topics_bytes: 4 * MIB,
+            access_bytes: 8 * MIB,
+            groups_bytes: 16 * MIB,
+            offsets_bytes: 16 * MIB,
+            transactions_bytes: 8 * MIB,
         };
         assert_eq!(within(512 * MIB), documented);
+        assert_eq!(within(256 * MIB).replicas, 128);
     }
 
     #[test]

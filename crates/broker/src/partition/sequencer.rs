@@ -281,7 +281,9 @@ impl Sequencer {
         if !self.has_next_entry() {
             return None;
         }
-        let (mut ids, mut batches, mut bytes) = (Vec::new(), Vec::new(), 0);
+        // The entry keeps this vector in memory, and by default even a single batch would get room for four.
+        let mut batches = Vec::with_capacity(self.queue.len().min(4));
+        let (mut ids, mut bytes) = (Vec::new(), 0);
         let mut wants_local = false;
         while let Some((_, batch)) = self.queue.front() {
             bytes += batch.size_bytes();
