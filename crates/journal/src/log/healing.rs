@@ -11,6 +11,7 @@
 
 pub(crate) mod check;
 pub(crate) mod entries;
+mod gaps;
 pub(crate) mod healer;
 pub(crate) mod protocol;
 pub(crate) mod scrub;

@@ -87,8 +87,21 @@ impl Healer<'_> {
             }
         }
         // No replica has the entries, so an operator's decision to give them up on one replica holds for this one too.
+        if failures < REFUSALS_FINAL {
+            return None;
+        }
+        self.fetch_gaps(hole, fits).await
+    }
+
+    /// Fetches all that a repaired peer has in the place of `hole`, provided that every peer has replied.
+    pub(super) async fn fetch_gaps(
+        &mut self,
+        hole: &Hole,
+        fits: impl Fn(&Vec<Entry>) -> bool,
+    ) -> Option<Vec<Entry>> {
+        let (from, before) = (hole.indexes.start, hole.indexes.end);
         for peer in self.holders.clone() {
-            if !self.has_heard_all || failures < REFUSALS_FINAL {
+            if !self.has_heard_all {
                 break;
             }
             let fetched = self.fetch(peer, Want::EntriesOrGaps { from, before }).await;
@@ -99,7 +112,7 @@ impl Healer<'_> {
             };
             if let Some(entries) = fetched
                 .and_then(decode_entries)
-                .filter(fits)
+                .filter(&fits)
                 .filter(is_whole)
             {
                 return Some(entries);
@@ -113,6 +126,7 @@ impl Healer<'_> {
         &mut self,
         first_index: LogIndex,
         hole: &Hole,
+        lack: Lack,
     ) -> Option<Hole> {
         let (from, before, mut firsts) = (hole.indexes.start.next(), hole.indexes.end, Vec::new());
         for peer in self.holders.clone().into_iter().filter(|_| from < before) {
@@ -128,8 +142,7 @@ impl Healer<'_> {
             offsets: offset..hole.offsets.end,
             bytes: hole.bytes.clone(),
         };
-        self.fetch_entries(first_index, &part, Lack::Unreadable)
-            .await?;
+        self.fetch_entries(first_index, &part, lack).await?;
         Some(part)
     }
 }
@@ -165,7 +178,7 @@ pub(super) fn decode_entries(mut bytes: Bytes) -> Option<Vec<Entry>> {
 }
 
 /// Whether `entries` have the first indexes and offsets of `hole`.
-fn starts(hole: &Hole, entries: &[Entry]) -> bool {
+pub(super) fn starts(hole: &Hole, entries: &[Entry]) -> bool {
     let (mut index, mut offset) = (hole.indexes.start, hole.offsets.start);
     for entry in entries {
         if entry.index != index || entry.verify_offsets(offset).is_err() {

@@ -4,7 +4,6 @@
 //! - Only a closed segment is replaced, so the active one is closed first.
 //! - If entries move within the file, neither an index file nor a checkpoint image still describes the old positions
 //!   when the new file takes its place.
-//! - A run of gaps is replaced as a whole or not at all, because its entries do not have the lost entries' offsets.
 
 use std::io;
 use std::path::Path;
@@ -33,7 +32,7 @@ use crate::shared::Node;
 use crate::{CompactionError, Damage, LogKind, StoreError};
 
 /// The size of one synced write. A larger sync would delay the journal writes that producers wait for.
-const WRITE_BYTES: usize = 256 << 10;
+pub(super) const WRITE_BYTES: usize = 256 << 10;
 /// A disk that cannot read back this many new copies of a segment is failing, so the replica is marked as damaged.
 const FAILED_REWRITES_MAX: u32 = 3;
 const POLL: Duration = Duration::from_millis(20);
@@ -41,16 +40,16 @@ const POLL: Duration = Duration::from_millis(20);
 const POLLS_MAX: u32 = 500;
 
 /// The new file of a segment.
-struct NewSegment {
+pub(super) struct NewSegment {
     file: Arc<dyn VfsFile>,
-    contents: Contents,
+    pub(super) contents: Contents,
     unwritten: Vec<u8>,
     /// Whether any entry has another position than in the old file.
     has_moved: bool,
 }
 
 impl NewSegment {
-    fn push(&mut self, entry: &Entry) {
+    pub(super) fn push(&mut self, entry: &Entry) {
         self.contents.add_entry(entry);
         entry.encode_into(&mut self.unwritten);
     }
@@ -72,7 +71,7 @@ impl NewSegment {
 }
 
 /// The rest of `hole` after its first `entries`.
-fn after(hole: &Hole, entries: &[Entry]) -> Hole {
+pub(super) fn after(hole: &Hole, entries: &[Entry]) -> Hole {
     let size_bytes: usize = entries.iter().map(Entry::encoded_len).sum();
     let next = entries
         .last()
@@ -100,7 +99,10 @@ impl Healer<'_> {
                     .fetch_entries(first_index, &needed, Lack::Unreadable)
                     .await
                     .is_some()
-                    || self.fetchable_part(first_index, &needed).await.is_some();
+                    || self
+                        .fetchable_part(first_index, &needed, Lack::Unreadable)
+                        .await
+                        .is_some();
             }
         }
         let mut gaps = Vec::new();
@@ -183,17 +185,6 @@ impl Healer<'_> {
 
     fn needs(&self, holes: &[Hole]) -> bool {
         holes.iter().any(|hole| self.needed_part(hole).is_some())
-    }
-
-    async fn can_fill(&mut self, first_index: LogIndex, run: &Hole) -> bool {
-        let mut rest = run.clone();
-        while !rest.indexes.is_empty() {
-            match self.fetch_entries(first_index, &rest, Lack::Gaps).await {
-                Some(entries) => rest = after(&rest, &entries),
-                None => return false,
-            }
-        }
-        true
     }
 
     fn note_failed_rewrite(&self, first_index: LogIndex) {
@@ -398,9 +389,10 @@ impl Healer<'_> {
         while !rest.indexes.is_empty() {
             let Some(entries) = self.fetch_entries(first_index, &rest, lack).await else {
                 if lack == Lack::Gaps {
-                    return Err(CompactionError::Superseded);
+                    rest = self.keep_gaps(copy, rest).await?;
+                    continue;
                 }
-                let later = self.fetchable_part(first_index, &rest).await;
+                let later = self.fetchable_part(first_index, &rest, lack).await;
                 // The damaged bytes may yet be combined with those of a peer, or salvaged by a repair.
                 let bytes = rest.bytes.clone();
                 let raw = self
@@ -427,7 +419,11 @@ impl Healer<'_> {
     }
 
     /// Writes and syncs the unwritten bytes if there are at least `min_bytes`.
-    async fn write(&self, copy: &mut NewSegment, min_bytes: usize) -> Result<(), CompactionError> {
+    pub(super) async fn write(
+        &self,
+        copy: &mut NewSegment,
+        min_bytes: usize,
+    ) -> Result<(), CompactionError> {
         if copy.unwritten.len() < min_bytes {
             return Ok(());
         }
