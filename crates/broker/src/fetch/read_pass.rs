@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::{Fetch, FetchPart, Isolation, PartitionRead, Source, follower, read_failure};
 use crate::core::{Core, hold};
 use crate::error::{Error, out_of_range};
-use crate::partition::{AbortedList, Partition, end_at_gap};
+use crate::partition::{AbortedList, Partition, replace_gaps};
 
 /// The size limit of a fetch response, whatever the client asks for. The response must fit into one network frame.
 const BYTES_MAX: usize = 12 << 20;
@@ -263,7 +263,11 @@ async fn read(
         })
     };
     if let Ok(batches) = &mut outcome {
-        end_at_gap(batches, bounds.isolation == Isolation::HideAborted);
+        replace_gaps(
+            batches,
+            bounds.end,
+            bounds.isolation == Isolation::HideAborted,
+        );
     }
     let mut aborted = Vec::new();
     match (bounds.isolation, &mut outcome) {

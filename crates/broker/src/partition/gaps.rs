@@ -2,28 +2,67 @@
 //!
 //! Invariants:
 //! - A transaction that is open at a gap continues or commits only if the gap batch proves that it was not aborted.
-//! - A fetch response ends at a gap. A Kafka consumer would otherwise wait for a lost abort marker, and skip the
-//!   producer's later transactions in that response.
+//! - A fetch response with transactional batches ends at a gap. A Kafka consumer would otherwise wait for a lost abort
+//!   marker, and skip the producer's later transactions in that response.
+//! - A response that begins at a gap has a record, unless it reaches the end of the log. Some Kafka clients advance only
+//!   by the offsets of records.
 //! - If the end of the log may be lost on all replicas, the next leader writes a gap before anything else. New records
 //!   then get no offset that a consumer has committed, and no later marker commits a transaction that was aborted.
 
-use floe_model::{LeaderEpoch, Level, Offset, Term};
-use floe_raft::survivor::is_after_loss;
-use floe_record::{LostMarkers, StampedBatch, gap_batches, gap_for_client, hidden};
+use floe_model::{
+    LeaderEpoch, Level, Offset, ProducerEpoch, ProducerId, Term, TransactionMarker,
+    TransactionNumber, TransactionOutcome,
+};
+use floe_raft::survivor::{history_of, is_after_loss};
+use floe_record::{LostMarkers, StampedBatch, gap_batches, gap_for_client, hidden, marker_batch};
 
+use super::producer::BatchIdentity;
 use super::sequencer::Sequencer;
 use super::{Partition, PartitionState};
 
 /// The length of the gap after a lost end of the log. It exceeds the number of records that such an end can hold.
 const SKIPPED_OFFSETS: i64 = 1 << 30;
 
-/// Prepares batches for a client. `is_native` selects the stand-in that all released native clients skip.
-pub(crate) fn end_at_gap(batches: &mut Vec<StampedBatch>, is_native: bool) {
-    if let Some(position) = batches.iter().position(StampedBatch::is_gap) {
-        let empty = gap_for_client(&batches[position]);
-        batches.truncate(position);
-        batches.push(if is_native { hidden(&empty) } else { empty });
+/// Prepares batches for a client that may read up to `end`. `is_native` selects the stand-in that all released native
+/// clients skip.
+pub(crate) fn replace_gaps(batches: &mut Vec<StampedBatch>, end: Offset, is_native: bool) {
+    if !batches.iter().any(StampedBatch::is_gap) {
+        return;
     }
+    let mut has_transactions = false;
+    for batch in std::mem::take(batches) {
+        if !batch.is_gap() {
+            has_transactions |= batch.header().is_transactional();
+            batches.push(batch);
+            continue;
+        }
+        let empty = gap_for_client(&batch);
+        batches.push(if is_native { hidden(&empty) } else { empty });
+        if has_transactions {
+            break;
+        }
+    }
+    if !is_native
+        && batches.iter().all(|batch| batch.header().record_count == 0)
+        && let Some(last) = batches.last_mut().filter(|last| last.next_offset() < end)
+    {
+        *last = marker_at_end(last);
+    }
+}
+
+/// A marker that ends no transaction, at the last offset of the batch `empty`.
+fn marker_at_end(empty: &StampedBatch) -> StampedBatch {
+    let marker = TransactionMarker {
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch(-1),
+        // The markers of one producer id have ascending numbers.
+        number: TransactionNumber(empty.next_offset().0.unsigned_abs()),
+        outcome: TransactionOutcome::Commit,
+        coordinator_epoch: LeaderEpoch(-1),
+    };
+    let mut batch = marker_batch(&marker, 0);
+    batch.stamp(Offset(empty.next_offset().0 - 1), empty.leader_epoch());
+    batch
 }
 
 impl Partition {
@@ -44,6 +83,31 @@ impl Partition {
 }
 
 impl PartitionState {
+    /// Whether `batch` skips sequence numbers that a repair or a disaster recovery before `epoch` may have lost. That is
+    /// never assumed for a transaction, which the sequence error aborts.
+    pub(super) fn may_follow_lost_batch(&self, batch: &BatchIdentity, epoch: LeaderEpoch) -> bool {
+        let history = history_of(epoch.term());
+        if history == 0 || batch.is_transactional {
+            return false;
+        }
+        let Some(producer) = self.producers.get(batch.producer_id) else {
+            return false;
+        };
+        let Some(last) = producer.batches.back() else {
+            return false;
+        };
+        let distance = batch.base_sequence.0.wrapping_sub(last.last_sequence.0) & i32::MAX;
+        let skips = match batch.producer_epoch == producer.epoch {
+            true => (2..i32::MAX / 2).contains(&distance),
+            false => batch.producer_epoch > producer.epoch && batch.base_sequence.0 > 0,
+        };
+        let mut epochs = self.epochs.iter();
+        skips
+            && epochs
+                .rfind(|(_, first)| *first <= last.base_offset)
+                .is_none_or(|(written, _)| history_of(written.term()) < history)
+    }
+
     fn last_epoch_with_records(&self) -> LeaderEpoch {
         let mut epochs = self.epochs.iter().rev();
         let last = epochs.find(|(_, first)| *first < self.next_offset);

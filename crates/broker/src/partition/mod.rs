@@ -52,7 +52,7 @@ use budget::ReplicaAccount;
 pub(crate) use control::{CompactionMarks, Control};
 pub(crate) use due_queue::DueQueue;
 pub(crate) use eviction::LogHistory;
-pub(crate) use gaps::end_at_gap;
+pub(crate) use gaps::replace_gaps;
 pub(crate) use machine::PartitionMachine;
 pub(crate) use parking::Verifier;
 pub(crate) use produce_memory::ProduceMemory;

@@ -64,6 +64,13 @@ impl Sequencer {
     ) -> Result<SequencedBatch, Error> {
         if let Some(identity) = &new.identity {
             self.check_transaction(identity, verification, state, now)?;
+            if state.may_follow_lost_batch(identity, self.epoch)
+                && !self.unapplied.contains_key(&identity.producer_id)
+            {
+                // The producer cannot resend an acknowledged batch, and a sequence error is fatal for some clients.
+                self.wait_for_predecessor(identity, now)?;
+                return Ok(SequencedBatch::Pending(self.accept(new)));
+            }
         }
         self.append(new, &state.producers, now)
     }
