@@ -37,6 +37,7 @@ pub use group::{Ballot, Member, RaftGroup};
 pub use group_spec::{RaftGroupSpec, Voter};
 pub use liveness::{NodeHealth, SlowDisks};
 pub use node::healing::replay_on;
+pub use node::lost_membership::ReportedVoters;
 pub use node::{ClusterHandler, RaftMetrics, RaftNode};
 pub use proposal::{AppliedEntry, LocallyDurableEntry, ObservedProposal, Proposal};
 pub use role::{Role, RoleState};

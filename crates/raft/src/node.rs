@@ -6,6 +6,7 @@ mod compacted;
 pub(crate) mod core;
 mod elections;
 pub(crate) mod healing;
+pub(crate) mod lost_membership;
 mod opening;
 mod peer_listener;
 mod progress;

@@ -7,8 +7,10 @@
 //!   replicas.
 
 use bytes::Bytes;
-use floe_model::{LogId, Offset};
+use floe_model::{LogId, Offset, RaftGroupId};
 use floe_record::Entry;
+
+use crate::ReportedVoters;
 
 /// The replicated state of one group. The group's apply task owns it.
 pub trait StateMachine: Send + 'static {
@@ -23,6 +25,11 @@ pub trait StateMachine: Send + 'static {
     /// Makes the state safe after a repair, because the entries that had followed the last applied one may be lost on
     /// all replicas. Every replica calls this before the same entry.
     fn reconcile_after_loss(&mut self) {}
+
+    /// The newest voters of `group` that are known outside of its log. They replace a membership that a repair has lost.
+    fn reported_voters(&self, _group: RaftGroupId) -> Option<ReportedVoters> {
+        None
+    }
 
     /// Whether all records applied so far have been deleted from the partition. If so, the segment that held them is
     /// closed when the next entry without records is applied, so that the segment's file can be deleted.

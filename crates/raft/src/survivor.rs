@@ -72,7 +72,7 @@ pub fn membership_entry(voters: &[Voter]) -> Option<Bytes> {
     Some(layout::encode_membership(&membership_of(voters)?))
 }
 
-fn membership_of(voters: &[Voter]) -> Option<RaftMembership> {
+pub(crate) fn membership_of(voters: &[Voter]) -> Option<RaftMembership> {
     let location = |voter: &Voter| ReplicaLocation {
         node_id: voter.node_id,
         node_uuid: voter.node_uuid,

@@ -5,12 +5,14 @@
 
 use bytes::Bytes;
 use floe_group::offsets;
-use floe_raft::{CorruptState, StateMachine, UnreadableEntry};
+use floe_model::RaftGroupId;
+use floe_raft::{CorruptState, ReportedVoters, StateMachine, UnreadableEntry};
 use floe_record::{Entry, EntryBody};
 use floe_transaction::Command;
 
 use super::OffsetsPartitionState;
 use crate::metadata::{MetadataWatch, skip_or_stop};
+use crate::replicas::reconfiguration::reported_voters;
 
 /// The first byte of every log command that concerns consumer groups. The same byte is the version number of the
 /// encoding of those commands.
@@ -59,6 +61,10 @@ impl OffsetsMachine {
 }
 
 impl StateMachine for OffsetsMachine {
+    fn reported_voters(&self, group: RaftGroupId) -> Option<ReportedVoters> {
+        reported_voters(&self.metadata.state(), group)
+    }
+
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry> {
         let EntryBody::Control(command) = &entry.body else {
             return Ok(Bytes::new());

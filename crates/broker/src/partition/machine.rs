@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_model::{Level, Offset, RaftGroupId};
-use floe_raft::{CorruptState, StateMachine, UnreadableEntry};
+use floe_raft::{CorruptState, ReportedVoters, StateMachine, UnreadableEntry};
 use floe_record::{Entry, EntryBody};
 use parking_lot::Mutex;
 
@@ -18,6 +18,7 @@ use super::due_queue::DueQueue;
 use super::snapshot;
 use super::state::PartitionState;
 use crate::metadata::{MetadataWatch, skip_or_stop};
+use crate::replicas::reconfiguration::reported_voters;
 
 /// The state machine of one partition replica.
 pub(crate) struct PartitionMachine {
@@ -95,6 +96,10 @@ impl StateMachine for PartitionMachine {
             self.request_checks();
         }
         Ok(Bytes::new())
+    }
+
+    fn reported_voters(&self, group: RaftGroupId) -> Option<ReportedVoters> {
+        reported_voters(&self.metadata.state(), group)
     }
 
     fn is_emptied(&self) -> bool {

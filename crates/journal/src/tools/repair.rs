@@ -128,6 +128,8 @@ pub struct Inspection {
     pub damages: BTreeMap<RaftGroupId, FoundDamage>,
     /// The part of the metadata log that a repair keeps.
     pub metadata: ReadableLog,
+    /// If the metadata is damaged, the same for the first offsets partition. Its members also show whether the node has peers.
+    pub offsets: ReadableLog,
 }
 
 /// The damage of one group.
@@ -165,21 +167,27 @@ pub struct ReadableLog {
 pub async fn inspect(dir: &Path, env: &Env) -> Result<Inspection, OpenError> {
     offline(dir, env, |store| {
         let damages = find_damages(store)?;
-        let (vfs, id) = (&*store.vfs, RaftGroupId::METADATA);
-        let (dir, slots) = (
-            group_dir(&store.dir, id),
-            SlotFiles::new(vfs, &store.journal.files),
-        );
-        let replay = store.journal.replay.groups.get(&id);
-        let metadata = replay.map(|replay| mending::readable_log(vfs, &dir, replay, &slots));
-        let metadata = metadata
-            .transpose()
-            .map_err(|error| OpenError::io(&dir, error))?;
+        let vfs = &*store.vfs;
+        let slots = SlotFiles::new(vfs, &store.journal.files);
+        let readable = |id: RaftGroupId| -> Result<ReadableLog, OpenError> {
+            let Some(replay) = store.journal.replay.groups.get(&id) else {
+                return Ok(ReadableLog::default());
+            };
+            let dir = group_dir(&store.dir, id);
+            mending::readable_log(vfs, &dir, replay, &slots)
+                .map_err(|error| OpenError::io(&dir, error))
+        };
+        let metadata = readable(RaftGroupId::METADATA)?;
+        let offsets = match damages.contains_key(&RaftGroupId::METADATA) {
+            true => readable(RaftGroupId::offsets(0))?,
+            false => ReadableLog::default(),
+        };
         Ok(Inspection {
             node_id: store.identity().node_id,
             level: store.meta.level,
             damages,
-            metadata: metadata.unwrap_or_default(),
+            metadata,
+            offsets,
         })
     })
     .await

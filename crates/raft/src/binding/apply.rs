@@ -28,7 +28,7 @@ use super::type_config::{
     LogEntry, RaftLogId, StoredMembership, Types, from_raft, invalid_data, to_raft,
 };
 use crate::survivor::is_after_loss;
-use crate::{AppliedEntry, CorruptState, StateMachine};
+use crate::{AppliedEntry, CorruptState, ReportedVoters, StateMachine};
 
 /// The maximum bytes of entries per read when the log is replayed.
 const REPLAY_BYTES: usize = 4 << 20;
@@ -113,6 +113,14 @@ impl Applier {
         };
         applier.replay().await?;
         Ok(applier)
+    }
+
+    /// Takes the reported voters if the applied membership is older. Returns the entry from which they count.
+    pub(crate) fn assume(&mut self, reported: &ReportedVoters) -> Option<LogId> {
+        let (id, membership) = self.applied.zip(reported.replacing(&self.membership))?;
+        tracing::warn!(group = %self.log.id(), "the log lacks a change of the membership; using the voters in the metadata");
+        self.membership = StoredMembership::new(Some(to_raft(id)), membership);
+        Some(id)
     }
 
     async fn replay(&mut self) -> Result<(), RestoreError> {

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use super::core::NodeCore;
+use super::lost_membership;
 use super::snapshot_inbox::SnapshotInbox;
 use crate::binding::acknowledged::Acknowledgements;
 use crate::binding::apply::{Applier, RestoreError};
@@ -124,6 +125,10 @@ impl NodeCore {
             self.beat_early.send_replace(());
         }
         self.spawn(watch_role(self.clone(), replica.clone()));
+        let assumed_at = *replica.signals.restraint.assumed_at.lock();
+        if let Some(id) = assumed_at {
+            self.spawn(lost_membership::write_again(replica.clone(), id));
+        }
         Ok(replica)
     }
 
@@ -161,12 +166,7 @@ impl NodeCore {
     ) -> Result<Replica, OpenRaftGroupError> {
         let group = spec.group;
         let signals = self.signals_of(group);
-        let state_bytes = self.config.state_bytes;
-        let applier = Applier::restore(log.clone(), machine, signals.clone(), state_bytes).await;
-        let applier = applier.map_err(|error| match error {
-            RestoreError::State(source) => OpenRaftGroupError::State { group, source },
-            RestoreError::Log(source) => OpenRaftGroupError::Log { group, source },
-        })?;
+        let applier = self.restored(&log, machine, &signals).await?;
         let acknowledged = Arc::new(Acknowledgements::default());
         let (core, own_signals, own_log) = (Arc::downgrade(self), signals.clone(), log.clone());
         let may_request_votes = move |node| {
@@ -229,6 +229,28 @@ impl NodeCore {
             inbox: Mutex::new(SnapshotInbox::default()),
             closed: self.stop.child_token(),
         })
+    }
+
+    /// Restores the state machine, and a membership that a repair has lost.
+    async fn restored(
+        &self,
+        log: &RaftGroupLog,
+        machine: Box<dyn StateMachine>,
+        signals: &Arc<Signals>,
+    ) -> Result<Applier, OpenRaftGroupError> {
+        let (group, restraint) = (log.id(), &signals.restraint);
+        let reported = machine.reported_voters(group);
+        let state_bytes = self.config.state_bytes;
+        let applier = Applier::restore(log.clone(), machine, signals.clone(), state_bytes).await;
+        let mut applier = applier.map_err(|error| match error {
+            RestoreError::State(source) => OpenRaftGroupError::State { group, source },
+            RestoreError::Log(source) => OpenRaftGroupError::Log { group, source },
+        })?;
+        if let Some(reported) = reported.filter(|it| restraint.is_held() || it.is_behind(log)) {
+            *restraint.assumed_at.lock() = applier.assume(&reported);
+            *restraint.reported.lock() = restraint.is_held().then(|| Box::new(reported));
+        }
+        Ok(applier)
     }
 
     /// The signals of a replica that is being opened. A repaired replica starts held.

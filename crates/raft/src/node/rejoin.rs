@@ -25,6 +25,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 
 use super::core::NodeCore;
+use crate::ReportedVoters;
 use crate::binding::layout;
 use crate::binding::type_config::{RaftMembership, RaftVote, to_raft};
 use crate::replica::Replica;
@@ -43,6 +44,10 @@ pub(crate) struct Restraint {
     is_held: AtomicBool,
     /// The replica supports only candidates whose logs reach this entry.
     floor: Mutex<Option<LogId>>,
+    /// The voters in the metadata, if the log may lack them.
+    pub(super) reported: Mutex<Option<Box<ReportedVoters>>>,
+    /// The entry from which the replica uses those voters instead of the ones in its log.
+    pub(super) assumed_at: Mutex<Option<LogId>>,
 }
 
 impl Restraint {
@@ -95,7 +100,7 @@ pub(crate) fn report(core: &NodeCore, group: RaftGroupId) -> Option<LogReport> {
     Some(LogReport { end, condition })
 }
 
-fn term_of(log: &RaftGroupLog) -> Term {
+pub(super) fn term_of(log: &RaftGroupLog) -> Term {
     let vote = log.vote().and_then(|vote| layout::decode_vote(&vote).ok());
     let voted = Term(vote.map_or(0, |vote| vote.leader_id.term));
     voted.max(log.last_log_id().unwrap_or_default().term)
@@ -186,7 +191,10 @@ async fn step(
         .membership_config
         .clone();
     let (end, me) = (replica.log.last_log_id(), replica.spec.replica_id);
-    match judge(membership.membership(), (me, end), mark, answers) {
+    let reported = restraint.reported.lock().clone();
+    let reported = reported.and_then(|reported| reported.replacing(&membership));
+    let members = reported.as_ref().unwrap_or(membership.membership());
+    match judge(members, (me, end), mark, answers) {
         Verdict::Wait(nodes) if is_reminder_due && restraint.is_held() => {
             tracing::warn!(%group, ?nodes, "a repaired replica waits for these nodes, which may have what it has lost");
         }

@@ -23,6 +23,7 @@ use super::{
     ResetOffset, SurvivalError, in_group, readable, reopen_with_recorded_damage, survive_in,
 };
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
+use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
 use crate::partition::{PartitionState, snapshot};
 
 /// What a repair has given up.
@@ -98,7 +99,7 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
     let member_count = replayed.map_err(in_group(RaftGroupId::METADATA))?;
     let state = metadata.state();
     let has_peers = state.nodes().count().max(member_count) > 1;
-    if !has_peers && found.metadata.loses_membership {
+    if member_count <= 1 && has_forgotten_peers(&found, &metadata)? {
         return Err(RepairError::PeersForgotten);
     }
     let mut plans = plans(&found, &state, has_peers)?;
@@ -145,6 +146,17 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
         reconciled?;
     }
     Ok(repair)
+}
+
+/// Whether a metadata log whose readable part has one member is known to have had more.
+fn has_forgotten_peers(
+    found: &Inspection,
+    metadata: &MetadataWatch,
+) -> Result<bool, SurvivalError> {
+    let mut machine = OffsetsMachine::new(OffsetsPartitionState::default(), metadata.clone());
+    let replayed = survivor::replay_readable(&found.offsets, &mut machine);
+    let member_count = replayed.map_err(in_group(RaftGroupId::offsets(0)))?;
+    Ok(found.metadata.loses_membership || member_count > 1)
 }
 
 fn plans(

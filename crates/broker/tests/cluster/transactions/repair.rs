@@ -3,16 +3,18 @@
 use std::os::unix::fs::FileExt as _;
 
 use floe_broker::api::{Claimant, Fetch, Isolation};
-use floe_broker::{Broker, NodeConfig, Repair, repair, survive};
+use floe_broker::{Broker, NodeConfig, Repair, RepairError, repair, survive};
 use floe_env::Env;
 use floe_metadata::{offsets_partition_of, transaction_partition_of};
 use floe_model::TransactionOutcome::{Abort, Commit};
-use floe_model::{Level, NodeId, Offset, RaftGroupId};
+use floe_model::{ErrorCode, Level, NodeId, Offset, RaftGroupId};
 use floe_rpc::PartitionKey;
 
 use super::failures::unreplicated;
 use super::producer::{Producer, Version, committed_values, id};
-use crate::harness::{Cluster, batch, create_topic, eventually, fetch_request, key_of};
+use crate::harness::{
+    Cluster, batch, code, create_topic, eventually, fetch_request, key_of, produce,
+};
 use crate::members::{commit, group, somewhere, stored};
 use crate::moves;
 use crate::retention::create;
@@ -388,5 +390,144 @@ async fn partitions_continue_after_their_memberships_were_lost_with_all_segments
         assert!(cluster.produce(key, &batch(&["new"], None)).await > Offset(0));
         assert_eq!(values(&cluster, key).await, ["new"]);
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_continue_across_a_gap() {
+    let mut cluster = started(1).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let identity = cluster.broker(1).init_producer().await.unwrap();
+    let numbered = |values: &[&str], sequence| batch(values, Some((identity, sequence)));
+    cluster.produce(key, &numbered(&["first"], 0)).await;
+    cluster.produce(key, &numbered(&["rotten", "too"], 1)).await;
+    stop_all(&mut cluster).await;
+    damage(&cluster, ALL[0], PARTITION, b"rotten");
+    repaired(&cluster, ALL[0]).await;
+    start_all(&mut cluster, &ALL[..1]).await;
+    for (value, sequence) in [("first", 0), ("next", 3), ("next", 3)] {
+        let offset = cluster.produce(key, &numbered(&[value], sequence)).await;
+        assert_eq!(offset, Offset(sequence.into()));
+    }
+    let skipping = produce(&cluster.broker(1), key, numbered(&["early"], 9)).await;
+    assert_eq!(code(skipping), ErrorCode::OutOfOrderSequence);
+
+    // KafkaJS repeats a fetch whose response has no record.
+    for bytes_max in [1, 1 << 20] {
+        let mut request = fetch_request(key, Offset(1), 0);
+        request.parts[0].bytes_max = bytes_max;
+        let request = Fetch {
+            isolation: Isolation::ReadCommitted,
+            ..Fetch::from(request)
+        };
+        let read = cluster.broker(1).fetch(request).await.unwrap().remove(0);
+        let last = read.outcome.unwrap().pop().unwrap();
+        assert!(last.header().record_count == 1 && last.base_offset() >= Offset(2));
+    }
+    cluster.stop().await;
+}
+
+fn remove_segments(cluster: &Cluster, node: NodeId) {
+    for segment in cluster.segments(node, PARTITION) {
+        std::fs::remove_file(segment).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gap_shrinks_to_what_no_replica_has() {
+    let mut cluster = started(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    for value in ["first", "rotten", "second", "spoiled"] {
+        cluster.produce(key, &batch(&[value], None)).await;
+    }
+    stop_all(&mut cluster).await;
+    for node in ALL {
+        damage(&cluster, node, PARTITION, b"rotten");
+        damage(&cluster, node, PARTITION, b"spoiled");
+    }
+    remove_segments(&cluster, ALL[0]);
+    // The third replica is not repaired, and takes the gaps of the others.
+    for node in &ALL[..2] {
+        repaired(&cluster, *node).await;
+    }
+    start_all(&mut cluster, &ALL).await;
+    cluster.produce(key, &batch(&["new"], None)).await;
+    moves::order(&cluster, Some(&ALL[..1])).await.unwrap();
+    moves::settled(&cluster, &ALL[..1]).await;
+    stop_all(&mut cluster).await;
+    start_all(&mut cluster, &ALL).await;
+    assert_eq!(values(&cluster, key).await, ["first", "second", "new"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_that_have_lost_their_membership_do_not_wait_for_the_founders() {
+    let mut cluster = started(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    for nodes in [&ALL[..1], &ALL[1..]] {
+        moves::order(&cluster, Some(nodes)).await.unwrap();
+        moves::settled(&cluster, nodes).await;
+    }
+    cluster.produce(key, &batch(&["lost"], None)).await;
+    stop_all(&mut cluster).await;
+    for node in &ALL[1..] {
+        remove_segments(&cluster, *node);
+        repaired(&cluster, *node).await;
+    }
+    start_all(&mut cluster, &ALL).await;
+    cluster.produce(key, &batch(&["first"], None)).await;
+    stop_all(&mut cluster).await;
+    start_all(&mut cluster, &ALL).await;
+    cluster.produce(key, &batch(&["second"], None)).await;
+    assert_eq!(values(&cluster, key).await, ["first", "second"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shortened_founder_does_not_take_itself_for_the_only_voter() {
+    let mut cluster = started(1).await;
+    let topic = create_topic(&cluster.broker(1), "orders", 1).await;
+    let offsets = RaftGroupId::offsets(offsets_partition_of(&group()));
+    commit(&cluster, &topic, Claimant::Standalone, 1)
+        .await
+        .unwrap();
+    cluster.join_node().await;
+    cluster.join_node().await;
+    eventually("three voters", async || {
+        let state = cluster.broker(1).metadata_state();
+        [offsets, RaftGroupId::offsets(0)].iter().all(|id| {
+            let reported = &state.replica_set(*id).unwrap().membership;
+            reported.as_ref().is_some_and(|it| it.voters.len() == 3)
+        })
+    })
+    .await;
+    commit(&cluster, &topic, Claimant::Standalone, 9)
+        .await
+        .unwrap();
+    stop_all(&mut cluster).await;
+    damage(&cluster, ALL[0], offsets, &topic.topic_id.0);
+    repaired(&cluster, ALL[0]).await;
+    cluster.start_node(ALL[0]).await;
+    eventually("the replica to know its peers", async || {
+        let replicas = cluster.broker(1).replicas();
+        replicas
+            .iter()
+            .any(|one| one.id() == offsets && one.voters().len() == 3)
+    })
+    .await;
+    start_all(&mut cluster, &ALL[1..]).await;
+    assert_eq!(stored(&cluster).await[0].1.offset, Offset(9));
+
+    // No readable entry of the metadata shows that the cluster has grown.
+    stop_all(&mut cluster).await;
+    for segment in cluster.segments(ALL[0], RaftGroupId::METADATA) {
+        std::fs::remove_file(segment).unwrap();
+    }
+    let (dir, env) = (cluster.data_dir(ALL[0]), Env::real().unwrap());
+    let refused = Box::pin(repair(&dir, &env)).await;
+    assert!(
+        matches!(refused, Err(RepairError::PeersForgotten)),
+        "{refused:?}"
+    );
     cluster.stop().await;
 }
