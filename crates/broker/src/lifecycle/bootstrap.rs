@@ -9,7 +9,7 @@ use floe_model::{Incarnation, NodeId, RaftGroupId};
 use floe_raft::OpenRaftGroupError;
 
 use crate::NodeFailure;
-use crate::cluster::listeners;
+use crate::cluster::{listeners, node_facts};
 use crate::controller;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::error::Error;
@@ -31,6 +31,8 @@ const REGISTER_RETRY: Duration = Duration::from_millis(100);
 /// A shorter timeout for registering with the controller. It applies while this node may be connected to the wrong
 /// cluster, so that the node detects such a mistake quickly.
 const REGISTER_FIRST: Duration = Duration::from_secs(2);
+/// A founder that learns of the cluster's creation later than this does not treat the cluster as new.
+const FOUNDING_AGE_MAX_MS: u64 = 60_000;
 
 /// Joins the cluster, then starts the background tasks that follow its metadata.
 pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
@@ -98,6 +100,7 @@ async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailu
 async fn complete_founding(core: Arc<Core>) {
     loop {
         if core.metadata.state().formation().is_some() {
+            note_shared_founding(&core).await;
             return;
         }
         if core.controller.is_here()
@@ -130,6 +133,40 @@ async fn complete_founding(core: Arc<Core>) {
             _ = formed => {}
             _ = tokio::time::timeout(RETRY, core.controller.role_changed()) => {}
         }
+    }
+}
+
+/// Lets every founder treat the cluster as new, because the first controller may be replaced before it has raised the
+/// feature level. The exception is a cluster with a node that is meant to keep the level down.
+async fn note_shared_founding(core: &Core) {
+    let identity = &core.lifecycle.identity;
+    let founding = core.lifecycle.founding.lock().clone();
+    let founders = founding.map(|one| one.founders).unwrap_or_default();
+    let is_founder = founders
+        .iter()
+        .any(|one| one.node_uuid == identity.node_uuid);
+    let formed_at_ms = core
+        .metadata
+        .state()
+        .formation()
+        .map_or(0, |one| one.formed_at_ms);
+    let is_recent = core.env.clock.wall_ms().abs_diff(formed_at_ms) < FOUNDING_AGE_MAX_MS;
+    if !is_founder || !is_recent || identity.cluster_id.is_some() || core.has_just_founded() {
+        return;
+    }
+    node_facts::broadcast(core).await;
+    let keeps_level = |peer: NodeId| {
+        let (process, heard) = (
+            core.raft.process_at(peer),
+            core.cluster.peer_facts.get(peer),
+        );
+        process.is_some_and(|process| process.levels.newest < core.config.level_newest)
+            || heard.is_some_and(|heard| heard.facts.is_upgrade_manual)
+    };
+    if !core.peers().into_iter().any(keeps_level) {
+        core.lifecycle
+            .founded_at
+            .get_or_init(|| core.env.clock.now());
     }
 }
 

@@ -1,6 +1,7 @@
 //! Builds that read different levels in one cluster, and the level that rises when all are new.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use floe_access::{AccessEdit, Phase, Principal, UserName};
 use floe_broker::api::{ConfigEdit, Error, Intent};
@@ -224,5 +225,26 @@ async fn a_new_cluster_rises_by_itself_at_once() {
         cluster.broker(1).metadata_state().level() == Level::NEWEST
     })
     .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_reaches_the_newest_level_although_its_first_controller_fails() {
+    let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, new);
+    for id in 1..=3 {
+        cluster.start_node(NodeId(id)).await;
+    }
+    // Each level waits for every disk, so the controller fails before the last one.
+    cluster.slow_disk(NodeId(3), Duration::from_millis(100));
+    let other = cluster.broker(2);
+    let is_formed = async || other.metadata_state().formation().is_some();
+    eventually("the cluster to be created", is_formed).await;
+    cluster.kill_node(NodeId(1)).await;
+    cluster.heal();
+    let is_replaced = async || other.controller().is_some_and(|node| node != NodeId(1));
+    eventually("another controller", is_replaced).await;
+    cluster.start_node(NodeId(1)).await;
+    let has_risen = async || other.feature_level() == Level::NEWEST;
+    eventually("the newest level", has_risen).await;
     cluster.stop().await;
 }
