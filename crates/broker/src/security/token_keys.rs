@@ -30,7 +30,7 @@ use crate::{Broker, NotReadyReason};
 const INTERVAL: Duration = Duration::from_millis(200);
 /// How long a login that has caused a download waits until the keys are stored.
 const STORE_WAIT: Duration = Duration::from_millis(300);
-/// How long a node with current metadata waits for missing clocks. A running peer reports its clock within this time.
+/// How long a starting node waits for missing clocks. A running peer reports its clock within this time.
 const CLOCKS_WAIT: Duration = Duration::from_secs(10);
 
 /// Runs until the future is dropped. It returns early on a node that downloads no keys.
@@ -38,12 +38,16 @@ pub(crate) async fn run(core: Arc<Core>) {
     let Some(verifier) = &core.config.tokens else {
         return;
     };
+    let (shared, began_at) = (&core.security.tokens, core.clock.now());
     while core.confirmer.confirm(METADATA_TIMEOUT).await.is_err() {
+        // Partitions can be available without a controller, and one other clock is enough to reveal a slow one.
+        if core.clock.now() >= began_at + CLOCKS_WAIT && core.clock.knows_others() {
+            shared.is_time_known.send_replace(true);
+        }
         tokio::time::sleep(INTERVAL).await;
     }
     // After the timeout, the clocks that are known are all that the node can get.
     let _has_all = tokio::time::timeout(CLOCKS_WAIT, learn_clocks(&core)).await;
-    let shared = &core.security.tokens;
     shared.is_time_known.send_replace(true);
     let Some(downloader) = verifier.downloader() else {
         return;

@@ -256,3 +256,23 @@ async fn a_session_ends_when_a_corrected_clock_shows_that_its_token_has_expired(
     drop(session);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_starts_without_a_controller_checks_tokens_by_the_clock_of_a_peer() {
+    let mut cluster = Cluster::start_with(5, unsigned).await;
+    for id in 2..=5 {
+        cluster.kill_node(NodeId(id)).await;
+    }
+    cluster
+        .start_node_with_clock(NodeId(2), -30 * MINUTE_MS)
+        .await;
+    let broker = cluster.broker(2);
+    let token = |minutes| Secret::new(unsigned_token("ann", &[], now_ms() + minutes * MINUTE_MS));
+    eventually("a valid token to be accepted", async || {
+        let is_accepted = broker.verify_token(&token(10), true).await.is_ok();
+        assert!(broker.verify_token(&token(-20), true).await.is_err());
+        is_accepted
+    })
+    .await;
+    cluster.stop().await;
+}
