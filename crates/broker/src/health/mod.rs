@@ -138,7 +138,7 @@ impl Core {
         })
     }
 
-    /// Whether the replica on `node` lags behind `leader`, or cannot be reached by it.
+    /// Whether the replica on `node` lags behind `leader`, cannot be reached by it, or is on a disk that hangs.
     pub(crate) fn is_out_of_sync(
         &self,
         set: &ReplicaSet,
@@ -147,6 +147,10 @@ impl Core {
     ) -> bool {
         if leader == Some(node) {
             return false;
+        }
+        // An idle replica has no lag, but it could not store the next record either.
+        if self.disk_speed(node).write_latency >= Some(self.config.raft.disk_hangs_after) {
+            return true;
         }
         // If the link between this node and the leader is down, the leader's report cannot arrive.
         let is_beyond_reach = |leader| !self.is_alive(leader) && self.is_running(leader);

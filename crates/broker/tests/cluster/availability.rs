@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
 
 use floe_broker::Broker;
 use floe_model::{NodeId, RaftGroupId};
@@ -164,5 +165,29 @@ async fn an_isolated_node_still_directs_kafka_clients_to_the_other_nodes() {
         Some(nodes[0])
     );
     cluster.heal();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_partition_that_needs_a_hanging_disk_is_reported() {
+    let cluster = Cluster::start_with(3, |config| {
+        config.raft.disk_hangs_after = Duration::from_secs(2);
+    })
+    .await;
+    let idle = create_replicated(&cluster.broker(1), "idle", 1, 2).await;
+    let busy = create_topic(&cluster.broker(1), "busy", 1).await;
+    cluster
+        .produce(key_of(&idle, 0), &batch(&["a"], None))
+        .await;
+    let nodes = leader_first(&cluster, &idle).await;
+    cluster.slow_disk(nodes[1], Duration::from_secs(5));
+    cluster
+        .produce(key_of(&busy, 0), &batch(&["a"], None))
+        .await;
+    let leader = cluster.broker(nodes[0].0);
+    found(&leader, "cannot_commit", Severity::Error, &["idle-0"]).await;
+    cluster.heal();
+    let has_recovered = async || finding(&leader, "cannot_commit").is_none();
+    eventually("the finding to end", has_recovered).await;
     cluster.stop().await;
 }
