@@ -30,6 +30,8 @@ async fn an_acl_that_can_never_match_is_refused_and_a_stored_one_is_reported() {
             "no topic can match 'a,b'",
         ),
         ("eve --operation read --cluster", 2, "has no effect"),
+        ("eve\u{200b} --operation read --topic a", 0, "invisible"),
+        ("CN=a,\u{a0}O=b --operation all --cluster", 0, "subject"),
         (
             "eve --operation all --cluster --from 0.0.0.0",
             2,

@@ -217,6 +217,15 @@ fn warn_of_literal_names(rules: &[Acl]) {
             if name.trim() != name {
                 warnings.insert(format!("the spaces around '{name}' are part of the name"));
             }
+            if name.contains(is_invisible) {
+                warnings.insert(format!(
+                    "'{}' contains an invisible character",
+                    name.escape_default()
+                ));
+            }
+        }
+        if let Some(name) = user.filter(|name| is_spaced_subject(name)) {
+            warnings.insert(format!("'{name}' is not how Floe writes a certificate's subject; omit the spaces, as in 'CN=billing,O=Example'"));
         }
         match user.and_then(|name| Some((name, name.split_once(':')?))) {
             Some((name, ("group" | "GROUP", group))) => {
@@ -235,6 +244,17 @@ fn warn_of_literal_names(rules: &[Acl]) {
     for warning in warnings {
         say(format_args!("warning: {warning}"));
     }
+}
+
+/// Whether this is one of the characters that copying from a web page or a chat can add unnoticed.
+fn is_invisible(character: char) -> bool {
+    matches!(character, '\u{a0}' | '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202f}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+}
+
+/// Whether a name is a certificate's subject with the spaces that `openssl` and `keytool` print.
+fn is_spaced_subject(name: &str) -> bool {
+    let mut attributes = name.split(',').filter_map(|part| part.split_once('='));
+    attributes.any(|(key, _)| key.trim() != key)
 }
 
 impl RuleArgs {
