@@ -133,6 +133,26 @@ impl KeyFile {
         slot.get(read).ok_or_else(|| self.mark_damaged())
     }
 
+    /// Verifies the blocks of a page and returns their size. After the last page, verifies the stored summary instead.
+    pub(crate) fn verify(&self, vfs: &dyn Vfs, number: usize) -> Result<Option<u64>, IndexError> {
+        let handle = self.open(vfs)?;
+        let Some(page) = self.page(&*handle, number)? else {
+            let pages = read_pages(
+                &*handle,
+                self.size_bytes,
+                &self.offsets,
+                &SummaryMemory::new(0),
+            );
+            return pages.map(|_| None).ok_or_else(|| self.mark_damaged());
+        };
+        let mut read_bytes = 0;
+        for block in page.blocks() {
+            self.read_block(&*handle, block)?;
+            read_bytes += u64::from(block.len_bytes);
+        }
+        Ok(Some(read_bytes))
+    }
+
     /// Reads and verifies a block.
     pub(crate) fn read_block(
         &self,

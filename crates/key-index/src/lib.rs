@@ -13,6 +13,7 @@
 //! - Every byte that is read from a file has passed a checksum.
 
 mod block;
+mod check;
 mod cursor;
 mod directory;
 mod file;
@@ -32,6 +33,7 @@ use std::path::PathBuf;
 
 use floe_model::Offset;
 
+pub use check::FileCheck;
 pub use index::{KeyIndex, Usage};
 pub use merge::{Merge, MergeBounds};
 pub use page::SummaryMemory;

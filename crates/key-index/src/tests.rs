@@ -340,6 +340,27 @@ fn damage_to_any_byte_is_detected_and_cured_by_indexing_again() {
     }
 }
 
+#[test]
+fn a_check_finds_damage_to_any_byte_of_an_open_index() {
+    let finds_damage = |index: &KeyIndex| {
+        let mut check = index.begin_check();
+        while index.continue_check(&mut check).is_some() {}
+        index.is_damaged()
+    };
+    let mut model = eight_files();
+    let path = model.files().remove(3);
+    let intact = model.bytes_of(&path);
+    for place in 0..intact.len() {
+        model.overwrite(&path, &intact);
+        model.reopen();
+        assert!(!finds_damage(&model.index));
+        let mut flipped = intact.clone();
+        flipped[place] ^= 0x10;
+        model.overwrite(&path, &flipped);
+        assert!(finds_damage(&model.index), "byte {place}");
+    }
+}
+
 fn eight_files() -> Model {
     let mut model = Model::new(1);
     for round in 0..8_u8 {

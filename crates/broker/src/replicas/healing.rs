@@ -13,6 +13,7 @@ use floe_model::{NodeId, RaftGroupId};
 use floe_raft::{PeerAddr, StateMachine};
 use futures::future::BoxFuture;
 
+use super::key_index::check_key_files;
 use crate::core::Core;
 use crate::metadata::{self, MetadataMachine};
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
@@ -30,9 +31,10 @@ pub(crate) async fn run(core: Arc<Core>) {
         core: &core,
     };
     let journal = &core.journal;
+    let key_files = |group| check_key_files(&core, group);
     tokio::join!(
         journal.heal(&peers),
-        journal.scrub(core.config.scrub_period)
+        journal.scrub(core.config.scrub_period, &key_files)
     );
 }
 

@@ -11,6 +11,7 @@
 mod budgets;
 mod indexer;
 mod merger;
+mod scrub;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,6 +25,7 @@ use floe_model::{RaftGroupId, ReplicaId, TopicId};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::budgets::budgets;
+pub(crate) use self::scrub::check_key_files;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::partition::Partition;
 

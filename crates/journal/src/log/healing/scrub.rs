@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _};
 use floe_env::OpenMode;
 use floe_model::{LogIndex, RaftGroupId};
+use futures::stream::{BoxStream, StreamExt as _};
 
 use crate::log::core::RaftGroupCore;
 use crate::log::healing::suspects::GroupFile;
@@ -41,6 +42,9 @@ const LEVEL_POLL: Duration = Duration::from_secs(1);
 /// A place in the order in which files are checked.
 type Place = (RaftGroupId, GroupFile);
 const FRONT: Place = (RaftGroupId(0), GroupFile::Manifest);
+
+/// Verifies the files that the caller derives from a group's log. Each item is a step, with the bytes that it has read.
+type DerivedFiles<'a> = dyn Fn(RaftGroupId) -> BoxStream<'a, u64> + Sync + 'a;
 
 /// How far the scrub has come. Times are wall times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,8 +113,8 @@ struct Scrub<'a> {
 
 impl Journal {
     /// Checks every file of every group within each `period`, and reports damaged ones to [`heal`](Self::heal). Runs
-    /// until it is dropped.
-    pub async fn scrub(&self, period: Duration) {
+    /// until it is dropped. After each group, it runs the steps of `derived` at the same pace.
+    pub async fn scrub(&self, period: Duration, derived: &DerivedFiles<'_>) {
         let (node, interval) = (self.node(), INTERVAL_MAX.min(period / 20));
         while !node.heals() {
             tokio::time::sleep(interval.min(LEVEL_POLL)).await;
@@ -139,7 +143,7 @@ impl Journal {
         };
         loop {
             scrub.wait_for_round().await;
-            scrub.round().await;
+            scrub.round(derived).await;
         }
     }
 
@@ -171,7 +175,7 @@ impl Scrub<'_> {
         }
     }
 
-    async fn round(&mut self) {
+    async fn round(&mut self, derived: &DerivedFiles<'_>) {
         self.set_pace();
         if self.progress.next == FRONT {
             self.progress.round_at_ms = self.node.clock.wall_ms();
@@ -189,6 +193,9 @@ impl Scrub<'_> {
                     tracing::warn!(group = %id, file = file.name(), %error, "the scrub could not open a file; retrying");
                     tokio::time::sleep(self.interval).await;
                 }
+            }
+            if id >= self.progress.next.0 {
+                self.check_derived(derived(id)).await;
             }
         }
         let started_ms = self.progress.round_at_ms;
@@ -252,15 +259,28 @@ impl Scrub<'_> {
             if is_done && !check.is_clean(start) {
                 group.suspect(file);
             }
-            let took = self.node.clock.now().saturating_sub(began);
-            let share =
-                Duration::from_secs_f64((cost_bytes + read_bytes) as f64 / self.bytes_per_s);
-            tokio::time::sleep(share.saturating_sub(took).max(took * PAUSE_PER_READ)).await;
+            self.pause(began, cost_bytes + read_bytes).await;
             if is_done {
                 return Ok(());
             }
             (began, cost_bytes) = (self.node.clock.now(), 0);
         }
+    }
+
+    async fn check_derived(&self, mut steps: BoxStream<'_, u64>) {
+        let mut began = self.node.clock.now();
+        while let Some(read_bytes) = steps.next().await {
+            Counters::add(&self.node.healing.scrubbed_bytes, read_bytes);
+            self.pause(began, read_bytes).await;
+            began = self.node.clock.now();
+        }
+    }
+
+    /// Keeps the pace after a read that started at `began`.
+    async fn pause(&self, began: Duration, cost_bytes: u64) {
+        let took = self.node.clock.now().saturating_sub(began);
+        let share = Duration::from_secs_f64(cost_bytes as f64 / self.bytes_per_s);
+        tokio::time::sleep(share.saturating_sub(took).max(took * PAUSE_PER_READ)).await;
     }
 
     async fn save(&mut self) {

@@ -199,7 +199,8 @@ impl Peers for Others<'_> {
 pub(super) async fn healing<T>(all: &[&Replica], work: impl Future<Output = T>) -> T {
     let tasks = all.iter().enumerate().map(|(me, replica)| async move {
         let (journal, others) = (&replica.journal, Others { all, me });
-        tokio::join!(journal.heal(&others), journal.scrub(PERIOD));
+        let no_files = |_| futures::StreamExt::boxed(futures::stream::empty());
+        tokio::join!(journal.heal(&others), journal.scrub(PERIOD, &no_files));
     });
     tokio::select! {
         biased;
