@@ -30,7 +30,7 @@ pub enum LostMarkers {
     None,
     /// Any open transaction may have been aborted in the gap, so all of them count as aborted.
     Unknown,
-    /// Every transaction that was open before the gap has committed, in the gap or later, except for these.
+    /// Every transaction that was open within the gap has committed, in the gap or later, except for these.
     Known(Vec<UncommittedTransaction>),
 }
 
@@ -125,11 +125,9 @@ impl Entry {
             if base > end {
                 return false;
             }
-            // The payload does not describe the transactions that began in the entries that this log has.
-            let markers = match read_gap(first) {
-                Some(LostMarkers::None) => LostMarkers::None,
-                Some(_) | None => LostMarkers::Unknown,
-            };
+            // A payload holds for any part of its own offsets, but not for those of another batch.
+            let markers = read_gap(first).filter(|_| first.next_offset() == end);
+            let markers = markers.unwrap_or(LostMarkers::Unknown);
             let batches = gap_batches(base..end, first.leader_epoch(), &markers);
             self.body = match batches.is_empty() {
                 true => EntryBody::LOST,
@@ -252,6 +250,12 @@ mod tests {
         for base in [12, 15] {
             let mut narrowed = entry.clone();
             assert!(narrowed.narrow_gap(Offset(base)) && narrowed.is_gap());
+            assert!(
+                narrowed
+                    .batches()
+                    .iter()
+                    .all(|gap| read_gap(gap) == Some(known()))
+            );
             narrowed.verify_offsets(Offset(base)).unwrap();
             assert_eq!(narrowed.next_offset(), Offset(15));
         }

@@ -125,7 +125,11 @@ impl Transactions {
                 LostMarkers::None => return,
                 LostMarkers::Unknown => Some(offsets.start),
                 LostMarkers::Known(listed) => {
-                    let found = listed.iter().find(|one| one.producer_id == producer_id);
+                    let found = listed.iter().find(|one| {
+                        one.producer_id == producer_id
+                            && one.first_offset < offsets.start
+                            && offsets.start <= one.marker_offset
+                    });
                     found.map(|one| one.marker_offset)
                 }
             };
@@ -146,8 +150,8 @@ impl Transactions {
         }
     }
 
-    /// The transactions that were open just before `offset`, and that were aborted later or have not ended.
-    pub(crate) fn uncommitted_at(&self, offset: Offset) -> Vec<UncommittedTransaction> {
+    /// The transactions that were open at any of `offsets`, and that were aborted later or have not ended.
+    pub(crate) fn uncommitted_in(&self, offsets: Range<Offset>) -> Vec<UncommittedTransaction> {
         let aborted = self
             .aborted
             .iter()
@@ -157,7 +161,7 @@ impl Transactions {
             .map(|(id, opening)| (id, opening.first_offset, Offset(i64::MAX)));
         let spanning = aborted
             .chain(open)
-            .filter(|&(_, first, end)| first < offset && offset <= end);
+            .filter(|&(_, first, end)| first < offsets.end && offsets.start <= end);
         spanning
             .map(
                 |(producer_id, first_offset, marker_offset)| UncommittedTransaction {

@@ -14,6 +14,7 @@ pub(crate) mod entries;
 mod gaps;
 pub(crate) mod healer;
 pub(crate) mod protocol;
+mod remains;
 pub(crate) mod scrub;
 mod segment;
 mod serve;

@@ -2,6 +2,9 @@
 //!
 //! A gap first says that its markers are unknown. A saved state from after the gap knows them, and a restart uses that
 //! state. A new replica applies the gap itself, so the gap must be told what the state knows.
+//!
+//! Invariant: a gap after the last saved state stays unknown. A replay sees only the transactions that earlier gaps have
+//! left open, and a peer may fill those gaps.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,11 +30,16 @@ pub struct HiddenTransaction {
     pub offsets: Range<Offset>,
 }
 
-/// Applies the whole log. Returns the final state, and the transactions that were aborted by gaps on the way.
-pub(super) async fn replay(
-    log: &RaftGroupLog,
-    metadata: &MetadataWatch,
-) -> io::Result<(PartitionState, Vec<HiddenTransaction>)> {
+/// The result of applying a log from its last saved state on.
+pub(super) struct Replayed {
+    pub(super) state: PartitionState,
+    /// The transactions that were aborted by gaps on the way.
+    pub(super) hidden: Vec<HiddenTransaction>,
+    /// The first offset after the saved state.
+    pub(super) from: Offset,
+}
+
+pub(super) async fn replay(log: &RaftGroupLog, metadata: &MetadataWatch) -> io::Result<Replayed> {
     let state = Arc::new(Mutex::default());
     let machine = PartitionMachine::new(
         log.id(),
@@ -43,10 +51,15 @@ pub(super) async fn replay(
         machine,
         state,
         hidden: Vec::new(),
+        from: None,
     };
     survivor::replay(log, &mut observer).await?;
     let state = std::mem::take(&mut *observer.state.lock());
-    Ok((state, observer.hidden))
+    Ok(Replayed {
+        from: observer.from.unwrap_or(state.next_offset),
+        hidden: observer.hidden,
+        state,
+    })
 }
 
 /// The open transactions, as they would be hidden by an abort at `end`.
@@ -59,21 +72,22 @@ pub(super) fn all_open(state: &PartitionState, end: Offset) -> Vec<HiddenTransac
     .collect()
 }
 
-/// For each gap batch within `gaps` whose markers are unknown, what `state` says about them.
+/// For each gap batch within `gaps` and before `saved_at` whose markers are unknown, what `state` says about them.
 pub(super) async fn known_markers(
     log: &RaftGroupLog,
     state: &PartitionState,
     gaps: &[Range<Offset>],
+    saved_at: Offset,
 ) -> io::Result<BTreeMap<Offset, LostMarkers>> {
     let mut markers = BTreeMap::new();
     for gap in gaps {
         let mut next = gap.start.max(log.first_offset());
-        while next < gap.end
+        while next < gap.end.min(saved_at)
             && let Some(batch) = log.batch_at(next).await.map_err(io::Error::other)?
         {
             next = batch.next_offset();
             if read_gap(&batch) == Some(LostMarkers::Unknown) {
-                let uncommitted = state.transactions.uncommitted_at(batch.base_offset());
+                let uncommitted = state.transactions.uncommitted_in(batch.base_offset()..next);
                 markers.insert(batch.base_offset(), LostMarkers::Known(uncommitted));
             }
         }
@@ -85,10 +99,12 @@ struct GapObserver {
     machine: PartitionMachine,
     state: Arc<Mutex<PartitionState>>,
     hidden: Vec<HiddenTransaction>,
+    from: Option<Offset>,
 }
 
 impl StateMachine for GapObserver {
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry> {
+        self.from.get_or_insert(entry.base_offset);
         let outcome = self.machine.apply(entry)?;
         let batches = entry.batches().iter();
         for gap in batches.filter(|batch| read_gap(batch) == Some(LostMarkers::Unknown)) {
@@ -96,7 +112,7 @@ impl StateMachine for GapObserver {
                 .state
                 .lock()
                 .transactions
-                .uncommitted_at(gap.base_offset());
+                .uncommitted_in(gap.base_offset()..gap.next_offset());
             let aborted = aborted
                 .iter()
                 .filter(|one| one.marker_offset < gap.next_offset());

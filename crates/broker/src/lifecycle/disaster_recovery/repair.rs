@@ -290,7 +290,11 @@ async fn examine_gaps(
         let Some((log, plan)) = readable(journal, one.group).zip(plans.get_mut(&one.group)) else {
             continue;
         };
-        let (state, hidden) = gaps::replay(&log, metadata)
+        let gaps::Replayed {
+            state,
+            hidden,
+            from,
+        } = gaps::replay(&log, metadata)
             .await
             .map_err(in_group(one.group))?;
         let is_new = |hidden: &HiddenTransaction| {
@@ -300,7 +304,7 @@ async fn examine_gaps(
         if repair.has_peers && one.lost_from.is_some() {
             one.hidden.extend(gaps::all_open(&state, state.next_offset));
         }
-        let known = gaps::known_markers(&log, &state, &one.gaps).await;
+        let known = gaps::known_markers(&log, &state, &one.gaps, from).await;
         plan.markers = known.map_err(in_group(one.group))?;
     }
     Ok(())

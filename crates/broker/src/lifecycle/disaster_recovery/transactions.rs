@@ -97,7 +97,9 @@ pub(super) async fn doubtful_commits(
         else {
             continue;
         };
-        let (partition, _) = gaps::replay(&log, metadata)
+        let gaps::Replayed {
+            state: partition, ..
+        } = gaps::replay(&log, metadata)
             .await
             .map_err(in_group(group))?;
         for hidden in gaps::all_open(&partition, partition.next_offset) {

@@ -427,6 +427,58 @@ async fn clients_continue_across_a_gap() {
     cluster.stop().await;
 }
 
+/// The values that the first node serves when it has become the only replica.
+async fn values_of_first_node(mut cluster: Cluster, key: PartitionKey) -> Vec<String> {
+    for node in ALL {
+        repaired(&cluster, node).await;
+    }
+    start_all(&mut cluster, &ALL).await;
+    cluster.leader(key).await;
+    cluster.ready().await;
+    moves::order(&cluster, Some(&ALL[..1])).await.unwrap();
+    moves::settled(&cluster, &ALL[..1]).await;
+    let values = values(&cluster, key).await;
+    cluster.stop().await;
+    values
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_fetched_into_a_gap_stay_hidden_if_their_abort_marker_is_lost() {
+    let mut cluster = started(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    producer.write(&cluster, key, "aborted").await.unwrap();
+    cluster.produce(key, &batch(&["between"], None)).await;
+    producer.end(&cluster, Abort).await.unwrap();
+    transact(&cluster, &mut producer, key, "last").await;
+    stop_all(&mut cluster).await;
+    damage(&cluster, ALL[0], PARTITION, b"aborted");
+    for node in ALL {
+        damage(&cluster, node, PARTITION, ABORT_MARKER);
+    }
+    assert_eq!(
+        values_of_first_node(cluster, key).await,
+        ["between", "last"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repaired_replica_learns_the_outcome_that_a_peer_has_saved() {
+    let mut cluster = started(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    transact(&cluster, &mut producer, key, "first").await;
+    fill_segment(&cluster, key).await;
+    stop_all(&mut cluster).await;
+    for node in ALL {
+        damage(&cluster, node, PARTITION, COMMIT_MARKER);
+    }
+    for segment in cluster.segments(ALL[0], PARTITION).iter().skip(1) {
+        std::fs::write(segment.with_extension("state"), b"garbage").unwrap();
+    }
+    assert_eq!(values_of_first_node(cluster, key).await, ["first"]);
+}
+
 fn remove_segments(cluster: &Cluster, node: NodeId) {
     for segment in cluster.segments(node, PARTITION) {
         std::fs::remove_file(segment).unwrap();

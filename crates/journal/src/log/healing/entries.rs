@@ -94,7 +94,7 @@ impl Healer<'_> {
     }
 
     /// Fetches all that a repaired peer has in the place of `hole`, provided that every peer has replied.
-    pub(super) async fn fetch_gaps(
+    async fn fetch_gaps(
         &mut self,
         hole: &Hole,
         fits: impl Fn(&Vec<Entry>) -> bool,
@@ -178,7 +178,7 @@ pub(super) fn decode_entries(mut bytes: Bytes) -> Option<Vec<Entry>> {
 }
 
 /// Whether `entries` have the first indexes and offsets of `hole`.
-pub(super) fn starts(hole: &Hole, entries: &[Entry]) -> bool {
+fn starts(hole: &Hole, entries: &[Entry]) -> bool {
     let (mut index, mut offset) = (hole.indexes.start, hole.offsets.start);
     for entry in entries {
         if entry.index != index || entry.verify_offsets(offset).is_err() {

@@ -1,17 +1,17 @@
 //! Narrows the gaps of a repair to the entries that no peer has.
 //!
 //! The entries of a run of gaps do not have the lost entries' offsets, so those that remain are fitted between the
-//! fetched ones.
+//! fetched ones, and get the [`Remains`] of all replicas.
 //!
 //! Invariant: a run is narrowed only while the repaired replica settles its loss, and only if every peer has replied.
 
-use floe_model::{LeaderEpoch, LogIndex};
-use floe_record::{Entry, EntryBody, LostMarkers, StampedBatch, gap_batches};
+use floe_model::{LogIndex, NodeId};
 
 use crate::CompactionError;
-use crate::log::healing::entries::{Lack, starts};
+use crate::log::healing::entries::{Lack, decode_entries};
 use crate::log::healing::healer::Healer;
-use crate::log::healing::protocol::PART_BYTES;
+use crate::log::healing::protocol::{PART_BYTES, Want};
+use crate::log::healing::remains::Remains;
 use crate::log::healing::segment::{NewSegment, WRITE_BYTES, after};
 use crate::log::healing::suspects::GroupFile;
 use crate::segment::survey::Hole;
@@ -27,7 +27,8 @@ impl Healer<'_> {
                         || self
                             .fetchable_part(first_index, run, Lack::Gaps)
                             .await
-                            .is_some());
+                            .is_some()
+                        || self.can_improve(run).await);
             };
             rest = after(&rest, &entries);
         }
@@ -39,73 +40,82 @@ impl Healer<'_> {
         self.has_heard_all && self.group.lock().suspects.unsettled.contains_key(&file)
     }
 
+    /// Whether a peer has more left of `run` than this replica.
+    async fn can_improve(&mut self, run: &Hole) -> bool {
+        let remains = self.remains(run).await;
+        remains.is_some_and(|(own, all)| own.entries(run).ne(all.entries(run)))
+    }
+
     /// Adds gaps for the first entries of `run`, which no peer has. Returns the rest of the run.
     pub(super) async fn keep_gaps(
         &mut self,
         copy: &mut NewSegment,
-        run: Hole,
+        mut run: Hole,
     ) -> Result<Hole, CompactionError> {
+        let previous = copy.contents.meta.end;
         let first_index = copy.contents.meta.first.next_index();
         let later = self.fetchable_part(first_index, &run, Lack::Gaps).await;
-        if !self.may_narrow(first_index) {
-            return Err(CompactionError::Superseded);
-        }
-        let mut lost = run;
         if let Some(later) = &later {
-            (lost.indexes.end, lost.offsets.end) = (later.indexes.start, later.offsets.start);
+            (run.indexes.end, run.offsets.end) = (later.indexes.start, later.offsets.start);
         }
-        while !lost.indexes.is_empty() {
-            for mut entry in self.best_gaps(&lost).await? {
-                let previous = copy.contents.meta.end;
-                entry.term = entry.term.max(previous.id.unwrap_or_default().term);
-                entry.appended_at_ms = entry.appended_at_ms.max(previous.appended_at_ms);
-                fit(&mut entry, &lost);
-                copy.push(&entry);
-                lost = after(&lost, &[entry]);
-            }
+        let remains = self.remains(&run).await;
+        let remains = remains.filter(|_| self.may_narrow(first_index));
+        let (_, remains) = remains.ok_or(CompactionError::Superseded)?;
+        for mut entry in remains.entries(&run) {
+            entry.term = entry.term.max(previous.id.unwrap_or_default().term);
+            entry.appended_at_ms = entry.appended_at_ms.max(previous.appended_at_ms);
+            entry.stamp_offsets(entry.base_offset);
+            copy.push(&entry);
             self.write(copy, WRITE_BYTES).await?;
         }
-        Ok(later.unwrap_or(lost))
+        run.indexes.start = run.indexes.end;
+        Ok(later.unwrap_or(run))
     }
 
-    /// The replacements for the first entries of `lost`. A peer that has lost only those entries knows more about their
-    /// markers, and may have kept some of their batches.
-    async fn best_gaps(&mut self, lost: &Hole) -> Result<Vec<Entry>, CompactionError> {
-        let read = self
-            .group
-            .read_entries(lost.indexes.clone(), PART_BYTES)
-            .await;
-        let own = read.ok().filter(|own| !own.is_empty());
-        let mut own = own.ok_or(CompactionError::Superseded)?;
-        let has_no_records = own
-            .iter()
-            .flat_map(Entry::batches)
-            .all(StampedBatch::is_gap);
-        if has_no_records
-            && let Some(theirs) = self.fetch_gaps(lost, |entries| starts(lost, entries)).await
-        {
-            for (entry, other) in own.iter_mut().zip(theirs) {
-                let term = entry.term.max(other.term);
-                *entry = Entry { term, ..other };
+    /// What this replica has left of `lost`, and what all replicas have. `None` if its own part cannot be read.
+    async fn remains(&mut self, lost: &Hole) -> Option<(Remains, Remains)> {
+        let mut own = Remains::default();
+        self.collect(&mut own, None, lost).await?;
+        let mut all = own.clone();
+        for peer in self.holders.clone() {
+            self.collect(&mut all, Some(peer), lost).await;
+        }
+        Some((own, all))
+    }
+
+    /// Adds the entries that `peer`, or else this replica, has for `lost`. Returns `None` if some are missing.
+    async fn collect(
+        &mut self,
+        remains: &mut Remains,
+        peer: Option<NodeId>,
+        lost: &Hole,
+    ) -> Option<()> {
+        let mut from = lost.indexes.start;
+        loop {
+            // A longer run has its gap batch in a later entry.
+            let before = match from < lost.indexes.end {
+                true => lost.indexes.end,
+                false => self.group.lock().tail.end().next_index(),
+            };
+            let entries = match peer {
+                Some(peer) => decode_entries(
+                    self.fetch(peer, Want::EntriesOrGaps { from, before })
+                        .await?,
+                )?,
+                None => self
+                    .group
+                    .read_entries(from..before, PART_BYTES)
+                    .await
+                    .ok()?,
+            };
+            from = entries.last()?.index.next();
+            for entry in &entries {
+                remains.add(entry);
+                if entry.index.next() >= lost.indexes.end && entry.next_offset() >= lost.offsets.end
+                {
+                    return Some(());
+                }
             }
         }
-        Ok(own)
     }
-}
-
-/// Makes `entry` the first entry of `lost`. If that changes its offsets, nothing is known about its markers any more.
-fn fit(entry: &mut Entry, lost: &Hole) {
-    let base = lost.offsets.start;
-    let end = match entry.index.next() == lost.indexes.end {
-        true => lost.offsets.end,
-        false => entry.next_offset().max(base).min(lost.offsets.end),
-    };
-    if (entry.base_offset, entry.next_offset()) != (base, end) {
-        let batches = gap_batches(base..end, LeaderEpoch(0), &LostMarkers::Unknown);
-        entry.body = match batches.is_empty() {
-            true => EntryBody::LOST,
-            false => EntryBody::Data(batches),
-        };
-    }
-    entry.stamp_offsets(base);
 }

@@ -282,7 +282,10 @@ impl Healer<'_> {
             // The next attempt or the next startup removes the file otherwise.
             drop(removed.await);
         }
-        if is_rolled && self.group.kind == LogKind::Data {
+        // A state would preserve the effect of gaps that a silent peer may yet fill.
+        let is_final = (self.has_heard_all && copied.is_ok())
+            || self.group.lock().suspects.unsettled.is_empty();
+        if is_rolled && is_final && self.group.kind == LogKind::Data {
             // Retention can delete a segment only if there is a state at its end.
             self.rebuild_state(meta.end).await?;
         }
