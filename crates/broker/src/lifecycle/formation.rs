@@ -34,7 +34,7 @@ const MANUAL_POLL: Duration = Duration::from_millis(100);
 /// The interval at which such a node asks the possible members for their cluster.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(2);
 /// How long after its start a node waits to be contacted by an existing cluster, before it may create a new one.
-const CALL_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const CALL_LIMIT: Duration = Duration::from_secs(2);
 /// How long the node that creates a new cluster waits for the other seed nodes to be ready to vote in the first
 /// election.
 const READY: Duration = Duration::from_secs(1);
@@ -179,18 +179,22 @@ async fn survey(core: &Core) -> Result<Seeds, NodeFailure> {
     Ok(missing.map_or(Seeds::Empty(answers), Seeds::Missing))
 }
 
+/// Whether members that this node does not know may exist. A development cluster does not wait for them.
+pub(super) fn expects_callers(core: &Core) -> bool {
+    match core.config.bootstrap {
+        Bootstrap::AtOnce => {
+            core.other_seeds().is_empty() && !is_local(&core.lifecycle.registration.peer_addr)
+        }
+        Bootstrap::UnlessContacted | Bootstrap::Manual => true,
+    }
+}
+
 /// Waits briefly for a member of an existing cluster to contact this node.
 ///
 /// The seeds may have belonged to a cluster before they lost their disks. The members of that cluster try to reconnect
 /// at least once a second, so waiting lets the seeds rejoin instead of creating a second cluster.
 async fn wait_for_caller(core: &Core) {
-    let is_wanted = match core.config.bootstrap {
-        Bootstrap::AtOnce => {
-            core.other_seeds().is_empty() && !is_local(&core.lifecycle.registration.peer_addr)
-        }
-        Bootstrap::UnlessContacted | Bootstrap::Manual => true,
-    };
-    if is_wanted && core.is_lowest_seed() {
+    if expects_callers(core) && core.is_lowest_seed() {
         let running_for = core
             .env
             .clock

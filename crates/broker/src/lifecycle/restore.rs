@@ -11,6 +11,7 @@
 
 mod detection;
 mod rebuild;
+mod release;
 pub(crate) mod witness;
 
 use std::convert::Infallible;
@@ -32,6 +33,7 @@ const RETRY: Duration = Duration::from_millis(200);
 
 /// Runs until it is dropped, or until the node fails.
 pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
+    core.spawn_until_stop(release::follow_callers(Arc::clone(&core)));
     loop {
         let evidence = tokio::select! {
             biased;
@@ -54,10 +56,10 @@ async fn recover(core: &Core, publisher: &MetadataPublisher) -> Result<Infallibl
     if let Some(first_new) = first_new {
         rebuild::open_metadata_replica(core, publisher, first_new).await?;
     }
-    while core.raft.is_held() && !(witness::is_loaded(core) && core.raft.is_start_checked()) {
-        tokio::time::sleep(POLL).await;
+    if core.raft.is_held() {
+        release::until_checked(core).await;
+        core.raft.set_held(false);
     }
-    core.raft.set_held(false);
     if first_new.is_some() {
         rebuild::replace_other_replicas(core).await;
     }

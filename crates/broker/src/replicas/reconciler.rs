@@ -94,6 +94,17 @@ fn peers_of(core: &Core, state: &State) -> BTreeMap<NodeId, PeerAddr> {
         };
         peers.insert(registration.node_id, peer);
     }
+    // A restored disk does not know the members that joined after its snapshot, and they may be the only witnesses.
+    for caller in core.raft.callers() {
+        let is_member = caller.cluster_id.is_some() && !state.is_retired(&caller.node_uuid);
+        if is_member && !caller.peer_addr.is_empty() {
+            peers.entry(caller.node_id).or_insert(PeerAddr {
+                addr: caller.peer_addr,
+                other_addr: None,
+                node_uuid: None,
+            });
+        }
+    }
     peers
 }
 
@@ -106,8 +117,9 @@ struct Reconciler {
     outdated_below: Option<ReplicaId>,
 }
 
-/// Connects to the nodes that the metadata lists.
+/// Connects to the nodes that the metadata lists, and to the members that are connected to this node.
 pub(crate) fn follow_peers(core: &Core) {
+    let _turn = core.lifecycle.peers_turn.lock();
     let state = core.metadata.state();
     if state.formation().is_some() {
         core.raft.set_peers(peers_of(core, &state));

@@ -87,14 +87,12 @@ async fn init_needs_every_seed_and_creates_the_cluster_once() {
     cluster.stop().await;
 }
 
-/// Grows a cluster with one seed to three nodes, stops them, and empties the seed's disk.
-async fn lose_the_only_seed(mut cluster: Cluster) -> Cluster {
+pub(crate) async fn grow_to_three_voters(cluster: &mut Cluster) {
     cluster.ready().await;
     for _ in 0..2 {
         cluster.join_node().await;
     }
     cluster.ready().await;
-    create_topic(&cluster.broker(1), "t", 1).await;
     eventually("three voters", || async {
         let states = cluster.broker(1).node_states().await;
         states.is_ok_and(|states| states.iter().filter(|node| node.votes).count() == 3)
@@ -105,6 +103,12 @@ async fn lose_the_only_seed(mut cluster: Cluster) -> Cluster {
         broker.node_states().await.unwrap();
     }
     cluster.ready().await;
+}
+
+/// Grows a cluster with one seed to three nodes, stops them, and empties the seed's disk.
+async fn lose_the_only_seed(mut cluster: Cluster) -> Cluster {
+    grow_to_three_voters(&mut cluster).await;
+    create_topic(&cluster.broker(1), "t", 1).await;
     stop_all(&mut cluster).await;
     cluster.wipe(NodeId(1));
     cluster

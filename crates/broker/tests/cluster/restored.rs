@@ -1,15 +1,18 @@
 //! A node on a restored disk does not vote, and rebuilds its replicas (ADR 63).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use floe_broker::{Broker, NodeConfig, NotReadyReason};
-use floe_env::Env;
+use floe_broker::{Bootstrap, Broker, NodeConfig, NotReadyReason, start_node};
+use floe_env::{Env, Faults};
 use floe_model::{Level, NodeId};
 use floe_rpc::{CreateTopic, PartitionKey, Severity};
 use tempfile::TempDir;
 
 use crate::findings::{finding, found};
-use crate::harness::{Cluster, batch, create_topic, eventually, key_of, read_all, topic_name};
+use crate::harness::{
+    Cluster, PATIENCE, batch, create_topic, eventually, key_of, read_all, topic_name,
+};
 use crate::survival::copy_dir;
 
 const ONE: NodeId = NodeId(1);
@@ -275,11 +278,16 @@ async fn restoring_all_disks_or_losing_the_history_causes_no_rebuild() {
 async fn a_restored_only_voter_waits_and_its_disk_can_be_the_survivor() {
     let (mut cluster, key) = cluster_with_a_record(2).await;
     let snapshot = snapshot(&mut cluster, ONE).await;
+    // Node 2 takes over the partition, and so learns that node 1 has this record.
+    cluster.produce(key, &batch(&["after"], None)).await;
     cluster.stop_node(ONE).await;
     restore(&cluster, ONE, &snapshot);
     cluster.start_node(ONE).await;
+    // The replicas stay open while the restore is being recorded. They must not be marked as damaged meanwhile.
+    cluster.slow_disk(ONE, Duration::from_millis(100));
     awaits_controller(&cluster.broker(1)).await;
     assert_eq!(cluster.broker(1).status().controller, None);
+    cluster.heal();
     for id in [ONE, TWO] {
         cluster.kill_node(id).await;
     }
@@ -291,6 +299,51 @@ async fn a_restored_only_voter_waits_and_its_disk_can_be_the_survivor() {
     }
     cluster.ready().await;
     assert_eq!(values(&cluster, key).await, ["before"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_only_voter_does_not_lead_before_a_slow_peer_has_answered() {
+    let (mut cluster, _) = cluster_with_a_record(2).await;
+    let snapshot = snapshot(&mut cluster, ONE).await;
+    cluster.stop_node(ONE).await;
+    restore(&cluster, ONE, &snapshot);
+    let begun = tokio::time::Instant::now();
+    let (env, faults) = Faults::around(&Env::real().unwrap(), None);
+    faults.cut([cluster.config(TWO).peer_listen].into(), PATIENCE);
+    cluster.deafen(ONE);
+    let node = start_node(cluster.config(ONE), env).await.unwrap();
+    let broker = node.broker();
+    // The node gives up on its peer in the end, but much later than the failure detector does.
+    eventually("a controller", || async {
+        broker.status().controller.is_some()
+    })
+    .await;
+    assert!(begun.elapsed() > 5 * cluster.config(ONE).raft.suspect_after);
+    faults.heal();
+    cluster.heal();
+    awaits_controller(&broker).await;
+    drop(node.shutdown(Duration::ZERO).await);
+    cluster.kill_node(TWO).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_joined_after_the_snapshot_detect_the_restore() {
+    let (mut cluster, _) = cluster_with_a_record(1).await;
+    let snapshot = snapshot(&mut cluster, ONE).await;
+    crate::bootstrap::grow_to_three_voters(&mut cluster).await;
+    let key = create_with_replicas(&cluster.broker(1), "later", 1, 3).await[0];
+    cluster.produce(key, &batch(&["after"], None)).await;
+    cluster.stop_node(ONE).await;
+    restore(&cluster, ONE, &snapshot);
+    cluster.tune(|config| config.bootstrap = Bootstrap::UnlessContacted);
+    cluster.start_node(ONE).await;
+    eventually("a replica of the later topic", || async {
+        let partitions = cluster.broker(1).status().partitions;
+        partitions.iter().any(|one| one.topic.as_str() == "later")
+    })
+    .await;
+    assert_eq!(values(&cluster, key).await, ["after"]);
     cluster.stop().await;
 }
 

@@ -73,8 +73,13 @@ impl Liveness {
 
     /// Returns up to `max` log end positions to send to `node`. Each is the end, at startup, of a local log that `node`
     /// has not yet checked for lost data.
+    ///
+    /// While the whole disk may be restored, only the metadata log is checked. Any other log that fails its check is
+    /// marked as damaged, and could then no longer serve as the last copy.
     pub(crate) fn logs_to_check(&self, node: NodeId, max: usize) -> Vec<LogEnd> {
         let groups = self.unchecked.get(&node).into_iter().flatten();
+        let is_trusted = !self.is_held() && !self.must_check_start(node);
+        let groups = groups.filter(|&&group| is_trusted || group == RaftGroupId::METADATA);
         let ends = groups.filter_map(|group| self.groups.get(group)?.restarted_with);
         ends.take(max).collect()
     }

@@ -45,8 +45,8 @@ pub(crate) struct PeerConnections {
 struct PeerConnection {
     /// Ends it.
     stop: CancellationToken,
-    /// The highest feature level that the peer supports.
-    level_newest: Level,
+    /// The identity that the peer presented.
+    peer: PeerIdentity,
 }
 
 impl PeerConnections {
@@ -76,17 +76,26 @@ impl PeerConnections {
         newest.retain(|_, accepted| !accepted.stop.is_cancelled());
         let accepted = PeerConnection {
             stop: stop.clone(),
-            level_newest: peer.levels.newest,
+            peer: peer.clone(),
         };
         if let Some(before) = newest.insert((peer.node_id, channel), accepted) {
             before.stop.cancel();
         }
     }
 
+    /// The nodes that have an open control connection to this node.
+    pub(crate) fn callers(&self) -> Vec<PeerIdentity> {
+        let newest = self.newest.lock();
+        let open = newest
+            .iter()
+            .filter(|((_, channel), one)| *channel == Channel::Control && !one.stop.is_cancelled());
+        open.map(|(_, one)| one.peer.clone()).collect()
+    }
+
     /// Closes the connections of peers that do not support this feature level.
     pub(crate) fn end_below(&self, level: Level) {
         let newest = self.newest.lock();
-        for accepted in newest.values().filter(|one| one.level_newest < level) {
+        for accepted in newest.values().filter(|one| one.peer.levels.newest < level) {
             accepted.stop.cancel();
         }
     }

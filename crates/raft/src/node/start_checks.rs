@@ -1,6 +1,7 @@
 //! The operations with which the broker keeps a restored disk out of all Raft groups (ADR 63).
 
 use floe_model::NodeId;
+use floe_rpc::PeerIdentity;
 
 use super::RaftNode;
 
@@ -11,6 +12,14 @@ impl RaftNode {
         for replica in self.core.timed() {
             replica.raft.runtime_config().elect(!is_held);
         }
+        // The log checks have waited for the release.
+        self.core.beat_early.send_replace(());
+    }
+
+    /// The nodes that are connected to this node, whether or not they are its peers.
+    #[must_use]
+    pub fn callers(&self) -> Vec<PeerIdentity> {
+        self.core.connections.callers()
     }
 
     /// Whether the node is [held](Self::set_held).
@@ -22,6 +31,7 @@ impl RaftNode {
     /// Records that `node` knows of no start that this disk has forgotten.
     pub fn note_start_checked(&self, node: NodeId) {
         self.core.liveness.lock().note_start_checked(node);
+        self.core.beat_early.send_replace(());
     }
 
     /// Whether `node` is a peer that has yet to check this start.

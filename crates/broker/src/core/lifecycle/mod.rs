@@ -33,6 +33,8 @@ pub(crate) struct LifecycleState {
     pub(crate) founding: Mutex<Option<FoundingRecord>>,
     /// Held while this node decides whether to create or join a cluster.
     pub(crate) formation_turn: tokio::sync::Mutex<()>,
+    /// Held while the list of peers is computed and applied, so that an older list never replaces a newer one.
+    pub(crate) peers_turn: Mutex<()>,
     pub(crate) restore: RestoreState,
     pub(crate) objections: Objections,
     pub(crate) relocations: Relocations,
@@ -59,6 +61,7 @@ impl LifecycleState {
             callers: Mutex::default(),
             founding: Mutex::default(),
             formation_turn: tokio::sync::Mutex::default(),
+            peers_turn: Mutex::default(),
             restore: RestoreState::default(),
             objections: Objections::default(),
             relocations: Relocations::default(),
