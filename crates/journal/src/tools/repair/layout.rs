@@ -376,11 +376,12 @@ pub(super) fn replacements(
             term: terms.term_at(index).unwrap_or_default().max(earliest),
             index,
             base_offset: from.next_offset,
-            appended_at_ms: from.appended_at_ms,
+            // The origin of a log is earlier than its first entry.
+            appended_at_ms: from.appended_at_ms.max(0),
             body: EntryBody::LOST,
         };
         if index.next() == to.next_index() {
-            (entry.term, entry.appended_at_ms) = (entry.term.max(latest), to.appended_at_ms);
+            (entry.term, entry.appended_at_ms) = (entry.term.max(latest), to.appended_at_ms.max(0));
             let epoch = LeaderEpoch::from_term(entry.term).unwrap_or(LeaderEpoch(-1));
             let batches = gap_batches(
                 from.next_offset..to.next_offset,
