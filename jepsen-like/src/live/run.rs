@@ -88,17 +88,17 @@ pub async fn send<R: Run>(
     for (_, _, record) in records {
         deliveries.push(producer.enqueue(record).await);
     }
+    // An acknowledgement is reported when it arrives, because another record may be delayed until after a recovery.
+    let outcomes = deliveries.into_iter().map(|delivery| async move {
+        let ack = delivery?.await?;
+        run.acked(ack.partition, ack.offset);
+        Ok::<Offset, Error>(ack.offset)
+    });
+    let outcomes = futures::future::join_all(outcomes).await;
     let mut errors: Vec<Error> = Vec::new();
-    for (sent, delivery) in sent.iter_mut().zip(deliveries) {
-        let outcome = match delivery {
-            Ok(delivery) => delivery.await,
-            Err(error) => Err(error),
-        };
+    for (sent, outcome) in sent.iter_mut().zip(outcomes) {
         match outcome {
-            Ok(ack) => {
-                sent.offset = Some(ack.offset);
-                run.acked(ack.partition, ack.offset);
-            }
+            Ok(offset) => sent.offset = Some(offset),
             Err(error) => errors.push(error),
         }
     }

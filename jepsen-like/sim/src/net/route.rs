@@ -61,18 +61,27 @@ impl Links {
             .stalled
             .entry(host.to_owned())
             .or_default() += 1;
+        let _stall = Stall { links: self, host };
         tokio::time::sleep(period).await;
-        *self
-            .broken
-            .lock()
-            .stalled
-            .entry(host.to_owned())
-            .or_default() -= 1;
     }
 
     fn is_stalled(&self, host: &str) -> bool {
         let broken = self.broken.lock();
         broken.stalled.get(host).is_some_and(|count| *count > 0)
+    }
+}
+
+/// Ends a stall, even if a recovery stops the client that began it.
+struct Stall<'a> {
+    links: &'a Links,
+    host: &'a str,
+}
+
+impl Drop for Stall<'_> {
+    fn drop(&mut self) {
+        if let Some(count) = self.links.broken.lock().stalled.get_mut(self.host) {
+            *count -= 1;
+        }
     }
 }
 

@@ -122,6 +122,10 @@ impl NemesisPlan {
         while faults.len() < enough {
             faults.push(generator.bystander(length_ms));
         }
+        if nodes == 1 {
+            // Most faults miss while the only node is down.
+            faults.extend((0..faults_min).map(|_| generator.bystander(length_ms)));
+        }
         if scenario == Scenario::Damage {
             generator.add_damage(length_ms, &mut faults);
         }

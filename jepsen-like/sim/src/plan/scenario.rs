@@ -31,7 +31,16 @@ pub enum Scenario {
 
 impl Scenario {
     /// The scenarios of a series that names none.
-    pub const DEFAULT: &[Self] = &[Self::Ordinary];
+    pub const DEFAULT: &[Self] = &[
+        Self::Ordinary,
+        Self::Damage,
+        Self::Restore,
+        Self::SlowDisk,
+        Self::Ordinary,
+        Self::Repair,
+        Self::Survive,
+        Self::Budgets,
+    ];
 
     /// The name on the command line.
     pub fn name(self) -> String {

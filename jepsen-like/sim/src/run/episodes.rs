@@ -221,6 +221,16 @@ impl Stage {
             let what = "a new producer still waits, although the idle ones could be evicted";
             self.book.at(sim.elapsed()).trouble(what);
         }
+        // The deletion of a topic also makes room for one producer.
+        for _ in 0..SETTLE_LIMIT.as_secs() {
+            if self.servers.iter().all(has_room_for_producers) {
+                return Ok(());
+            }
+            self.wait(sim, Duration::from_secs(1))?;
+        }
+        self.book
+            .at(sim.elapsed())
+            .trouble("the idle producers were not evicted");
         Ok(())
     }
 
@@ -257,6 +267,22 @@ impl Stage {
         }
         Ok(has_held)
     }
+}
+
+/// Whether a node's metrics show that a third of its budget for producer state is free.
+fn has_room_for_producers(server: &Server) -> bool {
+    let text = server
+        .broker()
+        .map(|broker| broker.metrics_text())
+        .unwrap_or_default();
+    let value = |name: &str| {
+        let series = format!("floe_budget_{name}{{kind=\"producer_state_bytes\"}} ");
+        text.lines()
+            .find_map(|line| line.strip_prefix(&series)?.parse::<u64>().ok())
+    };
+    value("used")
+        .zip(value("limit"))
+        .is_some_and(|(used, limit)| 3 * used <= 2 * limit)
 }
 
 /// The partitions of the main topic that a node serves as their leader, each with its epoch.

@@ -119,5 +119,9 @@ async fn check_place(
                  {here} is of {timestamp_ms}"
             ));
         }
+        // The offset before it may be in a gap, and later records may have any timestamp.
+        if here >= offset {
+            return;
+        }
     }
 }

@@ -112,6 +112,10 @@ fn take(
         return read;
     };
     for batch in batches {
+        if batch.header().is_control() {
+            *position = batch.next_offset().max(*position);
+            continue;
+        }
         let records = match records(&batch, &LIMITS) {
             Ok(records) => records,
             Err(error) => {
