@@ -2,9 +2,15 @@
 
 use std::sync::atomic::AtomicUsize;
 
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
-#[derive(Default)]
+use crate::MemoryBound;
+
+/// How much of its log a replica reads at a time when it restores its state.
+const REPLAY_BYTES: usize = 4 << 20;
+/// How many replicas restore their state at the same time on a node without a memory bound.
+const REPLAYS_MAX: usize = 128;
+
 pub(crate) struct ReplicasState {
     /// How many replicas are assigned to this node but not open yet. `None` until the task that opens replicas (the
     /// reconciler) has run once.
@@ -14,4 +20,18 @@ pub(crate) struct ReplicasState {
     pub(crate) changed: Notify,
     /// How many topics, Raft groups and consumer groups were examined because the metadata changed.
     pub(crate) examined: AtomicUsize,
+    /// Limits how many replicas replay their logs at the same time, so that a restart stays within the memory bound.
+    pub(crate) replays: Semaphore,
+}
+
+impl ReplicasState {
+    pub(super) fn new(memory: MemoryBound) -> Self {
+        let replay_bytes = memory.share_bytes(32, REPLAYS_MAX * REPLAY_BYTES);
+        Self {
+            unopened: watch::Sender::new(None),
+            changed: Notify::new(),
+            examined: AtomicUsize::new(0),
+            replays: Semaphore::new(replay_bytes / REPLAY_BYTES),
+        }
+    }
 }

@@ -136,6 +136,12 @@ async fn run(
         // The replica may have been running when the damage was detected.
         core.raft.close_group(group).await;
     }
+    let has_log = core.journal.group(group).is_some();
+    // The semaphore is never closed.
+    let _turn = match has_log {
+        true => core.replicas.replays.acquire().await.ok(),
+        false => None,
+    };
     let opened = core.raft.open_group(spec, machine).await;
     opened.map_err(|error| match damage() {
         Some(damage) => OpenRaftGroupError::Damaged { group, damage },
