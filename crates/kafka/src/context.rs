@@ -10,6 +10,7 @@ use floe_broker::api::{
 };
 use floe_broker::{AuditedChange, Broker, NodeConfig, OpenSession, WarningLimit};
 use floe_env::{Env, Port, UnauthenticatedConnections};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::end_txn::early_commits::EarlyCommits;
@@ -28,6 +29,8 @@ pub(crate) struct GatewayCore {
     pub(crate) broker: Broker,
     pub(crate) env: Env,
     pub(crate) fetch_sessions: FetchSessions,
+    /// Limits the group descriptions in progress, which coordinators can build faster than connections take them.
+    pub(crate) group_descriptions: Semaphore,
     pub(crate) missing_topics: MissingTopics,
     pub(crate) warnings: WarningLimit,
     pub(crate) unauthenticated: UnauthenticatedConnections,

@@ -217,6 +217,13 @@ fn lists_state(api: ApiKey) -> bool {
 /// The size of a response is known only once it is built. If there is no memory for it, it is therefore dropped, and
 /// built again after the wait.
 async fn answer_within_budget(api: ApiKey, cx: RequestContext, received: RawRequest) -> Answer {
+    let turn = match api {
+        // The semaphore is never closed.
+        ApiKey::DescribeGroups | ApiKey::ConsumerGroupDescribe | ApiKey::ListGroups => {
+            cx.shared.group_descriptions.acquire().await.ok()
+        }
+        _ => None,
+    };
     let bytes = match answer(api, &cx, &received).await {
         Answer::Frame(frame) if frame.size_bytes() > UNRESERVED_BYTES_MAX => {
             match cx.broker().try_reserve_response(frame.size_bytes()) {
@@ -226,6 +233,7 @@ async fn answer_within_budget(api: ApiKey, cx: RequestContext, received: RawRequ
         }
         other => return other,
     };
+    drop(turn);
     let memory = cx.broker().reserve_response(bytes).await;
     match answer(api, &cx, &received).await {
         Answer::Frame(frame) => Answer::Reserved(frame, memory),

@@ -22,6 +22,8 @@ use crate::lookup::missing_topics::MissingTopics;
 
 /// The maximum number of unauthenticated connections when the cluster requires authentication.
 const UNAUTHENTICATED_MAX: usize = 1024;
+/// How many requests may list or describe groups at the same time.
+const GROUP_DESCRIPTIONS_MAX: usize = 32;
 /// The pause after a failed accept, which avoids a busy loop when file descriptors run out.
 const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
@@ -62,6 +64,7 @@ impl Gateway {
             fetch_sessions: FetchSessions::new(broker.config().memory),
             broker,
             env: env.clone(),
+            group_descriptions: tokio::sync::Semaphore::new(GROUP_DESCRIPTIONS_MAX),
             missing_topics: MissingTopics::default(),
             warnings: WarningLimit::default(),
             unauthenticated: UnauthenticatedConnections::new(UNAUTHENTICATED_MAX),
