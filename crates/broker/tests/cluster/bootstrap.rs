@@ -43,7 +43,10 @@ async fn init_needs_every_seed_and_creates_the_cluster_once() {
     };
     assert_eq!(missing(init(&cluster, 2).await), 1);
     cluster.start_node(NodeId(1)).await;
-    assert_eq!(missing(init(&cluster, 1).await), 3);
+    eventually("only seed 3 is missing", || async {
+        missing(init(&cluster, 1).await) == 3
+    })
+    .await;
     // A refused request is not remembered.
     cluster.start_node(NodeId(3)).await;
     eventually("all seeds respond", || async {
@@ -77,10 +80,14 @@ async fn init_needs_every_seed_and_creates_the_cluster_once() {
     cluster.wipe(NodeId(1));
     cluster.start_node(NodeId(2)).await;
     cluster.start_node(NodeId(1)).await;
-    assert!(matches!(
-        init(&cluster, 1).await,
-        InitOutcome::Exists { .. }
-    ));
+    eventually("seed 2 reports its cluster", || async {
+        match init(&cluster, 1).await {
+            InitOutcome::Exists { .. } => true,
+            InitOutcome::SeedUnavailable { .. } => false,
+            other => panic!("{other:?}"),
+        }
+    })
+    .await;
     cluster.start_node(NodeId(3)).await;
     cluster.ready().await;
     assert!(has_the_topic(&cluster, 1).await);

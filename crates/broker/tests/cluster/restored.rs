@@ -6,7 +6,7 @@ use std::time::Duration;
 use floe_broker::{Bootstrap, Broker, NodeConfig, NotReadyReason, start_node};
 use floe_env::{Env, Faults};
 use floe_model::{Level, NodeId};
-use floe_rpc::{CreateTopic, PartitionKey, Severity};
+use floe_rpc::{CreateTopic, PartitionKey, Severity, UpgradeCluster};
 use tempfile::TempDir;
 
 use crate::findings::{finding, found};
@@ -22,6 +22,15 @@ const THREE: NodeId = NodeId(3);
 /// A cluster at the newest feature level, with one record in one partition.
 async fn cluster_with_a_record(nodes: u32) -> (Cluster, PartitionKey) {
     let cluster = Cluster::start(nodes).await;
+    eventually("an upgrade", || async {
+        let request = UpgradeCluster {
+            without: Vec::new(),
+            is_question: false,
+        };
+        let upgraded = cluster.broker(1).upgrade_cluster(request).await;
+        upgraded.is_ok_and(|upgraded| upgraded.level == Level::NEWEST)
+    })
+    .await;
     for id in cluster.ids() {
         let meta = cluster.data_dir(id).join("node.meta");
         let is_marked = || async { std::fs::read(&meta).unwrap()[4] == Level::NEWEST.0 as u8 };
@@ -208,18 +217,22 @@ async fn an_only_replica_continues_in_a_higher_epoch_and_one_of_two_waits_for_th
 async fn a_snapshot_of_the_latest_start_is_found_by_the_metadata_leader_and_can_be_restored_twice()
 {
     let (mut cluster, key) = cluster_with_a_record(3).await;
-    let (controller, id, other) = (ONE, TWO, THREE);
-    let snapshot = snapshot(&mut cluster, id).await;
+    let id = TWO;
+    // Any node can win the election, but the restored node must be a follower.
+    let (snapshot, controller, other) = loop {
+        let snapshot = snapshot(&mut cluster, id).await;
+        match cluster.broker(id.0).status().controller {
+            Some(ONE) => break (snapshot, ONE, THREE),
+            Some(THREE) => break (snapshot, THREE, ONE),
+            _ => {}
+        }
+    };
     // With the later history of starts, the copy is like a snapshot of the running node.
     std::fs::copy(
         cluster.data_dir(id).join("starts"),
         snapshot.path().join("starts"),
     )
     .unwrap();
-    eventually("the preferred controller", || async {
-        cluster.broker(1).status().controller == Some(controller)
-    })
-    .await;
     for round in ["first", "second"] {
         // Only the controller and this node acknowledge the new topic.
         cluster.stop_node(other).await;
