@@ -5,6 +5,8 @@
 //!
 //! Invariants:
 //! - A socket takes its current share before each read and write. Data that the kernel has already accepted stays.
+//! - A receive buffer starts at its minimum, and grows only with the bytes that were read from it. The kernel drops
+//!   what a client sends into a window that the buffer no longer covers, and the client then backs off for seconds.
 //! - A share is never below [`SHARE_BYTES_MIN`], so every connection makes progress.
 
 use std::io::{self, IoSlice};
@@ -13,6 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
+use nix::sys::socket::setsockopt;
+use nix::{libc, setsockopt_impl, sockopt_impl};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -23,6 +27,26 @@ const SHARE_BYTES_MAX: usize = 4 << 20;
 const CONNECTIONS_EXPECTED: usize = 64;
 /// The segment size of jumbo frames. Loopback's segments would not fit the smallest share, which stalls the sender.
 const SEGMENT_BYTES_MAX: u32 = 8960;
+
+/// An option of Linux 5.15 that libc does not define for every target.
+const SO_BUF_LOCK: libc::c_int = 72;
+
+sockopt_impl!(
+    /// Which buffer sizes the kernel may not change.
+    BufferLock,
+    SetOnly,
+    libc::SOL_SOCKET,
+    SO_BUF_LOCK,
+    usize
+);
+sockopt_impl!(
+    /// The largest window that a socket advertises. It does not follow a receive buffer that grows.
+    WindowClamp,
+    SetOnly,
+    libc::IPPROTO_TCP,
+    libc::TCP_WINDOW_CLAMP,
+    usize
+);
 
 /// The memory for the receive buffers of all client connections. Their unsent data may take half as much again.
 /// Clones share the budget.
@@ -53,7 +77,10 @@ impl SocketBudget {
     pub(crate) fn prepare(listener: &TcpListener) -> io::Result<()> {
         let socket = SockRef::from(listener);
         socket.set_tcp_mss(SEGMENT_BYTES_MAX)?;
-        set_receive_bytes(&socket, SHARE_BYTES_MAX)
+        set_receive_bytes(&socket, SHARE_BYTES_MIN)?;
+        // Setting a size locks it, and the handshake would then choose a window scale that allows no growth.
+        setsockopt(listener, BufferLock, &0)
+            .or_else(|_| set_receive_bytes(&socket, SHARE_BYTES_MAX))
     }
 
     /// Counts `stream` against the budget until it is dropped.
@@ -63,6 +90,8 @@ impl SocketBudget {
             stream,
             budget: self.clone(),
             share_bytes: 0,
+            receive_bytes: 0,
+            read_bytes: 0,
         };
         stream.resized();
         stream
@@ -79,16 +108,22 @@ pub(crate) struct BudgetedStream {
     stream: TcpStream,
     budget: SocketBudget,
     share_bytes: usize,
+    receive_bytes: usize,
+    read_bytes: usize,
 }
 
 impl BudgetedStream {
     fn resized(&mut self) -> Pin<&mut TcpStream> {
         let share_bytes = self.budget.share_bytes();
+        let receive_bytes = 1 << self.read_bytes.clamp(SHARE_BYTES_MIN, share_bytes).ilog2();
+        // A kernel that refuses an option only buffers more, or transfers more slowly.
+        let socket = SockRef::from(&self.stream);
         if std::mem::replace(&mut self.share_bytes, share_bytes) != share_bytes {
-            // A kernel that refuses an option only buffers more.
-            let socket = SockRef::from(&self.stream);
-            drop(set_receive_bytes(&socket, share_bytes));
             drop(socket.set_tcp_notsent_lowat((share_bytes / 2) as u32));
+        }
+        if std::mem::replace(&mut self.receive_bytes, receive_bytes) != receive_bytes {
+            drop(set_receive_bytes(&socket, receive_bytes));
+            drop(setsockopt(&self.stream, WindowClamp, &receive_bytes).map_err(io::Error::from));
         }
         Pin::new(&mut self.stream)
     }
@@ -106,7 +141,12 @@ impl AsyncRead for BudgetedStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.get_mut().resized().poll_read(cx, buf)
+        let (this, filled_bytes) = (self.get_mut(), buf.filled().len());
+        let read = this.resized().poll_read(cx, buf);
+        this.read_bytes = this
+            .read_bytes
+            .saturating_add(buf.filled().len() - filled_bytes);
+        read
     }
 }
 
@@ -158,6 +198,21 @@ mod tests {
         tokio::try_join!(client.write_all(&sent), server.read_exact(&mut received)).unwrap();
         assert!(sent == received);
         SockRef::from(&server.stream).recv_buffer_size().unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_new_connection_has_the_smallest_buffer_from_its_handshake_on() {
+        let budget = SocketBudget::new(8 << 20);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let can_unlock = setsockopt(&listener, BufferLock, &0).is_ok();
+        SocketBudget::prepare(&listener).unwrap();
+        let offered_bytes = SockRef::from(&listener).recv_buffer_size().unwrap();
+        assert_eq!(offered_bytes == SHARE_BYTES_MIN, can_unlock);
+        let (_client, server) = connect(&budget, &listener).await;
+        assert_eq!(
+            SockRef::from(&server.stream).recv_buffer_size().unwrap(),
+            SHARE_BYTES_MIN
+        );
     }
 
     #[tokio::test]
