@@ -28,7 +28,12 @@ pub(crate) async fn handle(
 ) -> ConsumerGroupDescribeResponse {
     let with_operations = request.include_authorized_operations;
     let mut groups = Vec::with_capacity(request.group_ids.len());
+    let mut seen = std::collections::BTreeSet::new();
     for group_id in request.group_ids {
+        // Repeating the name of a large group must not multiply the response.
+        if !seen.insert(group_id.clone()) {
+            continue;
+        }
         let described = match describe(cx, &group_id).await {
             Ok(group) => hide_members(cx, group_of(cx, group)).await,
             Err((error_code, error_message)) => DescribedConsumerGroup {

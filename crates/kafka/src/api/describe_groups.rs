@@ -33,7 +33,12 @@ pub(crate) async fn handle(
 ) -> DescribeGroupsResponse {
     let with_operations = request.include_authorized_operations;
     let mut groups = Vec::with_capacity(request.groups.len());
+    let mut seen = std::collections::BTreeSet::new();
     for group_id in request.groups {
+        // Repeating the name of a large group must not multiply the response.
+        if !seen.insert(group_id.clone()) {
+            continue;
+        }
         let described = match describe(cx, &group_id).await {
             Ok(group) => group,
             Err(error) => undescribed(version, error),

@@ -417,7 +417,7 @@ async fn offsets_of_outsiders_are_stored_found_listed_and_forgotten() {
     assert!(client.call(7, &fetch(None)).await.topics.is_empty());
 
     let described = DescribeGroupsRequest {
-        groups: vec!["none".to_owned()],
+        groups: vec!["none".to_owned(); 2],
         ..DescribeGroupsRequest::default()
     };
     let old = client.call(5, &described).await.groups.remove(0);
@@ -425,8 +425,9 @@ async fn offsets_of_outsiders_are_stored_found_listed_and_forgotten() {
         (old.error_code, old.group_state.as_str()),
         (KafkaError::NONE, "Dead")
     );
-    let new = client.call(6, &described).await.groups.remove(0);
-    assert_eq!(new.error_code, KafkaError::GROUP_ID_NOT_FOUND);
+    let new = client.call(6, &described).await.groups;
+    assert_eq!(new.len(), 1);
+    assert_eq!(new[0].error_code, KafkaError::GROUP_ID_NOT_FOUND);
     cluster.stop().await;
 }
 
