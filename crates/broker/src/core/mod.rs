@@ -165,7 +165,7 @@ impl Core {
             produce: ProduceState::new(&config, &env),
             lifecycle: LifecycleState::new(&config, &env, identity, registration, recovered_in),
             cluster: ClusterState::default(),
-            replicas: ReplicasState::new(config.memory),
+            replicas: ReplicasState::new(&config),
             leadership: LeadershipState::default(),
             security: SecurityState::default(),
             health: Health::default(),

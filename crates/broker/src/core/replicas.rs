@@ -4,9 +4,9 @@ use std::sync::atomic::AtomicUsize;
 
 use tokio::sync::{Notify, Semaphore, watch};
 
-use crate::MemoryBound;
+use crate::NodeConfig;
 
-/// How much of its log a replica reads at a time when it restores its state.
+/// The memory of one read and its decoded entries, while a replica restores its state.
 const REPLAY_BYTES: usize = 4 << 20;
 /// How many replicas restore their state at the same time on a node without a memory bound.
 const REPLAYS_MAX: usize = 128;
@@ -25,8 +25,8 @@ pub(crate) struct ReplicasState {
 }
 
 impl ReplicasState {
-    pub(super) fn new(memory: MemoryBound) -> Self {
-        let replay_bytes = memory.share_bytes(32, REPLAYS_MAX * REPLAY_BYTES);
+    pub(super) fn new(config: &NodeConfig) -> Self {
+        let replay_bytes = config.memory.share_bytes(32, REPLAYS_MAX * REPLAY_BYTES);
         Self {
             unopened: watch::Sender::new(None),
             changed: Notify::new(),

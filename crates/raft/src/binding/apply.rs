@@ -31,7 +31,7 @@ use crate::survivor::is_after_loss;
 use crate::{AppliedEntry, CorruptState, ReportedVoters, StateMachine};
 
 /// The maximum bytes of entries per read when the log is replayed.
-const REPLAY_BYTES: usize = 4 << 20;
+const REPLAY_BYTES: usize = 1 << 20;
 
 /// For every this many bytes in the last snapshot, one entry must be applied before the next snapshot is due. A large
 /// state machine is thus saved less often, and the average cost of an entry does not grow with its size.
