@@ -7,6 +7,7 @@ mod confirmer;
 mod controller_client;
 mod limits;
 mod machine;
+pub(crate) mod reported_voters;
 mod sessions;
 mod view;
 

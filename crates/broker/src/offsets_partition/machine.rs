@@ -11,8 +11,8 @@ use floe_record::{Entry, EntryBody};
 use floe_transaction::Command;
 
 use super::OffsetsPartitionState;
+use crate::metadata::reported_voters::reported_voters;
 use crate::metadata::{MetadataWatch, skip_or_stop};
-use crate::replicas::reconfiguration::reported_voters;
 
 /// The first byte of every log command that concerns consumer groups. The same byte is the version number of the
 /// encoding of those commands.

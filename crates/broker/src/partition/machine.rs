@@ -17,8 +17,8 @@ use super::control::{CompactionMarks, Control};
 use super::due_queue::DueQueue;
 use super::snapshot;
 use super::state::PartitionState;
+use crate::metadata::reported_voters::reported_voters;
 use crate::metadata::{MetadataWatch, skip_or_stop};
-use crate::replicas::reconfiguration::reported_voters;
 
 /// The state machine of one partition replica.
 pub(crate) struct PartitionMachine {

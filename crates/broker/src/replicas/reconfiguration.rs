@@ -16,8 +16,8 @@ use std::time::Duration;
 use floe_metadata::{
     Command, LayoutChanges, LayoutCursor, MembershipReport, Replica, ReplicaSet, State,
 };
-use floe_model::{LeaderEpoch, LogId, LogIndex, NodeId, RaftGroupId, ReplicaId};
-use floe_raft::{ChangeError, Member, RaftGroup, ReportedVoters, Voter};
+use floe_model::{LeaderEpoch, LogIndex, NodeId, RaftGroupId, ReplicaId};
+use floe_raft::{ChangeError, Member, RaftGroup, Voter};
 use futures::stream::{self, StreamExt as _};
 
 use crate::core::{Core, METADATA_TIMEOUT};
@@ -170,31 +170,6 @@ impl TargetMembership {
         let ids = self.all.iter().map(|one| one.replica_id);
         ids.filter(|id| !self.voters.contains(id)).collect()
     }
-}
-
-/// The voters that a leader of `group` has reported last.
-pub(crate) fn reported_voters(state: &State, group: RaftGroupId) -> Option<ReportedVoters> {
-    let set = state.replica_set(group)?;
-    let report = set.membership.as_ref()?;
-    let locate = |id: &ReplicaId| {
-        let replica = set
-            .kept()
-            .chain(&set.founding)
-            .find(|one| one.replica_id == *id)?;
-        Some(Voter {
-            replica_id: replica.replica_id,
-            node_id: replica.node_id,
-            node_uuid: replica.node_uuid,
-        })
-    };
-    Some(ReportedVoters {
-        at: LogId {
-            term: report.epoch.term(),
-            index: report.log_index,
-        },
-        ids: report.voters.clone(),
-        located: report.voters.iter().filter_map(locate).collect(),
-    })
 }
 
 fn is_reported(wanted: &TargetMembership, set: &ReplicaSet) -> bool {
