@@ -421,10 +421,8 @@ async fn offsets_of_outsiders_are_stored_found_listed_and_forgotten() {
         ..DescribeGroupsRequest::default()
     };
     let old = client.call(5, &described).await.groups.remove(0);
-    assert_eq!(
-        (old.error_code, old.group_state.as_str()),
-        (KafkaError::NONE, "Dead")
-    );
+    assert_eq!(old.error_code, KafkaError::NONE);
+    assert_eq!(old.group_state, "Dead");
     let new = client.call(6, &described).await.groups;
     assert_eq!(new.len(), 1);
     assert_eq!(new[0].error_code, KafkaError::GROUP_ID_NOT_FOUND);
