@@ -32,8 +32,10 @@ impl Level {
     pub const PLATFORM: Self = Self(9);
     /// Adds budgets for replicated state, and recovery from damaged disks and restored volumes.
     pub const SAFETY: Self = Self(10);
+    /// Adds cluster-wide topic defaults, batches of up to 16 MiB, and leader epochs that continue in a re-created topic.
+    pub const COMPATIBILITY: Self = Self(11);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::SAFETY;
+    pub const NEWEST: Self = Self::COMPATIBILITY;
 }
 
 impl Default for Level {
