@@ -15,6 +15,7 @@ mod gaps;
 pub(crate) mod healer;
 pub(crate) mod protocol;
 mod remains;
+mod rewrite;
 pub(crate) mod scrub;
 mod segment;
 mod serve;

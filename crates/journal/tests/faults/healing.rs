@@ -1,6 +1,7 @@
 //! Damage to committed entries is found by the scrub and healed from the other replicas.
 
 mod compacted;
+mod repaired;
 mod replicas;
 
 use std::time::Duration;

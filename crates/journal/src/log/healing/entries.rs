@@ -40,24 +40,32 @@ impl Healer<'_> {
     ) -> Option<Vec<Entry>> {
         let (from, before, group) = (hole.indexes.start, hole.indexes.end, self.group.clone());
         let file = GroupFile::Segment(first_index);
-        let (term, failures) = {
+        let (term, is_exact, failures) = {
             let state = group.lock();
+            let id = state
+                .log_id_at(from)
+                .filter(|_| !state.suspects.essential.contains(&file));
+            // Even a guessed term is sent, because Raft takes a peer's entry with the same log id for the same entry.
+            let term = id.map(|id| id.term);
             // The term of a gap may be guessed too low, unless the log still has that term after the gap.
             let later = state.log_id_at(before).or(state.tail.end().id);
-            let is_exact = state.log_id_at(from).map(|id| id.term) == later.map(|id| id.term);
-            let is_known =
-                (lack == Lack::Unreadable || is_exact) && !state.suspects.essential.contains(&file);
-            let id = state.log_id_at(from).filter(|_| is_known);
+            let is_exact = lack == Lack::Unreadable || term == later.map(|id| id.term);
             let suspect = state.suspects.files.get(&file);
             (
-                id.map(|id| id.term),
+                term,
+                is_exact && term.is_some(),
                 suspect.map_or(0, |suspect| suspect.failures),
             )
         };
+        // A state that has passed over a gap does not know the transactions that were aborted in it.
+        let is_passed = lack == Lack::Gaps && !self.is_settling(first_index);
         let fits = |entries: &Vec<Entry>| {
             let is_ours =
                 |entry: &Entry| group.lock().log_id_at(entry.index) == Some(entry.log_id());
-            starts(hole, entries) && (term.is_none() || entries.iter().all(is_ours))
+            let mut batches = entries.iter().flat_map(Entry::batches);
+            starts(hole, entries)
+                && (!is_exact || entries.iter().all(is_ours))
+                && !(is_passed && batches.any(|batch| batch.header().is_transactional()))
         };
         for peer in self.holders.clone() {
             let fetched = self.fetch(peer, Want::Entries { from, before, term }).await;
@@ -136,14 +144,19 @@ impl Healer<'_> {
         }
         let is_inside =
             |(index, offset): &(LogIndex, Offset)| *index >= from && *offset >= hole.offsets.start;
-        let (index, offset) = firsts.into_iter().filter(is_inside).min()?;
-        let part = Hole {
-            indexes: index..before,
-            offsets: offset..hole.offsets.end,
-            bytes: hole.bytes.clone(),
-        };
-        self.fetch_entries(first_index, &part, lack).await?;
-        Some(part)
+        firsts.sort_unstable();
+        // The earliest one may be an entry that was never committed.
+        for (index, offset) in firsts.into_iter().filter(is_inside) {
+            let part = Hole {
+                indexes: index..before,
+                offsets: offset..hole.offsets.end,
+                bytes: hole.bytes.clone(),
+            };
+            if self.fetch_entries(first_index, &part, lack).await.is_some() {
+                return Some(part);
+            }
+        }
+        None
     }
 }
 

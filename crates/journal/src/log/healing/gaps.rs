@@ -12,7 +12,7 @@ use crate::log::healing::entries::{Lack, decode_entries};
 use crate::log::healing::healer::Healer;
 use crate::log::healing::protocol::{PART_BYTES, Want};
 use crate::log::healing::remains::Remains;
-use crate::log::healing::segment::{NewSegment, WRITE_BYTES, after};
+use crate::log::healing::rewrite::{NewSegment, WRITE_BYTES, after};
 use crate::log::healing::suspects::GroupFile;
 use crate::segment::survey::Hole;
 
@@ -35,9 +35,14 @@ impl Healer<'_> {
         true
     }
 
-    fn may_narrow(&self, first_index: LogIndex) -> bool {
+    /// Whether the replica has stayed closed since its repair, and waits for the gaps of this segment.
+    pub(super) fn is_settling(&self, first_index: LogIndex) -> bool {
         let file = GroupFile::Segment(first_index);
-        self.has_heard_all && self.group.lock().suspects.unsettled.contains_key(&file)
+        self.is_repaired && self.group.lock().suspects.unsettled.contains_key(&file)
+    }
+
+    fn may_narrow(&self, first_index: LogIndex) -> bool {
+        self.has_heard_all && self.is_settling(first_index)
     }
 
     /// Whether a peer has more left of `run` than this replica.

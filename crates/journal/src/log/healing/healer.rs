@@ -48,6 +48,8 @@ pub(crate) struct Healer<'a> {
     /// The peers that have purged what the current file lacks.
     pub(crate) ahead: BTreeSet<NodeId>,
     pub(crate) is_closed: bool,
+    /// Whether the replica had a repair mark when the node started.
+    pub(crate) is_repaired: bool,
     /// Whether all holders are known and have replied so far.
     pub(crate) has_heard_all: bool,
 }
@@ -56,6 +58,7 @@ impl Journal {
     /// Heals the files in which reads, the restart or the scrub have found damage. Runs until it is dropped.
     pub async fn heal(&self, peers: &dyn Peers) {
         let (node, mut retries) = (self.node(), BTreeMap::new());
+        let repaired = self.repair_marks();
         // The restart, or an earlier call, may have left suspect files.
         let logs = self.groups().into_iter().filter_map(|id| self.group(id));
         for log in logs.filter(|log| !log.core().lock().suspects.files.is_empty()) {
@@ -78,7 +81,9 @@ impl Journal {
             }
             let group = self.group(id).map(|log| log.core().clone());
             let unreadable = match group.filter(|group| group.lock().check_writable().is_ok()) {
-                Some(group) => Box::pin(attempt(node, group, peers)).await,
+                Some(group) => {
+                    Box::pin(attempt(node, group, peers, repaired.contains_key(&id))).await
+                }
                 None => None,
             };
             match unreadable {
@@ -94,7 +99,12 @@ impl Journal {
 }
 
 /// Tries to heal each suspect file once. Returns `None` if none remains, and otherwise how many of them are overdue.
-async fn attempt(node: &Arc<Node>, group: Arc<RaftGroupCore>, peers: &dyn Peers) -> Option<usize> {
+async fn attempt(
+    node: &Arc<Node>,
+    group: Arc<RaftGroupCore>,
+    peers: &dyn Peers,
+    is_repaired: bool,
+) -> Option<usize> {
     let holders = peers.holders(group.id);
     let is_alone = holders.as_ref().is_some_and(Vec::is_empty);
     let (files, is_closed) = {
@@ -110,16 +120,23 @@ async fn attempt(node: &Arc<Node>, group: Arc<RaftGroupCore>, peers: &dyn Peers)
         holders: holders.unwrap_or_default(),
         ahead: BTreeSet::new(),
         is_closed,
+        is_repaired,
     };
     let mut has_progressed = false;
     for file in files {
-        let outcome = healer.heal(file).await.unwrap_or_else(|error| {
+        let outcome = healer.heal(file).await;
+        // A local failure, such as a full disk, says nothing about what the peers have.
+        if let Ok(outcome) = outcome {
+            healer.count_refusal(file, outcome);
+        }
+        let outcome = outcome.unwrap_or_else(|error| {
             tracing::debug!(group = %group.id, file = file.name(), %error, "an attempt to heal a file failed");
             Outcome::Unhealed
         });
         has_progressed |= matches!(outcome, Outcome::Sound | Outcome::Healed);
         healer.note(file, outcome);
     }
+    healer.save_due_state().await;
     let (is_hopeless, unreadable) = {
         let mut state = group.lock();
         let start = state
@@ -163,8 +180,8 @@ impl Healer<'_> {
         Ok(outcome)
     }
 
-    fn note(&self, file: GroupFile, outcome: Outcome) {
-        let (group, name) = (self.group.id, file.name());
+    /// Settles the gaps of `file` once the peers have been asked for them often enough.
+    fn count_refusal(&self, file: GroupFile, outcome: Outcome) {
         let suspects = &mut self.group.lock().suspects;
         if let Some(refusals) = suspects.unsettled.get_mut(&file) {
             *refusals += u32::from(self.has_heard_all);
@@ -174,6 +191,11 @@ impl Healer<'_> {
                 suspects.unsettled.remove(&file);
             }
         }
+    }
+
+    fn note(&self, file: GroupFile, outcome: Outcome) {
+        let (group, name) = (self.group.id, file.name());
+        let suspects = &mut self.group.lock().suspects;
         match (outcome, suspects.files.get_mut(&file)) {
             (Outcome::Sound, _) => suspects.remove(file),
             (Outcome::Healed, _) => {

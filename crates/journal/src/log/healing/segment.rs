@@ -1,88 +1,25 @@
-//! Heals a segment of the Raft log by copying its intact entries and those of the peers into a new file.
+//! Heals a segment of the Raft log: checks it, decides whether a new copy would be better, and restores its index.
 //!
-//! Invariants:
-//! - Only a closed segment is replaced, so the active one is closed first.
-//! - If entries move within the file, neither an index file nor a checkpoint image still describes the old positions
-//!   when the new file takes its place.
+//! Invariant: a segment counts as healed only after its new file has been read back.
 
-use std::io;
-use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use floe_env::{OpenMode, VfsFile};
 use floe_model::LogIndex;
-use floe_record::{ENTRY_HEADER_BYTES, Entry, EntryOutline};
 
 use crate::background::queue::FileWork;
-use crate::io_failure::IoFailure;
-use crate::log::healing::check::{Check, Contents, SegmentReport};
+use crate::log::healing::check::{Check, SegmentReport};
 use crate::log::healing::entries::Lack;
 use crate::log::healing::healer::{Healer, Outcome};
+use crate::log::healing::rewrite::remove;
 use crate::log::healing::suspects::GroupFile;
-use crate::log::state::LogState;
 use crate::node_meta::replace_file;
-use crate::segment::disk_reader::DiskReader;
-use crate::segment::format::{FileKind, HEALING_NAME, encode_header, file_name};
+use crate::segment::format::{FileKind, file_name};
 use crate::segment::index_file::{self, SegmentSummary};
-use crate::segment::list::SegmentMeta;
-use crate::segment::survey::{Hole, Piece, Survey};
-use crate::shared::Node;
-use crate::{CompactionError, Damage, LogKind, StoreError};
+use crate::segment::survey::Hole;
+use crate::{CompactionError, Damage};
 
-/// The size of one synced write. A larger sync would delay the journal writes that producers wait for.
-pub(super) const WRITE_BYTES: usize = 256 << 10;
 /// A disk that cannot read back this many new copies of a segment is failing, so the replica is marked as damaged.
 const FAILED_REWRITES_MAX: u32 = 3;
-const POLL: Duration = Duration::from_millis(20);
-/// How often the background worker is polled before the attempt is given up.
-const POLLS_MAX: u32 = 500;
-
-/// The new file of a segment.
-pub(super) struct NewSegment {
-    file: Arc<dyn VfsFile>,
-    pub(super) contents: Contents,
-    unwritten: Vec<u8>,
-    /// Whether any entry has another position than in the old file.
-    has_moved: bool,
-}
-
-impl NewSegment {
-    pub(super) fn push(&mut self, entry: &Entry) {
-        self.contents.add_entry(entry);
-        entry.encode_into(&mut self.unwritten);
-    }
-
-    /// Keeps `hole` with the bytes `raw`. A survey expects a hole to be as long as a header at least.
-    fn push_hole(&mut self, hole: Hole, raw: &[u8]) {
-        let (start, len_bytes) = (
-            self.contents.meta.len_bytes,
-            raw.len().max(ENTRY_HEADER_BYTES),
-        );
-        let end = self.unwritten.len() + len_bytes;
-        self.unwritten.extend_from_slice(raw);
-        self.unwritten.resize(end, 0);
-        self.contents.add_hole(Hole {
-            bytes: start..start + len_bytes as u64,
-            ..hole
-        });
-    }
-}
-
-/// The rest of `hole` after its first `entries`.
-pub(super) fn after(hole: &Hole, entries: &[Entry]) -> Hole {
-    let size_bytes: usize = entries.iter().map(Entry::encoded_len).sum();
-    let next = entries
-        .last()
-        .map(|last| (last.index.next(), last.next_offset()));
-    let (index, offset) = next.unwrap_or((hole.indexes.start, hole.offsets.start));
-    Hole {
-        indexes: index..hole.indexes.end,
-        offsets: offset..hole.offsets.end,
-        bytes: hole.bytes.end.min(hole.bytes.start + size_bytes as u64)..hole.bytes.end,
-    }
-}
 
 impl Healer<'_> {
     pub(super) async fn heal_segment(
@@ -171,7 +108,7 @@ impl Healer<'_> {
     }
 
     /// The part of `hole` that has not been purged, if there is one.
-    fn needed_part(&self, hole: &Hole) -> Option<Hole> {
+    pub(super) fn needed_part(&self, hole: &Hole) -> Option<Hole> {
         let start = self.group.lock().start;
         if hole.indexes.start >= start.next_index() {
             return Some(hole.clone());
@@ -197,297 +134,6 @@ impl Healer<'_> {
         if is_failing {
             self.group.set_damage(Damage::Unreadable);
         }
-    }
-
-    /// Waits until the background worker has made `holds` true.
-    async fn wait_for(
-        &self,
-        mut holds: impl FnMut(&mut LogState) -> bool,
-    ) -> Result<(), CompactionError> {
-        for _ in 0..POLLS_MAX {
-            if holds(&mut self.group.lock()) {
-                return Ok(());
-            }
-            self.node.work.want_checkpoint();
-            tokio::time::sleep(POLL).await;
-        }
-        Err(CompactionError::Superseded)
-    }
-
-    /// Closes the segment if it is the active one. Also returns whether this call closed it.
-    async fn close(&self, first_index: LogIndex) -> Result<(SegmentMeta, bool), CompactionError> {
-        let is_closed = |state: &LogState| {
-            let segment = state.segments.by_index(first_index);
-            segment.is_none_or(|segment| segment.sealed)
-        };
-        let (is_rolled, is_queued) = {
-            let mut state = self.group.lock();
-            let is_rolled = !is_closed(&state) && state.segments.rolls.is_empty();
-            if is_rolled {
-                state.roll(None);
-            }
-            (is_rolled, state.enter_write_queue())
-        };
-        if is_queued {
-            let now = self.node.clock.now();
-            self.node.work.push_dirty(self.group.clone(), now);
-        }
-        self.wait_for(|state| is_closed(state)).await?;
-        let meta = self.group.segment_at(first_index);
-        Ok((meta.ok_or(CompactionError::Superseded)?, is_rolled))
-    }
-
-    /// Waits until the checkpoint image no longer describes the closed segment `meta` as the active one.
-    async fn leave_checkpoint(&self, meta: &SegmentMeta) -> Result<(), CompactionError> {
-        self.wait_for(|state| state.synced.next_index() >= meta.end.next_index())
-            .await?;
-        let first_index = meta.first.next_index();
-        self.group
-            .lock()
-            .synced_growing
-            .take_if(|growing| growing.first_index == first_index);
-        // The checkpoint that ends next may have captured its image already.
-        let checkpoints = || self.node.counters.checkpoints.load(Ordering::Relaxed);
-        let awaited = checkpoints() + 2;
-        self.wait_for(|_| checkpoints() >= awaited).await
-    }
-
-    /// Writes the segment anew, with what the peers have of its holes and with the runs of `gaps` replaced.
-    async fn rewrite(
-        &mut self,
-        first_index: LogIndex,
-        gaps: &[Hole],
-    ) -> Result<(), CompactionError> {
-        let len_bytes = self
-            .group
-            .segment_at(first_index)
-            .map_or(0, |meta| meta.len_bytes);
-        let free = self
-            .group
-            .read_blocking(|node, _| node.vfs.available_bytes(&node.config.dir));
-        // Half of the reserve is left for the entries that have already been accepted.
-        let needed_bytes = len_bytes + self.node.config.disk_reserve_bytes / 2;
-        if free.await.is_ok_and(|free_bytes| free_bytes < needed_bytes) {
-            return Err(StoreError::Full.into());
-        }
-        let (meta, is_rolled) = self.close(first_index).await?;
-        let copied = match self.copy(&meta, gaps).await {
-            Ok(copy) => self.replace(&meta, copy).await,
-            Err(error) => Err(error),
-        };
-        if copied.is_err() {
-            let removed = self
-                .group
-                .change_directory(|_, node, dir| remove(node, &dir.join(HEALING_NAME)));
-            // The next attempt or the next startup removes the file otherwise.
-            drop(removed.await);
-        }
-        // A state would preserve the effect of gaps that a silent peer may yet fill.
-        let is_final = (self.has_heard_all && copied.is_ok())
-            || self.group.lock().suspects.unsettled.is_empty();
-        if is_rolled && is_final && self.group.kind == LogKind::Data {
-            // Retention can delete a segment only if there is a state at its end.
-            self.rebuild_state(meta.end).await?;
-        }
-        copied
-    }
-
-    async fn copy(
-        &mut self,
-        meta: &SegmentMeta,
-        gaps: &[Hole],
-    ) -> Result<NewSegment, CompactionError> {
-        let first_index = meta.first.next_index();
-        let created = self.group.change_directory(|_, node, dir| {
-            let path = dir.join(HEALING_NAME);
-            remove(node, &path)?;
-            let file = node.vfs.open(&path, OpenMode::CREATE);
-            file.map_err(|error| IoFailure::write(&path, error))
-        });
-        let mut copy = NewSegment {
-            file: created.await?,
-            contents: Contents::new(meta),
-            unwritten: encode_header(self.group.id, &meta.first).to_vec(),
-            has_moved: !gaps.is_empty(),
-        };
-        let opened = self.group.read_blocking(move |node, group| {
-            let name = file_name(first_index, FileKind::Log);
-            DiskReader::open(&*node.vfs, &node.group_dir(group.id).join(name))
-        });
-        let mut survey = Survey::new(opened.await?, &meta.first, &meta.end, meta.len_bytes);
-        loop {
-            let read = self
-                .group
-                .read_blocking(move |_, _| Ok((next_pieces(&mut survey), survey)));
-            let pieces;
-            (pieces, survey) = read.await?;
-            if pieces.is_empty() {
-                break;
-            }
-            for piece in pieces {
-                self.copy_piece(&mut copy, piece, gaps).await?;
-            }
-            self.write(&mut copy, WRITE_BYTES).await?;
-        }
-        self.write(&mut copy, 1).await?;
-        copy.has_moved |= copy.contents.meta.len_bytes != meta.len_bytes;
-        Ok(copy)
-    }
-
-    async fn copy_piece(
-        &mut self,
-        copy: &mut NewSegment,
-        piece: Piece,
-        gaps: &[Hole],
-    ) -> Result<(), CompactionError> {
-        match piece {
-            Piece::Entry(entry, position) => {
-                match gaps.iter().find(|run| run.indexes.contains(&entry.index)) {
-                    Some(run) if run.indexes.start == entry.index => {
-                        self.fill(copy, run, Lack::Gaps).await?
-                    }
-                    Some(_) => {}
-                    None => {
-                        copy.has_moved |= position != copy.contents.meta.len_bytes;
-                        copy.push(&entry);
-                    }
-                }
-            }
-            Piece::Hole(hole) => {
-                let meets = |run: &Hole| {
-                    run.indexes.start < hole.indexes.end && hole.indexes.start < run.indexes.end
-                };
-                if gaps.iter().any(meets) {
-                    // The damage is newer than the check, so the next attempt must check again.
-                    self.group
-                        .suspect(GroupFile::Segment(copy.contents.meta.first.next_index()));
-                    return Err(CompactionError::Superseded);
-                }
-                self.fill(copy, &hole, Lack::Unreadable).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds the entries of `hole` that the peers have, and keeps the others as holes.
-    async fn fill(
-        &mut self,
-        copy: &mut NewSegment,
-        hole: &Hole,
-        lack: Lack,
-    ) -> Result<(), CompactionError> {
-        let first_index = copy.contents.meta.first.next_index();
-        let Some(mut rest) = self.needed_part(hole) else {
-            copy.push_hole(hole.clone(), &[]);
-            return Ok(());
-        };
-        if rest != *hole {
-            let purged = Hole {
-                indexes: hole.indexes.start..rest.indexes.start,
-                offsets: hole.offsets.start..rest.offsets.start,
-                bytes: hole.bytes.clone(),
-            };
-            copy.push_hole(purged, &[]);
-        }
-        while !rest.indexes.is_empty() {
-            let Some(entries) = self.fetch_entries(first_index, &rest, lack).await else {
-                if lack == Lack::Gaps {
-                    rest = self.keep_gaps(copy, rest).await?;
-                    continue;
-                }
-                let later = self.fetchable_part(first_index, &rest, lack).await;
-                // The damaged bytes may yet be combined with those of a peer, or salvaged by a repair.
-                let bytes = rest.bytes.clone();
-                let raw = self
-                    .group
-                    .read_blocking(move |node, group| group.read_raw(node, first_index, bytes));
-                let raw = raw.await?;
-                let Some(mut later) = later else {
-                    copy.push_hole(rest, &raw);
-                    break;
-                };
-                (rest.indexes.end, rest.offsets.end) = (later.indexes.start, later.offsets.start);
-                let is_one_entry = rest.indexes.start.next() == rest.indexes.end;
-                let outline = EntryOutline::read(&raw).ok().filter(|_| is_one_entry);
-                let len_bytes = outline.map_or(raw.len(), |one| one.size_bytes.min(raw.len()));
-                later.bytes.start += len_bytes as u64;
-                copy.push_hole(std::mem::replace(&mut rest, later), &raw[..len_bytes]);
-                continue;
-            };
-            entries.iter().for_each(|entry| copy.push(entry));
-            rest = after(&rest, &entries);
-            self.write(copy, WRITE_BYTES).await?;
-        }
-        Ok(())
-    }
-
-    /// Writes and syncs the unwritten bytes if there are at least `min_bytes`.
-    pub(super) async fn write(
-        &self,
-        copy: &mut NewSegment,
-        min_bytes: usize,
-    ) -> Result<(), CompactionError> {
-        if copy.unwritten.len() < min_bytes {
-            return Ok(());
-        }
-        let (file, bytes) = (copy.file.clone(), std::mem::take(&mut copy.unwritten));
-        let position = copy.contents.meta.len_bytes - bytes.len() as u64;
-        let path = self.node.group_dir(self.group.id).join(HEALING_NAME);
-        let written = self.group.run_blocking(move |_| {
-            let written = file.write_at(&bytes, position);
-            written.map_err(|error| IoFailure::write(&path, error))?;
-            let synced = file.sync_data();
-            synced.map_err(|error| IoFailure::sync(&path, error))?;
-            file.evict_from_cache(position..position + bytes.len() as u64);
-            Ok(())
-        });
-        written.await
-    }
-
-    /// Puts the synced `copy` in the place of the segment `meta`.
-    async fn replace(&self, meta: &SegmentMeta, copy: NewSegment) -> Result<(), CompactionError> {
-        if copy.has_moved {
-            self.leave_checkpoint(meta).await?;
-        }
-        let first_index = meta.first.next_index();
-        let (contents, has_moved) = (copy.contents, copy.has_moved);
-        let replaced = self.group.change_directory(move |group, node, dir| {
-            let sync_dir = || {
-                node.vfs
-                    .sync_dir(dir)
-                    .map_err(|error| IoFailure::sync(dir, error))
-            };
-            let (new, path) = (
-                dir.join(HEALING_NAME),
-                dir.join(file_name(first_index, FileKind::Log)),
-            );
-            if group.segment_at(first_index).is_none() {
-                return remove(node, &new);
-            }
-            if has_moved {
-                remove(node, &dir.join(file_name(first_index, FileKind::Index)))?;
-                sync_dir()?;
-            }
-            let no_reads = group.segment_reads.write();
-            let renamed = node.vfs.rename(&new, &path);
-            renamed.map_err(|error| IoFailure::write(&path, error))?;
-            node.cache.forget((group.id, first_index));
-            let mut state = group.lock();
-            state.suspects.rewrites += 1;
-            state.suspects.add(GroupFile::Segment(first_index));
-            state.suspects.holes.insert(first_index, contents.holes);
-            if let Some(segment) = state.segments.starting_at(first_index) {
-                segment.len_bytes = contents.meta.len_bytes;
-                segment.max_timestamp_ms =
-                    segment.max_timestamp_ms.max(contents.meta.max_timestamp_ms);
-                segment.index = contents.meta.index;
-            }
-            drop((state, no_reads));
-            // A purge may have removed the old file just before the new one got its name.
-            node.work.push_files(FileWork::Clean(group.clone()));
-            sync_dir()
-        });
-        replaced.await
     }
 
     /// Completes the description of a segment whose entries are all readable, in memory and in its index file.
@@ -544,27 +190,5 @@ impl Healer<'_> {
             }
         });
         finished.await
-    }
-}
-
-/// The next pieces of a survey, of about one write.
-fn next_pieces(survey: &mut Survey) -> Vec<Piece> {
-    let (mut pieces, mut size_bytes) = (Vec::new(), 0);
-    while size_bytes < WRITE_BYTES
-        && let Some(piece) = survey.next()
-    {
-        size_bytes += match &piece {
-            Piece::Entry(entry, _) => entry.encoded_len(),
-            Piece::Hole(_) => WRITE_BYTES,
-        };
-        pieces.push(piece);
-    }
-    pieces
-}
-
-fn remove(node: &Node, path: &Path) -> Result<(), IoFailure> {
-    match node.vfs.remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(IoFailure::write(path, error)),
-        _ => Ok(()),
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A replica serves whatever it has intact, even if it is a follower, is closed or is damaged elsewhere.
 //!
-//! Invariant: only committed entries are served, and a gap only to a peer that has asked for gaps.
+//! Invariant: a peer stores only entries that are committed or have the log id that it has named, and it gets a gap only
+//! if it has asked for gaps.
 
 use std::sync::Arc;
 
@@ -71,14 +72,16 @@ impl RaftGroupCore {
         self.read_entries(from..end, PART_BYTES).await
     }
 
+    /// Includes the entries that are not known to be committed. The peer asks for them again, with their log ids.
     async fn first_intact(self: &Arc<Self>, mut from: LogIndex, before: LogIndex) -> Option<Bytes> {
+        let before = before.min(self.lock().tail.end().next_index());
         loop {
             for hole in self.lock().suspects.holes.values().flatten() {
                 if hole.indexes.contains(&from) {
                     from = hole.indexes.end;
                 }
             }
-            let entries = self.committed(from, before, None).await.ok()?;
+            let entries = self.read_entries(from..before, PART_BYTES).await.ok()?;
             if let Some(intact) = entries.iter().find(|entry| !entry.is_gap()) {
                 return encode(std::iter::once(intact));
             }

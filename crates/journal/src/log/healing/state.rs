@@ -54,11 +54,23 @@ impl Healer<'_> {
         })
     }
 
+    /// Writes the state at the end of a segment that healing has closed, so that retention can delete the segment.
+    pub(super) async fn save_due_state(&mut self) {
+        let due = {
+            let suspects = &mut self.group.lock().suspects;
+            // A state would preserve the effect of gaps that a peer may yet fill.
+            let is_final = suspects.unsettled.is_empty();
+            suspects.state_due.take_if(|_| is_final)
+        };
+        if let Some(position) = due
+            && let Err(error) = self.rebuild_state(position).await
+        {
+            tracing::debug!(group = %self.group.id, %error, "a healed segment has no state; retention waits for the next one");
+        }
+    }
+
     /// Writes the state file of `position`. Returns `false` if no replica has what that takes.
-    pub(super) async fn rebuild_state(
-        &mut self,
-        position: LogPosition,
-    ) -> Result<bool, CompactionError> {
+    async fn rebuild_state(&mut self, position: LogPosition) -> Result<bool, CompactionError> {
         let resets = self.group.lock().resets;
         let mut state = match self.own_state_before(position.next_index()).await? {
             Some((from, base)) => self.replay(from, base.as_ref(), position).await,

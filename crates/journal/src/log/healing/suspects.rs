@@ -14,7 +14,7 @@ use crate::compacted::segment_file;
 use crate::log::core::RaftGroupCore;
 use crate::log::healing::check::SegmentReport;
 use crate::log::healing::protocol::PART_BYTES;
-use crate::log::position::next_index;
+use crate::log::position::{LogPosition, next_index};
 use crate::log::start::newest_state;
 use crate::segment::format::{FileKind, file_name};
 use crate::segment::survey::Hole;
@@ -66,6 +66,8 @@ pub(crate) struct Suspects {
     /// The segments in which a repair has left gaps, until the peers have been asked for them. The number counts the
     /// attempts in which every peer replied.
     pub(crate) unsettled: BTreeMap<GroupFile, u32>,
+    /// The end of a segment that healing has closed, until it has its state file.
+    pub(crate) state_due: Option<LogPosition>,
     /// Whether a repair has discarded parts of the compacted segments, which a peer may still have.
     pub(crate) has_compacted_gaps: bool,
     /// Whether the replica has failed to open, and must stay closed until the next attempt to heal it has ended.

@@ -89,6 +89,10 @@ impl Outline {
             let reader = DiskReader::open(vfs, &dir.join(file_name(index, kind)))?;
             outline.take(reader, index, kind, image);
         }
+        // The active segment has no index file yet.
+        for (index, term) in image.growing.iter().flat_map(|growing| &growing.terms) {
+            outline.terms.push(*index, *term);
+        }
         Ok(outline)
     }
 

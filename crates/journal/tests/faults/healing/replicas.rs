@@ -90,12 +90,18 @@ impl Replica {
     pub(super) async fn fill(&self, count: u64) {
         let first = self.log.last_log_id().map_or(0, |last| last.index.0 + 1);
         for entry in (first..count).map(expected) {
-            let ((done, durable), id) = (tokio::sync::oneshot::channel(), entry.log_id());
-            let done = Box::new(move |result| drop(done.send(result)));
-            self.log.append(vec![entry], done).unwrap();
-            durable.await.unwrap().unwrap();
+            let id = entry.log_id();
+            self.append(entry).await;
             self.log.applied(id, &mut || state_before(id.index.0 + 1));
         }
+    }
+
+    /// Appends an entry that is not known to be committed.
+    pub(super) async fn append(&self, entry: Entry) {
+        let (done, durable) = tokio::sync::oneshot::channel();
+        let done = Box::new(move |result| drop(done.send(result)));
+        self.log.append(vec![entry], done).unwrap();
+        durable.await.unwrap().unwrap();
     }
 
     /// Whether every entry from the log start on can be read. Fails if one is wrong.
