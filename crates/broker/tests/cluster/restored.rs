@@ -267,6 +267,7 @@ async fn restoring_all_disks_or_losing_the_history_causes_no_rebuild() {
     let starts = cluster.data_dir(TWO).join("starts");
     for stale in [std::fs::read(&starts).unwrap(), b"damaged".to_vec()] {
         drop(snapshot(&mut cluster, TWO).await);
+        std::fs::write(starts.with_extension("copy"), &stale).unwrap();
         std::fs::write(&starts, stale).unwrap();
         drop(snapshot(&mut cluster, TWO).await);
     }

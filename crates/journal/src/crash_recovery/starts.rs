@@ -28,6 +28,8 @@ use crate::segment::state_file::read_whole;
 use crate::{Journal, OpenError, StoreError};
 
 const STARTS: &str = "starts";
+/// A second copy, without which one bad block would let an outdated replica vote.
+const COPY: &str = "starts.copy";
 const MAGIC: u32 = u32::from_le_bytes(*b"FRUN");
 const VERSION: u16 = 1;
 
@@ -203,26 +205,29 @@ impl StartHistory {
         })
     }
 
-    /// Reads the file. A missing or damaged file gives an empty history.
+    /// Reads the file, or its copy if it is damaged. The history is empty if the file is missing or both are damaged.
     pub(crate) fn read(vfs: &dyn Vfs, dir: &Path, disk: NodeUuid) -> Result<Self, OpenError> {
         let path = dir.join(STARTS);
+        let copy = || Self::decode(&read_whole(vfs, &dir.join(COPY)).ok()?, disk);
         match read_whole(vfs, &path) {
-            Ok(bytes) => Ok(Self::decode(&bytes, disk).unwrap_or_else(|| {
+            Ok(bytes) => Ok(Self::decode(&bytes, disk).or_else(copy).unwrap_or_else(|| {
                 tracing::warn!(path = %path.display(), "the list of starts is damaged; an earlier restore of this disk can no longer be detected");
                 Self::default()
             })),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(OpenError::io(path, error)),
+            Err(error) => copy().ok_or_else(|| OpenError::io(path, error)),
         }
     }
 
-    /// Durably replaces the file, and reserves space for its next version.
+    /// Durably replaces the file, reserves space for its next version, and updates the copy.
     pub(crate) fn write(&self, vfs: &dyn Vfs, dir: &Path, disk: NodeUuid) -> Result<(), IoFailure> {
         let bytes = self.encode(disk);
         replace_file(vfs, dir, STARTS, &bytes)?;
         let spare = vfs.open(&temporary(dir, STARTS), OpenMode::CREATE);
         // Without the reserved space, the next write simply needs free space.
         drop(spare.and_then(|spare| spare.write_at(&vec![0; bytes.len() + SPARE_BYTES], 0)));
+        // A node must start on a full disk. An earlier copy is like a file that an older release has not updated.
+        drop(replace_file(vfs, dir, COPY, &bytes));
         Ok(())
     }
 }
@@ -313,6 +318,25 @@ mod tests {
         assert_eq!(StartHistory::decode(&bytes, NodeUuid([2; 16])), None);
         bytes[24] ^= 1;
         assert_eq!(StartHistory::decode(&bytes, DISK), None);
+    }
+
+    #[test]
+    fn a_damaged_file_does_not_hide_a_restore() {
+        let (vfs, dir) = (
+            floe_env::SimVfs::new(floe_env::Rng::from_seed(7), 1 << 20),
+            Path::new("/data"),
+        );
+        assert!(vfs.create_dir_all(dir).is_ok());
+        let mut history = StartHistory::default();
+        history.note_restore(None);
+        assert!(history.write(&vfs, dir, DISK).is_ok());
+        assert!(vfs.flip_bit(&dir.join(STARTS), 30, 1));
+        assert_eq!(
+            StartHistory::read(&vfs, dir, DISK).ok(),
+            Some(history.clone())
+        );
+        assert!(vfs.set_unreadable(&dir.join(STARTS), 0..1));
+        assert_eq!(StartHistory::read(&vfs, dir, DISK).ok(), Some(history));
     }
 
     #[test]
