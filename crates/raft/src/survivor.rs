@@ -16,7 +16,7 @@ use std::io;
 use bytes::Bytes;
 use floe_journal::repair::ReadableLog;
 use floe_journal::{Journal, LogKind, RaftGroupLog, StoreError};
-use floe_model::{LogId, LogIndex, Offset, RaftGroupId, ReplicaId, Term};
+use floe_model::{LogId, LogIndex, NodeId, Offset, RaftGroupId, ReplicaId, Term};
 use floe_record::{Entry, EntryBody, StampedBatch};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
@@ -247,11 +247,14 @@ pub async fn replay(log: &RaftGroupLog, machine: &mut dyn StateMachine) -> io::R
     Ok(())
 }
 
-/// Like [`replay`], for the part of a damaged log that a repair keeps. Returns the number of the group's members.
+/// Like [`replay`], for the part of a damaged log that a repair keeps. Returns the nodes of the group's members.
 ///
 /// # Errors
 /// The state or an entry cannot be decoded.
-pub fn replay_readable(log: &ReadableLog, machine: &mut dyn StateMachine) -> io::Result<usize> {
+pub fn replay_readable(
+    log: &ReadableLog,
+    machine: &mut dyn StateMachine,
+) -> io::Result<BTreeSet<NodeId>> {
     let (mut membership, mut term) = (RaftMembership::default(), None);
     if let Some(bytes) = &log.state {
         let state = layout::decode_state(bytes).map_err(invalid_data)?;
@@ -270,7 +273,25 @@ pub fn replay_readable(log: &ReadableLog, machine: &mut dyn StateMachine) -> io:
             entry,
         )?;
     }
-    Ok(membership.nodes().count())
+    Ok(membership.nodes().map(|(_, at)| at.node_id).collect())
+}
+
+/// Whether the voters that a repair discards from `log` have a majority without any of the `known` nodes.
+#[must_use]
+pub fn loses_majority(log: &ReadableLog, known: &BTreeSet<NodeId>) -> bool {
+    let Some(Ok(lost)) = log
+        .lost_membership
+        .as_ref()
+        .map(|bytes| layout::decode_membership(bytes))
+    else {
+        return false;
+    };
+    let is_unknown = |id: &&u64| {
+        lost.get_node(id)
+            .is_some_and(|at| !known.contains(&at.node_id))
+    };
+    let mut configs = lost.get_joint_config().iter();
+    configs.any(|voters| 2 * voters.iter().filter(is_unknown).count() > voters.len())
 }
 
 fn apply(machine: &mut dyn StateMachine, previous: Term, entry: &Entry) -> io::Result<()> {
@@ -281,4 +302,28 @@ fn apply(machine: &mut dyn StateMachine, previous: Term, entry: &Entry) -> io::R
         machine.apply(entry).map_err(invalid_data)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::NodeUuid;
+
+    use super::*;
+
+    #[test]
+    fn forgotten_voters_matter_once_they_are_a_majority() {
+        let voter = |node: u32| Voter {
+            replica_id: ReplicaId(node.into()),
+            node_id: NodeId(node),
+            node_uuid: NodeUuid([0; 16]),
+        };
+        let loses = |nodes: [u32; 3]| {
+            let log = ReadableLog {
+                lost_membership: membership_entry(&nodes.map(voter)),
+                ..ReadableLog::default()
+            };
+            loses_majority(&log, &[1, 2, 3].map(NodeId).into())
+        };
+        assert!(loses([3, 4, 5]) && !loses([2, 3, 4]));
+    }
 }

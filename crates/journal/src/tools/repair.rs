@@ -156,8 +156,8 @@ pub struct ReadableLog {
     pub state: Option<Bytes>,
     /// The consecutive entries after that snapshot.
     pub entries: Vec<Entry>,
-    /// Whether a readable change of the membership follows an unreadable entry.
-    pub loses_membership: bool,
+    /// The last readable membership that follows an unreadable entry.
+    pub lost_membership: Option<Bytes>,
 }
 
 /// Reads all logs of a stopped node, and changes nothing.

@@ -7,6 +7,7 @@
 //! Invariants:
 //! - A repaired replica is *held*, and neither votes nor accepts entries, until every member has answered or the intact
 //!   ones among them must have every committed entry. It has then also fetched what they have of its gaps.
+//! - If the end of the log may be lost on all members, it may have named new members, so every node must answer.
 //! - Until its log has caught up with the longest log that was reported, it votes only for logs that have.
 //! - Before it votes, its term is above every reported term. If committed entries may be lost on all replicas, the term
 //!   is [`TERMS_AFTER_LOSS`] higher, from which every state machine learns of the loss.
@@ -68,7 +69,7 @@ impl Restraint {
 /// What the answers of the peers allow.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// These members have not answered.
+    /// These nodes have not answered.
     Wait(BTreeSet<NodeId>),
     Rejoin {
         /// The end of the longest log.
@@ -194,9 +195,11 @@ async fn step(
     let reported = restraint.reported.lock().clone();
     let reported = reported.and_then(|reported| reported.replacing(&membership));
     let members = reported.as_ref().unwrap_or(membership.membership());
-    match judge(members, (me, end), mark, answers) {
+    let peers: Vec<_> = core.links.addresses().into_keys().collect();
+    match judge(members, (me, end), mark, answers, &peers) {
         Verdict::Wait(nodes) if is_reminder_due && restraint.is_held() => {
-            tracing::warn!(%group, ?nodes, "a repaired replica waits for these nodes, which may have what it has lost");
+            tracing::warn!(%group, ?nodes, "a repaired replica waits for these nodes, which may have what it has lost; \
+                start them, or remove a node that has left the cluster from the seeds");
         }
         Verdict::Wait(_) => {}
         // Once a leader has reached this replica, the floor must not follow the growing log.
@@ -255,6 +258,7 @@ fn judge(
     (me, end): (ReplicaId, Option<LogId>),
     mark: &RepairMark,
     answers: &Answers,
+    peers: &[NodeId],
 ) -> Verdict {
     let reports = || answers.values().flatten();
     let is_intact = |id: &&u64| {
@@ -265,22 +269,26 @@ fn judge(
         |voters: &BTreeSet<u64>| 2 * voters.iter().filter(is_intact).count() >= voters.len();
     let configs = membership.get_joint_config();
     let is_covered = !configs.is_empty() && configs.iter().all(has_intact_half);
+    let floor = reports().map(|one| one.end.last_log_id).max().flatten();
+    let is_loss_possible = !is_covered
+        && mark
+            .former_end
+            .is_none_or(|former| floor.max(end) < Some(former));
     let others = membership.nodes().filter(|(id, _)| **id != me.0);
-    let silent: BTreeSet<_> = others
-        .map(|(_, at)| at.node_id)
-        .filter(|node| !answers.contains_key(node))
-        .collect();
+    let mut silent: BTreeSet<_> = others.map(|(_, at)| at.node_id).collect();
+    // The repair confirms the membership of an only replica with an entry of a new term.
+    let is_confirmed = silent.is_empty() && end.is_some_and(|end| end.term > mark.term);
+    if is_loss_possible && !is_confirmed {
+        silent.extend(peers);
+    }
+    silent.retain(|node| !answers.contains_key(node));
     if !is_covered && !silent.is_empty() {
         return Verdict::Wait(silent);
     }
-    let floor = reports().map(|one| one.end.last_log_id).max().flatten();
     Verdict::Rejoin {
         floor,
         term: reports().map(|one| one.end.term).max().unwrap_or_default(),
-        is_loss_possible: !is_covered
-            && mark
-                .former_end
-                .is_none_or(|former| floor.max(end) < Some(former)),
+        is_loss_possible,
     }
 }
 
@@ -300,7 +308,7 @@ mod tests {
         })
     }
 
-    /// Replica 1 of `count` has a log up to index 5, which had reached `former_end`.
+    /// Replica 1 of `count` has a log up to index 5, which had reached `former_end`. The nodes 2 and 3 always exist.
     fn verdict(
         count: u32,
         former_end: Option<LogId>,
@@ -325,6 +333,7 @@ mod tests {
         };
         let mark = RepairMark {
             former_end,
+            term: Term(2),
             ..RepairMark::default()
         };
         judge(
@@ -332,6 +341,7 @@ mod tests {
             (ReplicaId(1), id(5)),
             &mark,
             &peers.iter().map(answer).collect(),
+            &[NodeId(2), NodeId(3)],
         )
     }
 
@@ -357,6 +367,18 @@ mod tests {
         assert_eq!(verdict(2, None, &[(2, 6, Intact)]), rejoin(6, false));
         let three = [(2, 6, Intact), (3, 7, Intact), (4, 6, Intact)];
         assert_eq!(verdict(5, None, &three), rejoin(7, false));
+    }
+
+    #[test]
+    fn a_lost_end_may_have_named_any_node_as_a_member() {
+        let (two, three) = (
+            (2, 5, LogCondition::Incomplete),
+            (3, 9, LogCondition::Intact),
+        );
+        assert_eq!(verdict(2, id(9), &[two]), Verdict::Wait([NodeId(3)].into()));
+        assert_eq!(verdict(1, None, &[two]), Verdict::Wait([NodeId(3)].into()));
+        assert_eq!(verdict(2, id(9), &[two, three]), rejoin(9, false));
+        assert_eq!(verdict(2, id(5), &[two]), rejoin(5, false));
     }
 
     #[test]

@@ -74,7 +74,7 @@ pub enum RepairError {
         "the readable records of {0}/{1} can be kept only from feature level 10 on, which the cluster has not reached"
     )]
     LevelTooLow(TopicName, PartitionIndex),
-    /// Nothing was changed, because the node would take itself for the whole cluster.
+    /// Nothing was changed, because the nodes that this one remembers would take themselves for the whole cluster.
     #[error("the readable part of the metadata does not know the other nodes of the cluster")]
     PeersForgotten,
     /// The key files could not be removed.
@@ -96,10 +96,13 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
     let found = storage::inspect(dir, env).await?;
     let (publisher, metadata) = publisher();
     let replayed = survivor::replay_readable(&found.metadata, &mut MetadataMachine::new(publisher));
-    let member_count = replayed.map_err(in_group(RaftGroupId::METADATA))?;
-    let state = metadata.state();
-    let has_peers = state.nodes().count().max(member_count) > 1;
-    if member_count <= 1 && has_forgotten_peers(&found, &metadata)? {
+    let mut nodes = replayed.map_err(in_group(RaftGroupId::METADATA))?;
+    let (member_count, state) = (nodes.len(), metadata.state());
+    nodes.extend(state.nodes().map(|node| node.registration.node_id));
+    let has_peers = nodes.len() > 1;
+    if survivor::loses_majority(&found.metadata, &nodes)
+        || (member_count <= 1 && has_forgotten_peers(&found, &metadata)?)
+    {
         return Err(RepairError::PeersForgotten);
     }
     let mut plans = plans(&found, &state, has_peers)?;
@@ -155,8 +158,8 @@ fn has_forgotten_peers(
 ) -> Result<bool, SurvivalError> {
     let mut machine = OffsetsMachine::new(OffsetsPartitionState::default(), metadata.clone());
     let replayed = survivor::replay_readable(&found.offsets, &mut machine);
-    let member_count = replayed.map_err(in_group(RaftGroupId::offsets(0)))?;
-    Ok(found.metadata.loses_membership || member_count > 1)
+    let members = replayed.map_err(in_group(RaftGroupId::offsets(0)))?;
+    Ok(found.metadata.lost_membership.is_some() || members.len() > 1)
 }
 
 fn plans(

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use floe_env::{OpenMode, Vfs, VfsFile};
 use floe_model::{LogId, LogIndex, Offset};
-use floe_record::{Entry, EntryBody, EntryKind, LostMarkers, StampedBatch, gap_batches};
+use floe_record::{Entry, EntryBody, LostMarkers, StampedBatch, gap_batches};
 
 use super::layout::{Outline, Part, PlannedSegment, Planner, after, before, replacements};
 use super::{GapPolicy, LogPlan, LogStart, ReadableLog, StartState};
@@ -254,8 +254,8 @@ pub(super) fn readable_log(
         if entry.index == next {
             next = next.next();
             log.entries.push(entry);
-        } else {
-            log.loses_membership |= entry.kind() == EntryKind::Membership;
+        } else if let EntryBody::Membership(membership) = entry.body {
+            log.lost_membership = Some(membership);
         }
     }
     Ok(log)
