@@ -20,6 +20,8 @@ use crate::core::Core;
 
 /// Journal writes that take at least this long are slow. A write has at most 4 MiB, so load alone does not cause that.
 const SLOW_WRITE: Duration = Duration::from_millis(250);
+/// From this latency on, the writes of an election take longer than the pause before the next candidate starts one.
+const ELECTION_DELAYING_WRITE: Duration = Duration::from_millis(50);
 /// How many times slower than a peer's a disk must be.
 const SLOW_FACTOR: u32 = 8;
 /// The number of slow samples after which the node gives up its leaderships.
@@ -117,12 +119,19 @@ impl Core {
         has_slow_writes(&self.disk_speed(node))
     }
 
+    /// Whether a node's journal writes take so long that an election needs more time than usual.
+    pub(crate) fn delays_elections(&self, node: NodeId) -> bool {
+        self.disk_speed(node).write_latency >= Some(ELECTION_DELAYING_WRITE)
+    }
+
     /// Passes the latest measurements to the Raft layer, which adapts its timeouts and its order of candidates.
     pub(crate) fn share_slow_disks(&self) {
         let mut disks = SlowDisks::default();
         for node in self.peers().into_iter().chain([self.config.node_id]) {
             let speed = self.disk_speed(node);
-            let latency = speed.write_latency.filter(|_| has_slow_writes(&speed));
+            let latency = speed
+                .write_latency
+                .filter(|&it| it >= ELECTION_DELAYING_WRITE);
             disks.latencies.extend(latency.map(|it| (node, it)));
             disks.avoided.extend(speed.is_slow.then_some(node));
         }

@@ -185,13 +185,13 @@ fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<
         .lock()
         .contains(&set.raft_group);
     // With slow writes, a transfer would interrupt the group for seconds.
-    if set.preferred_leader() == Some(me) || is_chosen || core.has_slow_writes(me) {
+    if set.preferred_leader() == Some(me) || is_chosen || core.delays_elections(me) {
         return None;
     }
     let nodes = set.replicas.iter().map(|one| one.node_id);
     let mut before = nodes.take_while(|&node| node != me);
     before.find(|&node| {
-        has_settled(core, node) && !core.has_slow_writes(node) && can_lead(core, raft, node)
+        has_settled(core, node) && !core.delays_elections(node) && can_lead(core, raft, node)
     })
 }
 
