@@ -57,7 +57,7 @@ impl Broker {
             let progress = raft.log().progress();
             // While a snapshot is being installed, the log already starts after the snapshot, but the state machine has
             // not been restored from the snapshot yet.
-            let is_installing = progress.start.is_some() && progress.durable.is_none();
+            let is_installing = progress.durable < progress.start;
             let is_whole = !progress.is_damaged && !is_installing;
             Some(ReplicatedState {
                 group: raft.id(),
