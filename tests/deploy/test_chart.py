@@ -35,6 +35,9 @@ WRONG: list[tuple[Values, str]] = [
     ({"resources": {"limits": {"memory": "2GB"}}}, "not a Kubernetes quantity"),
     ({"resources": {"limits": {"memory": "512Mi"}}}, "lower the request too"),
     ({"spread": {"rackLabel": ""}}, "rackLabel"),
+    ({"bindAddress": "192.0.2.1"}, "bindAddress"),
+    ({"bindAddress": "::", "external": NODE_PORT}, "external.host is required with the bindAddress"),
+    ({"settings": {"tls.peer": True}}, "is not a boolean"),
     ({"settings": {"node.id": 1}}, "the chart sets it"),
     ({"settings": {"listeners.kafka": "0.0.0.0:1"}}, "the chart sets it"),
     ({"settings": {"auto_create": False}}, "is not a whole key"),
@@ -112,6 +115,25 @@ class Chart(unittest.TestCase):
         self.assertEqual(environment["FLOE_LIMITS__CONNECTIONS_PER_ADDRESS"], "1000000")
         self.assertEqual(environment["FLOE_HTTP__HOSTS"], "a.example.com,b.example.com")
         self.assertEqual(container["readinessProbe"]["httpGet"]["scheme"], "HTTPS")
+
+    def test_every_listener_can_bind_ipv6(self) -> None:
+        ipv4, ipv6 = (json.dumps(render({**VARIANTS["load-balancer"], "bindAddress": address})) for address in ("0.0.0.0", "::"))
+        self.assertEqual(ipv6.count("[::]:"), 6)
+        self.assertEqual(ipv6, ipv4.replace("0.0.0.0:", "[::]:"))
+        # With `helm upgrade --reuse-values`, an older release has no such value.
+        self.assertEqual(render({"bindAddress": None}), render({}))
+
+    def test_a_frozen_node_is_killed_without_the_grace_period_of_the_pod(self) -> None:
+        [stateful_set] = of_kind(render({}), "StatefulSet")
+        [container] = stateful_set["spec"]["template"]["spec"]["containers"]
+        for probe in ("startupProbe", "livenessProbe"):
+            self.assertLessEqual(container[probe]["terminationGracePeriodSeconds"], 30)
+
+    def test_an_unquoted_off_is_not_rendered_as_false(self) -> None:
+        keys = ("tls.kafka", "tls.client", "tls.http", "tls.peer", "listeners.external.tls", "log.level")
+        unquoted = {**dict.fromkeys(keys, False), "http.records": False}
+        quoted = {**dict.fromkeys(keys, "off"), "http.records": "false"}
+        self.assertEqual(render({"settings": unquoted}), render({"settings": quoted}))
 
     def test_a_setting_without_a_section_is_accepted(self) -> None:
         self.assertIn("FLOE_CHAOS", json.dumps(render({"settings": {"chaos": True}})))

@@ -17,6 +17,8 @@ seedNodes: 3
 initJob: true
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
+# The address on which the nodes listen. Set it to "::" if IPv6 is the first or only address family of the pods.
+bindAddress: 0.0.0.0
 
 # A node derives its memory bound from the memory limit.
 resources:

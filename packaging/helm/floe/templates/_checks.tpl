@@ -43,6 +43,9 @@
 {{- if and .Values.tls.secretName (not $external.host) -}}
 {{- fail "external.host is required with tls.secretName, because the certificate must cover the advertised host" -}}
 {{- end -}}
+{{- if and (eq (toString .Values.bindAddress) "::") (not $external.host) -}}
+{{- fail "external.host is required with the bindAddress ::, because the address of a Kubernetes node can be advertised only for IPv4" -}}
+{{- end -}}
 {{- $distance := sub (max $external.kafkaNodePort $external.clientNodePort) (min $external.kafkaNodePort $external.clientNodePort) -}}
 {{- if lt $distance (int64 .Values.replicas) -}}
 {{- fail "external.kafkaNodePort and external.clientNodePort must differ by at least the number of replicas, because each pod adds its ordinal" -}}

@@ -10,6 +10,7 @@ Invariants:
 {{- define "floe.managedSettings" -}}
 {{- $name := include "floe.name" . -}}
 {{- $domain := include "floe.domain" . -}}
+{{- $any := eq (toString .Values.bindAddress) "::" | ternary "[::]" "0.0.0.0" -}}
 {{- $seeds := list -}}
 {{- range $ordinal := until (int .Values.seedNodes) -}}
 {{- $seeds = append $seeds (printf "%d@%s-%d.%s:9292" (add1 $ordinal) $name $ordinal $domain) -}}
@@ -19,7 +20,7 @@ cluster.seeds: {{ join "," $seeds | quote }}
 storage.data_dir: /var/lib/floe
 access.closed: {{ .Values.access.closed }}
 {{- range $listener, $port := dict "kafka" 9092 "client" 9192 "peer" 9292 "http" 9392 }}
-listeners.{{ $listener }}: "0.0.0.0:{{ $port }}"
+listeners.{{ $listener }}: "{{ $any }}:{{ $port }}"
 listeners.{{ $listener }}_advertised: "{host}.{{ $domain }}:{{ $port }}"
 {{- end }}
 {{- if .Values.tls.secretName }}
@@ -32,8 +33,8 @@ access.first_user_file: /etc/floe/first-user/user
 {{- end }}
 {{- with .Values.external }}
 {{- if .enabled }}
-listeners.external.kafka: "0.0.0.0:9094"
-listeners.external.client: "0.0.0.0:9194"
+listeners.external.kafka: "{{ $any }}:9094"
+listeners.external.client: "{{ $any }}:9194"
 listeners.external.authentication: {{ join "," .authentication | default "any" | quote }}
 {{- if eq .type "LoadBalancer" }}
 listeners.external.kafka_advertised: "{{ .host }}:9094"
@@ -79,6 +80,13 @@ http.hosts: "{{ $name }},{{ $name }}.{{ .Release.Namespace }},{{ $name }}.{{ .Re
 {{- end -}}
 {{- if or (kindIs "map" $value) (not (regexMatch "^(chaos|[a-z0-9_]+(\\.[a-z0-9_]+)+)$" $key)) -}}
 {{- fail (printf "settings.%s is not a whole key: write `topics.auto_create: false` on one line, and escape the dot for --set" $key) -}}
+{{- end -}}
+{{- /* YAML reads an unquoted `off` as false. */ -}}
+{{- if and (kindIs "bool" $value) (regexMatch "^(tls\\.(kafka|client|http|peer)|listeners\\.[^.]+\\.tls|log\\.level)$" $key) -}}
+{{- if $value -}}
+{{- fail (printf "settings.%s is not a boolean: see its values in docs/configuration.md" $key) -}}
+{{- end -}}
+{{- $value = "off" -}}
 {{- end -}}
 {{- /* In Helm, null removes a value that an earlier values file has set. */ -}}
 {{- if not (kindIs "invalid" $value) -}}

@@ -75,11 +75,14 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 900
+            terminationGracePeriodSeconds: 15
           livenessProbe:
             httpGet: {path: /livez, port: http, scheme: {{ $scheme }}}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # A frozen process ignores SIGTERM, so the pod's long grace period would only delay its restart.
+            terminationGracePeriodSeconds: 15
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 2
