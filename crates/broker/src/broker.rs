@@ -13,7 +13,7 @@ use floe_rpc::{PartitionKey, StoreHealth};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::api::ListenerId;
-use crate::core::{Core, METADATA_TIMEOUT};
+use crate::core::{Core, METADATA_TIMEOUT, ResponseKind};
 use crate::error::{Error, not_leader};
 use crate::lifecycle::seeds;
 use crate::metadata::ProposalError;
@@ -119,15 +119,24 @@ impl Broker {
         self.core.fetch_budget.exhausted().await;
     }
 
-    /// Reserves memory for a large response from the fetch memory budget, if it is free now.
-    #[must_use]
-    pub fn try_reserve_response(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.core.fetch_budget.take(None, bytes)
+    /// Resolves when large responses of this kind stay blocked because unsent ones have used up their budget.
+    pub async fn response_budget_exhausted(&self, kind: ResponseKind) {
+        self.core.response_budgets.of(kind).exhausted().await;
     }
 
-    /// Waits until the fetch memory budget has room for a large response, and reserves it.
-    pub async fn reserve_response(&self, bytes: usize) -> OwnedSemaphorePermit {
-        self.core.fetch_budget.wait(bytes).await
+    /// Reserves memory for a large response, if it is free now.
+    #[must_use]
+    pub fn try_reserve_response(
+        &self,
+        kind: ResponseKind,
+        bytes: usize,
+    ) -> Option<OwnedSemaphorePermit> {
+        self.core.response_budgets.of(kind).take(None, bytes)
+    }
+
+    /// Waits until there is memory for a large response, and reserves it.
+    pub async fn reserve_response(&self, kind: ResponseKind, bytes: usize) -> OwnedSemaphorePermit {
+        self.core.response_budgets.of(kind).wait(bytes).await
     }
 
     /// All metrics of the node, in the OpenMetrics text format.

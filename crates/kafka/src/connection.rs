@@ -313,9 +313,9 @@ async fn write_answers<W: AsyncWrite + Unpin>(
 ) {
     while let Some(mut next) = pipeline.next().await {
         let mut is_last = false;
-        let (frame, _memory) = match (&mut next.answer).await {
+        let (frame, reserved) = match (&mut next.answer).await {
             Answer::Frame(frame) => (frame, None),
-            Answer::Reserved(frame, memory) => (frame, Some(memory)),
+            Answer::Reserved(frame, kind, memory) => (frame, Some((kind, memory))),
             Answer::Last(frame) => {
                 is_last = true;
                 (frame, None)
@@ -329,7 +329,10 @@ async fn write_answers<W: AsyncWrite + Unpin>(
         shared.broker.gateway_metrics().sent(frame.size_bytes());
         let too_slow = async {
             tokio::time::sleep(limits.taking_limit).await;
-            Box::pin(shared.broker.fetch_budget_exhausted()).await;
+            match &reserved {
+                Some((kind, _)) => Box::pin(shared.broker.response_budget_exhausted(*kind)).await,
+                None => Box::pin(shared.broker.fetch_budget_exhausted()).await,
+            }
         };
         tokio::select! {
             biased;
@@ -340,7 +343,7 @@ async fn write_answers<W: AsyncWrite + Unpin>(
                 }
             }
             () = too_slow => {
-                tracing::debug!("closing a Kafka connection: it did not read a response in time, and other fetches need the memory");
+                tracing::debug!("closing a Kafka connection: it did not read a response in time, and others need the memory");
                 return;
             }
         }

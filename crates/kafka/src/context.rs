@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_access::{Credential, Mechanism, Principal, Protocol, UserName, VerifiedToken};
 use floe_broker::api::{
@@ -31,6 +32,8 @@ pub(crate) struct GatewayCore {
     pub(crate) fetch_sessions: FetchSessions,
     /// Limits the group descriptions in progress, which coordinators can build faster than connections take them.
     pub(crate) group_descriptions: Semaphore,
+    /// How long a large response may wait for memory.
+    pub(crate) response_wait_limit: Duration,
     pub(crate) missing_topics: MissingTopics,
     pub(crate) warnings: WarningLimit,
     pub(crate) unauthenticated: UnauthenticatedConnections,

@@ -4,6 +4,7 @@
 //! implements. Any other API is rejected, even if the codec could decode it.
 
 use bytes::Bytes;
+use floe_broker::ResponseKind;
 use floe_kafka_codec::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AlterClientQuotasRequest,
     AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterUserScramCredentialsRequest,
@@ -44,7 +45,7 @@ pub(crate) enum Answer {
     /// Sends a response.
     Frame(Frame),
     /// Sends a response, and then releases its share of the memory budget.
-    Reserved(Frame, OwnedSemaphorePermit),
+    Reserved(Frame, ResponseKind, OwnedSemaphorePermit),
     /// Sends a response and then closes the connection.
     Last(Frame),
     /// Sends nothing, as for a Produce request with `acks=0`.
@@ -215,8 +216,12 @@ fn lists_state(api: ApiKey) -> bool {
 }
 
 /// The size of a response is known only once it is built. If there is no memory for it, it is therefore dropped, and
-/// built again after the wait.
+/// built again after the wait. The wait is limited, so that a long line of clients that do not read leaves together.
 async fn answer_within_budget(api: ApiKey, cx: RequestContext, received: RawRequest) -> Answer {
+    let kind = match api {
+        ApiKey::Metadata | ApiKey::OffsetFetch => ResponseKind::Lookup,
+        _ => ResponseKind::Description,
+    };
     let turn = match api {
         // The semaphore is never closed.
         ApiKey::DescribeGroups | ApiKey::ConsumerGroupDescribe | ApiKey::ListGroups => {
@@ -226,17 +231,25 @@ async fn answer_within_budget(api: ApiKey, cx: RequestContext, received: RawRequ
     };
     let bytes = match answer(api, &cx, &received).await {
         Answer::Frame(frame) if frame.size_bytes() > UNRESERVED_BYTES_MAX => {
-            match cx.broker().try_reserve_response(frame.size_bytes()) {
-                Some(memory) => return Answer::Reserved(frame, memory),
+            match cx.broker().try_reserve_response(kind, frame.size_bytes()) {
+                Some(memory) => return Answer::Reserved(frame, kind, memory),
                 None => frame.size_bytes(),
             }
         }
         other => return other,
     };
     drop(turn);
-    let memory = cx.broker().reserve_response(bytes).await;
+    let reserving = cx.broker().reserve_response(kind, bytes);
+    let Ok(memory) = tokio::time::timeout(cx.shared.response_wait_limit, reserving).await else {
+        if let Some(left_out) = cx.shared.may_warn() {
+            let peer_addr = cx.peer_addr;
+            tracing::warn!(%peer_addr, ?api, bytes, left_out, "no memory for a Kafka response; connection closed");
+        }
+        // Not all of these responses have a retriable error, but every client retries after a disconnect.
+        return Answer::Close;
+    };
     match answer(api, &cx, &received).await {
-        Answer::Frame(frame) => Answer::Reserved(frame, memory),
+        Answer::Frame(frame) => Answer::Reserved(frame, kind, memory),
         other => other,
     }
 }

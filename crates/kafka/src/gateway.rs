@@ -65,6 +65,7 @@ impl Gateway {
             broker,
             env: env.clone(),
             group_descriptions: tokio::sync::Semaphore::new(GROUP_DESCRIPTIONS_MAX),
+            response_wait_limit: limits.response_wait_limit,
             missing_topics: MissingTopics::default(),
             warnings: WarningLimit::default(),
             unauthenticated: UnauthenticatedConnections::new(UNAUTHENTICATED_MAX),

@@ -22,6 +22,7 @@ mod partitions;
 mod produce;
 mod read_leases;
 mod replicas;
+mod response_budgets;
 mod security;
 mod transactions;
 mod warning_limit;
@@ -69,6 +70,8 @@ use self::produce::ProduceState;
 use self::read_leases::ReadLeases;
 pub(crate) use self::read_leases::{HighWatermarks, LeaderProgress, READ_LEASE};
 use self::replicas::ReplicasState;
+use self::response_budgets::ResponseBudgets;
+pub use self::response_budgets::ResponseKind;
 pub(crate) use self::security::IneffectiveAcls;
 use self::security::SecurityState;
 pub use self::security::access_log::{LetThroughRequest, WITHOUT_TLS};
@@ -106,6 +109,7 @@ pub(crate) struct Core {
     pub(crate) due: DueQueue,
     pub(crate) cleaner: CleanerActivity,
     pub(crate) fetch_budget: FetchBudget,
+    pub(crate) response_budgets: ResponseBudgets,
     pub(crate) read_leases: ReadLeases,
     pub(crate) metrics: Counters,
     pub(crate) produce: ProduceState,
@@ -160,6 +164,7 @@ impl Core {
             due: DueQueue::default(),
             cleaner: CleanerActivity::default(),
             fetch_budget: FetchBudget::new(config.answer_bytes_max),
+            response_budgets: ResponseBudgets::new(config.memory),
             read_leases: ReadLeases::default(),
             metrics: Counters::default(),
             produce: ProduceState::new(&config, &env),

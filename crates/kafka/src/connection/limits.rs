@@ -51,9 +51,10 @@ pub struct GatewayLimits {
     /// The interval over which the minimum sending rate `bytes_per_second_min` is enforced. A client is also
     /// disconnected if it reads no byte of a pending response for this long.
     pub stall_limit: Duration,
-    /// How long a client may take to read a response while the node's memory budget for fetches is exhausted.
-    /// An unread response holds memory that other Fetch requests are waiting for.
+    /// How long a client may take to read a response while other responses wait for the memory that it holds.
     pub taking_limit: Duration,
+    /// How long a large response without records may wait for memory before its connection is closed.
+    pub response_wait_limit: Duration,
     /// The minimum rate at which a client must send a frame.
     pub bytes_per_second_min: usize,
     /// How long pending requests may continue after the client disconnects or the node starts to
@@ -98,6 +99,7 @@ impl Default for GatewayLimits {
             idle_limit: Duration::from_secs(600),
             stall_limit: Duration::from_secs(30),
             taking_limit: Duration::from_secs(2),
+            response_wait_limit: Duration::from_secs(5),
             bytes_per_second_min: 64 << 10,
             drain_limit: Duration::from_secs(2),
         }

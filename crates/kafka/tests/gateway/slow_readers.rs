@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use floe_broker::ResponseKind;
 use floe_kafka::GatewayLimits;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
@@ -34,6 +35,16 @@ fn request(offset: i64, max_wait_ms: i32) -> FetchRequest {
     request.max_wait_ms = max_wait_ms;
     request.topics[0].partitions[0].partition_max_bytes = 8 << 20;
     request
+}
+
+/// Limits under which no client is disconnected during a test.
+fn patient_limits() -> GatewayLimits {
+    GatewayLimits {
+        stall_limit: PATIENCE * 10,
+        taking_limit: PATIENCE * 10,
+        response_wait_limit: PATIENCE * 10,
+        ..GatewayLimits::default()
+    }
 }
 
 fn record_bytes(response: &FetchResponse) -> usize {
@@ -83,7 +94,7 @@ async fn readers_that_take_nothing_share_a_bounded_memory_and_others_still_read(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_description_waits_for_memory_and_a_small_one_does_not() {
-    let server = Server::start().await;
+    let server = Server::tuned(patient_limits(), |_| {}).await;
     let replicas: Vec<_> = (0..4000).map(|n| format!("{n}:1")).collect();
     let replicas = replicas.join(",");
     let setting = ("leader.replication.throttled.replicas", replicas.as_str());
@@ -98,10 +109,15 @@ async fn a_large_description_waits_for_memory_and_a_small_one_does_not() {
         ..DescribeConfigsRequest::default()
     };
     let broker = server.broker();
-    let all = broker.reserve_response(usize::MAX).await;
+    let all = broker
+        .reserve_response(ResponseKind::Description, usize::MAX)
+        .await;
     let (mut waiting, mut other) = (server.connect().await, server.connect().await);
     waiting.send(4, &describe("large")).await;
-    let exhausted = tokio::time::timeout(PATIENCE, broker.fetch_budget_exhausted());
+    let exhausted = tokio::time::timeout(
+        PATIENCE,
+        broker.response_budget_exhausted(ResponseKind::Description),
+    );
     exhausted.await.unwrap();
     let small = other.call(4, &describe("small")).await;
     assert_eq!(small.results[0].error_code, KafkaError::NONE);
@@ -110,6 +126,7 @@ async fn a_large_description_waits_for_memory_and_a_small_one_does_not() {
     let (_, large) = waiting.answer::<DescribeConfigsRequest>(4).await;
     let mut settings = large.results[0].configs.iter();
     assert!(settings.any(|one| one.value.as_deref() == Some(replicas.as_str())));
-    until(&server, |held| held == 0).await;
+    let released = broker.reserve_response(ResponseKind::Description, usize::MAX);
+    drop(tokio::time::timeout(PATIENCE, released).await.unwrap());
     server.stop().await;
 }
