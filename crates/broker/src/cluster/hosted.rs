@@ -14,7 +14,7 @@ pub struct HostedReplica {
     pub topic: TopicName,
     /// Its partition.
     pub partition: PartitionIndex,
-    /// Bytes of its log.
+    /// The size of its log, including the records that are only in the journal.
     pub size_bytes: u64,
 }
 
@@ -28,7 +28,7 @@ impl Broker {
             .map(|partition| HostedReplica {
                 topic: partition.topic.clone(),
                 partition: partition.key.partition,
-                size_bytes: partition.log().size_bytes(),
+                size_bytes: partition.log().size_with_unwritten_bytes(),
             })
             .collect();
         replicas.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));

@@ -23,6 +23,9 @@ pub(crate) async fn handle(
     _version: i16,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
+    if has_invalid_cursor(&request) {
+        return refuse(request);
+    }
     let endpoints = cx.endpoints();
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let mut page = Page {
@@ -64,6 +67,28 @@ pub(crate) async fn handle(
     DescribeTopicPartitionsResponse {
         topics: page.topics,
         next_cursor: page.next,
+        ..DescribeTopicPartitionsResponse::default()
+    }
+}
+
+/// Whether no earlier page can have returned the cursor. An empty page would look like the end of the listing.
+fn has_invalid_cursor(request: &DescribeTopicPartitionsRequest) -> bool {
+    request.cursor.as_ref().is_some_and(|cursor| {
+        let topics = &request.topics;
+        let is_listed = topics.is_empty() || topics.iter().any(|one| one.name == cursor.topic_name);
+        !is_listed || cursor.partition_index < 0
+    })
+}
+
+fn refuse(request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+    let names: BTreeSet<String> = request.topics.into_iter().map(|topic| topic.name).collect();
+    let refused = |name| DescribeTopicPartitionsResponseTopic {
+        error_code: KafkaError::INVALID_REQUEST,
+        name: Some(name),
+        ..DescribeTopicPartitionsResponseTopic::default()
+    };
+    DescribeTopicPartitionsResponse {
+        topics: names.into_iter().map(refused).collect(),
         ..DescribeTopicPartitionsResponse::default()
     }
 }

@@ -98,7 +98,10 @@ impl Filter {
         Ok(Self {
             states: request.state_filters.iter().cloned().collect(),
             producer_ids: request.producer_id_filters.iter().copied().collect(),
-            open_longer_than_ms: u64::try_from(request.duration_filter).ok(),
+            // Go clients send 0 if the field is unset, and Kafka then lists finished transactions too.
+            open_longer_than_ms: u64::try_from(request.duration_filter)
+                .ok()
+                .filter(|&ms| ms > 0),
             pattern: pattern.map_err(|_| KafkaError::INVALID_REGULAR_EXPRESSION)?,
         })
     }
@@ -156,5 +159,17 @@ mod tests {
             matches("Ongoing", 7, -1, "("),
             Err(KafkaError::INVALID_REGULAR_EXPRESSION)
         );
+        let finished = TransactionInfo {
+            phase: TransactionPhase::CompleteCommit,
+            open_for_ms: None,
+            ..open
+        };
+        for (duration_filter, is_listed) in [(-1, true), (0, true), (1, false)] {
+            let request = ListTransactionsRequest {
+                duration_filter,
+                ..ListTransactionsRequest::default()
+            };
+            assert_eq!(Filter::of(&request).unwrap().matches(&finished), is_listed);
+        }
     }
 }

@@ -5,7 +5,7 @@ use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     AlterPartitionReassignmentsRequest, DescribableLogDirTopic, DescribeClusterRequest,
     DescribeLogDirsRequest, DescribeQuorumPartition, DescribeQuorumRequest, DescribeQuorumTopic,
-    DescribeTopicPartitionsRequest, DescribeTopicPartitionsTopic,
+    DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsTopic,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopic, MetadataRequest,
     MetadataRequestTopic, OngoingPartitionReassignment, OngoingTopicReassignment,
     QuorumReplicaState, ReassignablePartition, ReassignableTopic,
@@ -195,6 +195,33 @@ async fn topics_are_described_page_by_page_with_nothing_left_out_or_repeated() {
 }
 
 #[tokio::test]
+async fn a_cursor_outside_the_requested_topics_is_refused() {
+    let cluster = Cluster::start(1).await;
+    cluster.make("a", 2).await;
+    let mut client = cluster.connect(1).await;
+    for (topic, partition_index, expected) in [
+        ("a", 1, KafkaError::NONE),
+        ("b", 0, KafkaError::INVALID_REQUEST),
+        ("a", -1, KafkaError::INVALID_REQUEST),
+    ] {
+        let request = DescribeTopicPartitionsRequest {
+            topics: vec![DescribeTopicPartitionsTopic {
+                name: "a".to_owned(),
+            }],
+            cursor: Some(DescribeTopicPartitionsCursor {
+                topic_name: topic.to_owned(),
+                partition_index,
+            }),
+            ..DescribeTopicPartitionsRequest::default()
+        };
+        let topics = client.call(0, &request).await.topics;
+        let codes: Vec<_> = topics.iter().map(|one| one.error_code).collect();
+        assert_eq!(codes, [expected], "{topic} {partition_index}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test]
 async fn the_data_directory_shows_each_partition_and_its_size() {
     let cluster = Cluster::start(1).await;
     cluster.make("topic", 2).await;
@@ -214,17 +241,12 @@ async fn the_data_directory_shows_each_partition_and_its_size() {
         assert_eq!(dir.usable_bytes > 0, version >= 4);
         assert_eq!(dir.topics[0].partitions.len(), 2);
     }
-    // What is in the journal only has no size yet.
-    let client = tokio::sync::Mutex::new(client);
-    crate::cluster::eventually("a size", async || {
-        let mut client = client.lock().await;
-        let dir = client.call(4, &wanted(vec![1, 7])).await.results.remove(0);
-        let partitions = &dir.topics[0].partitions;
-        assert_eq!(partitions.len(), 1);
-        assert_eq!(partitions[0].partition_index, 1);
-        partitions[0].partition_size > 0
-    })
-    .await;
+    // The records count although they are still only in the journal.
+    let dir = client.call(4, &wanted(vec![1, 7])).await.results.remove(0);
+    let partitions = &dir.topics[0].partitions;
+    assert_eq!(partitions.len(), 1);
+    assert_eq!(partitions[0].partition_index, 1);
+    assert!(partitions[0].partition_size > 0);
     cluster.stop().await;
 }
 
