@@ -1,5 +1,6 @@
 //! `floe cluster init` on a node that starts with authentication.
 
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::process::{Node, refused};
@@ -44,4 +45,20 @@ fn only_a_seed_certificate_or_the_local_administrator_creates_a_closed_cluster()
         let anonymous = node.floe(&["topic", "list", "--ca", &trusted], b"");
         refused(&anonymous, 1, &["requires authentication"]);
     }
+}
+
+#[test]
+fn the_json_output_says_whether_a_cluster_was_created() {
+    let home = TempDir::new().unwrap();
+    let node = Node::start_set(home.path(), &["cluster.bootstrap=manual".to_owned()]);
+    let init = || -> Value {
+        let output = node.floe(&["cluster", "init", "--if-not-exists", "-o", "json"], b"");
+        serde_json::from_slice(&output.stdout).unwrap()
+    };
+    let first = init();
+    assert!(
+        first["created"] == true && first["cluster_id"].is_string(),
+        "{first}"
+    );
+    assert_eq!(init(), json!({ "created": false, "cluster_id": null }));
 }

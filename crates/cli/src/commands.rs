@@ -51,7 +51,7 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a node
     Serve(serve::ServeArgs),
-    /// Run a three-node development cluster in this process
+    /// Run a cluster for development or tests in this process
     Dev(dev::DevArgs),
     /// Run the delivery demo, with a live map, on a local cluster
     Demo(demo::DemoArgs),

@@ -1,4 +1,10 @@
-//! `floe dev`: runs a three-node development cluster in this process.
+//! `floe dev`: runs a cluster for development or tests in this process.
+//!
+//! Invariant: nothing is written to stdout before the cluster is ready, so a test fixture only waits for one line.
+
+mod advertised;
+mod ports;
+mod welcome;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -7,6 +13,8 @@ use std::time::Duration;
 use clap::Args;
 use floe_env::Env;
 
+use self::ports::PortPlan;
+use crate::arguments::OutputArgs;
 use crate::process::{Signals, real_env};
 use crate::server::config::value::parse_log_filter;
 use crate::server::config::{SettingArgs, Settings, load, node::node_config};
@@ -14,12 +22,8 @@ use crate::server::logging;
 use crate::server::node::{FrontendConfig, RunningNode};
 use crate::server::start_error::StartContext;
 use crate::ui::failure::CommandError;
-use crate::ui::output::Stdout;
 use crate::ui::program;
 
-const NODES: u16 = 3;
-/// The distance between the ports of consecutive nodes.
-const PORT_STEP: u16 = 10;
 /// The base ports that `floe dev` suggests when a port is in use range from `FREE_PORT` to `FREE_PORT_MAX`. This
 /// range is below the operating system's ephemeral ports.
 const FREE_PORT: u16 = 20_000;
@@ -27,6 +31,7 @@ const FREE_PORT_MAX: u16 = 32_000;
 const FREE_PORT_STEP: u16 = 100;
 /// How long the cluster may take to form. It is generous even for a busy laptop.
 const READY_LIMIT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Arguments of `floe dev`.
 #[derive(Args, Debug)]
@@ -38,43 +43,47 @@ pub(crate) struct DevArgs {
     /// and peers [default: 9192, 9092, 9392 and 9292, each plus 10*(I-1)]
     #[arg(long, value_name = "P")]
     base_port: Option<u16>,
+    /// Let the operating system choose free ports
+    #[arg(long, conflicts_with = "base_port")]
+    free_ports: bool,
+    /// Number of nodes, from 1 to 3
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=3), value_name = "N")]
+    nodes: u16,
+    /// For a container: wait until FILE has a line with HOST:PORT, advertise that address to Kafka clients, and
+    /// accept them on all network interfaces. Requires --nodes 1
+    #[arg(long, value_name = "FILE", conflicts_with = "free_ports")]
+    kafka_advertised_file: Option<PathBuf>,
     /// Log level: off, error, warn, info, debug, or filter directives such as info,floe_raft=debug
     #[arg(long, env = "FLOE_LOG", default_value = "warn", hide_env_values = true,
         value_parser = parse_log_filter)]
     log: String,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
-/// Ports of one node.
-#[derive(Clone, Copy, Debug)]
-struct Ports {
-    client: u16,
-    kafka: u16,
-    http: u16,
-    peer: u16,
-}
-
-fn ports(args: &DevArgs, index: u16) -> Result<Ports, CommandError> {
-    let step = index * PORT_STEP;
-    let at = |port: u16| {
-        let port = port.checked_add(step);
-        port.ok_or_else(|| {
-            CommandError::usage("--base-port is too high for the ports of three nodes")
-        })
-    };
-    match args.base_port {
-        None => Ok(Ports {
-            client: at(9192)?,
-            kafka: at(9092)?,
-            http: at(9392)?,
-            peer: at(9292)?,
-        }),
-        Some(base) => Ok(Ports {
-            client: at(base)?,
-            kafka: at(base.saturating_add(1))?,
-            http: at(base.saturating_add(2))?,
-            peer: at(base.saturating_add(3))?,
-        }),
+impl DevArgs {
+    fn check(&self) -> Result<(), CommandError> {
+        if self.kafka_advertised_file.is_some() && self.nodes != 1 {
+            return Err(CommandError::usage(
+                "--kafka-advertised-file requires --nodes 1",
+            ));
+        }
+        match &self.dir {
+            Some(dir) if node_dir(dir, usize::from(self.nodes) + 1).exists() => {
+                let what = format!(
+                    "{} holds a cluster that is larger than --nodes {}",
+                    dir.display(),
+                    self.nodes
+                );
+                Err(CommandError::usage(what).next("raise --nodes, or use another directory"))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
+}
+
+fn node_dir(dir: &Path, id: usize) -> PathBuf {
+    dir.join(format!("node-{id}"))
 }
 
 /// A `floe dev` command to suggest to the user: the current command, with ports that are probably free.
@@ -87,32 +96,29 @@ fn elsewhere(args: &DevArgs) -> String {
     let dir = dir.map_or_else(String::new, |dir| {
         format!(" --dir {}", program::quoted(&dir.to_string_lossy()))
     });
-    format!("floe dev --base-port {base_port}{dir}")
+    let nodes = match args.nodes {
+        3 => String::new(),
+        nodes => format!(" --nodes {nodes}"),
+    };
+    format!("floe dev --base-port {base_port}{dir}{nodes}")
 }
 
-fn settings(args: &DevArgs, dir: &Path, index: u16) -> Result<Settings, CommandError> {
-    let own = ports(args, index)?;
-    let mut seeds = Vec::new();
-    for other in 0..NODES {
-        seeds.push(format!(
-            "{}@127.0.0.1:{}",
-            other + 1,
-            ports(args, other)?.peer
-        ));
-    }
-    let id = index + 1;
-    let set = vec![
+fn settings(
+    plan: &PortPlan,
+    dir: &Path,
+    index: usize,
+    advertised: Option<&str>,
+) -> Result<Settings, CommandError> {
+    let (own, id) = (plan.nodes[index], index + 1);
+    let mut set = vec![
         format!("node.id={id}"),
         "cluster.name=dev".to_owned(),
-        format!("cluster.seeds={}", seeds.join(",")),
+        format!("cluster.seeds={}", plan.seeds()),
         format!("listeners.client=127.0.0.1:{}", own.client),
         format!("listeners.peer=127.0.0.1:{}", own.peer),
         format!("listeners.kafka=127.0.0.1:{}", own.kafka),
         format!("listeners.http=127.0.0.1:{}", own.http),
-        format!(
-            "storage.data_dir={}",
-            dir.join(format!("node-{id}")).display()
-        ),
+        format!("storage.data_dir={}", node_dir(dir, id).display()),
         "storage.journal_size=128 MiB".to_owned(),
         "storage.journal_segment_size=32 MiB".to_owned(),
         "limits.tail_memory=64 MiB".to_owned(),
@@ -121,6 +127,10 @@ fn settings(args: &DevArgs, dir: &Path, index: u16) -> Result<Settings, CommandE
         "http.records=true".to_owned(),
         "http.changes=true".to_owned(),
     ];
+    if let Some(advertised) = advertised {
+        set.push(format!("listeners.kafka=0.0.0.0:{}", own.kafka));
+        set.push(format!("listeners.kafka_advertised={advertised}"));
+    }
     load(&SettingArgs {
         set,
         ..SettingArgs::default()
@@ -129,6 +139,7 @@ fn settings(args: &DevArgs, dir: &Path, index: u16) -> Result<Settings, CommandE
 
 /// Runs `floe dev`.
 pub(crate) async fn run(args: DevArgs) -> Result<(), CommandError> {
+    args.check()?;
     logging::start(&args.log);
     let env = real_env()?;
     let mut signals = Signals::install()?;
@@ -163,9 +174,17 @@ async fn run_nodes(
     env: &Env,
     nodes: &mut Vec<RunningNode>,
 ) -> Result<(), CommandError> {
+    let plan = match args.free_ports {
+        true => PortPlan::free(args.nodes)?,
+        false => PortPlan::fixed(args.nodes, args.base_port)?,
+    };
+    let advertised = match &args.kafka_advertised_file {
+        Some(file) => Some(advertised::wait_for(file, env).await?),
+        None => None,
+    };
     let mut starting = Vec::new();
-    for index in 0..NODES {
-        let settings = settings(args, dir, index)?;
+    for index in 0..plan.nodes.len() {
+        let settings = settings(&plan, dir, index, advertised.as_deref())?;
         let config = node_config(&settings)?;
         let home = StartContext::of_dev(&config, elsewhere(args));
         let frontends = FrontendConfig::of(&settings, env)?;
@@ -179,48 +198,20 @@ async fn run_nodes(
             .iter()
             .any(|serving| !serving.node.broker().readiness().is_empty())
         {
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     if tokio::time::timeout(READY_LIMIT, ready).await.is_err() {
-        return Err(
-            CommandError::failed("the three nodes did not form a cluster")
-                .next("see why:  floe dev --log info"),
-        );
+        return Err(CommandError::failed("the cluster did not become ready")
+            .next("see why:  floe dev --log info"));
     }
-    welcome(args, nodes)?;
+    welcome::print(args, &plan, advertised.as_deref())?;
     let failures = nodes.iter().map(|serving| Box::pin(serving.node.failed()));
     let (reason, index, _) = futures::future::select_all(failures).await;
     Err(CommandError::failed(format!(
         "node {} stopped: {reason}",
         index + 1
     )))
-}
-
-fn welcome(args: &DevArgs, nodes: &[RunningNode]) -> Result<(), CommandError> {
-    let mut out = Stdout::new();
-    out.line("three nodes are running; press Ctrl-C to stop them")?;
-    for (place, serving) in nodes.iter().enumerate() {
-        let kafka = serving.kafka_addr();
-        out.line(&format!(
-            "  node {}  {}  Kafka clients: {}",
-            place + 1,
-            serving.node.client_addr(),
-            kafka.map_or("off".to_owned(), |addr| addr.to_string())
-        ))?;
-    }
-    if let Some(addr) = nodes.first().and_then(RunningNode::http_addr) {
-        out.line(&format!("web console:  http://{addr}"))?;
-    }
-    let server = match args.base_port {
-        Some(base) => format!(" --server localhost:{base}"),
-        None => String::new(),
-    };
-    out.line("try this in another terminal:")?;
-    let floe = program::name();
-    out.line(&format!("  echo hello | {floe} produce greetings{server}"))?;
-    out.line(&format!("  {floe} consume greetings -n 1{server}"))?;
-    out.flush()
 }
 
 async fn stop_all(nodes: Vec<RunningNode>) -> Result<(), CommandError> {

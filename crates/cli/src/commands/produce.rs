@@ -4,6 +4,7 @@ mod failed_lines;
 mod input;
 mod json;
 mod template;
+mod timestamps;
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use floe_client::{
     Ack, Acks, Compression, Error, ErrorCode, ErrorKind, FailureDetail, Header, PartitionIndex,
     Producer, Record,
 };
+use floe_env::Env;
 use floe_model::limits::BATCH_BYTES_MAX;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
@@ -32,6 +34,7 @@ use crate::ui::stderr::say;
 use failed_lines::FailedLines;
 use input::RecordEnd;
 use template::{Separator, Template, parse_header};
+use timestamps::TimestampCheck;
 
 /// The option that limits the wait for an acknowledgement. `--timeout` does not.
 const DELIVERY_TIMEOUT: &str = "--delivery-timeout";
@@ -62,8 +65,8 @@ pub(crate) struct ProduceArgs {
     /// Write all records to this partition [default: partition by key, and spread records without a key]
     #[arg(short = 'p', long, value_name = "N")]
     partition: Option<u32>,
-    /// Write tombstones (records with a null value): one for --key, or otherwise one per line, with the line
-    /// as the key
+    /// Write tombstones (records with a null value): one for --key, or otherwise one per non-empty line, with
+    /// the line as the key
     #[arg(long, conflicts_with = "key_separator")]
     tombstone: bool,
     /// Record separator, matched byte for byte. The escapes \t, \n and \xNN are supported, and '' reads all
@@ -180,22 +183,14 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
     let key = args.key.map(Bytes::from);
     let lines = match &key {
         Some(key) if args.tombstone => input::only(key.clone()),
-        _ => {
-            if io::stdin().is_terminal() {
-                say("each line is a record; press Ctrl-D to finish");
-            }
-            let line_bytes_max = match args.input {
-                InputForm::Text => BATCH_BYTES_MAX,
-                InputForm::Json => json::LINE_BYTES_MAX,
-            };
-            input::read_stdin(
-                &env,
-                args.separator.unwrap_or(RecordEnd::Line),
-                line_bytes_max,
-            )
-        }
+        _ => read_lines(&env, args.input, args.separator),
+    };
+    let timestamps = match args.input {
+        InputForm::Text => None,
+        InputForm::Json => Some(TimestampCheck::ask(connection.admin(), &args.topic, &env).await),
     };
     let mut sending = ProduceRun {
+        timestamps,
         template: Template {
             key,
             key_separator: args.key_separator,
@@ -220,10 +215,23 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
     sending.finish(fault.err(), &connection).await
 }
 
+fn read_lines(env: &Env, form: InputForm, separator: Option<RecordEnd>) -> input::Lines {
+    if io::stdin().is_terminal() {
+        say("each line is a record; press Ctrl-D to finish");
+    }
+    let line_bytes_max = match form {
+        InputForm::Text => BATCH_BYTES_MAX,
+        InputForm::Json => json::LINE_BYTES_MAX,
+    };
+    input::read_stdin(env, separator.unwrap_or(RecordEnd::Line), line_bytes_max)
+}
+
 /// A running `floe produce`. Acknowledgements are reported in input order.
 struct ProduceRun {
     template: Template,
     input: InputForm,
+    /// `None` if the input has no timestamps, and after the first warning.
+    timestamps: Option<TimestampCheck>,
     producer: Producer,
     /// The deliveries, each with the number of its input line.
     in_flight: FuturesOrdered<BoxFuture<'static, (u64, Result<Ack, Error>)>>,
@@ -266,7 +274,8 @@ impl ProduceRun {
         let number = self.lines_read;
         // In these formats, an empty line cannot be a record. Files often end with one.
         let is_structured = self.input == InputForm::Json || self.template.key_separator.is_some();
-        if is_structured && line.is_empty() {
+        let is_key_list = self.template.is_tombstone && self.template.key.is_none();
+        if (is_structured || is_key_list) && line.is_empty() {
             return Ok(());
         }
         if number == 1 && !is_structured && json::is_exported(&line) {
@@ -276,6 +285,14 @@ impl ProduceRun {
             );
         }
         let record = self.record(line, number)?;
+        if let (Some(check), Some(timestamp_ms)) = (&self.timestamps, record.timestamp_ms)
+            && let Some(warning) = check.warning(timestamp_ms)
+        {
+            say(format_args!(
+                "warning: line {number}: {warning}; later lines are not checked"
+            ));
+            self.timestamps = None;
+        }
         let accepting = self.producer.enqueue(record);
         match accepting.await {
             Ok(delivery) => {

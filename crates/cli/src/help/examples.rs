@@ -8,6 +8,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "floe serve --config /etc/floe/floe.toml --check",
     "floe dev",
     "floe dev --dir ./floe-data",
+    "floe dev --nodes 1 --free-ports -o json",
     "floe demo",
     "floe demo --seconds 30 --kill-leader-at 10",
     "floe topic create orders -p 6 -r 3",

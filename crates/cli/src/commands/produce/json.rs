@@ -9,6 +9,7 @@ use floe_model::from_hex;
 use floe_model::limits::BATCH_BYTES_MAX;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 
 /// The maximum length of a JSON input line. It exceeds the batch size limit because escapes and field names can make
 /// a line many times as long as the record that it describes.
@@ -21,6 +22,10 @@ pub(super) enum InvalidLine {
     NotAnObject,
     #[error("{reason} (column {column})")]
     Json { reason: String, column: usize },
+    #[error("expected a string in `{0}`; to store JSON, convert it first:  jq -c '.{0} |= tojson'")]
+    NotText(&'static str),
+    #[error("in `{field}`: {reason}")]
+    Field { field: String, reason: String },
     #[error("`value` is missing; write \"value\": null for a tombstone")]
     NoValue,
     #[error("`{0}` and `{0}_hex` are both set")]
@@ -71,6 +76,9 @@ pub(super) fn record(line: &[u8]) -> Result<Record, InvalidLine> {
         return Err(InvalidLine::NotAnObject);
     }
     let line: RecordLine = serde_json::from_slice(line).map_err(|error| {
+        if let Some(invalid) = invalid_field(line) {
+            return invalid;
+        }
         // Remove the line number from the JSON parser's message. The parser sees one input line at a time, so the
         // number would be misleading.
         let (text, column) = (error.to_string(), error.column());
@@ -95,6 +103,20 @@ pub(super) fn record(line: &[u8]) -> Result<Record, InvalidLine> {
         headers: headers.collect::<Result<_, _>>()?,
         timestamp_ms: line.timestamp_ms,
         partition: line.partition.map(PartitionIndex),
+    })
+}
+
+/// Finds the field that makes a line invalid, because the parser's message names only a column.
+fn invalid_field(line: &[u8]) -> Option<InvalidLine> {
+    let fields: serde_json::Map<String, Value> = serde_json::from_slice(line).ok()?;
+    fields.into_iter().find_map(|(field, value)| {
+        let alone = Value::from_iter([(field.clone(), value)]);
+        let reason = RecordLine::deserialize(alone).err()?.to_string();
+        Some(match field.as_str() {
+            "key" => InvalidLine::NotText("key"),
+            "value" => InvalidLine::NotText("value"),
+            _ => InvalidLine::Field { field, reason },
+        })
     })
 }
 
@@ -191,6 +213,14 @@ mod tests {
             (r#"{"order":1}"#, "unknown field `order`"),
             (r#"{"value":"v""#, "(column 12)"),
             (r#"{"value":1}"#, "expected a string"),
+            (
+                r#"{"key":"a","value":{"id":1}}"#,
+                "in `value`; to store JSON",
+            ),
+            (
+                r#"{"value":"v","timestamp_ms":"noon"}"#,
+                "in `timestamp_ms`",
+            ),
             (r#"{"value":"v"} {}"#, "trailing characters"),
             (r#"{"value":"v","partition":-1}"#, "invalid value"),
             (r#"{"value":"v","value_hex":"00"}"#, "both set"),

@@ -358,6 +358,9 @@ fn unreadable(path: &Path, error: &std::io::Error, of_env: bool) -> CommandError
         _ => ExitStatus::Failed,
     };
     let failed = CommandError::new(status, format!("cannot read {}: {error}", path.display()));
+    if error.kind() == std::io::ErrorKind::InvalidData {
+        return failed.next("save the file as UTF-8; it may be in UTF-16 or Latin-1 now");
+    }
     match of_env {
         true => failed.at("the path comes from the environment variable FLOE_CONFIG").next(
             "correct the path:  export FLOE_CONFIG=FILE  (or, to run without a file:  unset FLOE_CONFIG)",

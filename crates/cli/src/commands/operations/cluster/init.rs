@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_client::{AccessFault, Error, InitOutcome};
+use serde::Serialize;
 
-use crate::arguments::ConnectArgs;
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, not_connected};
 use crate::server::config::value::parse_duration;
 use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::Stdout;
 use crate::ui::stderr::say;
 
 /// The interval between attempts.
@@ -25,6 +27,27 @@ pub(crate) struct InitArgs {
     wait: Duration,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Serialize)]
+struct InitDocument {
+    created: bool,
+    /// `None` if the cluster already existed.
+    cluster_id: Option<String>,
+}
+
+fn print(output: OutputArgs, cluster_id: Option<String>) -> Result<(), CommandError> {
+    let mut out = Stdout::new();
+    if output.output == OutputForm::Json {
+        let created = cluster_id.is_some();
+        out.json(&InitDocument {
+            created,
+            cluster_id,
+        })?;
+    }
+    out.flush()
 }
 
 /// Runs `floe cluster init`.
@@ -37,7 +60,7 @@ pub(super) async fn init(args: InitArgs) -> Result<(), CommandError> {
         let (what, failure) = match ask(&connection).await {
             Ok(InitOutcome::Created { cluster_id }) => {
                 say(format_args!("created the cluster {cluster_id}"));
-                return Ok(());
+                return print(args.output, Some(cluster_id.to_string()));
             }
             Ok(InitOutcome::Exists { member }) => {
                 let what =
@@ -48,7 +71,7 @@ pub(super) async fn init(args: InitArgs) -> Result<(), CommandError> {
                         .next(connection.see_status()));
                 }
                 say(what);
-                return Ok(());
+                return print(args.output, None);
             }
             Ok(InitOutcome::SeedUnavailable { seed, address, why }) => {
                 let what = format!("seed node {seed} at {address} does not respond: {why}");

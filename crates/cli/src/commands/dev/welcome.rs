@@ -1,0 +1,64 @@
+//! Prints the addresses of a ready `floe dev`, as text or as one line of JSON.
+
+use serde::Serialize;
+
+use super::DevArgs;
+use super::ports::{PortPlan, Ports};
+use crate::arguments::OutputForm;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::program;
+
+#[derive(Serialize)]
+struct Addresses<'a> {
+    /// The value for `bootstrap.servers`.
+    kafka: String,
+    /// The value for `--server`.
+    server: String,
+    console: &'a str,
+}
+
+pub(super) fn print(
+    args: &DevArgs,
+    plan: &PortPlan,
+    advertised: Option<&str>,
+) -> Result<(), CommandError> {
+    let all = |port: fn(&Ports) -> u16| -> Vec<String> {
+        let ports = plan.nodes.iter().map(port);
+        ports.map(|port| format!("127.0.0.1:{port}")).collect()
+    };
+    let native = all(|ports| ports.client);
+    let kafka = advertised.map_or_else(|| all(|ports| ports.kafka), |addr| vec![addr.to_owned()]);
+    let first = plan.nodes[0];
+    let console = format!("http://127.0.0.1:{}", first.http);
+    let mut out = Stdout::new();
+    if args.output.output == OutputForm::Json {
+        out.json(&Addresses {
+            kafka: kafka.join(","),
+            server: native.join(","),
+            console: &console,
+        })?;
+        return out.flush();
+    }
+    out.line(match args.nodes {
+        1 => "one node is running; press Ctrl-C to stop it",
+        2 => "two nodes are running; press Ctrl-C to stop them",
+        _ => "three nodes are running; press Ctrl-C to stop them",
+    })?;
+    for (index, (native, kafka)) in native.iter().zip(&kafka).enumerate() {
+        out.line(&format!(
+            "  node {}  {native}  Kafka clients: {kafka}",
+            index + 1
+        ))?;
+    }
+    out.line(&format!("web console:  {console}"))?;
+    let server = match args.free_ports || args.base_port.is_some() {
+        true => format!(" --server localhost:{}", first.client),
+        false => String::new(),
+    };
+    out.line("try this in another terminal:")?;
+    let floe = program::name();
+    out.line(&format!("  echo hello | {floe} produce greetings{server}"))?;
+    out.line(&format!("  {floe} consume greetings -n 1{server}"))?;
+    out.flush()
+}
