@@ -99,10 +99,15 @@ class LatestValuesTest(unittest.TestCase):
         self.assertEqual(self.page.locator("main img, .records b").count(), 0)
         self.assertEqual(self.visitor.complaints, [])
 
-    def test_a_topic_without_an_index_shows_how_to_enable_it(self) -> None:
-        for query in ("", "&key=a"):
+    def test_a_topic_without_an_index_offers_to_enable_it(self) -> None:
+        self.dev.produce("plain", [{"key": "a", "value": "earlier"}])
+        for query in ("&key=a", ""):
             self.open("plain", query)
-            self.assertIn("key.index.enable=true", self.visitor.text(".refusal"))
+            self.assertIn("key.index.enable=true", self.visitor.text(".no-index"))
+            self.assertEqual(self.page.locator(".refusal").count(), 0)
+        self.page.get_by_role("button", name="Enable the key index").click()
+        self.page.get_by_role("button", name="Enable", exact=True).click()
+        self.await_values({"a": "earlier"})
 
     def test_a_refused_stream_is_reported(self) -> None:
         self.page.route("**/latest?key_hex=*", lambda route: route.fulfill(status=503))

@@ -32,6 +32,16 @@ RING = """() => new Promise((resolve) => {
     };
     requestAnimationFrame(() => requestAnimationFrame(() => { delete context.arc; resolve(center); }));
 })"""
+# The strip's label just after a failover and 70 seconds later. Every state of the demo repeats the last failover.
+LABELS = """async () => {
+    const { Strip } = await import(new URL('strip.js', document.querySelector('script[type=module]').src));
+    const strip = new Strip(null);
+    return [[2000, [[20, 281, 0, 0]]], [72000, []]].map(([at, bars]) => {
+        strip.tick(at, bars);
+        strip.failover({ node: 1, killed: true, at_ms: 1000 });
+        return strip.summary().price ?? null;
+    });
+}"""
 
 
 def await_next_position(visitor: Visitor) -> None:
@@ -60,6 +70,7 @@ class MapTest(unittest.TestCase):
             self.assertTrue(page.get_by_role("button", name="Kill node 1").is_disabled(), "one at a time")
             visitor.wait_for(f"{state_of(SECOND)}.includes('running')")
             self.assertRegex(visitor.text(".price"), r"^Node 2 killed: [1-9]\d* ms$")
+            self.assertEqual(page.evaluate(LABELS), ["Node 1 killed: 281 ms", None])
 
             behind = "document.querySelector('[data-group=analytics] .behind').innerText.replace(/lag |,/g, '')"
             visitor.wait_for(f"parseInt({behind}) > 1000")

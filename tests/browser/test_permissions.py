@@ -70,6 +70,10 @@ class PermissionsTest(unittest.TestCase):
         for page in pages:
             self.assertNotRegex(page, r"[Aa]t least \d|describe")
 
+    def test_the_remedy_for_a_failed_node_is_given_once(self) -> None:
+        page = self.read("admin", "/", "node 3 is unreachable", "the metadata quorum cannot", "permanently lost")
+        self.assertEqual(page.count("start node 3"), 1, page)
+
 
 if __name__ == "__main__":
     unittest.main()

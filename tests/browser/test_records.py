@@ -129,6 +129,26 @@ class RecordsTest(unittest.TestCase):
         headers = [{"key": "trace", "value": "a=b"}, {"key": "attempt", "value": "3"}]
         self.assertEqual((copy["key"], copy["value"], copy["headers"]), ("order-1", None, headers))
 
+    def test_the_default_export_is_in_offset_order_whatever_the_timestamps_are(self) -> None:
+        self.dev.ask("POST", "topics", {"name": "prices", "partitions": 2, "configs": {"retention.ms": "-1"}})
+        lines = [json.dumps({"partition": n % 2, "key": str(n % 2), "value": str(n), "timestamp_ms": n * 7 % 11}) for n in range(80)]
+        self.dev.command("produce", "prices", "--input", "json", stdin="\n".join(lines))
+        self.open("prices", 50)
+        for scope, total in (("listed", 50), ("all", 80)):
+            rows = [json.loads(line) for line in self.export("jsonl", scope).splitlines()]
+            self.assertEqual(len(rows), total)
+            for partition in (0, 1):
+                offsets = [row["offset"] for row in rows if row["partition"] == partition]
+                self.assertEqual(offsets, list(range(40 - len(offsets), 40)))
+
+    def test_latin_1_text_and_negative_numbers_keep_their_meaning(self) -> None:
+        self.create("balances")
+        self.dev.produce("balances", [{"key_hex": "Jörg".encode("latin-1").hex(), "value": "-12.5"}, {"key_hex": "fffffffe", "value": "-1\n+1"}])
+        self.open("balances?from=start", 2)
+        self.assertEqual(self.page.locator(".records .key").all_inner_texts(), ["Latin-1 Jörg", "int32 -2"])
+        rows = csv.DictReader(io.StringIO(self.export("csv"), newline=""))
+        self.assertEqual([row["value"] for row in rows], ["-12.5", "'-1\n'+1"])
+
 
 if __name__ == "__main__":
     unittest.main()

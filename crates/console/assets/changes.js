@@ -3,6 +3,7 @@
 import { ask, count, html, url } from "./ui.js";
 import { go, redraw, refresh, state } from "./state.js";
 import { Refusal, known, marks, name, topicLink } from "./parts.js";
+import { accessDialogs } from "./access.js";
 import { exportDialog } from "./export.js";
 import { field, oneLine } from "./formats.js";
 
@@ -29,11 +30,38 @@ const Place = () => html`
 const placeOf = ({ place, time, offset }) => place || (time ? `@${new Date(time).toISOString()}` : offset || "");
 
 /** Parses lines of the form `name=value`. */
-const headersOf = (text) => text.split(/\r?\n/).filter((line) => line.trim()).map((line) => {
+const pairsOf = (text, noun) => text.split(/\r?\n/).filter((line) => line.trim()).map((line) => {
   const at = line.indexOf("=");
-  if (at < 1) throw new Error(`A header must have the form name=value: ${line}`);
+  if (at < 1) throw new Error(`A ${noun} must have the form name=value: ${line}`);
   return { key: line.slice(0, at), value: line.slice(at + 1) };
 });
+
+/** The settings of a new topic. An empty field leaves the cluster's default in effect. */
+const NewSettings = () => html`
+  <label>Cleanup policy
+    <select name="cleanup.policy" onChange=${(event) => { state.dialog.policy = event.target.value; redraw(); }}>
+      <option value="">default</option>
+      <option value="delete">delete: remove old records</option>
+      <option value="compact">compact: keep the newest record of each key</option>
+      <option value="compact,delete">compact and delete</option>
+    </select>
+  </label>
+  ${state.dialog.policy !== "compact" && html`
+    <div class="pair">
+      <label>Retention time <input name="retention.ms" placeholder="such as 7d; -1 for no limit" pattern="-1|[0-9].*[a-zA-Z] *" title="a time with a unit, or -1" autocomplete="off" /></label>
+      <label>Retention size per partition <input name="retention.bytes" placeholder="such as 10GiB" pattern="-1|[0-9].*[a-zA-Z] *" title="a size with a unit, or -1" autocomplete="off" /></label>
+    </div>`}
+  <label class="check"><input name="key.index.enable" type="checkbox" value="true" /> Index keys, for latest values; fixes the partition count</label>
+  <label>Other settings <textarea name="others" rows="2" placeholder="name=value, one per line"></textarea></label>`;
+
+function newSettingsOf(fields) {
+  const settings = new Map(Object.entries(fields).filter(([key, value]) => key.includes(".") && value));
+  for (const { key, value } of pairsOf(fields.others, "setting")) {
+    if (settings.has(key.trim())) throw new Error(`The setting ${key.trim()} is given twice.`);
+    settings.set(key.trim(), value.trim());
+  }
+  return Object.fromEntries(settings);
+}
 
 function keyOf(row) {
   const key = field(row, "key");
@@ -55,6 +83,7 @@ async function suggestTopics(event) {
  * `preview`, the first submit only shows the effect, and the second applies it.
  */
 const DIALOGS = {
+  ...accessDialogs,
   export: exportDialog,
   create: {
     title: () => "New topic",
@@ -62,12 +91,19 @@ const DIALOGS = {
     view: () => html`
       <label>Name <input name="name" required pattern="[a-zA-Z0-9._\\-]+" title="letters, digits, '.', '_' and '-'" autocomplete="off" /></label>
       <label>Partitions <input name="partitions" type="number" min="1" defaultValue="3" required /></label>
-      <label>Replication factor <input name="replication" type="number" min="1" placeholder="default: 3, or fewer in a smaller cluster" /></label>`,
+      <label>Replication factor <input name="replication" type="number" min="1" placeholder="default: 3, or fewer in a smaller cluster" /></label>
+      <${NewSettings} />`,
     async send(fields) {
-      const body = { name: fields.name, partitions: numberOf(fields.partitions), replication: numberOf(fields.replication) };
+      const body = { name: fields.name, partitions: numberOf(fields.partitions), replication: numberOf(fields.replication), configs: newSettingsOf(fields) };
       const made = await ask("/api/v1/topics", { method: "POST", body });
       go(topicLink(made.name));
     },
+  },
+  keyIndex: {
+    title: ({ topic }) => `Enable the key index of ${topic.name}`,
+    button: "Enable",
+    view: () => html`<p>Each replica reads its log once to build the index. No record is changed or deleted. While the index is enabled, partitions cannot be added.</p>`,
+    send: (_, { topic }) => ask(topicPath(topic.name), { method: "PATCH", body: { configs: { "key.index.enable": "true" } } }),
   },
   partitions: {
     title: ({ topic }) => `Add partitions to ${topic.name}`,
@@ -132,7 +168,7 @@ const DIALOGS = {
         <select name="partition"><option value="">choose by key</option>${topic.partitions.map((row) => html`<option>${row.partition}</option>`)}</select>
       </label>`,
     async send(fields, { topic }) {
-      const body = { key: fields.key || null, value: fields.tombstone ? null : fields.value, headers: headersOf(fields.headers), partition: numberOf(fields.partition) };
+      const body = { key: fields.key || null, value: fields.tombstone ? null : fields.value, headers: pairsOf(fields.headers, "header"), partition: numberOf(fields.partition) };
       const sent = await ask(`${topicPath(topic.name)}/records`, { method: "POST", body });
       return `The record was written to partition ${sent.partition}, at offset ${count(sent.offset)}.`;
     },

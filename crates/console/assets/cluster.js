@@ -43,14 +43,27 @@ const NodeCard = ({ cluster, node }) => html`
     <p>${loss(cluster, node)}</p>
   </li>`;
 
+/** Groups the findings that have the same remedy. Those that ask to start the same nodes differ only in further hints. */
+function byRemedy(findings) {
+  const groups = new Map();
+  for (const one of findings) {
+    const remedy = one.advice.match(/^start nodes? [^;]+/)?.[0] ?? `${one.advice} ${one.command}`;
+    groups.set(remedy, [...(groups.get(remedy) ?? []), one]);
+  }
+  return [...groups.values()];
+}
+
+function Problem({ findings }) {
+  const { advice, command } = findings.reduce((fullest, one) => (one.advice.length > fullest.advice.length ? one : fullest));
+  return html`
+    <li>
+      ${findings.map((one) => html`<p><i aria-hidden="true" class=${one.severity === "error" ? "bad" : "warning"}>${one.severity === "error" ? "■" : "▲"}</i> ${marks(one.what)}</p>`)}
+      <p class="quiet">${marks(advice)}${command && html`: <${Command} text=${command} />`}</p>
+    </li>`;
+}
+
 const Findings = ({ findings }) => findings.length > 0 && html`
-  <ul class="findings card">
-    ${findings.map((one) => html`
-      <li>
-        <p><i aria-hidden="true" class=${one.severity === "error" ? "bad" : "warning"}>${one.severity === "error" ? "■" : "▲"}</i> ${marks(one.what)}</p>
-        <p class="quiet">${marks(one.advice)}${one.command && html`: <${Command} text=${one.command} />`}</p>
-      </li>`)}
-  </ul>`;
+  <ul class="findings card">${byRemedy(findings).map((group) => html`<${Problem} findings=${group} />`)}</ul>`;
 
 /** The columns of a group list, shared with the groups page. */
 export const GROUP_COLUMNS = [

@@ -2,6 +2,8 @@
 //
 // The file is assembled in the browser from pages of the API, so an export costs a node no more than browsing does.
 // A record that the API truncated is requested again in full.
+//
+// Invariant: the records of a partition are saved in offset order, so an import restores the newest value of each key.
 
 import { ask, count, html } from "./ui.js";
 import { redraw, state } from "./state.js";
@@ -38,6 +40,13 @@ async function* records({ topic, rows, query, next }, isWanted) {
   }
 }
 
+/** Interleaves the partitions by timestamp. Within a partition, offsets decide, because timestamps can be out of order. */
+function oldestFirst(lines) {
+  const stacks = new Map(lines.map(({ partition }) => [partition, []]));
+  for (const line of [...lines].sort((a, b) => b.offset - a.offset)) stacks.get(line.partition).push(line.text);
+  return [...lines].sort((a, b) => a.timestamp_ms - b.timestamp_ms).map(({ partition }) => stacks.get(partition).pop());
+}
+
 function save(name, type, parts) {
   const link = document.createElement("a");
   link.href = URL.createObjectURL(new Blob(parts, { type }));
@@ -58,7 +67,7 @@ export const exportDialog = {
         ${next && html`<option value="all">all that match, up to ${count(RECORDS_MAX)}</option>`}
       </select>
     </label>
-    <p class="quiet">In a CSV file, an apostrophe is inserted before text that a spreadsheet could run as a formula.</p>
+    <p class="quiet">Records are saved oldest first. In a CSV file, an apostrophe is inserted before text that a spreadsheet could run as a formula.</p>
     ${state.dialog.isBusy && html`<p role="status">Records read so far: ${count(exported ?? 0)}</p>`}`,
   async send({ format, scope }, context) {
     const { type, header, line } = FILES[format];
@@ -69,12 +78,12 @@ export const exportDialog = {
     for await (const row of records({ ...context, next: scope === "all" ? context.next : null }, isWanted)) {
       isCut = lines.length >= RECORDS_MAX || characters >= CHARACTERS_MAX;
       if (isCut) break;
-      lines.push(line(row));
-      characters += lines.at(-1).length;
+      lines.push({ partition: row.partition, offset: row.offset, timestamp_ms: row.timestamp_ms, text: line(row) });
+      characters += lines.at(-1).text.length;
       context.exported = lines.length;
     }
     if (!isWanted()) return null;
-    save(`${context.topic}.${format}`, type, [header, lines.join("")]);
+    save(`${context.topic}.${format}`, type, [header, oldestFirst(lines).join("")]);
     const saved = `Records saved: ${count(lines.length)}.`;
     return isCut ? `${saved} The export is incomplete, because it reached its size limit. Use floe consume to read more.` : saved;
   },

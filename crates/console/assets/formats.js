@@ -23,6 +23,12 @@ export const toHex = (bytes, separator = "") => Array.from(bytes, (byte) => byte
 /** Whether a field is not UTF-8, or has control characters other than white space and the escape character. */
 const isBinary = ({ text }) => text === null || /[\u0000-\u0008\u000e-\u001a\u001c-\u001f]/.test(text);
 
+/** Whether the start of a field is printable in Latin-1, and consists mostly of ASCII letters. */
+function isLatin1(data) {
+  const start = String.fromCharCode(...bytesOf(data, 256));
+  return data.text === null && /^[\t\n\r -~\u00a0-\u00ff]+$/.test(start) && 2 * start.replace(/[^a-zA-Z]/g, "").length > start.length;
+}
+
 /** Reads a field of 1, 2, 4 or 8 bytes as a signed big-endian integer, as Kafka's serializers write it. Otherwise returns null. */
 export function integerOf(data) {
   const bytes = bytesOf(data, 9);
@@ -60,7 +66,7 @@ export function hexDump(bytes) {
 export function resolve(data, format) {
   if (format === "integer") return integerOf(data) ? "integer" : "hex";
   if (format !== "auto") return format;
-  if (!isBinary(data)) return "text";
+  if (!isBinary(data) || isLatin1(data)) return "text";
   return integerOf(data)?.bits >= 32 ? "integer" : "hex";
 }
 
@@ -92,8 +98,10 @@ export const CSV_HEADER = "\ufefftopic,partition,offset,timestamp,key_format,key
 /**
  * Quotes a cell, and puts an apostrophe before anything that a spreadsheet could run as a formula. A spreadsheet that
  * expects semicolons or tabs as separators splits the text at those and at line breaks, so the same applies after each.
+ * A negative number stays as it is, except in the first column, which such a spreadsheet joins with the rest of the line.
  */
-function csvCell(text) {
+function csvCell(text, column) {
+  if (column > 0 && /^-\d+(\.\d+)?(e[+-]?\d+)?$/i.test(text)) return `"${text}"`;
   const inert = text.replace(/(^|[;\t\r\n])((?:[^\S\t\r\n]|["\u0000])*[=+\-@＝＋－＠])/g, "$1'$2").replace(/^[\t\r\n\u0000]/, "'$&");
   return `"${inert.replaceAll('"', '""')}"`;
 }
@@ -107,5 +115,5 @@ export function csvLine(row) {
   const date = new Date(row.timestamp_ms);
   const timestamp = Number.isNaN(date.getTime()) ? row.timestamp_ms : date.toISOString();
   const cells = [row.topic, row.partition, row.offset, timestamp, ...csvField(field(row, "key")), ...csvField(field(row, "value")), JSON.stringify(row.headers)];
-  return `${cells.map((cell) => csvCell(String(cell))).join(",")}\r\n`;
+  return `${cells.map((cell, column) => csvCell(String(cell), column)).join(",")}\r\n`;
 }

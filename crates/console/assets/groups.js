@@ -76,6 +76,7 @@ export const group = {
           <h2>Members</h2>
           <${Table} id="members" rows=${group.members} rowKey=${(row) => row.member_id} columns=${[
             { title: "Member", cell: (row) => html`<span class="member">${marks(row.instance_id ?? row.member_id)}</span>` },
+            { title: "Host", cell: (row) => document.member_hosts?.[row.member_id] ?? known(null) },
             { title: "Topics", wide: 1, cell: (row) => row.topics.map((topic, place) => html`${place > 0 && ", "}<a href=${topicLink(topic)}>${topic}</a>`) },
             { title: "Partitions", number: true, cell: (row) => count(row.partitions) },
           ]} />

@@ -2,7 +2,7 @@
 
 import { ask, html, url } from "./ui.js";
 import { go, redraw, state } from "./state.js";
-import { Refusal } from "./parts.js";
+import { Command, Refusal } from "./parts.js";
 import { open } from "./changes.js";
 import { bytesOf, field, toHex } from "./formats.js";
 import { RecordList } from "./record.js";
@@ -105,9 +105,26 @@ function pageAt(changes) {
   return `${state.path}?${query}`;
 }
 
-export function Latest({ allows }) {
+const NoIndex = ({ topic, allows }) => html`
+  <section class="card no-index">
+    <h2>This topic has no key index</h2>
+    <p>With a key index, you can look up the newest record of each key without reading the topic, and watch it change.</p>
+    <p>${allows.changes && html`<button onClick=${() => open("keyIndex", { topic })}>Enable the key index …</button>`}</p>
+    <p><${Command} text=${`floe topic alter ${topic.name} --set key.index.enable=true`} /></p>
+  </section>`;
+
+export function Latest({ topic, allows }) {
   const mine = state.own.latest;
   if (!mine) return null;
+  const setting = topic.settings?.find((row) => row.name === "key.index.enable");
+  if (setting?.value.toLowerCase() === "false") {
+    mine.lackedIndex = true;
+    return html`<${NoIndex} topic=${topic} allows=${allows} />`;
+  }
+  if (mine.lackedIndex && setting) {
+    openLatest();
+    return Latest({ topic, allows });
+  }
   const prefix = state.query.get("prefix") ?? "";
   const submit = (event) => {
     event.preventDefault();

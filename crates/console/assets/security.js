@@ -1,7 +1,9 @@
-// The read-only lists of users, ACLs and quotas.
+// The lists of users, ACLs and quotas.
 
 import { count, html, url } from "./ui.js";
 import { Command, bytes, marks } from "./parts.js";
+import { Scope } from "./access.js";
+import { open } from "./changes.js";
 import { List } from "./topics.js";
 
 const TABS = [["users", "Users"], ["acls", "ACLs"], ["quotas", "Quotas"]];
@@ -20,25 +22,46 @@ function AccessNote({ document }) {
   return html`<p class=${access === "closed" ? "quiet" : "warning"}>${ACCESS[access]}${rest}</p>`;
 }
 
-/** Builds the page of one list. `command` is the `floe` command that changes the list. */
-const listPage = ({ kind, title, noun, columns, command }) => ({
+const Action = ({ dialog, row, text }) => html`<button class="plain" onClick=${() => open(dialog, row)}>${text} …</button>`;
+
+/** A list with its buttons, or with the `floe` command that changes it if the console cannot. */
+function Rows({ list: { kind, noun, columns, command, create, actions }, cluster, document, query }) {
+  // Until the cluster requires authentication, the console is an anonymous client.
+  const isEditable = create && cluster?.allows.changes && document.access === "closed";
+  const buttons = { title: "Actions", number: true, cell: (row) => html`<span class="buttons">${actions(row)}</span>` };
+  return html`
+    <${List} kind=${kind} noun=${noun} columns=${isEditable ? [...columns, buttons] : columns} rowKey=${(row) => JSON.stringify(row)}
+      empty=${query.get("search") ? `No matching ${noun}.` : `There are no ${noun}.`}>
+      ${isEditable && html`<button onClick=${() => open(create.dialog)}>${create.text} …</button>`}
+    <//>
+    ${!isEditable && html`
+      <p class="quiet">
+        ${create && "Editing here needs a cluster that requires authentication, and the node setting http.changes. "}
+        To change ${noun}, see <${Command} text=${command} />
+      </p>`}`;
+}
+
+const listPage = ({ kind, title, ...list }) => ({
   title: () => title,
   source: (_, query) => `/api/v1/${kind}?search=${encodeURIComponent(query.get("search") ?? "")}`,
   changesRarely: true,
-  view: ({ document, query }) => html`
+  view: ({ cluster, document, query }) => html`
     <h1>${title}</h1>
     <nav class="tabs" aria-label="Security">
       ${TABS.map(([tab, text]) => html`<a href=${url(`/${tab}`)} aria-current=${tab === kind ? "page" : null}>${text}</a>`)}
     </nav>
     ${document && html`
       <${AccessNote} document=${document} />
-      <${List} kind=${kind} noun=${noun} columns=${columns} rowKey=${(row) => JSON.stringify(row)}
-        empty=${query.get("search") ? `No matching ${noun}.` : `There are no ${noun}.`} />
-      <p class="quiet">To change ${noun}, see <${Command} text=${command} /></p>`}`,
+      <${Rows} list=${{ kind, ...list }} cluster=${cluster} document=${document} query=${query} />`}`,
 });
 
 export const users = listPage({
   kind: "users", title: "Users", noun: "users", command: "floe user --help",
+  create: { dialog: "createUser", text: "New user" },
+  actions: (row) => html`
+    <${Action} dialog="password" row=${row} text="Password" />
+    <${Action} dialog="superuser" row=${row} text=${row.superuser ? "Demote" : "Promote"} />
+    <${Action} dialog="deleteUser" row=${row} text="Delete" />`,
   columns: [
     { title: "User", cell: (row) => html`<a href=${url(`/acls?search=${encodeURIComponent(row.user)}`)} title="Search the ACLs for this name">${marks(row.user)}</a>` },
     { title: "Superuser", cell: (row) => (row.superuser ? "yes" : "no") },
@@ -46,17 +69,14 @@ export const users = listPage({
   ],
 });
 
-function resource(row) {
-  if (row.resource === "cluster") return "cluster";
-  return html`<span class="quiet">${row.resource}${row.pattern === "prefixed" ? " prefix" : ""}</span> ${marks(row.name)}`;
-}
-
 export const acls = listPage({
   kind: "acls", title: "ACLs", noun: "ACLs", command: "floe acl --help",
+  create: { dialog: "addAcls", text: "New ACL" },
+  actions: (row) => html`<${Action} dialog="removeAcl" row=${row} text="Remove" />`,
   columns: [
     { title: "Principal", cell: (row) => marks(row.user) },
     { title: "Permission", cell: (row) => html`<span class="words ${row.permission === "deny" ? "bad" : ""}">${row.permission} ${row.operation}</span>` },
-    { title: "Resource", cell: (row) => html`${resource(row)}${row.from !== "*" && html` <span class="quiet">from host</span> ${row.from}`}` },
+    { title: "Resource", cell: (row) => html`<${Scope} acl=${row} />` },
   ],
 });
 

@@ -171,6 +171,8 @@ export const topic = {
     if (!document) return null;
     const { topic, groups, allows } = document;
     const tab = tabOf();
+    const estimated = document.estimated_history ?? [];
+    const rates = [...document.history, ...estimated].sort(([a], [b]) => a - b);
     const tabs = TABS.filter(([key]) => (key !== "" && key !== "latest") || allows.records);
     return html`
       <div class="title">
@@ -186,13 +188,13 @@ export const topic = {
           ["Replication factor", topic.replication],
           ["Groups", count(groups.length)],
         ]} />
-        <${Chart} points=${document.history} value=${rate(document.records_per_s)} label="Produced records per second"><${Ranges} /><//>
+        <${Chart} points=${rates} value=${rate(document.records_per_s)} label=${`Produced records per second${estimated.length > 0 ? " (earlier values estimated)" : ""}`}><${Ranges} /><//>
       </div>
       <nav class="tabs" aria-label="About this topic">
         ${tabs.map(([key, title]) => html`<a href=${topicLink(params[0]) + (key ? `?tab=${key}` : "")} aria-current=${key === tab ? "page" : null}>${title}</a>`)}
       </nav>
       ${tab === "" && html`<${Records} topic=${topic} allows=${allows} />`}
-      ${tab === "latest" && html`<${Latest} allows=${allows} />`}
+      ${tab === "latest" && html`<${Latest} topic=${topic} allows=${allows} />`}
       ${tab === "partitions" && html`<${Partitions} topic=${topic} />`}
       ${tab === "groups" && html`<${Groups} groups=${groups} />`}
       ${tab === "settings" && html`<${Settings} topic=${topic} allows=${allows} />`}

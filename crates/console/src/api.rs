@@ -1,7 +1,9 @@
 //! Routes the requests of the JSON API, and adds the fields that all its documents share.
 
 mod access;
+mod access_changes;
 mod cluster;
+mod estimated_rates;
 mod groups;
 mod list;
 mod nodes;
@@ -32,7 +34,7 @@ use crate::{ConsoleOptions, search};
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
-const PATHS: [&str; 28] = [
+const PATHS: [&str; 32] = [
     "GET /api/v1/cluster",
     "GET /api/v1/traffic",
     "GET /api/v1/nodes/N",
@@ -57,6 +59,10 @@ const PATHS: [&str; 28] = [
     "POST /api/v1/group/seek",
     "DELETE /api/v1/group?name=G",
     "POST /api/v1/leaders",
+    "POST /api/v1/users",
+    "PATCH /api/v1/user?name=U",
+    "DELETE /api/v1/user?name=U",
+    "PATCH /api/v1/acls",
     "GET /livez",
     "GET /readyz",
     "GET /stopz",
@@ -136,6 +142,10 @@ impl Api {
     ) -> Result<Answer, ApiError> {
         if !request.is_read_only() {
             self.check_changes()?;
+            if let Some(route) = access_changes::Route::of(request.method(), path) {
+                let changed = Box::pin(self.change_access(principal, request, route));
+                return changed.await.map(Answer::from);
+            }
             return Box::pin(self.change(request, path)).await.map(Answer::from);
         }
         if let ["topics", topic, "records", place @ ..] = path {

@@ -26,15 +26,26 @@ pub(crate) fn begin(
     }
     let body: Value = request.json().unwrap_or_default();
     let text = |name: &str| body[name].as_str().unwrap_or_default();
-    let named_group = request.parameter("name").unwrap_or_default();
+    let named = request.parameter("name").unwrap_or_default();
+    let of_user = |action, user: &str| {
+        Some(AuditedChange::begin(
+            principal,
+            action,
+            format!("user '{user}'"),
+        ))
+    };
     let (action, resource) = match (request.method(), path) {
         (&Method::POST, ["topics"]) => ("create_topic", Resource::Topic(text("name"))),
         (&Method::PATCH, ["topics", topic]) => ("alter_topic", Resource::Topic(topic)),
         (&Method::DELETE, ["topics", topic]) => ("delete_topic", Resource::Topic(topic)),
         (&Method::POST, ["topics", topic, "trim"]) => ("delete_records", Resource::Topic(topic)),
         (&Method::POST, ["group", "seek"]) => ("reset_offsets", Resource::Group(text("group"))),
-        (&Method::DELETE, ["group"]) => ("delete_group", Resource::Group(&named_group)),
+        (&Method::DELETE, ["group"]) => ("delete_group", Resource::Group(&named)),
         (&Method::POST, ["leaders"]) => ("elect_leaders", Resource::Cluster),
+        (&Method::PATCH, ["acls"]) => ("alter_acls", Resource::Cluster),
+        (&Method::POST, ["users"]) => return of_user("create_user", text("user")),
+        (&Method::PATCH, ["user"]) => return of_user("alter_user", &named),
+        (&Method::DELETE, ["user"]) => return of_user("delete_user", &named),
         _ => return None,
     };
     // Only these two actions support `preview` (a dry run). Setting `preview` on any other action must not suppress

@@ -20,7 +20,7 @@ use crate::query::parameter;
 use crate::{LogPosition, find_group_offsets};
 
 /// The timeout for requests that change the cluster.
-const WORK_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const WORK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A topic to make.
 #[derive(Deserialize)]
@@ -275,7 +275,7 @@ struct Target {
     to: Offset,
 }
 
-fn body<T: DeserializeOwned>(request: &Request) -> Result<T, ApiError> {
+pub(crate) fn body<T: DeserializeOwned>(request: &Request) -> Result<T, ApiError> {
     serde_json::from_slice(request.body()).map_err(ApiError::invalid)
 }
 

@@ -5,8 +5,10 @@
 //! - An unknown value is `null`, never 0.
 
 mod access;
+mod acl_warnings;
 mod cluster;
 mod diagnosis;
+mod duplicate_keys;
 mod group;
 mod record;
 mod summary;
@@ -14,6 +16,7 @@ mod topic;
 mod transaction;
 
 pub use access::{AclRow, QuotaRow, UserRow};
+pub use acl_warnings::acl_warnings;
 pub use cluster::{NodeRow, StatusDocument, access_word};
 pub use diagnosis::{Diagnosis, FindingRow, Reason, UncheckedNode};
 pub use group::{

@@ -19,12 +19,19 @@ pub(crate) const COARSE_STEP: Duration = Duration::from_secs(60);
 const RECENT: Duration = Duration::from_secs(35);
 /// The shortest period over which a rate is computed.
 const RATE_MIN: Duration = Duration::from_secs(4);
+/// The period for which a topic's rate is estimated if it was not measured.
+pub(crate) const ESTIMATED: Duration = Duration::from_secs(5 * 60);
 
-/// All of it.
+/// Pairs of epoch milliseconds and a value.
+pub(crate) type ChartPoints = Vec<(i64, f64)>;
+
+/// What the console remembers between polls.
 #[derive(Default)]
 pub(crate) struct History {
     /// The sum of each topic's end offsets.
     topics: Timeline<HashMap<TopicId, i64>>,
+    /// The estimated rates of recently viewed topics, each with the time of the estimate.
+    pub(crate) estimates: HashMap<TopicId, (Duration, ChartPoints)>,
     pub(crate) groups: HashMap<GroupName, GroupHistory>,
     /// The timestamps of the groups' oldest unread records, by partition and committed offset.
     pub(crate) times: HashMap<(PartitionKey, Offset), UnreadTime>,
@@ -112,6 +119,8 @@ impl History {
     /// seen for a long time.
     pub(crate) fn note_ends(&mut self, now: Duration, ends: HashMap<TopicId, i64>) {
         self.topics.push(now, ends);
+        self.estimates
+            .retain(|_, (at, _)| now.saturating_sub(*at) < ESTIMATED);
         self.groups
             .retain(|_, past| now.saturating_sub(past.seen_at) < FINE);
     }
@@ -223,6 +232,16 @@ mod tests {
 
     fn second(second: u64) -> Duration {
         Duration::from_secs(second)
+    }
+
+    #[test]
+    fn an_estimate_is_dropped_when_it_has_left_the_chart() {
+        let mut memory = History::default();
+        memory.estimates.insert(TOPIC, (second(1), Vec::new()));
+        memory.note_ends(ESTIMATED, HashMap::new());
+        assert_eq!(memory.estimates.len(), 1);
+        memory.note_ends(ESTIMATED + second(1), HashMap::new());
+        assert!(memory.estimates.is_empty());
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub struct ConsoleOptions {
     pub client_addr: String,
     /// Whether records are shown.
     pub records: bool,
-    /// Whether topics, groups and records can be changed.
+    /// Whether topics, groups, records, users and ACLs can be changed.
     pub changes: bool,
     /// The host names that browsers may use, in addition to IP addresses and `localhost`.
     pub hosts: Vec<String>,
@@ -72,6 +72,7 @@ impl Console {
             "filters.js",
             "export.js",
             "security.js",
+            "access.js",
         ];
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let pages = Pages {

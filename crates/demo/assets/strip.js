@@ -25,6 +25,7 @@ export class Strip {
     this.failovers = new Map();
     this.offset = Infinity;
     this.top = 0;
+    this.since = -Infinity;
   }
 
   tick(at, rows) {
@@ -32,12 +33,13 @@ export class Strip {
     for (const [number, longest, waiting, givenUp] of rows) this.bars.set(number, { longest, waiting, givenUp });
     const oldest = (at - SPAN_MS) / this.barMs - 40;
     for (const number of this.bars.keys()) if (number < oldest) this.bars.delete(number);
-    for (const begun of this.failovers.keys()) if (begun < at - SPAN_MS) this.failovers.delete(begun);
+    this.since = at - SPAN_MS;
+    for (const begun of this.failovers.keys()) if (begun < this.since) this.failovers.delete(begun);
   }
 
-  /** Remembers a failover, for its label. */
+  /** Remembers a failover, for its label. Once its bars have left the strip, its cost is no longer known. */
   failover({ node, killed, at_ms }) {
-    this.failovers.set(at_ms, `Node ${node} ${killed ? "killed" : "failed"}`);
+    if (at_ms >= this.since) this.failovers.set(at_ms, `Node ${node} ${killed ? "killed" : "failed"}`);
   }
 
   /** What happened when, and what it cost. */

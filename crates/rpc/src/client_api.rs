@@ -39,7 +39,9 @@ pub use group::{
     JoinGroupReply, LeaveGroup,
 };
 pub use init::InitOutcome;
-pub use latest::{KeySelection, Latest, LatestPage, LatestRecord};
+pub use latest::{
+    CompactionBounds, KeySelection, Latest, LatestPage, LatestRecord, LocateKeys, OversizedRecord,
+};
 pub use node_details::{NodeSetting, TrafficSample};
 pub use nodes::{
     CopyOf, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
@@ -275,4 +277,11 @@ pub trait ClientApi {
     /// the two differ.
     async fn latest_in_history(request: Latest, history: u32)
     -> Result<(LatestPage, u32), Failure>;
+    /// The id and the IP address of each member of a group whose address the coordinator knows.
+    async fn member_hosts(group: GroupName) -> Result<Vec<(String, String)>, Failure>;
+    /// For each partition, the positions in the request of the keys that may have a record there. The entry is `None`
+    /// if this node cannot tell, for example because it does not lead the partition.
+    async fn locate_keys(request: LocateKeys) -> Result<Vec<Option<Vec<u16>>>, Failure>;
+    /// How far a partition that this node leads may have been compacted.
+    async fn compaction_bounds(key: PartitionKey) -> Result<CompactionBounds, Failure>;
 }

@@ -280,9 +280,20 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::NodeSettings {},
         R::NodeTraffic {},
         R::InitCluster {},
+        R::LocateKeys {
+            request: crate::LocateKeys {
+                topic_id: key().topic_id,
+                partitions: vec![key().partition],
+                keys: vec![vec![7].into()],
+            },
+        },
+        R::CompactionBounds { key: key() },
         R::LatestInHistory {
             request: crate::Latest::new(key(), crate::KeySelection::Prefix(Vec::new().into())),
             history: 2,
+        },
+        R::MemberHosts {
+            group: GroupName::new("billing").unwrap(),
         },
     ]
 }

@@ -184,6 +184,8 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::ReplicationThrottle(answer) => answer.as_ref().err(),
         R::Latest(answer) => answer.as_ref().err(),
         R::LatestInHistory(answer) => answer.as_ref().err(),
+        R::LocateKeys(answer) => answer.as_ref().err(),
+        R::CompactionBounds(answer) => answer.as_ref().err(),
         R::ListAcls(answer) => answer.as_ref().err(),
         R::ListTransactions(answer) => answer.as_ref().err(),
         R::DescribeTransaction(answer) => answer.as_ref().err(),
@@ -194,6 +196,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::StopTurn(answer) => answer.as_ref().err(),
         R::Readiness(answer) => answer.as_ref().err(),
         R::NodeSettings(answer) => answer.as_ref().err(),
+        R::MemberHosts(answer) => answer.as_ref().err(),
         R::NodeTraffic(answer) => answer.as_ref().err(),
         R::InitCluster(answer) => answer.as_ref().err(),
         R::Trim(answer)

@@ -10,15 +10,15 @@ use floe_model::{GroupName, LeaderEpoch, NodeAddress, Offset, TopicId, TopicName
 use floe_rpc::{
     AbortInPartition, AccessEdits, AccessQuestion, AccessReport, AclListing, AlterTopic,
     ChaosRequest, ChaosState, ClientApi, ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset,
-    CreateTopic, ElectLeaders, EndTransaction, Failure, Fetch, FetchOffsets, FetchPartReply,
-    GroupDescription, GroupHeartbeat, GroupHeartbeatReply, GroupListing, InitOutcome,
-    InitTransactions, JoinGroup, JoinGroupReply, Latest, LatestPage, LeaveGroup, ListOffsets,
-    ListTransactions, ListedOffset, MoveOrder, MovePlan, NodeFindings, NodeOrder, NodeSetting,
-    NodeState, NodeStats, OpenTransaction, OrderMoves, PositionsPage, PositionsRequest, Produce,
-    ProducePartReply, ProducerIdentity, RecordTime, RecordTimes, ReplicaSize, SetReplication,
-    StageOffsets, StopVerdict, TopicInfo, TopicSetting, TopicSettingsRequest, Topics,
-    TopicsRequest, TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim,
-    UpgradeCluster,
+    CompactionBounds, CreateTopic, ElectLeaders, EndTransaction, Failure, Fetch, FetchOffsets,
+    FetchPartReply, GroupDescription, GroupHeartbeat, GroupHeartbeatReply, GroupListing,
+    InitOutcome, InitTransactions, JoinGroup, JoinGroupReply, Latest, LatestPage, LeaveGroup,
+    ListOffsets, ListTransactions, ListedOffset, LocateKeys, MoveOrder, MovePlan, NodeFindings,
+    NodeOrder, NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves, PartitionKey,
+    PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity, RecordTime,
+    RecordTimes, ReplicaSize, SetReplication, StageOffsets, StopVerdict, TopicInfo, TopicSetting,
+    TopicSettingsRequest, Topics, TopicsRequest, TrafficSample, TransactionInfo,
+    TransactionalProduce, TransactionsPage, Trim, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -242,6 +242,22 @@ impl ClientApi for ClientService {
         Ok(self.shown_group(description))
     }
 
+    async fn member_hosts(
+        self,
+        _: Context,
+        group: GroupName,
+    ) -> Result<Vec<(String, String)>, Failure> {
+        let named = Resource::Group(group.as_str());
+        let broker = self.with(Operation::Describe, named).await?;
+        let members = broker.group_description(group.clone()).await?.members;
+        let hosts = members.into_iter().filter_map(|member| {
+            // Hosts are stored in Kafka's format, which begins with a slash.
+            let host = member.client.client_host.strip_prefix('/')?;
+            Some((member.member_id, host.to_owned()))
+        });
+        Ok(hosts.collect())
+    }
+
     async fn delete_group(self, _: Context, group: GroupName) -> Result<(), Failure> {
         let named = Resource::Group(group.as_str());
         let broker = self.with(Operation::Delete, named).await?;
@@ -410,6 +426,26 @@ impl ClientApi for ClientService {
         self.check_session()?;
         self.with_topics(Operation::Read, topic).await?;
         Ok(reply)
+    }
+
+    async fn locate_keys(
+        self,
+        _: Context,
+        request: LocateKeys,
+    ) -> Result<Vec<Option<Vec<u16>>>, Failure> {
+        let broker = self
+            .with_topics(Operation::Read, [request.topic_id])
+            .await?;
+        Ok(Box::pin(broker.locate_keys(request)).await?)
+    }
+
+    async fn compaction_bounds(
+        self,
+        _: Context,
+        key: PartitionKey,
+    ) -> Result<CompactionBounds, Failure> {
+        let broker = self.with_topics(Operation::Read, [key.topic_id]).await?;
+        Ok(broker.compaction_bounds(key).await?)
     }
 
     async fn find_transaction_coordinator(

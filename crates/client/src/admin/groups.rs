@@ -100,6 +100,27 @@ impl Admin {
             .await
     }
 
+    /// Returns the IP addresses of a group's members by member id, as far as the group's coordinator at `addr` knows
+    /// them.
+    ///
+    /// # Errors
+    /// `Incompatible` if the node's release does not support this request; `NotFound`, `Unavailable`, `TimedOut`.
+    pub async fn member_hosts(
+        &self,
+        addr: &str,
+        group: impl Into<String>,
+    ) -> Result<BTreeMap<String, String>, Error> {
+        let group = stored_group(group)?;
+        let ask = |call: Call| {
+            let group = group.clone();
+            async move { call.api.member_hosts(call.context, group).await }
+        };
+        let hosts = self
+            .client
+            .ask_newer(addr, "member_hosts", self.timeout, ask);
+        Ok(hosts.await?.into_iter().collect())
+    }
+
     /// Deletes a group and its committed offsets. The group must have no members.
     ///
     /// # Errors

@@ -1,6 +1,6 @@
 //! Builds the API's JSON responses that list the consumer groups and describe a single group.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_client::{Admin, GroupDescription};
@@ -67,6 +67,7 @@ impl Api {
         };
         let now_ms = self.poller.env.clock.wall_ms();
         let document = measure(&admin, &snapshot, &group, now_ms).await;
+        let hosts = Box::pin(member_hosts(&admin, &snapshot, &group)).await;
         let behind = seen.map(|seen| {
             let mut view = GroupView::new(seen);
             view.behind = seen.behind.updated(document.lag, document.lag_ms);
@@ -83,9 +84,21 @@ impl Api {
         let history = self.chart(history, document.lag.map(|lag| lag as f64));
         Ok(self.document(
             &snapshot,
-            json!({ "group": document, "behind": behind, "history": history }),
+            json!({ "group": document, "behind": behind, "member_hosts": hosts, "history": history }),
         ))
     }
+}
+
+/// The members' addresses by member id, or `None` if the coordinator does not report them.
+async fn member_hosts(
+    admin: &Admin,
+    snapshot: &ClusterSnapshot,
+    group: &GroupDescription,
+) -> Option<BTreeMap<String, String>> {
+    let mut nodes = snapshot.cluster.nodes.iter();
+    let coordinator = nodes.find(|node| node.node == group.coordinator)?;
+    let hosts = admin.member_hosts(&coordinator.client_addr, group.group.as_str());
+    hosts.await.ok()
 }
 
 /// Measures the lag of a group that has just been described.

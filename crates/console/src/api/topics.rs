@@ -79,14 +79,18 @@ impl Api {
         });
         let history = self.poller.memory.lock().rates(&info.topic_id);
         let records_per_s = snapshot.rates.get(&info.topic_id).copied();
+        let groups: Vec<_> = groups.collect();
+        let history = self.chart(history, records_per_s);
+        let estimated = self.estimated_rates(&admin, &info, &ends, &history).await;
         Ok(self.document(
             &snapshot,
             json!({
                 "topic": document,
                 "records": records(&document.partitions),
                 "records_per_s": records_per_s,
-                "history": self.chart(history, records_per_s),
-                "groups": groups.collect::<Vec<_>>(),
+                "history": history,
+                "estimated_history": estimated,
+                "groups": groups,
             }),
         ))
     }

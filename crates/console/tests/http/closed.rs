@@ -56,6 +56,17 @@ pub(super) async fn ask_as(
     user: &str,
     path: &str,
 ) -> (String, String) {
+    send_as(served, browser, user, &format!("GET {path}"), "").await
+}
+
+/// Like `ask_as`, but `target` is a method and a path.
+pub(super) async fn send_as(
+    served: &TestServer,
+    browser: &Env,
+    user: &str,
+    target: &str,
+    body: &str,
+) -> (String, String) {
     let addr = served.console.local_addr().to_string();
     let stream = browser.net.connect(&addr).await.unwrap().stream;
     let tls = browser.net.tls(Port::Client).unwrap();
@@ -64,8 +75,11 @@ pub(super) async fn ask_as(
         "" => String::new(),
         user => format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode(user)),
     };
-    let request =
-        format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\n{login}Connection: close\r\n\r\n");
+    let request = format!(
+        "{target} HTTP/1.1\r\nHost: {addr}\r\n{login}Content-Type: application/json\r\n\
+         Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.len()
+    );
     stream.write_all(request.as_bytes()).await.unwrap();
     stream.flush().await.unwrap();
     answer(&mut stream).await

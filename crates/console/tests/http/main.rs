@@ -1,6 +1,7 @@
 //! The pages of a real node over a real socket.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod access_changes;
 mod api;
 mod changes;
 mod closed;

@@ -62,6 +62,7 @@ fn expected(request: &Request) -> Answer {
         | Request::CommitOffsets { .. }
         | Request::FetchOffsets { .. }
         | Request::DescribeGroup { .. }
+        | Request::MemberHosts { .. }
         | Request::DeleteGroup { .. }
         | Request::NodeStats { .. }
         | Request::Chaos { .. }
@@ -77,6 +78,8 @@ fn expected(request: &Request) -> Answer {
         | Request::ListAcls { .. }
         | Request::ReplicationThrottle { .. }
         | Request::Latest { .. }
+        | Request::LocateKeys { .. }
+        | Request::CompactionBounds { .. }
         | Request::LatestInHistory { .. }
         | Request::FindTransactionCoordinator { .. }
         | Request::InitTransactions { .. }
@@ -234,6 +237,9 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         Request::DescribeGroup {
             group: group.clone(),
         },
+        Request::MemberHosts {
+            group: group.clone(),
+        },
         Request::DeleteGroup { group },
         Request::NodeStats {},
         Request::Chaos {
@@ -294,6 +300,14 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
                 metadata_version: 0,
             },
         },
+        Request::LocateKeys {
+            request: floe_rpc::LocateKeys {
+                topic_id: key.topic_id,
+                partitions: vec![key.partition],
+                keys: Vec::new(),
+            },
+        },
+        Request::CompactionBounds { key },
         Request::LatestInHistory {
             request: floe_rpc::Latest::new(key, floe_rpc::KeySelection::Prefix(Vec::new().into())),
             history: 0,

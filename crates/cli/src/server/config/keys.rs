@@ -121,8 +121,8 @@ keys! {
         "Whether the console shows records. Unless the cluster requires authentication, anyone \
          who can reach listeners.http can then read them.";
     HTTP_CHANGES = "http.changes", Kind::Bool, "false",
-        "Whether the console can change topics, groups and records. Unless the cluster requires \
-         authentication, anyone who can reach listeners.http can then make these changes.";
+        "Whether the console can change topics, groups, records, users and ACLs. Unless the cluster requires \
+         authentication, anyone who can reach listeners.http can then change topics, groups and records.";
     HTTP_HOSTS = "http.hosts", Kind::OptionalText, "",
         "A comma-separated list of host names under which browsers may open the console. IP \
          addresses, localhost and the host of listeners.http_advertised are always allowed.";
