@@ -7,10 +7,10 @@
 //! - The state machine checks the member and the transaction's number again when it applies the command.
 //! - A member is refused only with errors after which Kafka's producers abort the transaction and continue.
 
+use floe_group::MemberRefusal;
 use floe_group::offsets::{
     Command, CommittedOffset, Committer, OffsetCommit, OffsetsEffect, OffsetsRefusal, Stage,
 };
-use floe_group::{Claim, MemberRefusal};
 use floe_model::{GroupName, Participant, TopicIdPartition, TransactionError, TransactionNumber};
 use floe_rpc::{CommitOffsets, Verification};
 
@@ -35,7 +35,7 @@ impl Broker {
         producer: TransactionalProducer,
         adds_group: bool,
         group: GroupName,
-        member: Option<Claim>,
+        member: Option<Claimant>,
         offsets: Vec<(TopicIdPartition, CommittedOffset)>,
     ) -> Result<(), Error> {
         self.check_serving()?;
@@ -48,7 +48,7 @@ impl Broker {
         let mut tries_left = COMMIT_TRIES;
         loop {
             let committer = match &member {
-                Some(claim) => Some(member_of(&coordinator, &group, claim, &offsets).await?),
+                Some(sender) => Some(member_of(&coordinator, &group, sender, &offsets).await?),
                 None => ensure_fenced(&coordinator, &group).await.map(|()| None)?,
             };
             let command = Command::Stage(Stage {
@@ -122,18 +122,20 @@ impl Broker {
 async fn member_of(
     coordinator: &Coordinator,
     group: &GroupName,
-    claim: &Claim,
+    claimant: &Claimant,
     offsets: &[OffsetCommit],
 ) -> Result<Committer, Error> {
-    let claimant = Claimant::Member(claim.clone());
-    match committer(coordinator, group, &claimant, offsets).await {
+    let checked = committer(coordinator, group, claimant, offsets).await;
+    match (checked, claimant) {
         // The member has the current generation, and only the assignment is outstanding. Kafka accepts a transactional
         // commit in this state.
-        Err(Error::Group(MemberRefusal::RebalanceInProgress)) => Ok(Committer::Classic {
-            member_id: claim.member_id.clone(),
-            generation: claim.generation,
-        }),
-        checked => checked.map_err(kafka_refusal),
+        (Err(Error::Group(MemberRefusal::RebalanceInProgress)), Claimant::Member(claim)) => {
+            Ok(Committer::Classic {
+                member_id: claim.member_id.clone(),
+                generation: claim.generation,
+            })
+        }
+        (checked, _) => checked.map_err(kafka_refusal),
     }
 }
 
@@ -171,9 +173,9 @@ fn kafka_refusal(error: Error) -> Error {
             OffsetsRefusal::StaleGeneration { .. } | OffsetsRefusal::StaleMemberEpoch { .. } => {
                 MemberRefusal::IllegalGeneration.into()
             }
-            OffsetsRefusal::UnknownMember { .. } | OffsetsRefusal::WrongKind { .. } => {
-                MemberRefusal::UnknownMember.into()
-            }
+            OffsetsRefusal::UnknownMember { .. }
+            | OffsetsRefusal::WrongKind { .. }
+            | OffsetsRefusal::HasMembers => MemberRefusal::UnknownMember.into(),
             OffsetsRefusal::NotFenced => Error::CoordinatorLoading,
             _ => retry_if_ended(error),
         },

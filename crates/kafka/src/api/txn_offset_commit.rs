@@ -1,9 +1,10 @@
 //! TxnOffsetCommit: stages a group's offsets, which become its committed offsets when the transaction commits.
 //!
 //! As in OffsetCommit, an unknown partition or oversized metadata fails individually. A request that names a member
-//! must come from the group's current generation (KIP-447). A request without a member is always accepted.
+//! must come from the group's current generation (KIP-447), or state no generation while the group is empty. A request
+//! without a generation, a member id and an instance id is always accepted.
 
-use floe_broker::api::{Claim, TransactionalProducer};
+use floe_broker::api::{Claim, Claimant, TransactionalProducer};
 use floe_kafka_codec::messages::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic, TxnOffsetCommitRequest,
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
@@ -60,22 +61,24 @@ pub(crate) async fn handle(
 async fn committer(
     cx: &RequestContext,
     request: &TxnOffsetCommitRequest,
-) -> Result<(TransactionalProducer, GroupName, Option<Claim>), KafkaError> {
+) -> Result<(TransactionalProducer, GroupName, Option<Claimant>), KafkaError> {
     let identity = identity(request.producer_id, request.producer_epoch);
     let producer = cx
         .transactional_producer(API, &request.transactional_id, identity)
         .await?;
     cx.may_use_group(API, &request.group_id).await?;
     let group = group_name(&request.group_id)?;
-    if request.generation_id < 0 && request.member_id.is_empty() {
-        return Ok((producer, group, None));
+    if request.generation_id < 0 {
+        // A librdkafka consumer of KIP-848 has a member id even if it assigns its own partitions.
+        let is_named = !request.member_id.is_empty() || request.group_instance_id.is_some();
+        return Ok((producer, group, is_named.then_some(Claimant::Standalone)));
     }
     let claim = Claim {
         member_id: member_id(&request.member_id)?,
         instance_id: request.group_instance_id.clone(),
         generation: Generation(request.generation_id),
     };
-    Ok((producer, group, Some(claim)))
+    Ok((producer, group, Some(Claimant::Member(claim))))
 }
 
 /// Converts a topic's offsets to the form that they have in OffsetCommit.

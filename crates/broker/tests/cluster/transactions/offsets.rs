@@ -1,7 +1,7 @@
 //! The offsets of consumer groups in transactions.
 
 use floe_broker::Broker;
-use floe_broker::api::{Error, MemberRefusal};
+use floe_broker::api::{Claimant, Error, MemberRefusal};
 use floe_model::TransactionOutcome::{Abort, Commit};
 use floe_model::{ErrorCode, FencingToken, Generation, Offset, TransactionError};
 use floe_rpc::{
@@ -103,6 +103,27 @@ async fn a_producer_cannot_stage_outside_its_transaction_or_after_it_is_fenced()
     let fenced = old.stage(&cluster, None, (key, 6)).await;
     assert_eq!(fenced, refused(TransactionError::Fenced));
     assert_eq!(seen(&cluster, key).await, (None, false));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_named_consumer_without_a_generation_can_stage_only_in_an_empty_group() {
+    let cluster = Cluster::start(1).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let producer = Producer::start(&cluster, "t", Version::Two).await;
+    let stage = |broker: Broker| {
+        let (sender, named) = (producer.sender.clone(), Some(Claimant::Standalone));
+        async move {
+            broker
+                .stage_offsets(sender, true, group(), named, offsets(key, 5))
+                .await
+        }
+    };
+    assert_eq!(somewhere(&cluster, stage).await, Ok(()));
+    assert_eq!(seen(&cluster, key).await, (None, true));
+    joined(&cluster, &join(None, "a", None)).await;
+    let refusal = Error::Group(MemberRefusal::UnknownMember);
+    assert_eq!(somewhere(&cluster, stage).await, Err(refusal));
     cluster.stop().await;
 }
 

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use floe_broker::Broker;
 use floe_broker::api::{
-    Claim, CommittedOffset, Error, Fetch, Isolation, Produce, ProducePart, ProduceTransaction,
-    TransactionInfo, TransactionPhase, TransactionalProducer,
+    Claim, Claimant, CommittedOffset, Error, Fetch, Isolation, Produce, ProducePart,
+    ProduceTransaction, TransactionInfo, TransactionPhase, TransactionalProducer,
 };
 use floe_model::{
     Acks, NodeId, Offset, ProducerIdentity, Sequence, TransactionError, TransactionOutcome,
@@ -162,7 +162,7 @@ impl Producer {
             somewhere(cluster, add).await?;
         }
         let ask = |broker: Broker| {
-            let (sender, member) = (self.sender.clone(), member.clone());
+            let (sender, member) = (self.sender.clone(), member.clone().map(Claimant::Member));
             let (adds_group, offsets) = (self.version == Version::Two, offsets(key, offset));
             async move {
                 broker
