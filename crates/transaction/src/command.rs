@@ -66,6 +66,15 @@ pub enum Action {
         /// The transaction.
         number: TransactionNumber,
     },
+    /// Adds a participant to a transaction that is still open. It requires feature level 11.
+    Extend {
+        /// The sender.
+        producer: ProducerIdentity,
+        /// The transaction.
+        number: TransactionNumber,
+        /// The participant.
+        participant: Participant,
+    },
 }
 
 /// The result of one command. A refused command leaves the transactional id unchanged.
@@ -82,7 +91,7 @@ pub enum Effect {
     Initialized(ProducerIdentity),
     /// To `Init`: the open transaction is now aborted. Repeat the command once that transaction is complete.
     Aborting,
-    /// To `Add`: the participants are part of the transaction with this number.
+    /// To `Add` and `Extend`: the participants are part of the transaction with this number.
     Added(TransactionNumber),
     /// To `End`: the transaction has the requested outcome. The value is the identity with which the producer
     /// continues, or `None` if a newer producer has replaced the sender since.

@@ -193,7 +193,7 @@ impl Record {
                     bumps_epoch,
                     ..
                 } => self.is_empty_abort(*producer, *outcome, *bumps_epoch),
-                Action::Abort { .. } | Action::Complete { .. } => false,
+                Action::Abort { .. } | Action::Complete { .. } | Action::Extend { .. } => false,
             }
     }
 
@@ -219,6 +219,14 @@ impl Record {
             } => self.end(producer, outcome, bumps_epoch, spare),
             Action::Abort { number } => Ok(self.abort(number)),
             Action::Complete { number } => Ok(self.complete(number)),
+            Action::Extend {
+                producer,
+                number,
+                participant,
+            } => match self.phase == Phase::Ongoing && self.number == number {
+                true => self.add(at_ms, producer, vec![participant]),
+                false => self.verify(producer, &participant).map(Effect::Added),
+            },
         }
     }
 

@@ -90,7 +90,9 @@ impl Transactions {
                 Ok(Effect::Initialized(producer))
             }
             Action::Init { spare: None, .. } => Ok(Effect::NeedsProducerId),
-            Action::Add { .. } | Action::End { .. } => Err(TransactionError::UnknownProducer),
+            Action::Add { .. } | Action::End { .. } | Action::Extend { .. } => {
+                Err(TransactionError::UnknownProducer)
+            }
             Action::Abort { .. } | Action::Complete { .. } => Ok(Effect::Unchanged),
         }
     }
@@ -129,6 +131,7 @@ impl Transactions {
                 let added = added.filter(|one| !record.participants().contains(one));
                 added.count() * PARTICIPANT_BYTES
             }
+            (Some(_), Action::Extend { .. }) => PARTICIPANT_BYTES,
             _ => 0,
         }
     }

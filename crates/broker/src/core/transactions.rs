@@ -178,7 +178,9 @@ impl TransactionCoordinator {
         );
         let temporary = state.participants_bytes() as u64;
         match action {
-            Action::Add { .. } => self.budget.reserve_temporary(used, temporary, growth),
+            Action::Add { .. } | Action::Extend { .. } => {
+                self.budget.reserve_temporary(used, temporary, growth)
+            }
             _ => self.budget.reserve(used - temporary, growth, Grower::New),
         }
     }

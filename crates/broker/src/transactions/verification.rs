@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use floe_model::{TransactionError, TransactionNumber};
+use floe_model::{Level, Participant, TransactionError, TransactionNumber};
 use floe_rpc::{TransactionCall, TransactionReply, Verification};
 use floe_transaction::{Action, Effect};
 
@@ -79,19 +79,67 @@ pub(super) async fn verify_here(
     if let Ok(number) = look_up(&coordinator, &verification) {
         return Ok(number);
     }
-    if !verification.adds_participant {
+    let (producer, participant) = (verification.producer, verification.participant);
+    let action = if verification.adds_participant {
+        Action::Add {
+            producer,
+            participants: vec![participant],
+        }
+    } else {
         coordinator.replica.read_index().await?;
-        return Ok(look_up(&coordinator, &verification)?);
-    }
-    let action = Action::Add {
-        producer: verification.producer,
-        participants: vec![verification.participant],
+        match look_up(&coordinator, &verification) {
+            Err(TransactionError::NotInTransaction) => Action::Extend {
+                producer,
+                number: Box::pin(with_deleted_predecessor(
+                    broker,
+                    &coordinator,
+                    &verification,
+                ))
+                .await?,
+                participant,
+            },
+            verified => return Ok(verified?),
+        }
     };
     let until = broker.core.env.clock.now() + ATTEMPT_WAIT;
     let submitted = coordinator.submit(verification.transactional_id, action, until);
     match submitted.await? {
         Effect::Added(number) => Ok(number),
         effect => Err(unexpected(effect)),
+    }
+}
+
+/// Returns the number of the producer's transaction if that has added the same partition of a deleted topic.
+///
+/// Producers add partitions by name, and do not add one again when its topic is re-created. The name of a deleted topic
+/// is not stored, so any deleted topic counts.
+async fn with_deleted_predecessor(
+    broker: &Broker,
+    coordinator: &TransactionCoordinator,
+    verification: &Verification,
+) -> Result<TransactionNumber, Error> {
+    let refusal = Err(TransactionError::NotInTransaction.into());
+    let id = &verification.transactional_id;
+    let record = coordinator.state.transactions.lock().get(id).cloned();
+    let (Some(record), Participant::Partition(key)) = (record, verification.participant) else {
+        return refusal;
+    };
+    let mut candidates = Vec::new();
+    for participant in record.participants() {
+        if let Participant::Partition(added) = participant
+            && added.partition == key.partition
+            && added.topic_id != key.topic_id
+        {
+            candidates.push(added.topic_id);
+        }
+    }
+    if candidates.is_empty() || broker.core.metadata.state().level() < Level::COMPATIBILITY {
+        return refusal;
+    }
+    let state = broker.confirmed_metadata().await?;
+    match candidates.iter().any(|id| state.topic(id).is_none()) {
+        true => Ok(record.number()),
+        false => refusal,
     }
 }
 

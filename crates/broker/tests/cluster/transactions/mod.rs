@@ -5,5 +5,6 @@ mod failures;
 mod offsets;
 mod partitions;
 mod producer;
+mod recreated;
 mod released;
 mod repair;

@@ -1,0 +1,37 @@
+//! Transactions whose topic is deleted and created again.
+
+use floe_model::TransactionError::NotInTransaction;
+use floe_model::TransactionOutcome::Commit;
+
+use super::producer::{Producer, Version, committed_values, refused};
+use crate::harness::{Cluster, create_topic, key_of, topic_name};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn version_one_continues_in_a_recreated_topic_until_the_transaction_ends() {
+    let cluster = Cluster::start(1).await;
+    let broker = cluster.broker(1);
+    let old = key_of(&create_topic(&broker, "orders", 1).await, 0);
+    let other = key_of(&create_topic(&broker, "other", 1).await, 0);
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    producer.write(&cluster, old, "old").await.unwrap();
+    assert_eq!(
+        producer.send(&cluster, other, "x").await,
+        refused(NotInTransaction)
+    );
+
+    broker.delete_topic(topic_name("orders")).await.unwrap();
+    let topic = create_topic(&broker, "orders", 2).await;
+    let (new, not_added) = (key_of(&topic, 0), key_of(&topic, 1));
+    assert_eq!(
+        producer.send(&cluster, not_added, "x").await,
+        refused(NotInTransaction)
+    );
+    producer.send(&cluster, new, "new").await.unwrap();
+    producer.end(&cluster, Commit).await.unwrap();
+    assert_eq!(committed_values(&cluster, new).await, ["new"]);
+    assert_eq!(
+        producer.send(&cluster, new, "late").await,
+        refused(NotInTransaction)
+    );
+    cluster.stop().await;
+}
