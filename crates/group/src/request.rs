@@ -70,6 +70,20 @@ impl MemberRequest {
         }
     }
 
+    /// The member whose session this request can extend.
+    #[must_use]
+    pub fn sender(&self) -> Option<&MemberId> {
+        match self {
+            Self::Join(join) => join.member_id.as_ref(),
+            Self::Sync(sync) => Some(&sync.claim.member_id),
+            Self::Heartbeat(claim) | Self::Commit(claim, _) => Some(&claim.member_id),
+            Self::ConsumerHeartbeat(beat) => Some(&beat.member_id),
+            Self::NativeJoin(join) => Some(&join.member_id),
+            Self::NativeHeartbeat(beat) => Some(&beat.member_id),
+            Self::Leave(_) | Self::NativeLeave(_) | Self::ReadOffsets(_) => None,
+        }
+    }
+
     /// Whether this request may create the group, or switch an empty group to another protocol. This is true
     /// for every request of Floe's own (native) protocol, because the state machine of such a group itself
     /// refuses unknown members.

@@ -110,6 +110,12 @@ impl RaftGroup {
         self.replica.spec.replica_id
     }
 
+    /// The term before the group's first election.
+    #[must_use]
+    pub fn base_term(&self) -> Term {
+        self.replica.spec.base_term
+    }
+
     /// The local log, with its records, watermarks and segments.
     #[must_use]
     pub fn log(&self) -> &RaftGroupLog {

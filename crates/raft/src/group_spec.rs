@@ -1,7 +1,7 @@
 //! The parameters for opening a replica: its identity and the group's founding members.
 
 use floe_journal::LogKind;
-use floe_model::{NodeId, NodeUuid, RaftGroupId, ReplicaId};
+use floe_model::{NodeId, NodeUuid, RaftGroupId, ReplicaId, Term};
 use serde::{Deserialize, Serialize};
 
 /// One replica of one group on this node.
@@ -19,6 +19,8 @@ pub struct RaftGroupSpec {
     /// The initial members of the Raft group, which each of them writes as its first log entry. The list is sorted by
     /// replica id, with the preferred leader first. It is empty if the local replica joined the group later.
     pub founders: Vec<Voter>,
+    /// The term in which the founders start, so that every leader has a higher one. The log does not store it.
+    pub base_term: Term,
 }
 
 /// A voting replica, with its node and disk.

@@ -279,6 +279,7 @@ impl RaftNode {
             timers: meta.timers,
             replica_id: meta.replica_id,
             founders: meta.founders,
+            base_term: floe_model::Term(0),
         })
     }
 

@@ -234,6 +234,7 @@ impl Replica {
             replica_id: self.spec.replica_id,
             leader,
             epoch: newest,
+            base_term: self.spec.base_term,
             leads,
             may_campaign: votes && !stopped && epoch.is_some(),
             configs: configs

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::coordinator_request::{CoordinatorRequest, ListedGroup, Readership};
 use crate::error::Error;
 use crate::metadata::{Budget, Grower, METADATA_TIMEOUT, Reservation};
-use crate::offsets_partition::OffsetsReplica;
+use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica, SilentMembers};
 
 /// How many requests can wait for one coordinator. Further requests fail with `Busy`.
 const MAILBOX: usize = 4096;
@@ -31,6 +31,8 @@ pub(crate) struct Coordinator {
     /// The committed offsets of each consumer group, and each group's fence (the list of members that may commit). Only
     /// the Raft state machine changes this value.
     pub(crate) state: Arc<Mutex<OffsetsState>>,
+    /// The replicated list of silent members.
+    pub(crate) silent: Arc<Mutex<SilentMembers>>,
     /// The estimated memory of the groups, as the coordinator's task last measured it while it was active.
     pub(crate) groups_bytes: AtomicU64,
     offsets_budget: Budget,
@@ -48,14 +50,15 @@ impl Coordinators {
     pub(crate) fn insert(
         &self,
         replica: Arc<OffsetsReplica>,
-        state: Arc<Mutex<OffsetsState>>,
+        state: &OffsetsPartitionState,
         offsets_budget: Budget,
     ) -> (Arc<Coordinator>, mpsc::Receiver<CoordinatorRequest>) {
         let (mailbox, requests) = mpsc::channel(MAILBOX);
         let index = replica.index;
         let coordinator = Arc::new(Coordinator {
             replica,
-            state,
+            state: Arc::clone(&state.groups),
+            silent: Arc::clone(&state.silent),
             groups_bytes: AtomicU64::new(0),
             offsets_budget,
             mailbox,

@@ -14,12 +14,12 @@ mod loaded_groups;
 mod members;
 mod proposal;
 mod report;
+mod silence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_group::offsets::OffsetsState;
 use floe_group::{Action, Event, StandaloneCommits, Ticket, TopicShape, Topics, offsets};
 use floe_metadata::{
     Command, LayoutChanges, LayoutCursor, MetadataRefusal, State, offsets_partition_of,
@@ -27,23 +27,19 @@ use floe_metadata::{
 use floe_model::{GroupName, LeaderEpoch, MembershipKind, TopicId, TopicName};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use self::loaded_groups::LoadedGroups;
 use self::members::Occupancy;
+use self::silence::Silence;
 use crate::core::{Coordinator, CoordinatorRequest, Core, METADATA_TIMEOUT, MemberReply, Reply};
 use crate::error::Error;
 use crate::metadata::{Budget, ProposalError, StateKind};
-use crate::offsets_partition::OffsetsReplica;
+use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
 
 /// Starts the group coordinator task for this node's replica of an offsets partition (the equivalent of a
 /// `__consumer_offsets` partition). The task runs until the node stops or the replica is reopened.
-pub(crate) fn start(
-    core: &Arc<Core>,
-    replica: Arc<OffsetsReplica>,
-    state: Arc<Mutex<OffsetsState>>,
-) {
+pub(crate) fn start(core: &Arc<Core>, replica: Arc<OffsetsReplica>, state: &OffsetsPartitionState) {
     let replaced = replica.replaced.clone();
     let budget = core.budget(StateKind::Offsets);
     let (coordinator, requests) = core.coordinators.insert(replica, state, budget);
@@ -115,9 +111,12 @@ async fn serve(
     loop {
         active.publish_usage();
         let deadline = active.groups.next_deadline_ms();
+        let silence_due_ms = active.silence.due_ms();
         tokio::select! {
             biased;
             Some((group, event)) = active.proposals.next() => active.dispatch(&group, event),
+            Some(written) = active.silence.writing.next() => active.silence_written(written),
+            () = sleep_until(core, silence_due_ms) => active.write_silence(),
             request = requests.recv() => match request {
                 Some(request) => active.handle(request),
                 None => return End::Closed,
@@ -192,6 +191,7 @@ struct ActiveCoordinator {
     /// The requests of members that are waiting for a response.
     waiting: BTreeMap<Ticket, MemberReply>,
     next_ticket: u64,
+    silence: Silence,
     is_over: bool,
 }
 
@@ -211,6 +211,7 @@ impl ActiveCoordinator {
             standalone: BTreeMap::new(),
             waiting: BTreeMap::new(),
             next_ticket: 0,
+            silence: Silence::default(),
             is_over: false,
         };
         active.follow_topics(&state);
@@ -226,6 +227,7 @@ impl ActiveCoordinator {
             // Loading many groups at once would delay the node's heartbeats.
             tokio::task::yield_now().await;
         }
+        active.begin_silence(&state);
         active.forget_topics(coordinator.topics_gone_from(&state));
         active
     }
@@ -270,7 +272,9 @@ impl ActiveCoordinator {
             let (name, epoch) = (name.clone(), self.epoch);
             match action {
                 Action::Answer(ticket, answer) => {
-                    if let Some(reply) = self.waiting.remove(&ticket) {
+                    if let Some(answer) = self.silence.unless_held(ticket, answer)
+                        && let Some(reply) = self.waiting.remove(&ticket)
+                    {
                         // The member may have stopped waiting.
                         drop(reply.send(answer.map_err(Error::Group)));
                     }

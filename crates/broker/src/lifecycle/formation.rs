@@ -486,5 +486,6 @@ fn spec(core: &Core, replica_id: ReplicaId, founding: &FoundingRecord) -> RaftGr
         timers: true,
         replica_id,
         founders: founding.founders.iter().map(voter).collect(),
+        base_term: floe_model::Term(0),
     }
 }

@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 use floe_group::offsets;
-use floe_model::RaftGroupId;
+use floe_model::{RaftGroupId, versioned};
 use floe_raft::{CorruptState, ReportedVoters, StateMachine, UnreadableEntry};
 use floe_record::{Entry, EntryBody};
 use floe_transaction::Command;
 
-use super::OffsetsPartitionState;
+use super::{OffsetsPartitionState, SilentMembers};
 use crate::metadata::reported_voters::reported_voters;
 use crate::metadata::{MetadataWatch, skip_or_stop};
 
@@ -19,6 +19,15 @@ use crate::metadata::{MetadataWatch, skip_or_stop};
 const GROUP_COMMAND: u8 = 1;
 /// The first byte of an entry with commands of the transaction coordinator, from feature level 8 on.
 const TRANSACTION_COMMANDS: u8 = 2;
+/// The first byte of an entry that replaces the list of silent members, from feature level 11 on.
+const SILENT_MEMBERS: u8 = 3;
+
+/// The bytes of a log entry with this list of silent members.
+pub(crate) fn silence_entry(members: &SilentMembers) -> Bytes {
+    let mut bytes = vec![SILENT_MEMBERS];
+    bytes.extend(versioned::encode(members));
+    bytes.into()
+}
 
 /// The bytes of a log entry with these commands of the transaction coordinator.
 pub(crate) fn transaction_entry(commands: &[Command]) -> Bytes {
@@ -54,6 +63,11 @@ impl OffsetsMachine {
                 let outcomes: Vec<_> = commands.into_iter().map(apply).collect();
                 Ok(floe_transaction::encode_outcomes(&outcomes).into())
             }
+            Some(&SILENT_MEMBERS) => {
+                let members = versioned::decode_any_size(&command[1..]);
+                *self.state.silent.lock() = members.map_err(|error| error.to_string())?;
+                Ok(Bytes::new())
+            }
             Some(kind) => Err(format!("unknown kind of command: {kind}")),
             None => Err("empty command".to_owned()),
         }
@@ -81,6 +95,8 @@ impl StateMachine for OffsetsMachine {
     fn reconcile_after_loss(&mut self) {
         // Staged offsets depend on other coordinators, so their leader resolves them with commands.
         self.state.transactions.lock().retire_producers();
+        // A lost entry may have said that a member has returned.
+        self.state.silent.lock().clear();
     }
 
     fn snapshot(&mut self) -> Bytes {

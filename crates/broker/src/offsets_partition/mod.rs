@@ -12,6 +12,6 @@ mod machine;
 mod replica;
 mod state;
 
-pub(crate) use machine::{OffsetsMachine, transaction_entry};
+pub(crate) use machine::{OffsetsMachine, silence_entry, transaction_entry};
 pub(crate) use replica::{OffsetsPartitions, OffsetsReplica};
-pub(crate) use state::OffsetsPartitionState;
+pub(crate) use state::{OffsetsPartitionState, SilentMembers};

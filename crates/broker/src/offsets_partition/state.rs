@@ -1,14 +1,16 @@
 //! The replicated state of an offsets partition, and its encoding in snapshots.
 //!
-//! A state that no transaction has touched is encoded as the snapshot of its consumer groups alone, which begins with
+//! A state without transactions and silent members is encoded as the snapshot of its consumer groups, which begins with
 //! the byte 1 and which older releases can read. Any other state begins with the byte 2, followed by numbered sections,
 //! each {number u16, length u32, body} in little-endian order.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 use floe_group::offsets::OffsetsState;
-use floe_model::versioned::DecodeError;
+use floe_model::versioned::{self, DecodeError};
+use floe_model::{GroupName, MemberId};
 use floe_transaction::Transactions;
 use parking_lot::Mutex;
 
@@ -20,6 +22,11 @@ const GROUPS: u16 = 1;
 const STAGED_OFFSETS: u16 = 2;
 /// The section with the transactional ids.
 const TRANSACTIONS: u16 = 3;
+/// The section with the silent members.
+const SILENT_MEMBERS: u16 = 4;
+
+/// The members that have sent no request since a failover, with the milliseconds that coordinators have waited for each.
+pub(crate) type SilentMembers = BTreeMap<(GroupName, MemberId), u64>;
 
 /// Why a snapshot cannot be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +45,7 @@ pub(crate) enum SnapshotError {
 pub(crate) struct OffsetsPartitionState {
     pub(crate) groups: Arc<Mutex<OffsetsState>>,
     pub(crate) transactions: Arc<Mutex<Transactions>>,
+    pub(crate) silent: Arc<Mutex<SilentMembers>>,
 }
 
 impl OffsetsPartitionState {
@@ -48,13 +56,16 @@ impl OffsetsPartitionState {
         let encoded = is_used.then(|| transactions.snapshot());
         drop(transactions);
         let staged = groups.staged_snapshot();
-        if staged.is_none() && encoded.is_none() {
+        let silent = Some(self.silent.lock()).filter(|silent| !silent.is_empty());
+        let silent = silent.map(|silent| versioned::encode(&*silent));
+        if staged.is_none() && encoded.is_none() && silent.is_none() {
             return groups.snapshot();
         }
         let sections = [
             (GROUPS, Some(groups.snapshot())),
             (STAGED_OFFSETS, staged),
             (TRANSACTIONS, encoded),
+            (SILENT_MEMBERS, silent),
         ];
         let mut out = vec![WITH_SECTIONS];
         for (number, body) in sections {
@@ -68,19 +79,27 @@ impl OffsetsPartitionState {
 
     /// Replaces the state with a snapshot, or with the empty state for `None`. On failure the state is unchanged.
     pub(crate) fn restore(&self, snapshot: Option<&[u8]>) -> Result<(), SnapshotError> {
-        let (groups, transactions) = match snapshot {
-            None => (OffsetsState::new(), Transactions::default()),
+        let (groups, transactions, silent) = match snapshot {
+            None => Default::default(),
             Some([WITH_SECTIONS, sections @ ..]) => decode_sections(sections)?,
-            Some(bytes) => (OffsetsState::from_snapshot(bytes)?, Transactions::default()),
+            Some(bytes) => (
+                OffsetsState::from_snapshot(bytes)?,
+                Transactions::default(),
+                SilentMembers::new(),
+            ),
         };
         *self.groups.lock() = groups;
         *self.transactions.lock() = transactions;
+        *self.silent.lock() = silent;
         Ok(())
     }
 }
 
-fn decode_sections(mut rest: &[u8]) -> Result<(OffsetsState, Transactions), SnapshotError> {
+fn decode_sections(
+    mut rest: &[u8],
+) -> Result<(OffsetsState, Transactions, SilentMembers), SnapshotError> {
     let (mut groups, mut staged, mut transactions) = (None, None, Transactions::default());
+    let mut silent = SilentMembers::new();
     while !rest.is_empty() {
         let number = rest.try_get_u16_le().map_err(|_| SnapshotError::Short)?;
         let length = rest.try_get_u32_le().map_err(|_| SnapshotError::Short)? as usize;
@@ -89,6 +108,7 @@ fn decode_sections(mut rest: &[u8]) -> Result<(OffsetsState, Transactions), Snap
             GROUPS => groups = Some(OffsetsState::from_snapshot(body)?),
             STAGED_OFFSETS => staged = Some(body),
             TRANSACTIONS => transactions = Transactions::from_snapshot(body)?,
+            SILENT_MEMBERS => silent = versioned::decode_any_size(body)?,
             // Skipping an unknown section would lose its data and make the replicas diverge.
             found => return Err(DecodeError::Section { found }.into()),
         }
@@ -97,7 +117,7 @@ fn decode_sections(mut rest: &[u8]) -> Result<(OffsetsState, Transactions), Snap
     if let Some(staged) = staged {
         groups.restore_staged(staged)?;
     }
-    Ok((groups, transactions))
+    Ok((groups, transactions, silent))
 }
 
 #[cfg(test)]
@@ -151,6 +171,17 @@ mod tests {
         restored.restore(Some(&bytes)).unwrap();
         assert_eq!(restored.snapshot(), bytes);
         assert_eq!(restored.transactions.lock().len(), 1);
+    }
+
+    #[test]
+    fn silent_members_have_their_own_section() {
+        let (state, restored) = (OffsetsPartitionState::default(), used());
+        let member = (GroupName::new("g").unwrap(), MemberId::new("m").unwrap());
+        state.silent.lock().insert(member, 9);
+        let golden = concat!("02", "010003000000010000", "04000700000001010167016d09");
+        assert_eq!(to_hex(&state.snapshot()), golden);
+        restored.restore(Some(&state.snapshot())).unwrap();
+        assert_eq!(*restored.silent.lock(), *state.silent.lock());
     }
 
     #[test]

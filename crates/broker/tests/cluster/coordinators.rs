@@ -153,3 +153,33 @@ async fn a_group_is_as_it_was_when_its_state_is_read_from_a_file() {
     stored.unwrap();
     cluster.stop().await;
 }
+
+/// No coordinator serves for as long as a session lasts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeated_failovers_do_not_keep_a_departed_member_alive() {
+    const TENURE: Duration = Duration::from_millis(2_200);
+    let mut cluster = Cluster::start_with(1, |config| {
+        config.consumer_groups.session_timeout_ms = 4_000
+    })
+    .await;
+    create_topic(&cluster.broker(1), "orders", 2).await;
+    let join = beat("departed", 0, Partitions::new());
+    beaten_in(&cluster, &group(), join).await.unwrap();
+    let (mut epoch, mut held) = (0, Partitions::new());
+    for _ in 0..10 {
+        cluster.stop_node(NodeId(1)).await;
+        cluster.start_node(NodeId(1)).await;
+        cluster.ready().await;
+        let until = tokio::time::Instant::now() + TENURE;
+        while tokio::time::Instant::now() < until {
+            let reply = beaten_in(&cluster, &group(), beat("live", epoch, held.clone())).await;
+            let reply = reply.unwrap();
+            (epoch, held) = (reply.member_epoch, reply.assignment.unwrap_or(held));
+            if held.len() == 2 {
+                return cluster.stop().await;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+    panic!("the departed member still has its partitions");
+}

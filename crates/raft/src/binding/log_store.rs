@@ -31,7 +31,7 @@ use super::type_config::{
     LogEntry, RaftLogId, RaftMembership, RaftVote, ReplicaLocation, Types, from_raft, invalid_data,
     to_raft,
 };
-use crate::{LocallyDurableEntry, Voter};
+use crate::{LocallyDurableEntry, RaftGroupSpec};
 
 /// The maximum bytes of entries that one read loads into memory.
 const READ_BYTES_MAX: usize = 4 << 20;
@@ -85,16 +85,21 @@ impl LogStore {
         read
     }
 
-    /// Writes the Raft group's initial membership, `founders`, as the first entry of an empty log, and waits until the
+    /// Writes the Raft group's initial membership as the first entry of an empty log, and waits until the
     /// entry is durable.
     ///
     /// Each of the initial replicas writes an identical entry before it starts. Each replica therefore knows all
     /// members, and any majority can elect a leader.
-    pub(crate) async fn found(&self, founders: &[Voter]) -> io::Result<()> {
+    pub(crate) async fn found(&self, spec: &RaftGroupSpec) -> io::Result<()> {
         if self.last_log_id().is_some() {
             return Ok(());
         }
-        let locations = founders.iter().map(|founder| {
+        // The vote precedes the entry, so that a crash cannot leave a founder below the base term.
+        if spec.base_term > Term(0) && self.log.vote().is_none() {
+            let vote = RaftVote::new(spec.base_term.0, spec.replica_id.0);
+            self.clone().save_vote(&vote).await?;
+        }
+        let locations = spec.founders.iter().map(|founder| {
             let location = ReplicaLocation {
                 node_id: founder.node_id,
                 node_uuid: founder.node_uuid,

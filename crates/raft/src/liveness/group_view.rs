@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use floe_model::{Incarnation, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaId};
+use floe_model::{Incarnation, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaId, Term};
 use floe_rpc::LogEnd;
 
 use crate::Voter;
@@ -17,6 +17,8 @@ pub(crate) struct RaftGroupFacts {
     pub(crate) leader: Option<NodeId>,
     /// The newest term seen, as a leader epoch. It may belong to a candidate that was not elected.
     pub(crate) epoch: LeaderEpoch,
+    /// The term before the group's first election.
+    pub(crate) base_term: Term,
     /// This replica leads, fenced or not.
     pub(crate) leads: bool,
     /// Whether this replica may start an election: it is a voter and is neither damaged nor
@@ -67,7 +69,7 @@ impl RaftGroupFacts {
 
     /// Whether the group is new, that is, no election has been started yet.
     pub(crate) fn is_new(&self) -> bool {
-        self.epoch == LeaderEpoch(0)
+        self.epoch == LeaderEpoch(0) || self.epoch.term() == self.base_term
     }
 
     /// All voters, in the order in which they start elections. In a new group the voters are sorted by replica id, so

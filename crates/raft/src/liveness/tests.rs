@@ -52,6 +52,7 @@ fn facts(leader: Option<NodeId>, epoch: i32) -> RaftGroupFacts {
         replica_id: voter(ME).replica_id,
         leader,
         epoch: LeaderEpoch(epoch),
+        base_term: floe_model::Term(0),
         leads: leader == Some(ME),
         may_campaign: true,
         configs: vec![members.iter().map(|member| member.replica_id).collect()],

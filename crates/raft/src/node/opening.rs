@@ -197,7 +197,7 @@ impl NodeCore {
             purge_overdue: purge_overdue(log.clone(), signals.clone(), kept),
         };
         if !spec.founders.is_empty() {
-            let founded = store.found(&spec.founders).await;
+            let founded = store.found(&spec).await;
             founded.map_err(|source| OpenRaftGroupError::Log { group, source })?;
         }
         let direct = store.direct_appends();

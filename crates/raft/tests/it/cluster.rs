@@ -182,6 +182,7 @@ impl TestCluster {
             timers: group == RaftGroupId::METADATA,
             replica_id: replica_of(group, node),
             founders: self.founders(group),
+            base_term: floe_model::Term(0),
         }
     }
 

@@ -47,6 +47,9 @@ impl ActiveCoordinator {
         }
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
+        if !self.silence.hear(name, request.sender(), ticket) {
+            return drop(reply.send(Err(MemberRefusal::Loading.into())));
+        }
         self.waiting.insert(ticket, reply);
         self.dispatch(name, Event::Request(ticket, request));
         self.unload_if_unused(name);

@@ -119,6 +119,7 @@ pub(super) async fn open_metadata_replica(
             timers: true,
             replica_id,
             founders: Vec::new(),
+            base_term: floe_model::Term(0),
         };
         let machine = Box::new(MetadataMachine::new(publisher.clone()));
         let opened = match core.journal.group(group) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use floe_journal::LogKind;
 use floe_metadata::{RaftGroupOwner, ReplicaSet, State, Topic};
-use floe_model::{RaftGroupId, ReplicaId};
+use floe_model::{RaftGroupId, ReplicaId, Term};
 use floe_raft::{OpenRaftGroupError, RaftGroup, RaftGroupSpec, StateMachine, Voter};
 use parking_lot::Mutex;
 
@@ -94,7 +94,7 @@ pub(super) async fn open(
             let machine = OffsetsMachine::new(applied.clone(), core.metadata.clone());
             let raft = run_unless_outdated(core, assigned, spec, Box::new(machine)).await?;
             let replica = core.offsets_partitions.insert(index, raft);
-            coordinator::start(core, Arc::clone(&replica), Arc::clone(&applied.groups));
+            coordinator::start(core, Arc::clone(&replica), &applied);
             transactions::coordinator::start(core, replica, applied);
             Ok(())
         }
@@ -215,5 +215,6 @@ fn spec(core: &Core, set: &ReplicaSet, kind: LogKind) -> Option<RaftGroupSpec> {
         timers: false,
         replica_id: mine.replica_id,
         founders: if is_founder { founders } else { Vec::new() },
+        base_term: Term(0),
     })
 }
