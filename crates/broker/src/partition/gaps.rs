@@ -66,14 +66,22 @@ fn marker_at_end(empty: &StampedBatch) -> StampedBatch {
 }
 
 impl Partition {
+    /// The partition's history in `epoch`, which is 0 until a repair or a disaster recovery loses records.
+    pub(crate) fn history(&self, epoch: LeaderEpoch) -> u32 {
+        history_of(epoch.term()).saturating_sub(history_of(self.raft.base_term()))
+    }
+
     /// Queues the gap that must precede the first batch of `epoch`, if there is one.
     pub(super) fn skip_lost_end(&self, sequencer: &mut Sequencer, epoch: LeaderEpoch) {
+        let base = self.raft.base_term();
         // This is all that a partition pays which has never lost anything.
-        if !is_after_loss(Term(0), epoch.term()) || sequencer.has_pending_gap() {
+        if !is_after_loss(base, epoch.term()) || sequencer.has_pending_gap() {
             return;
         }
         let written = self.state.lock().last_epoch_with_records();
-        if is_after_loss(written.term(), epoch.term()) && self.log().level() >= Level::SAFETY {
+        if is_after_loss(written.term().max(base), epoch.term())
+            && self.log().level() >= Level::SAFETY
+        {
             let offsets = Offset::ZERO..Offset(SKIPPED_OFFSETS);
             for batch in gap_batches(offsets, epoch, &LostMarkers::Unknown) {
                 sequencer.append_gap(batch);
@@ -85,9 +93,14 @@ impl Partition {
 impl PartitionState {
     /// Whether `batch` skips sequence numbers that a repair or a disaster recovery before `epoch` may have lost. That is
     /// never assumed for a transaction, which the sequence error aborts.
-    pub(super) fn may_follow_lost_batch(&self, batch: &BatchIdentity, epoch: LeaderEpoch) -> bool {
+    pub(super) fn may_follow_lost_batch(
+        &self,
+        batch: &BatchIdentity,
+        base: Term,
+        epoch: LeaderEpoch,
+    ) -> bool {
         let history = history_of(epoch.term());
-        if history == 0 || batch.is_transactional {
+        if history <= history_of(base) || batch.is_transactional {
             return false;
         }
         let Some(producer) = self.producers.get(batch.producer_id) else {
@@ -106,6 +119,18 @@ impl PartitionState {
             && epochs
                 .rfind(|(_, first)| *first <= last.base_offset)
                 .is_none_or(|(written, _)| history_of(written.term()) < history)
+    }
+
+    /// Whether a repair or a disaster recovery lies between `epoch` and the last earlier epoch that has records.
+    pub(super) fn begins_history(&self, base: Term, epoch: LeaderEpoch) -> bool {
+        let mut earlier = self.epochs.iter().filter(|(one, _)| *one < epoch);
+        let written = match earlier.rfind(|(_, first)| *first < self.next_offset) {
+            Some((written, _)) => written.term().max(base),
+            None if self.log_start_offset == Offset::ZERO => base,
+            // The epochs of deleted records are unknown.
+            None => return false,
+        };
+        history_of(written) < history_of(epoch.term())
     }
 
     fn last_epoch_with_records(&self) -> LeaderEpoch {

@@ -115,9 +115,14 @@ impl StateMachine for PartitionMachine {
 
     fn snapshot(&mut self) -> Bytes {
         self.due.add(self.group);
-        match self.metadata.state().level() >= Level::SAFETY {
-            true => snapshot::encode_omitting(&self.state.lock(), self.saved_before),
-            false => snapshot::encode(&self.state.lock()),
+        let level = self.metadata.state().level();
+        let state = self.state.lock();
+        if level >= Level::COMPATIBILITY {
+            snapshot::encode_with_forgotten(&state, self.saved_before)
+        } else if level >= Level::SAFETY {
+            snapshot::encode_omitting(&state, self.saved_before)
+        } else {
+            snapshot::encode(&state)
         }
     }
 

@@ -30,7 +30,7 @@ pub(super) const RETRY_WAIT: Duration = Duration::from_secs(65);
 /// transaction would time out before [`RETRY_WAIT`]. If an earlier batch does arrive later, its sequence error aborts
 /// the transaction.
 const SHORT_RETRY_WAIT: Duration = Duration::from_secs(3);
-/// The epoch of a partition's first leader, if the first election had a winner.
+/// The epoch of a partition's first leader, if the first election had a winner and the topic's name is new.
 const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(1);
 /// A producer that has not been seen for this long is dropped from the table.
 const EVICT_AFTER: Duration = RETRY_WAIT.saturating_mul(3);
@@ -47,13 +47,14 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
-    /// The only replica of a partition succeeds itself, and the connections to its former process are closed.
-    pub(super) fn begun(epoch: LeaderEpoch, now: Duration, is_alone: bool) -> Self {
+    /// `is_settled` says that no client can be waiting for a former leader. Either there was none, or its process has
+    /// ended, as for the only replica of a partition and after a repair.
+    pub(super) fn begun(epoch: LeaderEpoch, now: Duration, is_settled: bool) -> Self {
         Self {
             epoch,
             since: now,
             first_commit_ms: None,
-            is_settled: is_alone,
+            is_settled,
         }
     }
 

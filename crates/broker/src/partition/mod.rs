@@ -58,8 +58,8 @@ pub(crate) use parking::Verifier;
 pub(crate) use produce_memory::ProduceMemory;
 pub use produce_memory::ProducerAccount;
 pub(crate) use producer::BatchIdentity;
-pub(crate) use sequencer::NewBatch;
 use sequencer::Sequencer;
+pub(crate) use sequencer::{NewBatch, Verification};
 pub use stable::{OpenTransaction, PartitionTransactions};
 pub(crate) use state::PartitionState;
 pub(crate) use transactions::AbortedList;
@@ -123,7 +123,7 @@ impl Partition {
         tasks: TaskTracker,
         append_seconds: Histogram,
     ) -> Arc<Self> {
-        let sequencer = Mutex::new(Sequencer::charged_to(&account));
+        let sequencer = Mutex::new(Sequencer::charged_to(&account).above(raft.base_term()));
         Arc::new(Self {
             key,
             topic,
@@ -253,7 +253,10 @@ impl Partition {
     pub(crate) fn note_elected(&self) {
         if let Ok(epoch) = self.serving_epoch() {
             let (now, is_alone) = (self.env.clock.now(), self.raft.voters().len() == 1);
-            self.sequencer.lock().tenure = missing::Tenure::begun(epoch, now, is_alone);
+            let base = self.raft.base_term();
+            let is_first = epoch.term().0 == base.0 + 1;
+            let is_settled = is_alone || is_first || self.state.lock().begins_history(base, epoch);
+            self.sequencer.lock().tenure = missing::Tenure::begun(epoch, now, is_settled);
         }
     }
 

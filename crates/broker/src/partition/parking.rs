@@ -14,10 +14,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::{
-    LeaderEpoch, ProducerId, ProducerIdentity, TopicIdPartition, TransactionError,
-    TransactionNumber,
-};
+use floe_model::{LeaderEpoch, ProducerId, ProducerIdentity, TopicIdPartition, TransactionError};
 use futures::future::BoxFuture;
 
 use super::Partition;
@@ -27,7 +24,7 @@ use super::sequencer::{Sequencer, Verification};
 /// This exceeds the time for which a coordinator waits until the producer's previous transaction is complete.
 const PARKED_MAX: Duration = Duration::from_secs(2);
 
-type Verified = Result<TransactionNumber, TransactionError>;
+type Verified = Result<Verification, TransactionError>;
 
 /// Asks the coordinator of a request's transactional id whether a producer may write to a partition.
 pub(crate) type Verifier =
@@ -93,10 +90,7 @@ impl Partition {
     async fn verify_all(self: Arc<Self>, first: Call) {
         let (id, mut next) = (first.producer.producer_id, Some(first));
         while let Some(call) = next {
-            let verification = match self.verify(call).await {
-                Ok(number) => Verification::Passed(number),
-                Err(error) => Verification::Failed(error),
-            };
+            let verification = self.verify(call).await.unwrap_or_else(Verification::Failed);
             next = self.release_parked(id, verification);
         }
     }

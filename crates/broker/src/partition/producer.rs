@@ -8,6 +8,8 @@
 //!   transaction. That time is measured by the timestamps of log entries, never by a replica's own clock.
 //! - A replicated command can evict a producer earlier: see `eviction.rs`.
 
+mod forgotten;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use floe_model::limits::PRODUCER_BATCHES_KEPT;
@@ -15,6 +17,8 @@ use floe_model::{
     Offset, ProducerEpoch, ProducerId, ProducerIdentity, Sequence, TransactionMarker,
 };
 use floe_record::BatchHeader;
+
+pub(super) use self::forgotten::ForgottenProducers;
 
 /// A producer expires after this long without a batch, which matches Kafka's default. The time is not configurable,
 /// because replicas with different values would disagree about which batches are duplicates.
@@ -90,6 +94,7 @@ pub(crate) struct Producers {
     by_id: BTreeMap<ProducerId, Producer>,
     /// The ids of all known producers, ordered by the time of each producer's last batch.
     by_time: BTreeSet<(i64, ProducerId)>,
+    pub(super) forgotten: ForgottenProducers,
 }
 
 impl Producers {
@@ -114,6 +119,7 @@ impl Producers {
     pub(super) fn remove(&mut self, id: ProducerId) {
         if let Some(removed) = self.by_id.remove(&id) {
             self.by_time.remove(&(removed.last_seen_ms, id));
+            self.forgotten.note(id, &removed);
         }
     }
 
@@ -197,7 +203,7 @@ impl Producers {
             }
             self.by_time.pop_first();
             if may_expire(id) {
-                self.by_id.remove(&id);
+                self.remove(id);
             } else if let Some(producer) = self.by_id.get_mut(&id) {
                 producer.last_seen_ms = log_time_ms;
                 self.by_time.insert((log_time_ms, id));

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::limits::{ENTRY_BATCHES_MAX, ENTRY_BYTES_MAX};
-use floe_model::{Acks, LeaderEpoch, Offset, ProducerId};
+use floe_model::{Acks, LeaderEpoch, Offset, ProducerId, Term};
 use floe_record::StampedBatch;
 use tokio::sync::oneshot;
 
@@ -110,6 +110,8 @@ pub(crate) struct Sequencer {
     pub(super) early: VecDeque<HeldRequest>,
     /// Requests that wait for their transaction coordinator. They have not been checked yet either.
     pub(super) parked: BTreeMap<ProducerId, VecDeque<ParkedRequest>>,
+    /// The term before the partition's first election.
+    base_term: Term,
     epoch: LeaderEpoch,
     /// Set when the outcome of a proposed entry is unknown. No more batches are then accepted in the current leader
     /// epoch.
@@ -147,6 +149,10 @@ impl Sequencer {
             reservations: account.producers.another(0),
             ..Self::default()
         }
+    }
+
+    pub(super) fn above(self, base_term: Term) -> Self {
+        Self { base_term, ..self }
     }
 
     /// Switches to the leader epoch `epoch`, and returns an error if no batches can be accepted now. Batches that were
@@ -192,6 +198,9 @@ impl Sequencer {
             let unapplied = self.unapplied.get(&id).unwrap_or(&none);
             match check_sequence(identity, producers.get(id), unapplied) {
                 Verdict::Append => self.missing.forget(identity),
+                Verdict::UnknownProducer if producers.forgotten.is_continued_by(identity) => {
+                    self.missing.forget(identity);
+                }
                 Verdict::UnknownProducer => self.wait_for_predecessor(identity, now)?,
                 Verdict::Applied(base_offset) => {
                     self.missing.appended(identity);
@@ -248,9 +257,19 @@ impl Sequencer {
         identity: &BatchIdentity,
         now: Duration,
     ) -> Result<(), Error> {
-        let is_settled = self.tenure.is_settled(self.epoch, now);
+        self.wait_for_retries(identity, self.tenure.is_settled(self.epoch, now), now)?;
+        self.missing.forget(identity);
+        Ok(())
+    }
+
+    /// Refuses a batch for as long as an earlier one may still arrive. See [`MissingBatches::may_be_next`].
+    fn wait_for_retries(
+        &mut self,
+        identity: &BatchIdentity,
+        is_settled: bool,
+        now: Duration,
+    ) -> Result<(), Error> {
         if self.missing.may_be_next(identity, is_settled, now) {
-            self.missing.forget(identity);
             return Ok(());
         }
         self.missing.refused(*identity, now);

@@ -6,9 +6,9 @@
 //!
 //! Version 2 appends numbered sections to these fields, each {number u16, length u32, body}. Section 1 holds the
 //! compaction marks, and section 2 the transactions. Section 3 holds an offset i64, below which the markers of aborted
-//! transactions are left to earlier state files. A section is written only once its feature is in use, and a state
-//! without sections is written as version 1. A partition that uses no newer feature therefore stays readable for older
-//! releases.
+//! transactions are left to earlier state files. Section 4 holds the forgotten producers. A section is written only once
+//! its feature is in use, and a state without sections is written as version 1. A partition that uses no newer feature
+//! therefore stays readable for older releases.
 //!
 //! The encoding has no checksum, because the journal adds one to every state file.
 
@@ -19,7 +19,7 @@ use floe_model::limits::PRODUCER_BATCHES_KEPT;
 use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use super::control::CompactionMarks;
-use super::producer::{KeptBatch, Producer, Producers};
+use super::producer::{ForgottenProducers, KeptBatch, Producer, Producers};
 use super::state::PartitionState;
 use super::transactions::{AbortedList, Transactions};
 
@@ -31,6 +31,8 @@ const COMPACTION: u16 = 1;
 const TRANSACTIONS: u16 = 2;
 /// The number of the section that says which aborted transactions are omitted.
 const OMITTED_ABORTS: u16 = 3;
+/// The number of the section with the forgotten producers.
+const FORGOTTEN: u16 = 4;
 
 /// Why an encoded partition state cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,8 +55,24 @@ pub(crate) fn encode(state: &PartitionState) -> Bytes {
 
 /// Encodes the state without the aborted transactions whose markers lie below `saved_before`.
 pub(super) fn encode_omitting(state: &PartitionState, saved_before: Offset) -> Bytes {
+    encode_with(state, sections(state, saved_before))
+}
+
+/// Like [`encode_omitting`], but includes the forgotten producers, which requires feature level 11.
+pub(super) fn encode_with_forgotten(state: &PartitionState, saved_before: Offset) -> Bytes {
+    let mut sections = sections(state, saved_before);
+    sections.extend(
+        state
+            .producers
+            .forgotten
+            .encode()
+            .map(|body| (FORGOTTEN, body)),
+    );
+    encode_with(state, sections)
+}
+
+fn encode_with(state: &PartitionState, sections: Vec<(u16, Vec<u8>)>) -> Bytes {
     let mut out = Vec::with_capacity(64 + state.epochs.len() * 12);
-    let sections = sections(state, saved_before);
     out.put_u8(if sections.is_empty() {
         WITHOUT_SECTIONS
     } else {
@@ -126,6 +144,9 @@ fn read_section(rest: &mut &[u8], state: &mut PartitionState) -> Result<(), Snap
         OMITTED_ABORTS => {
             let before = i64::from_le_bytes(body.try_into().map_err(|_| unreadable)?);
             state.transactions.aborted.omitted_before = Some(Offset(before));
+        }
+        FORGOTTEN => {
+            state.producers.forgotten = ForgottenProducers::decode(body).ok_or(unreadable)?;
         }
         // Skipping an unknown section would lose its data and make the replicas diverge.
         _ => return Err(unreadable),

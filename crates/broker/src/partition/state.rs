@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! - The state is a pure function of the committed entries and reads no clock, so it is equal on all replicas
-//!   at the same log index. The one exception is that each replica forgets the aborted transactions below the
-//!   compaction mark on its own, once its cleaner has removed their records.
+//!   at the same log index. However, each replica forgets the aborted transactions below the compaction mark on its
+//!   own, once its cleaner has removed their records, and its list of forgotten producers may be incomplete.
 //! - The compaction mark never passes the first offset of an open transaction.
 //! - The log start offset never decreases and never passes the high watermark.
 //! - Log time, the latest timestamp of an applied entry, never decreases.

@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 
 use crate::Broker;
 use crate::error::Error;
-use crate::partition::{PartitionTransactions, Verifier};
+use crate::partition::{self, PartitionTransactions, Verifier};
 
 /// The transaction that a produce request writes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,11 @@ impl Broker {
                 participant: Participant::Partition(key),
                 adds_participant: transaction.adds_partitions,
             };
-            async move { broker.verify_transaction(verification).await }.boxed()
+            let passed = match transaction.adds_partitions {
+                true => partition::Verification::PassedInOwnEpoch,
+                false => partition::Verification::Passed,
+            };
+            async move { broker.verify_transaction(verification).await.map(passed) }.boxed()
         })
     }
 

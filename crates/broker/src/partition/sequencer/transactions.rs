@@ -33,6 +33,8 @@ pub(crate) enum Verification {
     Skipped,
     /// The coordinator has confirmed that the partition is part of this transaction.
     Passed(TransactionNumber),
+    /// Like `Passed`, in version 2 of the protocol. The transaction has its own epoch, so its sequence starts at 0.
+    PassedInOwnEpoch(TransactionNumber),
     /// The coordinator has refused the write, or has not responded.
     Failed(TransactionError),
 }
@@ -64,11 +66,20 @@ impl Sequencer {
     ) -> Result<SequencedBatch, Error> {
         if let Some(identity) = &new.identity {
             self.check_transaction(identity, verification, state, now)?;
-            if state.may_follow_lost_batch(identity, self.epoch)
+            if matches!(verification, Verification::PassedInOwnEpoch(_))
+                && self.verdict(identity, state) == Verdict::UnknownProducer
+            {
+                // The transaction must not commit without its first batch.
+                self.wait_for_retries(identity, true, now)?;
+                return Err(Error::OutOfOrderSequence);
+            }
+            if state.may_follow_lost_batch(identity, self.base_term, self.epoch)
                 && !self.unapplied.contains_key(&identity.producer_id)
             {
                 // The producer cannot resend an acknowledged batch, and a sequence error is fatal for some clients.
-                self.wait_for_predecessor(identity, now)?;
+                // The nodes that had the batch were stopped, so no request still waits for them.
+                self.wait_for_retries(identity, true, now)?;
+                self.missing.forget(identity);
                 return Ok(SequencedBatch::Pending(self.accept(new)));
             }
         }
@@ -124,7 +135,7 @@ impl Sequencer {
     ) -> Result<(), TransactionError> {
         let id = batch.producer_id;
         let error = match verification {
-            Verification::Passed(number)
+            Verification::Passed(number) | Verification::PassedInOwnEpoch(number)
                 if number > state.transactions.last_ended(id)
                     && !self.markers.contains_key(&id) =>
             {
@@ -132,9 +143,10 @@ impl Sequencer {
             }
             Verification::Failed(error) => error,
             // The verification is outdated, or came from a deposed coordinator. The retry gets a definite answer.
-            Verification::Passed(_) | Verification::Skipped | Verification::Impossible => {
-                TransactionError::CoordinatorUnavailable
-            }
+            Verification::Passed(_)
+            | Verification::PassedInOwnEpoch(_)
+            | Verification::Skipped
+            | Verification::Impossible => TransactionError::CoordinatorUnavailable,
         };
         if error.code().is_retriable() {
             self.missing.refused(*batch, now);

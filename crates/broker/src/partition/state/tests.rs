@@ -202,7 +202,8 @@ proptest! {
         let mut restored = None;
         for (place, (body, terms, step_ms)) in history.into_iter().enumerate() {
             if place == cut {
-                restored = Some(snapshot::decode(&snapshot::encode(&state)).unwrap());
+                let bytes = snapshot::encode_with_forgotten(&state, Offset::ZERO);
+                restored = Some(snapshot::decode(&bytes).unwrap());
             }
             term += terms;
             at_ms += step_ms;

@@ -8,7 +8,9 @@ use floe_model::TransactionError::{
     Concurrent, CoordinatorUnavailable, InvalidState, NotInTransaction,
 };
 use floe_model::TransactionOutcome::{Abort, Commit};
-use floe_model::{Acks, LeaderEpoch, Offset, ProducerId, TransactionMarker, TransactionNumber};
+use floe_model::{
+    Acks, LeaderEpoch, Offset, ProducerId, Term, TransactionMarker, TransactionNumber,
+};
 use floe_record::{EntryBody, StampedBatch, read_marker};
 use proptest::prelude::*;
 use tokio::sync::Semaphore;
@@ -17,7 +19,7 @@ use super::Verification::{self, Failed, Impossible, Skipped};
 use crate::error::Error;
 use crate::partition::sequencer::{Answer, NewBatch, SequencedBatch, Sequencer};
 use crate::partition::transactions::tests::{apply, batch, marker};
-use crate::partition::{BatchIdentity, PartitionState, ProducerAccount};
+use crate::partition::{BatchIdentity, PartitionState, ProducerAccount, snapshot};
 
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
 const ID: i64 = 7;
@@ -242,6 +244,63 @@ fn an_expired_producer_is_accepted_long_before_its_transaction_times_out() {
     );
     leader.now += Duration::from_secs(4);
     leader.send(write(0, 40), passed(9)).unwrap();
+}
+
+#[test]
+fn a_transaction_with_its_own_epoch_must_begin_at_sequence_zero() {
+    let mut leader = Leader::new();
+    let passed = Verification::PassedInOwnEpoch(TransactionNumber(1));
+    assert_eq!(leader.refusal(write(0, 1), passed), Error::NotLeader(None));
+    leader.now += Duration::from_secs(4);
+    assert_eq!(
+        leader.refusal(write(0, 1), passed),
+        Error::OutOfOrderSequence
+    );
+    leader.send(write(0, 0), passed).unwrap();
+    leader.send(write(0, 1), Skipped).unwrap();
+}
+
+#[test]
+fn after_an_idle_week_and_a_restart_only_the_next_batch_is_accepted_at_once() {
+    for (is_transactional, verification) in [(false, Impossible), (true, passed(2))] {
+        let write = |sequence| batch(ID, 0, sequence, is_transactional);
+        let mut leader = Leader::new();
+        leader.send(write(0), verification).unwrap();
+        if is_transactional {
+            leader.mark(&marker(ID, 0, 1, Commit)).unwrap();
+        }
+        leader.commit();
+        for hour in 1..=7 * 24 {
+            apply(&mut leader.state, hour * 3_600_000, EntryBody::Blank);
+        }
+        assert_eq!(leader.state.producers.len(), 0);
+        let saved = snapshot::encode_with_forgotten(&leader.state, Offset::ZERO);
+        let mut leader = Leader::new();
+        leader.state = snapshot::decode(&saved).unwrap();
+        assert_eq!(
+            leader.refusal(write(2), verification),
+            Error::NotLeader(None)
+        );
+        leader.send(write(1), verification).unwrap();
+        leader.send(write(2), verification).unwrap();
+    }
+}
+
+#[test]
+fn a_producer_whose_batch_a_repair_has_lost_waits_only_seconds_at_a_new_leader() {
+    let (mut leader, repaired) = (Leader::new(), LeaderEpoch(100_004));
+    let write = |sequence| batch(ID, 0, sequence, false);
+    leader.send(write(0), Impossible).unwrap();
+    leader.commit();
+    assert!(!leader.state.begins_history(Term(0), LeaderEpoch(4)));
+    assert!(!leader.state.begins_history(Term(100_000), repaired));
+    assert!(leader.state.begins_history(Term(0), repaired));
+    leader.sequencer.enter(repaired, leader.now).unwrap();
+    assert_eq!(leader.refusal(write(2), Impossible), Error::NotLeader(None));
+    leader.now += Duration::from_secs(4);
+    assert_eq!(leader.refusal(write(3), Impossible), Error::NotLeader(None));
+    leader.send(write(2), Impossible).unwrap();
+    leader.send(write(3), Impossible).unwrap();
 }
 
 #[test]
