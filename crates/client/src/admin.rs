@@ -6,6 +6,7 @@
 
 mod access;
 mod chaos;
+mod compaction;
 mod findings;
 mod groups;
 mod init;

@@ -2,7 +2,11 @@
 
 mod calls;
 mod cursor;
+mod duplicates;
 mod list;
+mod locate;
+mod oversized;
+mod resolver;
 mod tracker;
 mod watch;
 
@@ -29,6 +33,9 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const CONCURRENT_PARTITIONS: usize = 64;
 
 /// Reads the newest record of each key of a topic that has `key.index.enable=true`. Returned by [`Client::table`].
+///
+/// If a key has records in several partitions, the last record of each partition is a candidate, and the one with the
+/// latest timestamp wins. Among equal timestamps, the highest partition wins.
 ///
 /// Cloning is cheap. A table refers to the topic that had the name when the table was opened. If that topic is
 /// deleted, all operations fail with `NotFound`, even if another topic is created under the same name.
@@ -77,8 +84,7 @@ impl Table {
     }
 
     /// Looks for a key only in the partition that [`partition_for_key`] selects, as this client's producer and
-    /// Kafka's Java client do. By default, a key that is not there is looked for in all other partitions. So is the
-    /// empty key in any case, because librdkafka spreads its records over all partitions.
+    /// Kafka's Java client do. By default, all partitions are searched, so all of them must be available.
     #[must_use]
     pub fn assume_default_partitioner(mut self) -> Self {
         self.has_default_partitioner = true;
@@ -137,23 +143,36 @@ impl Table {
                 .or_default()
                 .push(key.clone().into());
         }
-        let mut newest = BTreeMap::new();
-        self.look_up(by_partition.into_iter(), &mut newest).await?;
-        let missing = keys
+        let count = self.partition_count;
+        let placed = keys
             .iter()
-            .filter(|key| is_scattered(key) || !newest.contains_key(*key));
+            .map(|key| (partition_for_key(key, count), key.clone()));
+        let placed: Vec<_> = placed.collect();
+        let mut newest = BTreeMap::new();
+        let usual = Box::pin(self.look_up(by_partition.into_iter(), &mut newest));
+        let ((), elsewhere) =
+            futures::future::try_join(usual, Box::pin(self.newest_elsewhere(&placed))).await?;
+        for message in elsewhere.into_values() {
+            keep_newest(&mut newest, message);
+        }
+        // The other partitions were ruled out by leaders that have not confirmed their leadership.
+        let missing = keys.iter().filter(|key| !newest.contains_key(*key));
         let missing: Vec<_> = missing.map(|key| Payload(key.clone())).collect();
-        if !missing.is_empty() && !self.has_default_partitioner {
-            let count = self.partition_count;
-            let elsewhere = (0..count).map(move |partition| {
+        if !missing.is_empty() && self.is_linearizable && self.searches_partitions() {
+            let others = (0..count).map(move |partition| {
                 let mut keys = missing.clone();
                 keys.retain(|key| partition_for_key(key, count) != partition);
                 (partition, keys)
             });
-            self.look_up(elsewhere, &mut newest).await?;
+            self.look_up(others, &mut newest).await?;
         }
         let live = |key| newest.get(key).filter(|message| message.value.is_some());
         Ok(keys.iter().map(|key| live(key).cloned()).collect())
+    }
+
+    /// Whether a key can be in more than one partition.
+    fn searches_partitions(&self) -> bool {
+        self.partition_count > 1 && !self.has_default_partitioner
     }
 
     /// Asks partitions for keys. If several partitions have a key, keeps the record with the latest timestamp.
@@ -167,14 +186,7 @@ impl Table {
         let mut answers = asked.buffer_unordered(CONCURRENT_PARTITIONS).boxed();
         while let Some(messages) = answers.try_next().await? {
             for message in messages {
-                let key = message.key.clone().unwrap_or_default();
-                let rank = |message: &Message| (message.timestamp_ms, message.partition);
-                if newest
-                    .get(&key)
-                    .is_none_or(|known| rank(known) < rank(&message))
-                {
-                    newest.insert(key, message);
-                }
+                keep_newest(newest, message);
             }
         }
         Ok(())
@@ -227,10 +239,24 @@ impl Table {
     }
 }
 
-/// Whether a single partitioner can write this key to several partitions. Librdkafka's default partitioner treats an
-/// empty key like a missing one. The record with the latest timestamp then counts as the newest.
-fn is_scattered(key: &[u8]) -> bool {
-    key.is_empty()
+/// Orders the records that one key has in different partitions. The highest rank wins.
+fn rank(message: &Message) -> (i64, PartitionIndex) {
+    (message.timestamp_ms, message.partition)
+}
+
+fn key_of(message: &Message) -> Bytes {
+    message.key.clone().unwrap_or_default()
+}
+
+fn keep_newest(newest: &mut BTreeMap<Bytes, Message>, message: Message) {
+    let key = key_of(&message);
+    let replaces = |known: &Message| match known.partition == message.partition {
+        true => known.offset < message.offset,
+        false => rank(known) < rank(&message),
+    };
+    if newest.get(&key).is_none_or(replaces) {
+        newest.insert(key, message);
+    }
 }
 
 fn copied<K: AsRef<[u8]>>(keys: impl IntoIterator<Item = K>) -> Vec<Bytes> {

@@ -215,6 +215,12 @@ impl TopicConfig {
         self.cleans_up_by("compact")
     }
 
+    /// Whether `compact` is the only cleanup policy, which forbids deleting records by offset.
+    #[must_use]
+    pub fn only_compacts(&self) -> bool {
+        self.cleans_up_by("compact") && !self.cleans_up_by("delete")
+    }
+
     /// The settings that schedule compaction. Whether the topic is compacted at all is decided by
     /// [`State::compacts`](crate::State::compacts).
     #[must_use]

@@ -137,6 +137,7 @@ async fn clean(core: &Core, partition: &Partition, mut job: Job) -> Result<(), C
     // The list lacks the transactions below the current log start offset, so the pass must not keep their records.
     job.request.log_start_offset = partition.log_start_offset();
     let mut pass = log.clean(job.request);
+    pass.keep_last(Offset(log.high_watermark().0 - 1));
     let aborted = aborted.overlapping(Offset::ZERO..job.request.before);
     pass.set_aborted(move |batch| aborted.has_records_of(batch));
     let (mut progress, mut has_checkpoint) = (Progress::default(), false);

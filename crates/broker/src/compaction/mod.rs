@@ -9,9 +9,11 @@
 //! - A replica removes only what a committed `CleanBefore` entry allows, whatever its own copy of the topic's settings
 //!   says.
 //! - A tombstone stays for `delete.retention.ms` after this replica has removed the older records of its key.
+//! - The last record of a partition stays, because some consumers read until they have received it.
 //! - Partitions that were never compacted and lack the `compact` policy are never checked.
 
 mod back_pressure;
+mod bounds;
 mod cleaner;
 mod plan;
 mod purge;

@@ -45,6 +45,8 @@ pub(super) struct Backlog {
     status: CompactionStatus,
     /// The records that no `CleanBefore` entry covers yet.
     dirty: Vec<DirtyRange>,
+    /// The offset before the high watermark.
+    last_offset: Offset,
 }
 
 impl Backlog {
@@ -52,6 +54,7 @@ impl Backlog {
         let (log, marks) = (partition.log(), partition.compaction_marks());
         Self {
             marks,
+            last_offset: Offset(log.high_watermark().0 - 1).max(Offset::ZERO),
             status: log.compaction_status(),
             dirty: log.dirty_ranges(marks.before.max(partition.log_start_offset())),
         }
@@ -75,7 +78,7 @@ impl Backlog {
         self.dirty.first().is_some_and(|range| range.is_closed)
     }
 
-    /// The offset below which this replica's tombstones have been kept for long enough.
+    /// The offset below which this replica's tombstones have been kept for long enough. The last record never expires.
     pub(super) fn expired_before(&self, rules: &Rules, moment: Moment) -> Offset {
         let passes = self.status.passes.iter();
         let expired =
@@ -84,6 +87,7 @@ impl Backlog {
             .map(|pass| pass.clean_before)
             .max()
             .unwrap_or_default()
+            .min(self.last_offset)
     }
 
     /// When the next tombstones may expire, or `i64::MAX` if none are waiting.
@@ -183,6 +187,7 @@ mod tests {
                 size_bytes: clean_bytes,
                 ..CompactionStatus::default()
             },
+            last_offset: Offset(100),
             dirty: (0..=closed).map(range).collect(),
         }
     }
@@ -268,6 +273,13 @@ mod tests {
         assert!(matches!(backlog.plan(&RULES, early), Plan::WaitUntil(_)));
         assert_eq!(backlog.next_tombstone_expiry_ms(&RULES, early), 2500);
         assert_eq!(backlog.plan(&RULES, late), propose(20, 20));
+        backlog.last_offset = Offset(15);
+        assert!(
+            matches!(backlog.plan(&RULES, late), Plan::WaitUntil(_)),
+            "the tombstone is the last record"
+        );
+        backlog.last_offset = Offset(19);
+        assert_eq!(backlog.plan(&RULES, late), propose(20, 19));
         backlog.marks.tombstones_before = Offset(20);
         assert!(matches!(backlog.plan(&RULES, late), Plan::WaitUntil(_)));
         assert_eq!(backlog.next_tombstone_expiry_ms(&RULES, late), i64::MAX);

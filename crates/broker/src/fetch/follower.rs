@@ -2,6 +2,8 @@
 //!
 //! Invariants:
 //! - A follower reads up to its own high watermark or last stable offset, exactly as a leader does.
+//! - A follower serves no record that its cleaner has yet to examine. The leader may already be counting down the
+//!   retention of a tombstone for that record, so a consumer that continues on the leader could miss the deletion.
 //! - Whatever a follower cannot serve fails with `NotLeader`, which makes the consumer return to the leader. It never
 //!   reports an offset as out of range, because the consumer would reset its position.
 
@@ -68,6 +70,16 @@ pub(super) fn lease(core: &Core, partition: &Partition) -> Option<(LeaderEpoch, 
     let leader_end = held.leader_end(partition.group(), epoch, core.env.clock.now())?;
     // A stopping node ends its long polls, and these responses are its last chance to send consumers to the leader.
     (!core.draining.is_cancelled()).then_some((epoch, leader_end))
+}
+
+/// Sends the consumer to the leader if `offset` is covered by a compaction that this follower has not finished.
+pub(super) fn check_compacted(partition: &Partition, offset: Offset) -> Result<(), Error> {
+    let before = partition.compaction_marks().before;
+    if offset >= before || partition.log().compaction_status().clean_before >= before {
+        return Ok(());
+    }
+    let role = partition.role();
+    Err(not_leader(role.other_leader(), role.epoch))
 }
 
 /// Converts a follower's failure to serve a fetch into the error that sends the consumer to the leader.

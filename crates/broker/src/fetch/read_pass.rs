@@ -118,6 +118,9 @@ impl ReadPass {
             let found = found.as_ref().map_err(Error::clone);
             let served = found.and_then(|partition| {
                 let bounds = ReadBounds::of(core, partition, request.isolation, source)?;
+                if bounds.leader_end.is_some() {
+                    follower::check_compacted(partition, part.offset)?;
+                }
                 Ok((partition, bounds))
             });
             let reply = match served {

@@ -1,18 +1,24 @@
 //! Serves DeleteRecords: moves the log start offset of a partition forward at a client's request.
 
-use floe_model::Offset;
+use std::time::Duration;
+
+use floe_model::{Offset, TopicId};
 use floe_rpc::{PartitionKey, Trim};
 
 use crate::Broker;
 use crate::error::{Error, out_of_range};
 use crate::partition::Control;
 
+/// How long a request waits for the controller to confirm a topic's cleanup policy. The local metadata decides after that.
+const CONFIRM_LIMIT: Duration = Duration::from_millis(500);
+
 impl Broker {
     /// Moves the log start offset of a partition to `before`, or to the high watermark if that is `None`.
     /// Returns the new log start offset.
     ///
     /// # Errors
-    /// This node does not lead the partition, or `before` is negative or above the high watermark.
+    /// This node does not lead the partition, `compact` is the only cleanup policy of the topic, or `before` is negative
+    /// or above the high watermark.
     pub async fn delete_records(
         &self,
         key: PartitionKey,
@@ -20,6 +26,7 @@ impl Broker {
     ) -> Result<Offset, Error> {
         self.check_serving()?;
         let (partition, _) = self.led(key).await?;
+        Box::pin(self.check_deletable(key.topic_id)).await?;
         let end = partition.log().high_watermark();
         let before = before.unwrap_or(end);
         if before < Offset(0) || before > end {
@@ -39,10 +46,24 @@ impl Broker {
     pub async fn trim(&self, request: Trim) -> Result<(), Error> {
         self.check_serving()?;
         for (key, offset) in request.parts {
-            let (partition, _) = self.led(key).await?;
-            partition.control(Control::TrimBefore(offset)).await?;
-            self.core.due.add(partition.group());
+            self.delete_records(key, Some(offset.max(Offset::ZERO)))
+                .await?;
         }
         Ok(())
+    }
+
+    async fn check_deletable(&self, topic_id: TopicId) -> Result<(), Error> {
+        // The policy may have been changed through another node a moment ago.
+        let confirmed = self.core.confirmer.confirm(CONFIRM_LIMIT).await;
+        let state = confirmed.unwrap_or_else(|_| self.core.metadata.state());
+        let topic = state
+            .topic(&topic_id)
+            .ok_or(Error::UnknownTopicOrPartition)?;
+        match topic.config.only_compacts() {
+            true => Err(Error::invalid_request(
+                "records cannot be deleted from a topic with cleanup.policy=compact",
+            )),
+            false => Ok(()),
+        }
     }
 }

@@ -11,6 +11,7 @@
 
 pub(crate) mod coordinator;
 pub(crate) mod expiry;
+mod held_commits;
 pub(crate) mod inspection;
 pub(crate) mod lost_markers;
 mod markers;

@@ -3,6 +3,7 @@
 mod filter;
 mod finish;
 mod last;
+mod overtaken;
 mod plan;
 mod printer;
 mod range;
@@ -27,6 +28,7 @@ use crate::ui::stderr::say;
 
 use filter::Filter;
 use finish::Finish;
+use overtaken::CompactionCheck;
 use printer::Printer;
 use range::ReadRange;
 use source::Source;
@@ -200,12 +202,13 @@ pub(crate) async fn run(mut args: ConsumeArgs) -> Result<(), CommandError> {
         ));
     }
     let finish = Finish::new(&source.plan, args.number, range.until.is_some());
-    let printer = Printer::new(&args);
+    let is_export = range.until == Some(LogPosition::End) && args.last.is_none();
     let mut reading = ConsumeRun {
+        compaction: is_export.then(|| CompactionCheck::new(connection.admin(), &source.plan)),
         source,
         filter: args.filter(),
         finish,
-        printer,
+        printer: Printer::new(&args),
         last_tended: env.clock.now(),
         clock: env.clock,
         last_check: Duration::ZERO,
@@ -239,6 +242,8 @@ struct ConsumeRun {
     source: Source,
     filter: Filter,
     finish: Finish,
+    /// Set if the command reads to the end of its topics.
+    compaction: Option<CompactionCheck>,
     printer: Printer,
     clock: std::sync::Arc<dyn floe_env::Clock>,
     last_tended: Duration,
@@ -255,7 +260,7 @@ impl ConsumeRun {
     /// two records.
     async fn run(&mut self) -> Result<(), CommandError> {
         let mut waiting_since = Some(self.clock.now());
-        while !self.finish.is_done(&self.source).await {
+        while !self.finish.is_done(&self.source).await || Box::pin(self.reads_on()).await? {
             let next = match self.source.consumer.next().now_or_never() {
                 Some(next) => Some(next),
                 None => {
@@ -288,6 +293,22 @@ impl ConsumeRun {
         self.printer.finish()
     }
 
+    /// Moves the end offsets that compaction has passed, and returns whether there were any.
+    async fn reads_on(&mut self) -> Result<bool, CommandError> {
+        let Some(check) = self
+            .compaction
+            .as_mut()
+            .filter(|_| !self.finish.has_enough())
+        else {
+            return Ok(false);
+        };
+        let ends = check.extend(&self.source).await?;
+        let places: Vec<_> = ends.keys().cloned().collect();
+        self.source.consumer.resume(&places);
+        self.finish.continue_to(ends);
+        Ok(!places.is_empty())
+    }
+
     fn take(&mut self, message: &Message) -> Result<(), CommandError> {
         let place = message.topic_partition();
         if self.source.skips(&place, message.offset) {
@@ -296,6 +317,9 @@ impl ConsumeRun {
         if !self.finish.wants(&place, message.offset) {
             self.source.leave(place, message.offset);
             return Ok(());
+        }
+        if let Some(check) = &mut self.compaction {
+            check.count(&place);
         }
         if self.filter.matches(message) {
             self.printer.print(message)?;

@@ -252,7 +252,8 @@ impl Admin {
     /// Deletes the records of a partition whose offset is less than `before`.
     ///
     /// # Errors
-    /// `NotFound`, `OutOfRange`, `Unavailable`.
+    /// `OutOfRange` if `before` is above the high watermark, `InvalidInput` if the only cleanup policy of the topic is
+    /// `compact`, `NotFound`, `Unavailable`.
     pub async fn trim(
         &self,
         topic: impl Into<String>,

@@ -14,6 +14,7 @@ use floe_rpc::{Latest, LatestPage};
 use parking_lot::Mutex;
 
 use super::Table;
+use super::oversized::oversized_at;
 use crate::Error;
 use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
@@ -58,14 +59,19 @@ impl Table {
         request: &Latest,
         history: Option<u32>,
     ) -> Result<(LatestPage, u32), Error> {
-        let asked = Box::pin(self.ask_with_retries(request, history)).await;
+        let asked = match Box::pin(self.ask_with_retries(request, history)).await {
+            Err(error) if oversized_at(&error).is_some() => {
+                Box::pin(self.ask_oversized(request, history)).await
+            }
+            asked => asked,
+        };
         asked.map_err(|error| match error.topic() {
             Some(_) => error,
             None => error.in_partition(&self.topic, request.key.partition),
         })
     }
 
-    async fn ask_with_retries(
+    pub(super) async fn ask_with_retries(
         &self,
         request: &Latest,
         history: Option<u32>,

@@ -8,7 +8,7 @@ use floe_model::PartitionIndex;
 use floe_rpc::{KeySelection, Latest, Payload};
 use futures::stream::{self, BoxStream, Stream, StreamExt as _, TryStreamExt as _};
 
-use super::{Table, is_scattered};
+use super::{Table, key_of, rank};
 use crate::{Error, Message};
 
 /// Selects what a [`Listing`] returns. Returned by [`Table::list`].
@@ -20,6 +20,8 @@ pub struct ListBuilder {
     partition: u32,
     after: Option<Payload>,
     remaining: usize,
+    /// Whether a key was found in several partitions.
+    has_hidden: bool,
 }
 
 impl ListBuilder {
@@ -29,6 +31,7 @@ impl ListBuilder {
             prefix: Payload::default(),
             partition: 0,
             after: None,
+            has_hidden: false,
             remaining: usize::MAX,
         }
     }
@@ -66,22 +69,25 @@ impl ListBuilder {
         }
         let request = Latest {
             after: self.after.take(),
-            records_max: self.remaining.min(Latest::KEYS_MAX) as u32,
+            records_max: match self.has_hidden {
+                true => Latest::KEYS_MAX as u32,
+                false => self.remaining.min(Latest::KEYS_MAX) as u32,
+            },
             ..table.request(partition, KeySelection::Prefix(self.prefix.clone()))
         };
         let page = table.ask(&request).await?;
         let live = page.records.into_iter().filter(|one| one.value.is_some());
         let mut messages: Vec<_> = live.map(|one| table.message(partition, one)).collect();
-        // The empty key sorts first. List it only in the partition that has its newest record.
-        if let Some(first) = messages.first()
-            && let Some(key) = first.key.as_ref().filter(|key| is_scattered(key))
-            && !table.has_default_partitioner
-        {
-            let newest = table.get(key).await?;
-            if newest.is_none_or(|newest| newest.partition != first.partition) {
-                messages.remove(0);
-            }
-        }
+        // A key is listed only in the partition that has its newest record.
+        let rivals = table.rivals_of(&messages).await?;
+        messages.retain(|one| {
+            rivals
+                .get(&key_of(one))
+                .is_none_or(|rival| rank(rival) < rank(one))
+        });
+        // A page can have more records than are wanted, so that a run of hidden ones does not take a request each.
+        self.has_hidden |= !rivals.is_empty();
+        messages.truncate(self.remaining);
         self.remaining = self.remaining.saturating_sub(messages.len());
         self.after = page.resume_after;
         self.partition += u32::from(self.after.is_none());

@@ -7,8 +7,7 @@
 //! - A partition's position advances only after all changes of the pass have been queued.
 //! - No deletion is lost. If a node no longer knows the changes since the position, a watch of named keys compares
 //!   the current state with what it has reported, and a watch of a prefix starts again.
-//! - If several partitions have records of a named key or of the empty key, the last one reported is the one that a
-//!   get returns.
+//! - Each partition is followed on its own. The resolver decides between the records that a key has in several of them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,7 +15,6 @@ use bytes::Bytes;
 use floe_model::Offset;
 use floe_rpc::{KeySelection, LatestPage, LatestRecord, Payload};
 
-use super::is_scattered;
 use crate::partition_for_key;
 
 /// The maximum number of keys per partition for which a repeated delivery is suppressed.
@@ -27,11 +25,23 @@ const DELIVERED_MAX: usize = 64 << 10;
 pub(super) enum Step {
     /// Report this record of this partition.
     Record(u32, LatestRecord),
-    Deleted(Bytes),
+    /// Report that the key has no value in this partition.
+    Deleted(u32, Bytes),
     /// Report a restart, and forget all positions.
     Restart,
     /// All changes of this partition below this offset have been reported.
     Advance(u32, Offset),
+}
+
+impl Step {
+    /// The partition and the key of a change.
+    pub(super) fn change(&self) -> Option<(u32, &Bytes)> {
+        match self {
+            Self::Record(partition, record) => Some((*partition, &record.key.0)),
+            Self::Deleted(partition, key) => Some((*partition, key)),
+            Self::Restart | Self::Advance(..) => None,
+        }
+    }
 }
 
 /// The next request to one partition.
@@ -59,30 +69,14 @@ struct PartitionState {
 
 struct NamedKey {
     default_partition: u32,
-    /// The partition and the timestamp of the key's newest known record.
-    partition: Option<u32>,
-    timestamp_ms: i64,
-    is_live: bool,
-}
-
-impl NamedKey {
-    /// Whether a new record of `partition` replaces the newest known one.
-    fn yields_to(&self, partition: u32, record: &LatestRecord) -> bool {
-        let rank = |partition, timestamp_ms| {
-            let is_default = partition == self.default_partition && !is_scattered(&record.key);
-            (is_default, timestamp_ms, partition)
-        };
-        self.partition.is_none_or(|known| {
-            known == partition
-                || rank(known, self.timestamp_ms) < rank(partition, record.timestamp_ms)
-        })
-    }
+    /// The partitions that have returned the key, and whether it has a value there.
+    is_live_in: BTreeMap<u32, bool>,
 }
 
 pub(super) struct Tracker {
     /// `None` if named keys are watched.
     prefix: Option<Payload>,
-    /// The named keys. A watch of all keys has the empty key here, because it can be in several partitions.
+    /// The named keys.
     keys: BTreeMap<Bytes, NamedKey>,
     has_default_partitioner: bool,
     partitions: Vec<PartitionState>,
@@ -94,18 +88,13 @@ pub(super) struct Tracker {
 impl Tracker {
     pub(super) fn new(selection: KeySelection, count: u32, has_default_partitioner: bool) -> Self {
         let (prefix, keys) = match selection {
-            KeySelection::Prefix(prefix) if is_scattered(&prefix) && !has_default_partitioner => {
-                (Some(prefix.clone()), vec![prefix])
-            }
             KeySelection::Prefix(prefix) => (Some(prefix), Vec::new()),
             KeySelection::Keys(keys) => (None, keys),
         };
         let named = |key: Payload| {
             let state = NamedKey {
                 default_partition: partition_for_key(&key, count),
-                partition: None,
-                timestamp_ms: 0,
-                is_live: false,
+                is_live_in: BTreeMap::new(),
             };
             (key.0, state)
         };
@@ -139,19 +128,13 @@ impl Tracker {
     /// The next request to a partition, or `None` if none of the keys can be there.
     pub(super) fn question(&self, partition: u32) -> Option<Question> {
         let state = &self.partitions[partition as usize];
-        let may_be_here = |key: &[u8], named: &NamedKey| {
-            let is_unplaced = named.partition.is_none() || is_scattered(key);
-            (is_unplaced && !self.has_default_partitioner)
-                || named.partition == Some(partition)
-                || named.default_partition == partition
+        let may_be_here = |named: &NamedKey| {
+            !self.has_default_partitioner || named.default_partition == partition
         };
         let selection = match &self.prefix {
             Some(prefix) => KeySelection::Prefix(prefix.clone()),
             None => {
-                let keys = self
-                    .keys
-                    .iter()
-                    .filter(|(key, named)| may_be_here(key, named));
+                let keys = self.keys.iter().filter(|(_, named)| may_be_here(named));
                 let keys: Vec<_> = keys.map(|(key, _)| Payload(key.clone())).collect();
                 if keys.is_empty() && !self.unread.contains(&partition) {
                     return None;
@@ -164,6 +147,24 @@ impl Tracker {
             from: state.from,
             after: state.after.clone(),
         })
+    }
+
+    /// Whether the partition has responded, so that each of its later changes will become a step.
+    pub(super) fn is_following(&self, partition: u32) -> bool {
+        let state = &self.partitions[partition as usize];
+        state.from.or(state.next_from).is_some()
+    }
+
+    /// Returns a test for the keys that are known to have records in at most one partition.
+    pub(super) fn unique_keys(&self) -> impl Fn(&Bytes) -> bool {
+        let is_all_read = self.partitions.iter().all(|state| state.from.is_some());
+        move |key| {
+            is_all_read
+                && self
+                    .keys
+                    .get(key)
+                    .is_some_and(|named| named.is_live_in.len() <= 1)
+        }
     }
 
     /// Forgets what was read from a partition, because it may have lost any record since and used the offset again.
@@ -193,9 +194,7 @@ impl Tracker {
         let state = &mut self.partitions[partition as usize];
         if page.is_expired && self.prefix.is_some() {
             self.partitions.fill_with(PartitionState::default);
-            for named in self.keys.values_mut() {
-                (named.partition, named.is_live) = (None, false);
-            }
+            self.steps.clear();
             self.steps.push_back(Step::Restart);
             return true;
         }
@@ -234,22 +233,13 @@ impl Tracker {
             let key = Bytes::copy_from_slice(key);
             state.delivered.insert(key, record.offset);
         }
-        let mut reported_before = state.from.or(state.reported_before);
         if let Some(named) = self.keys.get_mut(key) {
-            if !named.yields_to(partition, &record) {
-                return;
-            }
-            if named.is_live && named.partition != Some(partition) {
-                // The record of another partition may have been reported, so this one must correct it.
-                reported_before = Some(Offset::ZERO);
-            }
-            (named.partition, named.is_live) = (Some(partition), is_live);
-            named.timestamp_ms = record.timestamp_ms;
+            named.is_live_in.insert(partition, is_live);
         }
-        match reported_before {
+        match state.from.or(state.reported_before) {
             Some(known) if record.offset < known => {}
             _ if is_live => self.steps.push_back(Step::Record(partition, record)),
-            Some(_) => self.steps.push_back(Step::Deleted(record.key.0)),
+            Some(_) => self.steps.push_back(Step::Deleted(partition, record.key.0)),
             // The key was deleted before the watch began.
             None => {}
         }
@@ -263,11 +253,14 @@ impl Tracker {
         if state.reported_before.take().is_some() {
             let is_all_read = self.unread.remove(&partition) && self.unread.is_empty();
             for (key, named) in &mut self.keys {
-                let was_here = named.is_live && named.partition == Some(partition);
-                let is_nowhere = is_all_read && named.partition.is_none();
+                let was_here = named.is_live_in.get(&partition) == Some(&true);
+                let is_nowhere = is_all_read && named.is_live_in.is_empty();
                 if is_nowhere || (was_here && !returned.contains(key)) {
-                    named.is_live = false;
-                    self.steps.push_back(Step::Deleted(key.clone()));
+                    named
+                        .is_live_in
+                        .entry(partition)
+                        .and_modify(|is_live| *is_live = false);
+                    self.steps.push_back(Step::Deleted(partition, key.clone()));
                 }
             }
         }

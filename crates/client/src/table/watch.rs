@@ -7,7 +7,7 @@
 //!   the changes of the previous one.
 //! - Requests run in their own tasks, so a watch that is not polled does not block the shared connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -18,6 +18,8 @@ use floe_rpc::{KeySelection, Latest, LatestPage, Payload};
 use futures::stream::{FuturesUnordered, Stream, StreamExt as _};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::locate::PlacedKey;
+use super::resolver::{Resolver, Winners, find_winners};
 use super::tracker::{Step, Tracker};
 use super::{Table, WatchCursor, check_key_count, copied};
 use crate::error::Cause;
@@ -108,6 +110,9 @@ impl WatchBuilder {
         }
         Watch {
             due: (0..count).map(|one| (one, Duration::ZERO)).collect(),
+            resolver: Resolver::default(),
+            lookup: None,
+            resolved: VecDeque::new(),
             requests: FuturesUnordered::new(),
             interval: self.interval,
             is_ended: failure.is_some(),
@@ -124,9 +129,9 @@ type Response = (u32, Result<(LatestPage, u32), Error>);
 
 /// The current record of each watched key, followed by changes as they are committed.
 ///
-/// For each key, offsets never decrease, and the newest record arrives in the end. Records in between are skipped if
-/// the key changes faster than the application reads. Different keys have no order. A record that retention removes
-/// is not reported as deleted.
+/// A key's offsets in one partition never decrease, and its newest record arrives in the end. Records in between are
+/// skipped if the key changes faster than the application reads. Different keys have no order. A record that retention
+/// removes is not reported as deleted.
 ///
 /// The watch follows leader changes. If a partition stays unavailable for the table's timeout, the stream yields an
 /// error for which [`Error::is_retriable`] is true, and continues. Any other error ends the stream.
@@ -134,6 +139,11 @@ type Response = (u32, Result<(LatestPage, u32), Error>);
 pub struct Watch {
     table: Table,
     tracker: Tracker,
+    resolver: Resolver,
+    /// The lookup of the tracker's steps in the other partitions. No response is accepted while it runs.
+    lookup: Option<AbortOnDropHandle<Result<Winners, Error>>>,
+    /// The steps that can be reported.
+    resolved: VecDeque<Step>,
     cursor: WatchCursor,
     /// The history of each partition to which the tracker's offsets belong, unless it is 0.
     histories: BTreeMap<u32, u32>,
@@ -166,10 +176,39 @@ impl Watch {
             if let Some(change) = self.take_change() {
                 return Poll::Ready(Some(Ok(change)));
             }
-            while let Some((partition, delay)) = self.due.pop() {
-                self.ask(partition, delay);
+            if let Some(lookup) = &mut self.lookup {
+                let outcome = ready!(Pin::new(lookup).poll(context));
+                self.lookup = None;
+                match outcome.unwrap_or_else(|_| Err(Cause::Closed.into())) {
+                    Ok(winners) => self.release(winners),
+                    Err(error) if error.is_retriable() => self.failure = Some(error),
+                    Err(error) => self.end(error),
+                }
+                continue;
             }
-            match ready!(self.requests.poll_next_unpin(context)) {
+            let has_steps = !self.tracker.steps.is_empty();
+            if has_steps && self.doubtful_keys().next().is_none() {
+                self.release(Winners::new());
+                continue;
+            }
+            for (partition, delay) in std::mem::take(&mut self.due) {
+                match has_steps && self.tracker.is_following(partition) {
+                    true => self.due.push((partition, delay)),
+                    false => self.ask(partition, delay),
+                }
+            }
+            let response = self.requests.poll_next_unpin(context);
+            // All responses that have arrived share one lookup.
+            if has_steps
+                && !matches!(response, Poll::Ready(Some(_)))
+                && (0..self.table.partition_count).all(|one| self.tracker.is_following(one))
+            {
+                let lookup = find_winners(self.table.clone(), self.doubtful_keys().collect());
+                let task = self.table.client.core.env.spawn.task(lookup);
+                self.lookup = Some(AbortOnDropHandle::new(task));
+                continue;
+            }
+            match ready!(response) {
                 Some(Ok((partition, Ok((page, history))))) => self.accept(partition, page, history),
                 Some(Ok((partition, Err(error)))) if error.is_retriable() => {
                     self.due.push((partition, Duration::ZERO));
@@ -182,19 +221,42 @@ impl Watch {
         }
     }
 
+    /// The keys of the tracker's steps that may have a record in another partition.
+    fn doubtful_keys(&self) -> impl Iterator<Item = PlacedKey> {
+        let is_unique = self.tracker.unique_keys();
+        let changes = self.tracker.steps.iter().filter_map(Step::change);
+        let doubtful = changes.filter(move |(_, key)| {
+            self.table.searches_partitions()
+                && (!is_unique(key) || self.resolver.is_duplicated(key))
+        });
+        doubtful.map(|(partition, key)| (partition, key.clone()))
+    }
+
+    fn release(&mut self, winners: Winners) {
+        self.resolver.winners = winners;
+        self.resolved.append(&mut self.tracker.steps);
+    }
+
     /// Takes the next change, and moves the cursor as far as that change allows.
     fn take_change(&mut self) -> Option<Change> {
         let mut change = None;
         loop {
-            let steps = &mut self.tracker.steps;
+            let steps = &mut self.resolved;
             if change.is_some() && !matches!(steps.front(), Some(Step::Advance(..))) {
                 return change;
             }
             match steps.pop_front()? {
                 Step::Record(partition, record) => {
-                    change = Some(Change::Record(self.table.message(partition, record)));
+                    let is_initial = !self.cursor.offsets.contains_key(&partition);
+                    let key = record.key.0.clone();
+                    let found = Change::Record(self.table.message(partition, record));
+                    change = self.resolver.resolve(key, found, is_initial);
                 }
-                Step::Deleted(key) => change = Some(Change::Deleted(key)),
+                Step::Deleted(_, key) => {
+                    change = self
+                        .resolver
+                        .resolve(key.clone(), Change::Deleted(key), false);
+                }
                 Step::Restart => {
                     self.cursor.offsets.clear();
                     self.cursor.histories.clear();
@@ -252,10 +314,12 @@ impl Watch {
             true => self.tracker.accept(partition, page),
             false => {
                 self.histories.insert(partition, history);
+                self.resolver = Resolver::default();
                 self.tracker.forget(partition)
             }
         };
         if starts_again {
+            self.resolver = Resolver::default();
             self.requests.clear();
             let all = 0..self.table.partition_count;
             self.due = all.map(|one| (one, self.interval)).collect();

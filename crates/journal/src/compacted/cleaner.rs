@@ -61,6 +61,7 @@ pub struct CleanerPass {
     request: CleanerRequest,
     phase: Phase,
     step_bytes: usize,
+    last_offset: Option<Offset>,
     is_aborted: IsAborted,
 }
 
@@ -105,6 +106,7 @@ impl RaftGroupLog {
             group: self.core().clone(),
             request,
             phase: Phase::Start,
+            last_offset: None,
             step_bytes: STEP_BYTES,
             is_aborted: Arc::new(|_: &StampedBatch| false),
         }
@@ -119,6 +121,11 @@ impl CleanerPass {
         is_aborted: impl Fn(&StampedBatch) -> bool + Send + Sync + 'static,
     ) {
         self.is_aborted = Arc::new(is_aborted);
+    }
+
+    /// Makes the pass keep the partition's last record, which is at `offset`, even if it has no key.
+    pub fn keep_last(&mut self, offset: Offset) {
+        self.last_offset = Some(offset);
     }
 
     /// Selects large steps, which finish the pass sooner, or small ones, which delay the journal's writes less.
@@ -210,6 +217,7 @@ impl CleanerPass {
             mapped_before,
             tombstones_before: removable_before(&mapping.coverage, &self.request),
             log_start_offset: self.request.log_start_offset,
+            last_offset: self.last_offset,
             is_aborted: self.is_aborted.clone(),
         };
         let (group, set, coverage) = (self.group.clone(), mapping.set, mapping.coverage);

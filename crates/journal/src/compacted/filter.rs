@@ -55,6 +55,8 @@ pub(super) struct RecordFilter {
     pub(super) mapped_before: Offset,
     pub(super) tombstones_before: Offset,
     pub(super) log_start_offset: Offset,
+    /// The record at this offset stays even if it has no key.
+    pub(super) last_offset: Option<Offset>,
     pub(super) is_aborted: IsAborted,
 }
 
@@ -116,7 +118,7 @@ impl RecordFilter {
             _ if offset >= self.mapped_before => true,
             Some(key) => self.newest.get(key).is_none_or(|newest| newest <= offset),
             // The record was written before the topic required keys.
-            None => false,
+            None => Some(offset) == self.last_offset,
         }
     }
 }

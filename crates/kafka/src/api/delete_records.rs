@@ -103,7 +103,7 @@ async fn prepare(cx: &RequestContext, name: &str) -> Result<TopicId, AdminError>
     let compacts_only = cx
         .broker()
         .topic_config(&name)
-        .is_some_and(|config| config.value("cleanup.policy") == Some("compact"));
+        .is_some_and(|config| config.only_compacts());
     if compacts_only {
         return Err(AdminError::new(
             KafkaError::POLICY_VIOLATION,

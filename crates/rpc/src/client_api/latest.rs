@@ -3,7 +3,7 @@
 //! One request serves three purposes. Without `from`, it gets named keys or lists a prefix. With `from`, it asks
 //! which keys have changed, so a client watches keys by repeating it. The node keeps no state between requests.
 
-use floe_model::{LeaderEpoch, Offset};
+use floe_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::PartitionKey;
@@ -116,5 +116,55 @@ impl LatestRecord {
         let headers = self.headers.iter();
         let header_bytes: usize = headers.map(|(key, value)| pair_bytes(key, value)).sum();
         FIXED_BYTES + pair_bytes(&self.key, &self.value) + header_bytes
+    }
+}
+
+/// Asks one node which of several partitions have records of some keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocateKeys {
+    /// The topic.
+    pub topic_id: TopicId,
+    /// At most [`LocateKeys::PARTITIONS_MAX`] partitions.
+    pub partitions: Vec<PartitionIndex>,
+    /// The keys, within the limits of [`Latest`].
+    pub keys: Vec<Payload>,
+}
+
+impl LocateKeys {
+    /// The maximum number of partitions in a request.
+    pub const PARTITIONS_MAX: usize = 256;
+}
+
+/// How far a partition may have been compacted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompactionBounds {
+    /// Only records below this offset have replaced older records, on any replica.
+    pub compacted_before: Offset,
+    /// The last stable offset.
+    pub last_stable_offset: Offset,
+}
+
+/// The reason for refusing a page whose first record does not fit into a response.
+///
+/// Released nodes send it as text, and clients read the offset from that text, so its beginning must not change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the record at offset {offset} has {size_bytes} bytes after decompression, which is too large for a response"
+)]
+pub struct OversizedRecord {
+    /// The offset of the record.
+    pub offset: Offset,
+    /// The size of the record.
+    pub size_bytes: usize,
+}
+
+impl OversizedRecord {
+    /// The offset of the record, if `reason` is the text of this error.
+    #[must_use]
+    pub fn offset_in(reason: &str) -> Option<Offset> {
+        let (offset, _) = reason
+            .strip_prefix("the record at offset ")?
+            .split_once(" has ")?;
+        offset.parse().ok().map(Offset)
     }
 }

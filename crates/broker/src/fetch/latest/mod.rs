@@ -7,6 +7,7 @@
 //! - If a tombstone at or after `from` may have been removed, the response says so instead of omitting the deletion.
 
 mod changes;
+mod locate;
 mod page;
 mod records;
 
@@ -15,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::Offset;
-use floe_raft::survivor::history_of;
 use floe_rpc::{KeySelection, Latest, LatestPage};
 
 use super::WAIT_MAX;
@@ -88,7 +88,7 @@ impl Broker {
         let current = || {
             partition
                 .serving_epoch()
-                .map(|epoch| history_of(epoch.term()))
+                .map(|epoch| partition.history(epoch))
         };
         if current()? != history {
             return Ok((expired(), current()?));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_model::limits::FRAME_BYTES_MAX;
-use floe_rpc::{Latest, LatestPage, LatestRecord, Payload};
+use floe_rpc::{Latest, LatestPage, LatestRecord, OversizedRecord, Payload};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::records::RecordReader;
@@ -93,10 +93,9 @@ impl<'a> PageBuilder<'a> {
             return Ok(true);
         };
         if size_bytes + record.key.len() > RECORD_BYTES_MAX {
-            return Err(Error::invalid_request(format!(
-                "the record at offset {} has {size_bytes} bytes after decompression, which is too large for a response",
-                record.offset
-            )));
+            let offset = record.offset;
+            let reason = OversizedRecord { offset, size_bytes };
+            return Err(Error::invalid_request(reason.to_string()));
         }
         if size_bytes > UNRESERVED_BYTES_MAX && self.memory.is_none() {
             self.memory = self.core.fetch_budget.take(None, size_bytes.max(bytes_max));

@@ -184,7 +184,11 @@ fn the_troubleshooting_guide_has_one_section_for_each_finding() {
     let (arms, _) = rest.split_once("\n    }\n").unwrap();
     let mut names: Vec<_> = arms.split('"').skip(1).step_by(2).collect();
     // `floe doctor` derives these findings itself, by comparing the responses of the nodes.
-    names.extend(["node_cut_off", "orphaned_transaction"]);
+    names.extend([
+        "node_cut_off",
+        "orphaned_transaction",
+        "keys_in_several_partitions",
+    ]);
     let guide = include_str!("../../../../../docs/troubleshooting.md");
     let headings = guide.lines().filter_map(|line| line.strip_prefix("### "));
     let mut headings: Vec<_> = headings.map(|name| name.trim_matches('`')).collect();

@@ -132,3 +132,11 @@ fn a_partition_without_records_is_not_due() {
         "not written yet"
     );
 }
+
+#[test]
+fn a_segment_that_compaction_has_emptied_expires_by_its_append_time() {
+    let mut emptied = contents(&[(100, i64::MIN)]);
+    emptied.segments[0].last_appended_at_ms = 50;
+    assert_eq!(emptied.next_start(&age(60)), None);
+    assert_eq!(emptied.next_start(&age(61)), Some(Offset(10)));
+}

@@ -38,6 +38,16 @@ impl Finish {
         self.ends.is_none()
     }
 
+    /// Whether the requested number of records was printed.
+    pub(super) fn has_enough(&self) -> bool {
+        self.records_left == Some(0)
+    }
+
+    /// Continues some partitions up to later end offsets.
+    pub(super) fn continue_to(&mut self, ends: Offsets) {
+        self.ends = Some(Ends { left: ends });
+    }
+
     /// Notes that a record was printed.
     pub(super) fn count(&mut self) {
         if let Some(left) = &mut self.records_left {
@@ -47,7 +57,7 @@ impl Finish {
 
     /// Whether nothing more is to be printed.
     pub(super) async fn is_done(&mut self, source: &Source) -> bool {
-        if self.records_left == Some(0) {
+        if self.has_enough() {
             return true;
         }
         let Some(ends) = &mut self.ends else {

@@ -17,6 +17,8 @@ pub(super) type Offsets = BTreeMap<TopicPartition, Offset>;
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) topics: BTreeMap<TopicName, TopicId>,
+    /// The topics that have the `compact` policy.
+    pub(super) compacted: Vec<TopicName>,
     /// The end offset of each partition.
     pub(super) ends: Offsets,
     /// Where reading stops if the range has an end. No stop is beyond the end offset.
@@ -77,6 +79,8 @@ impl Plan {
                 self.begins.insert(place.clone(), begin);
             }
         }
+        self.compacted
+            .extend(is_compacted(&info).then(|| info.name.clone()));
         self.ends.extend(ends);
         self.topics.insert(info.name, info.topic_id);
         Ok(())
@@ -86,10 +90,15 @@ impl Plan {
 /// How many records of each partition `--last` needs, or `None` if the partitions must be read completely, because of
 /// a filter or the gaps that compaction leaves.
 fn enough_records(args: &ConsumeArgs, topic: &TopicInfo) -> Option<i64> {
-    let policy = topic.configs.get("cleanup.policy");
-    let has_gaps = policy.is_some_and(|policy| policy.contains("compact"));
-    let count = args.last.filter(|_| !has_gaps && !args.filter().is_set());
+    let count = args
+        .last
+        .filter(|_| !is_compacted(topic) && !args.filter().is_set());
     count.map(i64::from)
+}
+
+fn is_compacted(topic: &TopicInfo) -> bool {
+    let policy = topic.configs.get("cleanup.policy");
+    policy.is_some_and(|policy| policy.contains("compact"))
 }
 
 async fn offsets_at(

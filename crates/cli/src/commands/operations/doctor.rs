@@ -66,6 +66,7 @@ async fn diagnose(args: &ConnectArgs, unconnected: Unconnected) -> Result<Diagno
     if diagnosis.unknown.is_empty() && cluster.coordinators.iter().all(Option::is_some) {
         diagnosis.add_orphaned_transactions(&admin, &here).await;
     }
+    Box::pin(diagnosis.add_duplicate_keys(&connection.client)).await;
     Ok(diagnosis)
 }
 

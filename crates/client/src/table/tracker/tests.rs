@@ -38,7 +38,7 @@ fn steps(tracker: &mut Tracker) -> String {
     let text = |key: &[u8]| String::from_utf8(key.to_vec()).unwrap();
     let steps = tracker.steps.drain(..).map(|step| match step {
         Step::Record(_, record) => format!("{}@{}", text(&record.key), record.offset),
-        Step::Deleted(key) => format!("-{}", text(&key)),
+        Step::Deleted(_, key) => format!("-{}", text(&key)),
         Step::Restart => "restart".to_owned(),
         Step::Advance(partition, offset) => format!("{partition}:{offset}"),
     });
@@ -112,7 +112,7 @@ fn a_position_beyond_the_log_hides_no_record() {
 }
 
 #[test]
-fn a_key_is_watched_everywhere_only_until_it_is_found() {
+fn a_key_is_watched_everywhere_unless_the_partitioner_is_known() {
     let asked = |tracker: &Tracker| {
         (0..8)
             .filter(|one| tracker.question(*one).is_some())
@@ -122,48 +122,20 @@ fn a_key_is_watched_everywhere_only_until_it_is_found() {
     assert_eq!(asked(&tracker), 8);
     let elsewhere = (partition_for_key(b"a", 8) + 1) % 8;
     tracker.accept(elsewhere, page(&[("a", 0)], 1));
-    assert_eq!(asked(&tracker), 2);
+    assert_eq!(asked(&tracker), 8);
     assert_eq!(from(&tracker, elsewhere), Some(1));
     assert_eq!(asked(&Tracker::new(keys(&["a"]), 8, true)), 1);
 }
 
 #[test]
-fn the_empty_key_is_followed_in_all_partitions_and_its_latest_timestamp_wins() {
-    let written = |key, offset, timestamp_ms| {
-        let mut page = page(&[(key, offset)], offset + 1);
-        page.records[0].timestamp_ms = timestamp_ms;
-        page
-    };
-    for selection in [keys(&[""]), KeySelection::Prefix(name(""))] {
-        let mut tracker = Tracker::new(selection, 4, false);
-        tracker.accept(0, written("", 1, 20));
-        tracker.accept(1, written("", 2, 10));
-        assert_eq!(steps(&mut tracker), "@1 0:2 1:3");
-        tracker.accept(2, written("-", 3, 30));
-        assert_eq!(steps(&mut tracker), "- 2:4");
-        assert!((0..4).all(|one| tracker.question(one).is_some()));
-        tracker.accept(1, written("", 4, 40));
-        assert_eq!(steps(&mut tracker), "@4 1:5");
-    }
-}
-
-#[test]
-fn a_key_in_two_partitions_ends_with_the_record_that_a_get_returns() {
-    let default = partition_for_key(b"a", 2);
-    for (first, second, expected) in [(default, 1 - default, 1), (1 - default, default, 2)] {
-        let mut tracker = Tracker::new(keys(&["a"]), 2, false);
-        tracker.accept(first, page(&[("a", 0)], 1));
-        tracker.accept(second, page(&[("a", 0)], 1));
-        let reported = tracker.steps.iter().filter_map(|step| match step {
-            Step::Record(partition, _) => Some(*partition),
-            _ => None,
-        });
-        let reported: Vec<_> = reported.collect();
-        assert_eq!(
-            (reported.len(), reported.last()),
-            (expected, Some(&default))
-        );
-    }
+fn a_named_key_is_unique_once_all_other_partitions_are_known_to_lack_it() {
+    let mut tracker = Tracker::new(keys(&["a", "b"]), 2, false);
+    let unique = |tracker: &Tracker| ["a", "b"].map(|key| tracker.unique_keys()(&name(key).0));
+    tracker.accept(0, page(&[("a", 0), ("b", 1)], 2));
+    assert_eq!(unique(&tracker), [false, false]);
+    assert!(tracker.is_following(0) && !tracker.is_following(1));
+    tracker.accept(1, page(&[("-b", 0)], 1));
+    assert_eq!(unique(&tracker), [true, false]);
 }
 
 #[test]

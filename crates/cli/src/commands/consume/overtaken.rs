@@ -1,0 +1,86 @@
+//! Keeps `floe consume --until-end` from omitting keys of a compacted topic.
+//!
+//! While the command reads, compaction can remove a record whose successor lies beyond the end offset.
+//!
+//! Invariant: a partition is finished only if it had no gaps, or if compaction had not passed its end after it was read.
+
+use std::collections::BTreeMap;
+
+use floe_client::{Admin, ErrorKind, Offset, TopicPartition};
+
+use super::plan::{Offsets, Plan};
+use super::source::Source;
+use crate::connect::connection::status_of;
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::stderr::say;
+
+/// How often the end offsets move before the command gives up.
+const EXTENSIONS_MAX: u32 = 20;
+
+/// The partitions that are not known to be complete.
+pub(super) struct CompactionCheck {
+    admin: Admin,
+    /// The end offset of each partition, and how many offsets below it have not yielded a record.
+    unchecked: BTreeMap<TopicPartition, (Offset, i64)>,
+    extensions: u32,
+}
+
+impl CompactionCheck {
+    pub(super) fn new(admin: Admin, plan: &Plan) -> Self {
+        let unchecked = plan.stops.iter().map(|(place, &end)| {
+            let begin = plan.begins.get(place).copied().unwrap_or_default();
+            (place.clone(), (end, end - begin))
+        });
+        Self {
+            admin,
+            unchecked: unchecked.collect(),
+            extensions: 0,
+        }
+    }
+
+    /// Notes that a record below the end offset was read.
+    pub(super) fn count(&mut self, place: &TopicPartition) {
+        if let Some((_, missing)) = self.unchecked.get_mut(place) {
+            *missing -= 1;
+        }
+    }
+
+    /// Returns new end offsets for the partitions in which compaction has overtaken the command. Call it after all
+    /// partitions have been read to their ends.
+    pub(super) async fn extend(&mut self, source: &Source) -> Result<Offsets, CommandError> {
+        let (mut unchecked, mut ends) = (std::mem::take(&mut self.unchecked), Offsets::new());
+        for place in source.consumer.assignment() {
+            let Some((end, 1..)) = unchecked.remove(&place) else {
+                continue;
+            };
+            match self.admin.end_after_compaction(&place, end).await {
+                Ok(None) => {}
+                Ok(Some(later)) => {
+                    self.unchecked.insert(place.clone(), (later, later - end));
+                    ends.insert(place, later);
+                }
+                Err(error) if error.kind() == ErrorKind::Incompatible => {
+                    if source.plan.compacted.contains(&place.topic) {
+                        say(format_args!(
+                            "warning: keys that were updated during the read may be missing: {error}"
+                        ));
+                    }
+                }
+                Err(error) => {
+                    let what = format!("cannot check that the output has every key: {error}");
+                    return Err(CommandError::new(
+                        status_of(error.kind(), ExitStatus::Failed),
+                        what,
+                    ));
+                }
+            }
+        }
+        self.extensions += 1;
+        if !ends.is_empty() && self.extensions > EXTENSIONS_MAX {
+            let what = "the output may lack keys, because compaction keeps removing records before they are read";
+            let next = "write to a faster destination, or set the topic's min.compaction.lag.ms above the duration of the read";
+            return Err(CommandError::new(ExitStatus::Partial, what).next(next));
+        }
+        Ok(ends)
+    }
+}
