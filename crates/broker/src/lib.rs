@@ -34,7 +34,9 @@ mod security;
 mod topics;
 mod transactions;
 
-pub use crate::core::{GatewayMetrics, LetThroughRequest, ResponseKind, WITHOUT_TLS, WarningLimit};
+pub use crate::core::{
+    GatewayBudget, GatewayMetrics, LetThroughRequest, ResponseKind, WITHOUT_TLS, WarningLimit,
+};
 pub use broker::Broker;
 pub use floe_group::classic::Limits as ClassicGroupLimits;
 pub use floe_group::consumer::Limits as ConsumerGroupLimits;

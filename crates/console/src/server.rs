@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use floe_access::{Operation, Phase, Protocol};
-use floe_broker::Broker;
+use floe_broker::{Broker, GatewayBudget};
 use floe_env::{Env, Listener, TlsError};
 use floe_web::{Answer, Assets, Document, Guards, Handler, Request, Server, StatusCode, assets};
 use serde_json::json;
@@ -75,11 +75,13 @@ impl Console {
             "access.js",
         ];
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let node = broker.clone();
         let pages = Pages {
             viewers: Viewers::new(broker.clone(), options, env, &stop, &tasks),
             broker,
         };
         let server = Server::start(listener, pages, Assets::new(files), guards, env);
+        node.report_budget(GatewayBudget::HttpWatches, server.watch_usage());
         Self {
             server,
             stop,
@@ -150,6 +152,7 @@ impl Pages {
             // These routes serve index.html, which then calls the API. Authenticating here makes the browser
             // prompt for credentials.
             ["" | "topics" | "groups" | "group" | "transactions" | "users" | "acls" | "quotas"]
+            | ["topic-defaults"]
             | ["nodes" | "topics", _]
                 if request.is_read_only() =>
             {

@@ -29,7 +29,7 @@ use crate::security::pattern_subscription::PatternSubscription;
 pub(crate) struct GatewayCore {
     pub(crate) broker: Broker,
     pub(crate) env: Env,
-    pub(crate) fetch_sessions: FetchSessions,
+    pub(crate) fetch_sessions: Arc<FetchSessions>,
     /// Limits the group descriptions in progress, which coordinators can build faster than connections take them.
     pub(crate) group_descriptions: Semaphore,
     /// How long a large response may wait for memory.

@@ -60,8 +60,10 @@ impl Gateway {
         let mut ports = vec![first];
         ports.extend(others);
         let draining = CancellationToken::new();
+        let fetch_sessions = Arc::new(FetchSessions::new(broker.config().memory));
+        fetch_sessions.report_to(&broker, &env.clock);
         let shared = Arc::new(GatewayCore {
-            fetch_sessions: FetchSessions::new(broker.config().memory),
+            fetch_sessions,
             broker,
             env: env.clone(),
             group_descriptions: tokio::sync::Semaphore::new(GROUP_DESCRIPTIONS_MAX),

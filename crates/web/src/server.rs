@@ -77,6 +77,8 @@ pub struct Server {
     local_addr: SocketAddr,
     stop: CancellationToken,
     acceptor: JoinHandle<()>,
+    watches: Arc<Semaphore>,
+    watches_max: usize,
 }
 
 impl Server {
@@ -102,12 +104,21 @@ impl Server {
             net: Arc::clone(&env.net),
             vfs: Arc::clone(&env.vfs),
         });
+        let watches = Arc::clone(&site.watches);
         let acceptor = env.spawn.task(accept(listener, site, stop.clone()));
         Self {
             local_addr,
             stop,
             acceptor,
+            watches,
+            watches_max,
         }
+    }
+
+    /// Returns a function that reads the number of open watches and their limit.
+    pub fn watch_usage(&self) -> impl Fn() -> (usize, usize) + Send + use<> {
+        let (free, limit) = (Arc::clone(&self.watches), self.watches_max);
+        move || (limit - free.available_permits(), limit)
     }
 
     /// The bound address.

@@ -70,6 +70,10 @@ impl FetchBudget {
         }
     }
 
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.budget.bytes_max()
+    }
+
     pub(crate) fn bytes_in_use(&self) -> usize {
         self.budget.bytes_in_use()
     }

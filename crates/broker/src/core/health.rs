@@ -4,7 +4,7 @@
 //! one read or one replacement.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use floe_model::{GroupName, LeaderEpoch, NodeId, RaftGroupId};
@@ -40,6 +40,23 @@ pub(crate) struct Health {
     pub(crate) unresolved_peers: Mutex<BTreeMap<NodeId, UnresolvedName>>,
     /// The traffic counters of the last hour, oldest first.
     pub(crate) traffic: Mutex<VecDeque<TrafficSample>>,
+    /// The latest count of the segments of this node's partition replicas.
+    pub(crate) segments: AtomicU64,
+    pub(crate) gateway_budgets: Mutex<BTreeMap<GatewayBudget, ReadUsage>>,
+}
+
+/// Returns the usage and the limit of a budget.
+type ReadUsage = Box<dyn Fn() -> (usize, usize) + Send>;
+
+/// A budget that the Kafka gateway or the HTTP server enforces, and that the node reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GatewayBudget {
+    /// The fetch sessions in use.
+    FetchSessions,
+    /// The partitions of those sessions.
+    FetchSessionPartitions,
+    /// The watches over HTTP.
+    HttpWatches,
 }
 
 /// A peer address whose lookup failed.

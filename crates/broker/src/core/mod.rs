@@ -58,6 +58,7 @@ use self::coordinators::Coordinators;
 pub(crate) use self::counters::Counters;
 pub(crate) use self::fetch_budget::{FetchBudget, hold};
 pub use self::gateway_metrics::GatewayMetrics;
+pub use self::health::GatewayBudget;
 use self::health::Health;
 pub(crate) use self::health::{MissingSeed, UnresolvedName};
 use self::key_indexes::KeyIndexes;

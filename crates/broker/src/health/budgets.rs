@@ -5,6 +5,7 @@
 //!
 //! Invariant: the list reads counters and never scans state that clients can grow, because every scrape computes it.
 
+mod local;
 mod replicated;
 
 use floe_metadata::State;
@@ -77,6 +78,7 @@ pub(crate) fn all(core: &Core, state: &State) -> Vec<BudgetUsage> {
     let mut all = Vec::new();
     all.extend(replicated::all(core, state));
     all.extend(connections(core));
+    all.extend(local::all(core));
     all.extend(crate::replicas::key_index::budgets(core));
     all.push(crate::compaction::budget(core));
     all.extend(crate::produce::budgets::all(core));

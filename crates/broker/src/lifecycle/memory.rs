@@ -14,6 +14,12 @@ use floe_rpc::LinkLimits;
 use crate::NodeConfig;
 
 const MIB: u64 = 1 << 20;
+/// The part of the bound that a node needs without replicas and connections.
+const FIXED_BYTES: usize = 128 << 20;
+/// The part of the bound that a client connection needs.
+const CONNECTION_BYTES: usize = 64 << 10;
+/// The smallest receive buffer that a [`SocketBudget`] gives a connection.
+const SOCKET_BYTES_MIN: usize = 32 << 10;
 
 /// The bound on a node's total memory. The default is no bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,6 +43,16 @@ impl MemoryBound {
         let total_bytes = self.total_bytes.map(|it| it.max(Self::TOTAL_BYTES_MIN));
         let share = total_bytes.and_then(|total| usize::try_from(total / divisor).ok());
         share.map_or(limit_bytes, |share| share.min(limit_bytes))
+    }
+
+    /// The memory for the receive buffers of client sockets.
+    fn socket_bytes(self) -> usize {
+        self.share_bytes(8, usize::MAX)
+    }
+
+    /// How many client sockets fit their part of the bound.
+    pub(crate) fn sockets_max(self) -> usize {
+        self.socket_bytes() / SOCKET_BYTES_MIN
     }
 
     /// The limit on the appends that are queued for one peer or in flight to it.
@@ -73,7 +89,9 @@ impl NodeConfig {
         lower_journal(&mut self.journal.tail_bytes, 8);
         // One partition without a quorum must not use up the uncommitted entries of all, a quarter of `tail_bytes`.
         lower_journal(&mut self.journal.uncommitted_group_bytes, 128);
-        self.socket_budget = Some(SocketBudget::new(bound.share_bytes(8, usize::MAX)));
+        let connections = (bound.share_bytes(1, usize::MAX) - FIXED_BYTES) / CONNECTION_BYTES;
+        self.client_connections_max = self.client_connections_max.min(connections);
+        self.socket_budget = Some(SocketBudget::new(bound.socket_bytes()));
         self.state_limits
             .lower_to(total_bytes.max(MemoryBound::TOTAL_BYTES_MIN));
         self.memory = bound;

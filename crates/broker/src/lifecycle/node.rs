@@ -136,6 +136,7 @@ fn start_background_tasks(core: &Arc<Core>) {
     core.spawn_until_stop(async move { one.clock.follow(&one.cluster.peer_facts).await });
     core.spawn_until_stop(retention::run(Arc::clone(core)));
     core.spawn_until_stop(retention::producers::run(Arc::clone(core)));
+    core.spawn_until_stop(retention::segments::run(Arc::clone(core)));
     core.spawn_until_stop(compaction::run(Arc::clone(core)));
     core.spawn_until_stop(healing::run(Arc::clone(core)));
     core.spawn(key_index::run(Arc::clone(core)));

@@ -1,9 +1,9 @@
-//! Refuses, on the controller, the commands that would grow topics, users, ACLs or quotas beyond their budgets.
+//! Refuses, on the controller, the commands that would grow topics, replicas, users, ACLs or quotas beyond their budgets.
 //!
 //! The growth is measured by applying the command to a copy of the metadata, which shares all unchanged parts.
 //!
-//! Invariant: no other command is ever refused, so full budgets keep no node from registering, no replica from moving
-//! and no topic from being deleted. Consumer groups have their budget in their coordinators.
+//! Invariant: no other command is ever refused, so full budgets keep no node from registering or draining, no replica
+//! from being replaced and no topic from being deleted. Consumer groups have their budget in their coordinators.
 
 use std::sync::Arc;
 
@@ -50,13 +50,28 @@ impl Admission {
             true => Grower::Existing,
             false => Grower::New,
         };
+        let is_move = matches!(command, Command::MoveReplicas { .. });
         let mut next = state.clone();
         // A refused command changes nothing here. The state machine reports the refusal.
         drop(match request {
             Some(id) => floe_metadata::apply_request(&mut next, id, command),
             None => floe_metadata::apply(&mut next, command),
         });
+        if is_move {
+            // A reassignment may use the reserve, so that full nodes can exchange replicas.
+            let (before, after) = fullest_grown(state, &next).unwrap_or_default();
+            let reserved = self
+                .replicas
+                .reserve(before, after - before, Grower::Existing)?;
+            return Ok(vec![reserved]);
+        }
         self.reserve(state, &next, of_access)
+    }
+
+    /// Checks that the nodes have room for the replicas that `next` has more than `state`.
+    pub(crate) fn check_replicas(&self, state: &State, next: &State) -> Result<(), Error> {
+        let (before, after) = fullest_grown(state, next).unwrap_or_default();
+        self.replicas.check(before, 0, after - before, Grower::New)
     }
 
     /// Reserves what `next` has more than `state`.
@@ -74,11 +89,7 @@ impl Admission {
         next: &State,
         of_access: Grower,
     ) -> Result<Vec<Reservation<'_>>, Error> {
-        let nodes = state.nodes().map(|node| node.registration.node_id);
-        let replicas =
-            nodes.map(|node| (state.load_of(node).replicas, next.load_of(node).replicas));
-        let grown = replicas.filter(|(before, after)| after > before);
-        let fullest = grown.max_by_key(|&(_, after)| after);
+        let fullest = fullest_grown(state, next);
         let sizes = |of: fn(&State) -> usize| (of(state) as u64, of(next) as u64);
         let topics = sizes(State::topics_bytes);
         let access = sizes(|state| state.access().size_bytes());
@@ -98,6 +109,14 @@ impl Admission {
             });
         reserved.collect()
     }
+}
+
+/// The replicas in `state` and in `next` of the fullest node that gains any.
+fn fullest_grown(state: &State, next: &State) -> Option<(u64, u64)> {
+    let nodes = state.nodes().map(|node| node.registration.node_id);
+    let replicas = nodes.map(|node| (state.load_of(node).replicas, next.load_of(node).replicas));
+    let grown = replicas.filter(|(before, after)| after > before);
+    grown.max_by_key(|&(_, after)| after)
 }
 
 /// Whether the command only adds deny ACLs. It may use the reserve, so that a user can be locked out in a full budget.
@@ -121,6 +140,7 @@ fn can_grow(command: &Command) -> bool {
             | Command::AlterTopic { .. }
             | Command::AlterTopicAt { .. }
             | Command::AddPartitionsAt { .. }
+            | Command::MoveReplicas { nodes: Some(_), .. }
             | Command::EditTopicConfig { .. }
             | Command::AlterAccess { .. }
             | Command::AlterAccessWithRanges { .. }

@@ -1,19 +1,19 @@
 //! The budgets of the replicated state that clients can grow.
 
 const MIB: u64 = 1 << 20;
-/// The part of a memory bound that does not depend on the number of replicas.
-const FIXED_BYTES: u64 = 256 * MIB;
-/// The part of a memory bound that one replica needs, of which half is its share of the buffers and the other state. A
-/// new replica takes much less, but openraft's ring of 4,096 commands becomes resident as entries pass through it.
-const REPLICA_BYTES: u64 = MIB;
-/// The number of replicas that even the lowest bound allows.
-const REPLICAS_MIN: u64 = 128;
+/// The part of a memory bound that an idle replica needs, so that a node can always load its replicas. A busy one takes
+/// more, because openraft's ring of 4,096 commands becomes resident as entries pass through it (ADR 59).
+const REPLICA_BYTES: u64 = 256 << 10;
+/// The memory of a closed segment.
+const SEGMENT_BYTES: u64 = 256;
 
 /// The budgets of replicated state. Sizes are estimates of a node's memory, and include the copies in snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateLimits {
     /// The number of partition replicas on one node.
     pub replicas: u64,
+    /// The number of segments in the logs of those replicas.
+    pub segments: u64,
     /// The metadata of topics: their settings and partitions.
     pub topics_bytes: u64,
     /// Users, ACLs and quotas.
@@ -30,6 +30,7 @@ impl Default for StateLimits {
     fn default() -> Self {
         Self {
             replicas: 100_000,
+            segments: 1_000_000,
             topics_bytes: 128 * MIB,
             access_bytes: 256 * MIB,
             groups_bytes: 512 * MIB,
@@ -43,10 +44,8 @@ impl StateLimits {
     /// Lowers each budget to its share of a bound on the node's total memory.
     pub(crate) fn lower_to(&mut self, total_bytes: u64) {
         for (limit, share) in [
-            (
-                &mut self.replicas,
-                (total_bytes.saturating_sub(FIXED_BYTES) / REPLICA_BYTES).max(REPLICAS_MIN),
-            ),
+            (&mut self.replicas, total_bytes / REPLICA_BYTES),
+            (&mut self.segments, total_bytes / 64 / SEGMENT_BYTES),
             (&mut self.topics_bytes, total_bytes / 128),
             (&mut self.access_bytes, total_bytes / 64),
             (&mut self.groups_bytes, total_bytes / 32),
@@ -71,7 +70,8 @@ mod tests {
     #[test]
     fn the_budgets_for_512_mib_are_the_documented_ones() {
         let documented = StateLimits {
-            replicas: 256,
+            replicas: 2048,
+            segments: 32_768,
             topics_bytes: 4 * MIB,
             access_bytes: 8 * MIB,
             groups_bytes: 16 * MIB,
@@ -79,7 +79,14 @@ mod tests {
             transactions_bytes: 8 * MIB,
         };
         assert_eq!(within(512 * MIB), documented);
-        assert_eq!(within(256 * MIB).replicas, 128);
+    }
+
+    #[test]
+    fn a_bound_allows_the_replicas_that_earlier_releases_recommended_for_it() {
+        for (total_mib, replicas) in [(512, 500), (1024, 2000), (2048, 5000)] {
+            let warned_from = within(total_mib * MIB).replicas * 8 / 10;
+            assert!(replicas < warned_from, "{total_mib} MiB");
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod contents;
 mod delete_records;
 mod limits;
 pub(crate) mod producers;
+pub(crate) mod segments;
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Changes the replication factor of a topic.
 
-use floe_metadata::{Command, MetadataRefusal, replication};
+use floe_metadata::{Command, MetadataRefusal, State, apply, replication};
 use floe_model::TopicIdPartition;
 use floe_rpc::SetReplication;
 
@@ -13,8 +13,8 @@ impl Broker {
     /// of those partitions.
     ///
     /// # Errors
-    /// The topic does not exist, too few nodes are reachable, or `min.insync.replicas` would exceed a majority of
-    /// the replicas.
+    /// The topic does not exist, too few nodes are reachable, a node would exceed its limit of replicas, or
+    /// `min.insync.replicas` would exceed a majority of the replicas.
     pub async fn set_replication(&self, request: SetReplication) -> Result<u32, Error> {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
@@ -29,7 +29,7 @@ impl Broker {
         let count = usize::try_from(given).map_err(|_| refused())?;
         let placed = replication::resized(&state, topic, count, |node| core.is_alive(node));
         let placed = placed.filter(|_| count > 0).ok_or_else(refused)?;
-        let mut changed = 0;
+        let (mut commands, mut next) = (Vec::new(), State::clone(&state));
         for (partition, nodes) in topic.partitions.iter().zip(placed) {
             let now = partition.replica_set.replicas.iter().map(|one| one.node_id);
             if now.eq(nodes.iter().copied()) {
@@ -42,10 +42,15 @@ impl Broker {
                 },
                 nodes: Some(nodes),
             };
-            let proposed = self.propose_once(&command, METADATA_TIMEOUT);
-            proposed.await?;
-            changed += 1;
+            // The controller reports a refusal by the state machine.
+            drop(apply(&mut next, command.clone()));
+            commands.push(command);
         }
-        Ok(changed)
+        // All partitions are checked together, so that the limit does not stop the change halfway.
+        core.controller.admission.check_replicas(&state, &next)?;
+        for command in &commands {
+            self.propose_once(command, METADATA_TIMEOUT).await?;
+        }
+        Ok(commands.len() as u32)
     }
 }

@@ -11,12 +11,14 @@ use floe_broker::api::{
 };
 use floe_broker::{Broker, NodeConfig};
 use floe_metadata::{offsets_partition_of, transaction_partition_of};
-use floe_model::{ErrorCode, GroupName, NodeId, Offset, TransactionOutcome, TransactionalId};
-use floe_rpc::TopicInfo;
+use floe_model::{
+    ErrorCode, GroupName, NodeId, Offset, PartitionIndex, TransactionOutcome, TransactionalId,
+};
+use floe_rpc::{SetReplication, TopicInfo};
 use futures::future::join_all;
 
 use crate::consumer_groups::{Partitions, beat, beaten_in};
-use crate::harness::{Cluster, PATIENCE, create_topic, eventually, key_of, topic_name};
+use crate::harness::{Cluster, PATIENCE, batch, create_topic, eventually, key_of, topic_name};
 use crate::members::{claim, commit, commit_to, group, join, joined, leave, somewhere, synced};
 
 const CARRY_OUT: Intent = Intent::CarryOut { limit: PATIENCE };
@@ -337,5 +339,72 @@ async fn retention_can_be_shortened_in_a_full_budget() {
     edited.await.unwrap();
     let refused = broker.make_topic(plan("next", 1), CARRY_OUT).await;
     assert_eq!(refused_kind(refused), StateKind::Topics);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_higher_replication_factor_obeys_the_limit_and_reassignments_have_a_reserve() {
+    let cluster = Cluster::start_with(3, |config| config.state_limits.replicas = 4).await;
+    let (broker, name) = (cluster.broker(1), topic_name("orders"));
+    let single = TopicPlan {
+        replication: Some(1),
+        ..plan("orders", 6)
+    };
+    broker.make_topic(single, CARRY_OUT).await.unwrap();
+    let resize = |replication| {
+        let topic = name.clone();
+        broker.set_replication(SetReplication { topic, replication })
+    };
+    let refusal = resize(3).await.unwrap_err();
+    assert!(
+        refusal
+            .to_string()
+            .contains("6 partition replicas, but the limit is 4"),
+        "{refusal}"
+    );
+    assert_eq!(resize(1).await, Ok(0), "no partition has changed");
+    let mut refusals = Vec::new();
+    for index in (0..6).map(PartitionIndex) {
+        let moved = broker.move_replicas(&name, index, Some(vec![NodeId(1)]), PATIENCE);
+        refusals.extend(moved.await.err().map(|refusal| refusal.to_string()));
+    }
+    assert_eq!(refusals, [refusal.to_string()]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn short_segments_stop_at_the_budget_and_records_are_still_accepted() {
+    let mut cluster = Cluster::start_with(1, |config| config.state_limits.segments = 4).await;
+    let broker = cluster.broker(1);
+    let (name, key) = (
+        topic_name("short"),
+        key_of(&create_topic(&broker, "short", 1).await, 0),
+    );
+    let edits = BTreeMap::from([("segment.ms".to_owned(), ConfigEdit::Set("1".to_owned()))]);
+    broker
+        .edit_topic_config(&name, false, edits, CARRY_OUT)
+        .await
+        .unwrap();
+    eventually("the full budget is reported", || async {
+        cluster.produce(key, &batch(&["x"], None)).await;
+        let findings = broker.findings().findings;
+        findings
+            .iter()
+            .any(|one| one.what.contains("budget for segments (4)"))
+    })
+    .await;
+    let metrics = broker.metrics_text();
+    let mut lines = metrics.lines();
+    let used = lines.find_map(|line| line.strip_prefix("floe_budget_used{kind=\"segments\"} "));
+    let used: usize = used.unwrap().parse().unwrap();
+    for _ in 0..100 {
+        cluster.produce(key, &batch(&["x"], None)).await;
+    }
+    let group = broker.status().partitions[0].raft_group;
+    drop(broker);
+    cluster.stop_node(NodeId(1)).await;
+    // The count may have missed a roll in progress and the active segment.
+    let files = cluster.segments(NodeId(1), group).len();
+    assert!((3..=used + 2).contains(&files), "{files} after {used}");
     cluster.stop().await;
 }

@@ -29,7 +29,7 @@ pub(super) async fn create_table(served: &TestServer, keys: &[&str]) -> floe_cli
     producer
 }
 
-async fn listen(served: &TestServer, query: &str, headers: &str) -> Stream {
+pub(super) async fn listen(served: &TestServer, query: &str, headers: &str) -> Stream {
     let mut stream = served.connect().await;
     let host = served.console.local_addr();
     let request = format!(
@@ -96,6 +96,8 @@ async fn streams_of_keys_exceed_the_connection_limit_and_end_with_their_topic() 
         hear(stream, r#""value":"first""#).await;
     }
     assert!(served.request("GET", "/livez").await.0.contains("200"));
+    let (_, metrics) = served.request("GET", "/metrics").await;
+    assert!(metrics.contains("floe_budget_used{kind=\"http_watches\"} 520\n"));
     let mut late = listen(&served, "key=a&key=b", "").await;
     hear(&mut late, "event: deleted\ndata: {\"key\":\"b\"}").await;
     producer.send(Record::new("second").key("a")).await.unwrap();

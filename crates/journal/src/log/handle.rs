@@ -429,6 +429,18 @@ impl RaftGroupLog {
         state.segments.roll_ms = segment_ms;
     }
 
+    /// The number of segments, without the compacted ones.
+    #[must_use]
+    pub fn segment_count(&self) -> usize {
+        self.core.lock().segments.count()
+    }
+
+    /// While this log has more than `count` segments, [`set_roll`](Self::set_roll) cannot make them shorter than the
+    /// node's defaults. The limit is not persisted.
+    pub fn limit_short_segments(&self, count: Option<usize>) {
+        self.core.lock().segments.short_segments_max = count;
+    }
+
     /// Appended bytes that are not on disk yet.
     #[must_use]
     pub fn queued_bytes(&self) -> u64 {

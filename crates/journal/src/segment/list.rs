@@ -74,6 +74,8 @@ pub(crate) struct SegmentList {
     /// The time span in milliseconds after which this log closes its active segment and starts a new one. Overrides
     /// the node's default.
     pub(crate) roll_ms: Option<i64>,
+    /// While the log has more segments than this, the overrides cannot make a segment shorter than the node's defaults.
+    pub(crate) short_segments_max: Option<usize>,
     pub(crate) list: Vec<SegmentMeta>,
     pub(crate) rolls: VecDeque<Roll>,
     /// Positions with a state file, ascending.
@@ -94,8 +96,14 @@ impl SegmentList {
         *self = Self {
             roll_bytes: self.roll_bytes,
             roll_ms: self.roll_ms,
+            short_segments_max: self.short_segments_max,
             ..Self::default()
         };
+    }
+
+    /// The number of segments, including those that are only scheduled.
+    pub(crate) fn count(&self) -> usize {
+        self.list.len() + self.rolls.len()
     }
 
     /// The segment that holds `index`.
@@ -170,6 +178,13 @@ impl SegmentList {
     ) -> bool {
         let mut max_bytes = self.roll_bytes.unwrap_or(config.partition_segment_bytes);
         let mut max_ms = self.roll_ms.unwrap_or(config.partition_segment_ms);
+        if self
+            .short_segments_max
+            .is_some_and(|max| self.count() > max)
+        {
+            max_bytes = max_bytes.max(config.partition_segment_bytes);
+            max_ms = max_ms.max(config.partition_segment_ms);
+        }
         if self.state_bytes > LARGE_STATE_BYTES {
             max_bytes = max_bytes.max(SEGMENT_BYTES_PER_STATE_BYTE * self.state_bytes);
             max_ms = max_ms.max(LARGE_STATE_SEGMENT_MS);

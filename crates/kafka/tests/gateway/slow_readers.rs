@@ -6,7 +6,8 @@ use floe_broker::ResponseKind;
 use floe_kafka::GatewayLimits;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
-    DescribeConfigsRequest, DescribeConfigsResource, FetchRequest, FetchResponse,
+    DescribeConfigsRequest, DescribeConfigsResource, FetchRequest, FetchResponse, MetadataRequest,
+    MetadataRequestTopic,
 };
 use floe_testkit::eventually;
 
@@ -128,5 +129,92 @@ async fn a_large_description_waits_for_memory_and_a_small_one_does_not() {
     assert!(settings.any(|one| one.value.as_deref() == Some(replicas.as_str())));
     let released = broker.reserve_response(ResponseKind::Description, usize::MAX);
     drop(tokio::time::timeout(PATIENCE, released).await.unwrap());
+    server.stop().await;
+}
+
+/// A request whose response has about 2 MiB, which is more than one stalled fetch leaves free.
+fn large_lookup() -> MetadataRequest {
+    let topics = (0..8000).map(|n| MetadataRequestTopic {
+        name: Some(format!("{n:0240}")),
+        ..MetadataRequestTopic::default()
+    });
+    MetadataRequest {
+        topics: Some(topics.collect()),
+        allow_auto_topic_creation: false,
+        ..MetadataRequest::default()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stalled_fetches_and_descriptions_do_not_delay_large_metadata() {
+    let server = Server::tuned(patient_limits(), |config| config.answer_bytes_max = 1 << 20).await;
+    server.topic("t", 1, &[]).await;
+    let (broker, mut client) = (server.broker(), server.connect().await);
+    client.produce("t", batch(&[&"x".repeat(1_000_000)])).await;
+    let mut idlers = [server.connect().await, server.connect().await];
+    for idler in &mut idlers {
+        // More than the sockets hold.
+        for _ in 0..40 {
+            idler.send(12, &request(0, 30_000)).await;
+        }
+    }
+    let exhausted = tokio::time::timeout(PATIENCE, broker.fetch_budget_exhausted());
+    exhausted.await.unwrap();
+    let _all = broker
+        .reserve_response(ResponseKind::Description, usize::MAX)
+        .await;
+    assert_eq!(client.call(9, &large_lookup()).await.topics.len(), 8000);
+    drop(idlers);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_response_that_gets_no_memory_closes_its_connection_and_is_reported() {
+    let server = Server::with(GatewayLimits {
+        response_wait_limit: Duration::from_millis(50),
+        ..GatewayLimits::default()
+    })
+    .await;
+    let (broker, mut client) = (server.broker(), server.connect().await);
+    let all = broker
+        .reserve_response(ResponseKind::Lookup, usize::MAX)
+        .await;
+    client.send(9, &large_lookup()).await;
+    assert!(client.is_closed().await);
+    let findings = broker.findings().findings;
+    assert!(
+        findings
+            .iter()
+            .any(|one| one.what.contains("unsent Kafka metadata"))
+    );
+    drop(all);
+    let retried = server.connect().await.call(9, &large_lookup()).await;
+    assert_eq!(retried.topics.len(), 8000);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_metrics_show_the_budgets_that_readers_use() {
+    let server = Server::tuned(GatewayLimits::default(), |config| {
+        config.bound_memory(512 << 20)
+    })
+    .await;
+    server.topic("t", 1, &[]).await;
+    let opening = FetchRequest {
+        session_epoch: 0,
+        ..request(0, 0)
+    };
+    server.connect().await.call(12, &opening).await;
+    let metrics = server.broker().metrics_text();
+    for (name, kind, value) in [
+        ("used", "fetch_sessions", 1),
+        ("used", "fetch_session_partitions", 1),
+        ("limit", "fetch_session_partitions", 43_690),
+        ("limit", "sockets", 2048),
+        ("limit", "resident_bytes", 512 << 20),
+    ] {
+        let line = format!("floe_budget_{name}{{kind=\"{kind}\"}} {value}\n");
+        assert!(metrics.contains(&line), "{line}");
+    }
     server.stop().await;
 }

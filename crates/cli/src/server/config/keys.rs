@@ -251,6 +251,9 @@ keys! {
     REPLICAS_PER_NODE = "limits.replicas_per_node", Kind::Integer(1, 10_000_000), "100000",
         "The number of partition replicas on one node, beyond which new topics and partitions are \
          refused. See [Limits](limits.md).";
+    SEGMENTS_PER_NODE = "limits.segments_per_node", Kind::Integer(1, 100_000_000), "1000000",
+        "The number of segments on one node, beyond which the partitions with the most segments \
+         ignore a small segment.ms or segment.bytes.";
     TOPICS_MEMORY = "limits.topics_memory", Kind::Bytes(KIB, 2 * GIB), "128 MiB",
         "The budget for the metadata of all topics and partitions.";
     ACCESS_MEMORY = "limits.access_memory", Kind::Bytes(KIB, 2 * GIB), "256 MiB",

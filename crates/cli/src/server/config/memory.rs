@@ -57,6 +57,9 @@ fn bound_within(
     if let Some(bytes) = explicit(&keys::COMPACTION_MEMORY) {
         config.compaction_memory_bytes = bytes as usize;
     }
+    if let Some(count) = explicit(&keys::CONNECTIONS) {
+        config.client_connections_max = count as usize;
+    }
     for (key, limit) in state_keys(&mut config.state_limits) {
         *limit = explicit(&key).unwrap_or(*limit);
     }
@@ -64,9 +67,10 @@ fn bound_within(
 }
 
 /// Each budget of replicated state, with its setting.
-pub(super) fn state_keys(limits: &mut StateLimits) -> [(Key, &mut u64); 6] {
+pub(super) fn state_keys(limits: &mut StateLimits) -> [(Key, &mut u64); 7] {
     [
         (keys::REPLICAS_PER_NODE, &mut limits.replicas),
+        (keys::SEGMENTS_PER_NODE, &mut limits.segments),
         (keys::TOPICS_MEMORY, &mut limits.topics_bytes),
         (keys::ACCESS_MEMORY, &mut limits.access_bytes),
         (keys::GROUPS_MEMORY, &mut limits.groups_bytes),
@@ -128,6 +132,16 @@ mod tests {
         let config = config(&["limits.tail_memory=256MiB"], Some(512 * MIB)).unwrap();
         assert_eq!(config.journal.tail_bytes, 256 * MIB);
         assert_eq!(config.produce_bytes_max, 32 << 20);
+    }
+
+    #[test]
+    fn the_limit_of_connections_follows_the_bound_unless_it_is_set() {
+        let limit =
+            |set: &[&str], mib: u64| config(set, Some(mib * MIB)).unwrap().client_connections_max;
+        assert_eq!(limit(&[], 512), 4096);
+        assert_eq!(limit(&[], 256), 2048);
+        assert_eq!(limit(&[], 64), 2048);
+        assert_eq!(limit(&["limits.connections=4096"], 256), 4096);
     }
 
     #[test]

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_broker::MemoryBound;
-use floe_env::Rng;
+use floe_broker::{Broker, GatewayBudget, MemoryBound};
+use floe_env::{Clock, Rng};
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{FetchPartition, FetchRequest};
 use floe_model::TopicId;
@@ -129,6 +129,29 @@ impl FetchSessions {
         Self {
             cache: Mutex::new(cache),
         }
+    }
+
+    /// Includes the sessions in the node's metrics and findings.
+    pub(crate) fn report_to(self: &Arc<Self>, broker: &Broker, clock: &Arc<dyn Clock>) {
+        let (sessions, clock) = (Arc::clone(self), Arc::clone(clock));
+        let in_use = move || sessions.in_use(clock.now());
+        let (read, partitions_max) = (in_use.clone(), self.cache.lock().partitions_max);
+        broker.report_budget(GatewayBudget::FetchSessions, move || {
+            (read().0, SESSIONS_MAX)
+        });
+        broker.report_budget(GatewayBudget::FetchSessionPartitions, move || {
+            (in_use().1, partitions_max)
+        });
+    }
+
+    /// The number of sessions that cannot be evicted, and their weight. Abandoned sessions keep no client out.
+    fn in_use(&self, now: Duration) -> (usize, usize) {
+        let cache = self.cache.lock();
+        let sessions = cache.sessions.values();
+        let used = sessions.filter(|session| now.saturating_sub(session.used_at) < DISUSE);
+        used.fold((0, 0), |(count, weight), session| {
+            (count + 1, weight + session.weight)
+        })
     }
 
     /// Finds, creates or closes the session of a request.

@@ -182,3 +182,15 @@ fn a_partition_that_does_not_fit_into_its_session_is_read_without_one() {
     let later = fixture.open(120, &small(&[0, 1])).unwrap();
     assert_ne!(later.session_id, 0, "the large one is disused");
 }
+
+#[test]
+fn abandoned_sessions_are_not_reported_as_used() {
+    let fixture = Fixture::new();
+    for at_s in [0, 60] {
+        fixture
+            .open(at_s, &request(0, 0, vec![topic("t", &[0, 1])]))
+            .unwrap();
+    }
+    assert_eq!(fixture.sessions.in_use(Duration::from_secs(60)), (2, 4));
+    assert_eq!(fixture.sessions.in_use(DISUSE), (1, 2));
+}

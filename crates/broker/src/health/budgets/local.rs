@@ -1,0 +1,111 @@
+//! The budgets of a node's memory, segments and sockets, and of what its gateways keep for their clients.
+
+use std::sync::atomic::Ordering;
+
+use super::{Budget, BudgetUsage};
+use crate::Broker;
+use crate::core::{Core, GatewayBudget, ResponseKind};
+use crate::health::process_usage::rss_bytes;
+
+const MEMORY: Budget = Budget {
+    kind: "resident_bytes",
+    what: "resident memory",
+    is_cluster_wide: false,
+    at_limit: "the kernel can kill the node",
+    advice: "give the node more memory and raise limits.memory, or add nodes; each busy replica needs 1 MiB",
+};
+
+const SEGMENTS: Budget = Budget {
+    kind: "segments",
+    what: "segments",
+    is_cluster_wide: false,
+    at_limit: "partitions with many segments ignore a small segment.ms or segment.bytes, which delays their retention",
+    advice: "raise segment.ms and segment.bytes, shorten the retention, or raise limits.segments_per_node",
+};
+
+const SOCKETS: Budget = Budget {
+    kind: "sockets",
+    what: "client sockets",
+    is_cluster_wide: false,
+    at_limit: "socket buffers cannot shrink further and can exceed their share of the memory",
+    advice: "find the clients that leak connections, add nodes, or raise limits.memory",
+};
+
+const LOOKUPS: Budget = Budget {
+    kind: "lookup_responses_bytes",
+    what: "unsent Kafka metadata and committed offsets",
+    is_cluster_wide: false,
+    at_limit: "large responses wait, and clients that do not read theirs are disconnected",
+    advice: "find the clients that read slowly, or raise limits.memory",
+};
+
+const DESCRIPTIONS: Budget = Budget {
+    kind: "description_responses_bytes",
+    what: "unsent Kafka lists and descriptions",
+    ..LOOKUPS
+};
+
+const FETCH_SESSIONS: Budget = Budget {
+    kind: "fetch_sessions",
+    what: "fetch sessions",
+    is_cluster_wide: false,
+    at_limit: "further consumers send full fetch requests, which cost more CPU",
+    advice: "run fewer consumers, or add nodes",
+};
+
+const SESSION_PARTITIONS: Budget = Budget {
+    kind: "fetch_session_partitions",
+    what: "the partitions of fetch sessions",
+    ..FETCH_SESSIONS
+};
+
+const HTTP_WATCHES: Budget = Budget {
+    kind: "http_watches",
+    what: "watches over HTTP",
+    is_cluster_wide: false,
+    at_limit: "further watches are refused",
+    advice: "spread the watches over more nodes, and allow the process at least 20,000 open files",
+};
+
+impl Broker {
+    /// Includes a gateway's budget in the metrics and findings. `read` returns the usage and the limit. The node keeps
+    /// it, so it must not own a [`Broker`].
+    pub fn report_budget(
+        &self,
+        budget: GatewayBudget,
+        read: impl Fn() -> (usize, usize) + Send + 'static,
+    ) {
+        let budgets = &self.core.health.gateway_budgets;
+        budgets.lock().insert(budget, Box::new(read));
+    }
+}
+
+pub(super) fn all(core: &Core) -> Vec<BudgetUsage> {
+    let config = &core.config;
+    let segments = core.health.segments.load(Ordering::Relaxed);
+    let mut all = vec![SEGMENTS.usage(segments, config.state_limits.segments)];
+    if let Some(limit) = config.memory.total_bytes() {
+        all.extend(rss_bytes(core.env.vfs.as_ref()).map(|used| MEMORY.usage(used, limit)));
+        let sockets = core.metrics.gateway.connection_count() + core.metrics.connections.get();
+        all.push(SOCKETS.usage(sockets.unsigned_abs(), config.memory.sockets_max() as u64));
+    }
+    let mut add = |budget: &'static Budget, (used, limit): (usize, usize)| {
+        all.push(budget.usage(used as u64, limit as u64));
+    };
+    for (budget, kind) in [
+        (&LOOKUPS, ResponseKind::Lookup),
+        (&DESCRIPTIONS, ResponseKind::Description),
+    ] {
+        let memory = core.response_budgets.of(kind);
+        add(budget, (memory.bytes_in_use(), memory.bytes_max()));
+    }
+    for (kind, read) in core.health.gateway_budgets.lock().iter() {
+        let budget = match kind {
+            GatewayBudget::FetchSessions => &FETCH_SESSIONS,
+            GatewayBudget::FetchSessionPartitions => &SESSION_PARTITIONS,
+            GatewayBudget::HttpWatches => &HTTP_WATCHES,
+        };
+        add(budget, read());
+    }
+    all
+}
