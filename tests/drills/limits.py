@@ -25,9 +25,10 @@ from .scale import ADMIN, PASSWORD, create_admin
 
 DIVISOR = int(os.environ.get("FLOE_DRILL_DIVISOR", "1"))
 BOUND_MIB, NODE, MIB = 512, 1, 1 << 20
+# The replicas that the sizing rule allows if they are busy, and the default limit, which assumes idle ones.
+BUSY_REPLICAS, IDLE_REPLICAS = 256, 2048
 # The budgets that the node derives from the bound. A reduced run sets a part of each.
 BUDGETS = {
-    "replicas_per_node": 256,
     "topics_memory": 4 * MIB,
     "access_memory": 8 * MIB,
     "groups_memory": 16 * MIB,
@@ -72,6 +73,7 @@ def fill_all(cluster: Cluster) -> None:
     cluster.settings += [f"limits.memory={BOUND_MIB}MiB", "groups.initial_rebalance_delay=0s"]
     # Refused commits leave empty groups, which must be gone before the budget for groups is filled.
     cluster.settings.append("topics.retention_check=2s")
+    cluster.settings.append(f"limits.replicas_per_node={BUSY_REPLICAS // DIVISOR}")
     if DIVISOR > 1:
         cluster.settings += [f"limits.{name}={limit // DIVISOR}" for name, limit in BUDGETS.items()]
     goals = figures.Goals()
@@ -94,6 +96,22 @@ def fill_all(cluster: Cluster) -> None:
             check(join(link, GROUP, 0) == 0, "an existing group cannot gain a member")
             check(commit(link, "offsets-0", 1) == 0, "an existing group cannot commit")
         cluster.run("topic", "delete", "small-0")
+    goals.check()
+
+
+def idle_replicas(cluster: Cluster) -> None:
+    """memory with a bound of 512 MiB and as many idle replicas as the node accepts, and after a crash"""
+    cluster.settings.append(f"limits.memory={BOUND_MIB}MiB")
+    goals = figures.Goals()
+    with measured(cluster, goals, "before the crash"):
+        for number in range(8):
+            cluster.run("topic", "create", f"idle-{number}", "--partitions", IDLE_REPLICAS // 8)
+        check(usage(cluster)["replicas"] == 1, f"the limit is not {IDLE_REPLICAS} replicas")
+        check(cluster.try_ask("topic", "create", "further") is None, "a topic beyond the limit was accepted")
+    cluster.kill(NODE)
+    with measured(cluster, goals, "after the crash"):
+        until(lambda: cluster.count(NODE, "copies") >= IDLE_REPLICAS, "every replica is open")
+        cluster.run("topic", "delete", "idle-0")
     goals.check()
 
 

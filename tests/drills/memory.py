@@ -33,8 +33,6 @@ def bound(cluster: Cluster) -> None:
     # If the nodes share a few cores, the flood can delay their heartbeats. An election would then end the load early,
     # because these producers do not follow the leader.
     cluster.settings += [f"limits.memory={BOUND_MIB}MiB", "raft.suspect_after=10s", "raft.fence_after=12s"]
-    # The default number of replicas leaves room for all other state, which this drill does not create.
-    cluster.settings.append(f"limits.replicas_per_node={PARTITIONS}")
     cluster.start(1, 2, 3)
     cluster.fill(TOPIC, PARTITIONS, BACKLOG_RECORDS)
     rows = cluster.ask("topic", "describe", TOPIC)["partitions"]

@@ -45,6 +45,7 @@ DRILLS = {
     "follower-fetch": followers.latency,
     "memory-bound": memory.bound,
     "limits": limits.fill_all,
+    "idle-replicas": limits.idle_replicas,
 }
 TABLE_DRILLS: dict[str, Callable[[Cluster, Options], None]] = {
     "compaction-disk": compaction.disk,
