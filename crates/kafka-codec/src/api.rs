@@ -8,33 +8,38 @@ use crate::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse, AlterClientQuotasRequest, AlterClientQuotasResponse,
     AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse, AlterUserScramCredentialsRequest,
-    AlterUserScramCredentialsResponse, ApiVersionsRequest, ApiVersionsResponse,
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, CreateAclsRequest, CreateAclsResponse, CreatePartitionsRequest,
-    CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteAclsRequest,
-    DeleteAclsResponse, DeleteGroupsRequest, DeleteGroupsResponse, DeleteRecordsRequest,
-    DeleteRecordsResponse, DeleteTopicsRequest, DeleteTopicsResponse, DescribeAclsRequest,
-    DescribeAclsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
-    DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
-    DescribeConfigsResponse, DescribeGroupsRequest, DescribeGroupsResponse, DescribeLogDirsRequest,
-    DescribeLogDirsResponse, DescribeProducersRequest, DescribeProducersResponse,
-    DescribeQuorumRequest, DescribeQuorumResponse, DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse, DescribeTransactionsRequest, DescribeTransactionsResponse,
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ElectLeadersRequest,
-    ElectLeadersResponse, EndTxnRequest, EndTxnResponse, FetchRequest, FetchResponse,
-    FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, InitProducerIdRequest,
-    InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    LeaveGroupResponse, ListConfigResourcesRequest, ListConfigResourcesResponse, ListGroupsRequest,
-    ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, ListTransactionsRequest, ListTransactionsResponse,
-    MetadataRequest, MetadataResponse, OffsetCommitRequest, OffsetCommitResponse,
-    OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse,
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProduceRequest, ProduceResponse,
+    AlterPartitionReassignmentsResponse, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiVersionsRequest,
+    ApiVersionsResponse, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, CreateAclsRequest,
+    CreateAclsResponse, CreateDelegationTokenRequest, CreateDelegationTokenResponse,
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteAclsRequest, DeleteAclsResponse, DeleteGroupsRequest, DeleteGroupsResponse,
+    DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+    DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeConfigsRequest, DescribeConfigsResponse, DescribeDelegationTokenRequest,
+    DescribeDelegationTokenResponse, DescribeGroupsRequest, DescribeGroupsResponse,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeProducersRequest,
+    DescribeProducersResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribeTransactionsRequest,
+    DescribeTransactionsResponse, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse, EndTxnRequest,
+    EndTxnResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse, FetchRequest,
+    FetchResponse, FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest,
+    HeartbeatResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    InitProducerIdRequest, InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse,
+    LeaveGroupRequest, LeaveGroupResponse, ListConfigResourcesRequest, ListConfigResourcesResponse,
+    ListGroupsRequest, ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, ListTransactionsRequest,
+    ListTransactionsResponse, MetadataRequest, MetadataResponse, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
+    OffsetFetchResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProduceRequest,
+    ProduceResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
     SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
-    UnregisterBrokerRequest, UnregisterBrokerResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
 };
 
 /// The supported versions of one API.
@@ -96,9 +101,8 @@ macro_rules! for_each_api {
             22 InitProducerId InitProducerIdRequest InitProducerIdResponse 0..=5 flexible 2;
             23 OffsetForLeaderEpoch OffsetForLeaderEpochRequest OffsetForLeaderEpochResponse
                 2..=4 flexible 4;
-            // Versions 4 and 5 are for requests between Kafka's brokers.
             24 AddPartitionsToTxn AddPartitionsToTxnRequest AddPartitionsToTxnResponse
-                0..=3 flexible 3;
+                0..=5 flexible 3;
             25 AddOffsetsToTxn AddOffsetsToTxnRequest AddOffsetsToTxnResponse 0..=4 flexible 3;
             26 EndTxn EndTxnRequest EndTxnResponse 0..=5 flexible 3;
             28 TxnOffsetCommit TxnOffsetCommitRequest TxnOffsetCommitResponse 0..=5 flexible 3;
@@ -107,9 +111,19 @@ macro_rules! for_each_api {
             31 DeleteAcls DeleteAclsRequest DeleteAclsResponse 0..=3 flexible 2;
             32 DescribeConfigs DescribeConfigsRequest DescribeConfigsResponse 0..=4 flexible 4;
             33 AlterConfigs AlterConfigsRequest AlterConfigsResponse 0..=2 flexible 2;
+            34 AlterReplicaLogDirs AlterReplicaLogDirsRequest AlterReplicaLogDirsResponse
+                1..=2 flexible 2;
             35 DescribeLogDirs DescribeLogDirsRequest DescribeLogDirsResponse 0..=4 flexible 2;
             36 SaslAuthenticate SaslAuthenticateRequest SaslAuthenticateResponse 0..=2 flexible 2;
             37 CreatePartitions CreatePartitionsRequest CreatePartitionsResponse 0..=3 flexible 2;
+            38 CreateDelegationToken CreateDelegationTokenRequest CreateDelegationTokenResponse
+                1..=3 flexible 2;
+            39 RenewDelegationToken RenewDelegationTokenRequest RenewDelegationTokenResponse
+                1..=2 flexible 2;
+            40 ExpireDelegationToken ExpireDelegationTokenRequest ExpireDelegationTokenResponse
+                1..=2 flexible 2;
+            41 DescribeDelegationToken DescribeDelegationTokenRequest DescribeDelegationTokenResponse
+                1..=3 flexible 2;
             42 DeleteGroups DeleteGroupsRequest DeleteGroupsResponse 0..=2 flexible 2;
             43 ElectLeaders ElectLeadersRequest ElectLeadersResponse 0..=2 flexible 2;
             44 IncrementalAlterConfigs IncrementalAlterConfigsRequest
@@ -128,6 +142,8 @@ macro_rules! for_each_api {
             51 AlterUserScramCredentials AlterUserScramCredentialsRequest
                 AlterUserScramCredentialsResponse 0..=0 flexible 0;
             55 DescribeQuorum DescribeQuorumRequest DescribeQuorumResponse 0..=2 flexible 0;
+            57 UpdateFeatures UpdateFeaturesRequest UpdateFeaturesResponse
+                0..=2 flexible 0;
             60 DescribeCluster DescribeClusterRequest DescribeClusterResponse 0..=2 flexible 0;
             61 DescribeProducers DescribeProducersRequest DescribeProducersResponse
                 0..=0 flexible 0;

@@ -1,6 +1,6 @@
 //! Kafka's error codes, with Kafka's names.
 //!
-//! Codes that only delegation tokens, tiered storage or Kafka's controllers use have no constant
+//! Codes that only issued delegation tokens, tiered storage or Kafka's controllers use have no constant
 //! here, but any number can be decoded.
 
 use std::fmt;
@@ -96,6 +96,7 @@ codes! {
     SASL_AUTHENTICATION_FAILED = 58,
     UNKNOWN_PRODUCER_ID = 59,
     REASSIGNMENT_IN_PROGRESS = 60,
+    DELEGATION_TOKEN_AUTH_DISABLED = 61,
     NON_EMPTY_GROUP = 68,
     GROUP_ID_NOT_FOUND = 69,
     FETCH_SESSION_ID_NOT_FOUND = 70,
@@ -121,6 +122,7 @@ codes! {
     RESOURCE_NOT_FOUND = 91,
     DUPLICATE_RESOURCE = 92,
     UNACCEPTABLE_CREDENTIAL = 93,
+    INVALID_UPDATE_VERSION = 95,
     UNKNOWN_TOPIC_ID = 100,
     BROKER_ID_NOT_REGISTERED = 102,
     INCONSISTENT_TOPIC_ID = 103,

@@ -7,20 +7,22 @@ use bytes::Bytes;
 use floe_broker::ResponseKind;
 use floe_kafka_codec::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AlterClientQuotasRequest,
-    AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterUserScramCredentialsRequest,
-    ApiVersionsRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
-    CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
-    DeleteGroupsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest,
-    DescribeClientQuotasRequest, DescribeClusterRequest, DescribeConfigsRequest,
+    AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
+    AlterUserScramCredentialsRequest, ApiVersionsRequest, ConsumerGroupDescribeRequest,
+    ConsumerGroupHeartbeatRequest, CreateAclsRequest, CreateDelegationTokenRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteGroupsRequest,
+    DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
+    DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest,
     DescribeGroupsRequest, DescribeLogDirsRequest, DescribeProducersRequest, DescribeQuorumRequest,
     DescribeTopicPartitionsRequest, DescribeTransactionsRequest,
-    DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest, FetchRequest,
-    FindCoordinatorRequest, HeartbeatRequest, IncrementalAlterConfigsRequest,
-    InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest, ListConfigResourcesRequest,
-    ListGroupsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest,
-    ListTransactionsRequest, MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest,
-    OffsetFetchRequest, OffsetForLeaderEpochRequest, ProduceRequest, SaslAuthenticateRequest,
-    SaslHandshakeRequest, SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest,
+    DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest,
+    ExpireDelegationTokenRequest, FetchRequest, FindCoordinatorRequest, HeartbeatRequest,
+    IncrementalAlterConfigsRequest, InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest,
+    ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest,
+    ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest,
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest,
+    ProduceRequest, RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+    SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
 use floe_kafka_codec::{ApiKey, Frame, Request, RequestHeader};
 use futures::FutureExt as _;
@@ -116,9 +118,14 @@ served! {
     DeleteAcls DeleteAclsRequest delete_acls;
     DescribeConfigs DescribeConfigsRequest describe_configs;
     AlterConfigs AlterConfigsRequest alter_configs;
+    AlterReplicaLogDirs AlterReplicaLogDirsRequest alter_replica_log_dirs;
     DescribeLogDirs DescribeLogDirsRequest describe_log_dirs;
     SaslAuthenticate SaslAuthenticateRequest sasl_authenticate;
     CreatePartitions CreatePartitionsRequest create_partitions;
+    CreateDelegationToken CreateDelegationTokenRequest create_delegation_token;
+    RenewDelegationToken RenewDelegationTokenRequest renew_delegation_token;
+    ExpireDelegationToken ExpireDelegationTokenRequest expire_delegation_token;
+    DescribeDelegationToken DescribeDelegationTokenRequest describe_delegation_token;
     DeleteGroups DeleteGroupsRequest delete_groups;
     ElectLeaders ElectLeadersRequest elect_leaders;
     IncrementalAlterConfigs IncrementalAlterConfigsRequest incremental_alter_configs;
@@ -131,6 +138,7 @@ served! {
         describe_user_scram_credentials;
     AlterUserScramCredentials AlterUserScramCredentialsRequest alter_user_scram_credentials;
     DescribeQuorum DescribeQuorumRequest describe_quorum;
+    UpdateFeatures UpdateFeaturesRequest update_features;
     DescribeCluster DescribeClusterRequest describe_cluster;
     DescribeProducers DescribeProducersRequest describe_producers;
     UnregisterBroker UnregisterBrokerRequest unregister_broker;

@@ -8,10 +8,19 @@ use crate::messages::OffsetCommitResponseTopic;
 messages! {
     /// Adds partitions to a producer's transaction, before the producer first writes to them.
     struct AddPartitionsToTxnRequest {
-        v3_and_below_transactional_id: String,
-        v3_and_below_producer_id: i64,
-        v3_and_below_producer_epoch: i16,
-        v3_and_below_topics: Vec<AddPartitionsToTxnTopic>,
+        transactions: Vec<AddPartitionsToTxnTransaction> [4..],
+        v3_and_below_transactional_id: String [..=3],
+        v3_and_below_producer_id: i64 [..=3],
+        v3_and_below_producer_epoch: i16 [..=3],
+        v3_and_below_topics: Vec<AddPartitionsToTxnTopic> [..=3],
+    }
+
+    struct AddPartitionsToTxnTransaction {
+        transactional_id: String,
+        producer_id: i64,
+        producer_epoch: i16,
+        verify_only: bool,
+        topics: Vec<AddPartitionsToTxnTopic>,
     }
 
     struct AddPartitionsToTxnTopic {
@@ -22,7 +31,14 @@ messages! {
     /// The outcome per partition.
     struct AddPartitionsToTxnResponse {
         throttle_time_ms: i32,
-        results_by_topic_v3_and_below: Vec<AddPartitionsToTxnTopicResult>,
+        error_code: KafkaError [4..],
+        results_by_transaction: Vec<AddPartitionsToTxnResult> [4..],
+        results_by_topic_v3_and_below: Vec<AddPartitionsToTxnTopicResult> [..=3],
+    }
+
+    struct AddPartitionsToTxnResult {
+        transactional_id: String,
+        topic_results: Vec<AddPartitionsToTxnTopicResult>,
     }
 
     struct AddPartitionsToTxnTopicResult {

@@ -14,6 +14,7 @@ use crate::tests::golden::{check_request, check_response};
 #[test]
 fn add_partitions_to_txn_of_version_0() {
     let request = AddPartitionsToTxnRequest {
+        transactions: Vec::new(),
         v3_and_below_transactional_id: "x".into(),
         v3_and_below_producer_id: 9,
         v3_and_below_producer_epoch: 2,
@@ -27,6 +28,8 @@ fn add_partitions_to_txn_of_version_0() {
     check_request(&request, 0, hex);
     let response = AddPartitionsToTxnResponse {
         throttle_time_ms: 0,
+        error_code: KafkaError::NONE,
+        results_by_transaction: Vec::new(),
         results_by_topic_v3_and_below: vec![AddPartitionsToTxnTopicResult {
             name: "t".into(),
             results_by_partition: vec![AddPartitionsToTxnPartitionResult {

@@ -1,4 +1,5 @@
-//! The features that Floe reports in ApiVersions: the equivalent Kafka release, and the transaction protocol.
+//! The features that Floe reports in ApiVersions: the equivalent Kafka release, and the group and transaction
+//! protocols.
 //!
 //! Web consoles use the reported release to choose an API for changing settings. A console that finds no
 //! release uses `AlterConfigs`, which resets every setting that the request omits. Floe supports the requests of
@@ -18,6 +19,8 @@ const METADATA_VERSION_MIN: i16 = 7;
 const TRANSACTION_VERSION: i16 = 2;
 /// The Java client rejects a supported range that starts at 0.
 const TRANSACTION_VERSION_MIN: i16 = 1;
+/// This `group.version` stands for the consumer protocol of KIP-848.
+const GROUP_VERSION: i16 = 1;
 
 /// Adds the features of a cluster at this feature level to an ApiVersions response.
 pub(crate) fn with_features(response: ApiVersionsResponse, level: Level) -> ApiVersionsResponse {
@@ -31,13 +34,17 @@ pub(crate) fn with_features(response: ApiVersionsResponse, level: Level) -> ApiV
         max_version_level: version,
         min_version_level: version,
     };
-    let mut finalized_features = vec![finalized("metadata.version", METADATA_VERSION)];
+    let mut finalized_features = vec![
+        finalized("metadata.version", METADATA_VERSION),
+        finalized("group.version", GROUP_VERSION),
+    ];
     if level >= Level::TRANSACTIONS {
         finalized_features.push(finalized("transaction.version", TRANSACTION_VERSION));
     }
     ApiVersionsResponse {
         supported_features: vec![
             supported("metadata.version", METADATA_VERSION_MIN, METADATA_VERSION),
+            supported("group.version", GROUP_VERSION, GROUP_VERSION),
             supported(
                 "transaction.version",
                 TRANSACTION_VERSION_MIN,

@@ -94,6 +94,13 @@ fn of(api: ApiKey) -> ApiPermissions {
     use Operation as O;
     match api {
         ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => NOTHING,
+        ApiKey::CreateDelegationToken
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken => ApiPermissions {
+            notes: "Always refused",
+            ..NOTHING
+        },
         ApiKey::DescribeCluster => ApiPermissions {
             notes: "Describe on the cluster, to see the authorized operations",
             ..NOTHING
@@ -204,6 +211,8 @@ fn of(api: ApiKey) -> ApiPermissions {
         | ApiKey::DeleteAcls
         | ApiKey::ElectLeaders
         | ApiKey::AlterPartitionReassignments
+        | ApiKey::AlterReplicaLogDirs
+        | ApiKey::UpdateFeatures
         | ApiKey::UnregisterBroker => on_cluster(O::Alter),
         ApiKey::AlterUserScramCredentials => ApiPermissions {
             notes: "Users need no permission to change their own password",

@@ -7,6 +7,7 @@ use floe_kafka_codec::{APIS, ApiKey, KafkaError, Request};
 use crate::access::{ADMIN, allow, every};
 use crate::server::{Client, Server, batch, fetch_request, produce_request, produced};
 use crate::transactions::Producer;
+use crate::versions::move_replica;
 
 const TOPIC: KafkaError = KafkaError::TOPIC_AUTHORIZATION_FAILED;
 const GROUP: KafkaError = KafkaError::GROUP_AUTHORIZATION_FAILED;
@@ -325,6 +326,39 @@ async fn refusal(client: &mut Client, api: ApiKey, name: &str) -> (KafkaError, K
             let answer = ask(client, DescribeProducersRequest { topics }).await;
             (answer.topics[0].partitions[0].error_code, TOPIC)
         }
+        ApiKey::CreateDelegationToken => {
+            let answer = ask(client, CreateDelegationTokenRequest::default()).await;
+            (
+                answer.error_code,
+                KafkaError::DELEGATION_TOKEN_AUTH_DISABLED,
+            )
+        }
+        ApiKey::RenewDelegationToken => {
+            let answer = ask(client, RenewDelegationTokenRequest::default()).await;
+            (
+                answer.error_code,
+                KafkaError::DELEGATION_TOKEN_AUTH_DISABLED,
+            )
+        }
+        ApiKey::ExpireDelegationToken => {
+            let answer = ask(client, ExpireDelegationTokenRequest::default()).await;
+            (
+                answer.error_code,
+                KafkaError::DELEGATION_TOKEN_AUTH_DISABLED,
+            )
+        }
+        ApiKey::DescribeDelegationToken => {
+            let answer = ask(client, DescribeDelegationTokenRequest::default()).await;
+            (
+                answer.error_code,
+                KafkaError::DELEGATION_TOKEN_AUTH_DISABLED,
+            )
+        }
+        ApiKey::UpdateFeatures => {
+            let answer = ask(client, UpdateFeaturesRequest::default()).await;
+            (answer.error_code, CLUSTER)
+        }
+        ApiKey::AlterReplicaLogDirs => (move_replica(client, &name(), "/").await, CLUSTER),
         ApiKey::UnregisterBroker => {
             let answer = ask(client, UnregisterBrokerRequest { broker_id: 1 }).await;
             (answer.error_code, CLUSTER)

@@ -1,12 +1,13 @@
 //! Which versions are advertised and what becomes of the others.
 
 use floe_kafka_codec::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, DescribeConfigsRequest, DescribeConfigsResource,
-    MetadataRequest,
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest, ApiVersionsRequest,
+    ApiVersionsResponse, DescribeConfigsRequest, DescribeConfigsResource, DescribeLogDirsRequest,
+    FeatureUpdateKey, MetadataRequest, UpdateFeaturesRequest,
 };
 use floe_kafka_codec::{APIS, ApiKey, KafkaError, Request};
 
-use crate::server::Server;
+use crate::server::{Client, Server};
 
 fn request() -> ApiVersionsRequest {
     ApiVersionsRequest {
@@ -128,12 +129,12 @@ async fn librdkafka_finds_every_version_that_its_features_need() {
 }
 
 #[tokio::test]
-async fn no_version_is_advertised_early_and_none_that_only_brokers_send() {
+async fn no_version_is_advertised_early_and_no_api_that_only_brokers_send() {
     let server = Server::start().await;
     let listed = server.connect().await.call(3, &request()).await;
     assert_eq!(range(&listed, ApiKey::OffsetCommit), Some((1, 9)));
     assert_eq!(range(&listed, ApiKey::InitProducerId), Some((0, 5)));
-    assert_eq!(range(&listed, ApiKey::AddPartitionsToTxn), Some((0, 3)));
+    assert_eq!(range(&listed, ApiKey::AddPartitionsToTxn), Some((0, 5)));
     let write_txn_markers = 27;
     assert!(
         listed
@@ -158,7 +159,7 @@ async fn other_unknown_versions_and_apis_close_the_connection() {
         (1, 18),
         (999, 0),
         (-1, 0),
-        (24, 4),
+        (24, 6),
         (27, 1),
     ] {
         let mut client = server.connect().await;
@@ -188,5 +189,73 @@ async fn unknown_tagged_fields_are_skipped() {
     client.send_bytes(&framed(&bytes)).await;
     let (_, response) = client.answer::<MetadataRequest>(9).await;
     assert_eq!(response.brokers.len(), 1);
+    server.stop().await;
+}
+
+/// franz-go reports the newest release of which no client API is missing.
+#[tokio::test]
+async fn every_client_api_of_kafka_3_9_is_advertised() {
+    let server = Server::start().await;
+    let listed = server.connect().await.call(3, &request()).await.api_keys;
+    for key in [0..=3, 8..=26, 28..=51, 60..=61, 65..=66, 68..=69]
+        .into_iter()
+        .flatten()
+    {
+        assert!(listed.iter().any(|one| one.api_key == key), "{key}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_feature_can_only_be_set_to_its_current_version() {
+    let server = Server::start().await;
+    let mut client = server.connect().await;
+    let refused = KafkaError::INVALID_UPDATE_VERSION;
+    for (feature, max_version_level, expected) in [
+        ("group.version", 1, KafkaError::NONE),
+        ("group.version", 0, refused),
+        ("share.version", 1, refused),
+    ] {
+        let update = FeatureUpdateKey {
+            feature: feature.to_owned(),
+            max_version_level,
+            ..FeatureUpdateKey::default()
+        };
+        let request = UpdateFeaturesRequest {
+            feature_updates: vec![update],
+            ..UpdateFeaturesRequest::default()
+        };
+        assert_eq!(
+            client.call(0, &request).await.results[0].error_code,
+            expected
+        );
+        assert_eq!(client.call(2, &request).await.error_code, expected);
+    }
+    server.stop().await;
+}
+
+pub(crate) async fn move_replica(client: &mut Client, topic: &str, path: &str) -> KafkaError {
+    let topics = vec![AlterReplicaLogDirTopic {
+        name: topic.to_owned(),
+        partitions: vec![0],
+    }];
+    let dirs = vec![AlterReplicaLogDir {
+        path: path.to_owned(),
+        topics,
+    }];
+    let response = client.call(2, &AlterReplicaLogDirsRequest { dirs }).await;
+    response.results[0].partitions[0].error_code
+}
+
+#[tokio::test]
+async fn a_replica_can_only_stay_in_the_data_directory() {
+    let server = Server::start().await;
+    server.topic("t", 1, &[]).await;
+    let mut client = server.connect().await;
+    let dirs = client.call(4, &DescribeLogDirsRequest::default()).await;
+    let stayed = move_replica(&mut client, "t", &dirs.results[0].log_dir).await;
+    assert_eq!(stayed, KafkaError::NONE);
+    let moved = move_replica(&mut client, "t", "/other").await;
+    assert_eq!(moved, KafkaError::LOG_DIR_NOT_FOUND);
     server.stop().await;
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_kafka_codec::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
-    DescribeTransactionsRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
-    InitProducerIdResponse, ProduceRequest, TxnOffsetCommitRequest,
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+    AddPartitionsToTxnTransaction, DescribeTransactionsRequest, EndTxnRequest,
+    FindCoordinatorRequest, InitProducerIdRequest, InitProducerIdResponse, ProduceRequest,
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use floe_kafka_codec::{ApiKey, KafkaError, Request};
 use floe_model::{ProducerEpoch, ProducerId, Sequence};
@@ -143,6 +143,7 @@ impl Producer {
             partitions: vec![0],
         });
         let request = AddPartitionsToTxnRequest {
+            transactions: Vec::new(),
             v3_and_below_transactional_id: self.id.clone(),
             v3_and_below_producer_id: self.producer_id,
             v3_and_below_producer_epoch: self.epoch,
@@ -337,3 +338,35 @@ pub(super) const WRITING_APIS: [ApiKey; 6] = [
     ApiKey::Produce,
     ApiKey::EndTxn,
 ];
+
+#[tokio::test]
+async fn a_batched_request_adds_partitions_unless_it_only_verifies() {
+    let (server, mut client) = super::start().await;
+    let mut producer = Producer::start(&mut client, super::ID, TV1).await;
+    let transaction = |(name, verify_only): (&str, bool)| AddPartitionsToTxnTransaction {
+        transactional_id: producer.id.clone(),
+        producer_id: producer.producer_id,
+        producer_epoch: producer.epoch,
+        verify_only,
+        topics: vec![AddPartitionsToTxnTopic {
+            name: name.to_owned(),
+            partitions: vec![0],
+        }],
+    };
+    let request = AddPartitionsToTxnRequest {
+        transactions: [("t", false), ("u", true)].map(transaction).into(),
+        ..AddPartitionsToTxnRequest::default()
+    };
+    let results = client.call(5, &request).await.results_by_transaction;
+    let errors = results
+        .iter()
+        .map(|one| one.topic_results[0].results_by_partition[0].partition_error_code);
+    assert_eq!(
+        errors.collect::<Vec<_>>(),
+        [KafkaError::NONE, KafkaError::INVALID_REQUEST]
+    );
+    assert_eq!(producer.end(&mut client, true).await, KafkaError::NONE);
+    super::until_stable(&mut client, "t", 1).await;
+    assert_eq!(super::fetch(&mut client, "u", 0, 0).await.high_watermark, 0);
+    server.stop().await;
+}

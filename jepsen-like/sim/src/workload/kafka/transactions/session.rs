@@ -240,6 +240,7 @@ impl Session<'_> {
     /// Adds a partition to the transaction, as version 1 of the protocol requires.
     pub async fn add_partition(&mut self, instance: &Instance, place: Place) -> Option<()> {
         let request = AddPartitionsToTxnRequest {
+            transactions: Vec::new(),
             v3_and_below_transactional_id: self.id.to_owned(),
             v3_and_below_producer_id: instance.producer_id,
             v3_and_below_producer_epoch: instance.epoch,

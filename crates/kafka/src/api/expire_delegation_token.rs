@@ -1,0 +1,17 @@
+//! ExpireDelegationToken: always refused, as by a Kafka broker that has delegation tokens disabled.
+
+use floe_kafka_codec::KafkaError;
+use floe_kafka_codec::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
+
+use crate::context::RequestContext;
+
+pub(crate) async fn handle(
+    _cx: &RequestContext,
+    _version: i16,
+    _request: ExpireDelegationTokenRequest,
+) -> ExpireDelegationTokenResponse {
+    ExpireDelegationTokenResponse {
+        error_code: KafkaError::DELEGATION_TOKEN_AUTH_DISABLED,
+        ..ExpireDelegationTokenResponse::default()
+    }
+}
