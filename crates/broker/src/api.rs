@@ -10,7 +10,7 @@ pub use floe_group::{
 };
 pub use floe_metadata::{
     ClientListener, ConfigEdit, Effect, MoveRate, SETTINGS, Setting, SettingKind,
-    StoredCompression, TopicConfig, setting, setting_at, settings_table,
+    StoredCompression, TopicConfig, TopicDefaults, setting, setting_at, settings_table,
 };
 pub use floe_rpc::{
     AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, LeaderHint, ListTransactions,
@@ -26,6 +26,7 @@ pub use crate::error::{BatchFault, Error, RecordFault};
 pub use crate::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
 pub use crate::groups::members::JoinOutcome;
 pub use crate::groups::offsets::{Claimant, StableOffsets};
+pub use crate::groups::offsets_view::{OffsetsPage, OffsetsRecord};
 pub use crate::lifecycle::config::listeners::{
     AuthenticationMethod, AuthenticationMethods, ListenerId, NamedListener,
 };

@@ -21,4 +21,4 @@ mod tests;
 pub use command::{Command, CommittedOffset, Committer, OffsetCommit, Stage, decode, encode};
 pub use fence::Fence;
 pub use outcome::{OffsetsEffect, OffsetsRefusal, Outcome, decode_outcome, encode_outcome};
-pub use state::{OffsetsState, apply};
+pub use state::{Change, ChangeKind, OffsetsState, apply};

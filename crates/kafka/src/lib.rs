@@ -18,6 +18,7 @@ mod dispatch;
 mod errors;
 mod gateway;
 mod lookup;
+mod offsets_topic;
 mod security;
 
 pub use compatibility::api_table;

@@ -10,6 +10,7 @@ pub(crate) mod lag;
 pub(crate) mod lost_offsets;
 pub(crate) mod members;
 pub(crate) mod offsets;
+pub(crate) mod offsets_view;
 
 use floe_group::classic::assigned_partitions;
 use floe_group::offsets::{Command as OffsetsCommand, OffsetsEffect};

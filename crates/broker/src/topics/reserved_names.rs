@@ -21,6 +21,6 @@ pub(crate) fn refuse_reserved(name: &TopicName) -> Result<(), Error> {
     if !is_reserved(name) {
         return Ok(());
     }
-    let text = "the name is reserved for one of Kafka's internal topics, which Floe does not use";
+    let text = "the name is reserved for one of Kafka's internal topics";
     Err(Error::InvalidTopicName(text))
 }

@@ -3,6 +3,7 @@
 //! Cloning the state is cheap because groups are copy-on-write, so taking a snapshot does not block
 //! `apply`.
 
+mod changes;
 mod size;
 mod transactions;
 
@@ -13,6 +14,8 @@ use floe_model::limits::OFFSET_METADATA_BYTES_MAX;
 use floe_model::{Generation, GroupName, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 
+pub use self::changes::{Change, ChangeKind};
+use self::changes::{ChangeLog, Local, Recency};
 use self::size::Totals;
 use super::staged::Staged;
 use super::{
@@ -34,6 +37,8 @@ pub struct OffsetsState {
     staged: Staged,
     #[serde(skip)]
     totals: Totals,
+    #[serde(skip)]
+    changes: Local<ChangeLog>,
 }
 
 type Groups = BTreeMap<GroupName, Arc<GroupOffsets>>;
@@ -46,6 +51,9 @@ struct GroupOffsets {
     generation: Generation,
     fence: Option<Arc<Fence>>,
     committed: BTreeMap<TopicIdPartition, StoredOffset>,
+    /// The group's latest commit, and when the group last ceased to be empty.
+    #[serde(skip)]
+    recency: Local<Recency>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +62,9 @@ struct StoredOffset {
     /// The start of the offset's retention period: the commit time, or the time at which the group
     /// became empty if that is later.
     aging_since_ms: i64,
+    /// The latest commit, and when a commit last moved the offset.
+    #[serde(skip)]
+    recency: Local<Recency>,
 }
 
 /// Applies one command. `at_ms` is the append time of its log entry.
@@ -62,6 +73,7 @@ struct StoredOffset {
 /// Returns the reason if the command is refused. The state is then unchanged, and every replica
 /// computes the same refusal.
 pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome {
+    state.changes.0.now_ms = at_ms;
     match command {
         Command::Commit {
             group,
@@ -233,6 +245,7 @@ impl OffsetsState {
             })
         })?;
         state.totals = Totals::of(&state.groups);
+        state.number_offsets();
         Ok(state)
     }
 
@@ -292,13 +305,14 @@ impl OffsetsState {
             .groups
             .get_mut(group)
             .ok_or(OffsetsRefusal::NotFenced)?;
-        let committed = &mut Arc::make_mut(known).committed;
+        let known = Arc::make_mut(known);
         for commit in offsets {
-            let stored = StoredOffset {
-                committed: commit.committed,
-                aging_since_ms: at_ms,
-            };
-            self.totals.insert(committed, commit.partition, stored);
+            let stored = self
+                .changes
+                .0
+                .commit(known, &commit.partition, commit.committed, at_ms);
+            self.totals
+                .insert(&mut known.committed, commit.partition, stored);
         }
         Ok(OffsetsEffect::Done)
     }
@@ -340,6 +354,9 @@ impl OffsetsState {
                 stored.aging_since_ms = stored.aging_since_ms.max(at_ms);
             }
         }
+        if !had_members {
+            group.recency.0.since_ms = at_ms;
+        }
         group.generation = given;
         group.fence = Some(Arc::new(fence));
         self.totals.count_group(&name, group);
@@ -359,6 +376,8 @@ impl OffsetsState {
         let fence = known.fence.as_ref().ok_or(OffsetsRefusal::NotFenced)?;
         fence.admits(&Committer::Standalone)?;
         let committed = &mut Arc::make_mut(known).committed;
+        let gone = committed.iter().filter(|(id, stored)| is_gone(id, stored));
+        self.changes.0.delete(group, gone.map(|(id, _)| Some(*id)));
         self.totals.remove(committed, is_gone);
         Ok(OffsetsEffect::Done)
     }
@@ -382,6 +401,8 @@ impl OffsetsState {
             return Err(OffsetsRefusal::StaleGeneration { current, given });
         }
         let committed = &mut Arc::make_mut(known).committed;
+        let gone = partitions.iter().filter(|id| committed.contains_key(id));
+        self.changes.0.delete(group, gone.copied().map(Some));
         self.totals
             .remove(committed, |id, _| partitions.contains(id));
         self.staged.remove(group, |id| partitions.contains(id));
@@ -411,6 +432,8 @@ impl OffsetsState {
         if let Some(mut former) = self.groups.insert(group.clone(), Arc::new(deleted)) {
             self.totals.uncount_group(group, &former);
             let committed = &mut Arc::make_mut(&mut former).committed;
+            let gone = committed.keys().copied().map(Some);
+            self.changes.0.delete(group, gone.chain([None]));
             self.totals.remove(committed, |_, _| true);
         }
         self.newest.remove(group);

@@ -2,6 +2,7 @@
 //! rebalances.
 #![allow(clippy::unwrap_used)]
 
+mod changes;
 mod commits;
 mod encoding;
 mod fences;

@@ -13,6 +13,7 @@ use floe_model::TopicName;
 
 use crate::context::RequestContext;
 use crate::lookup::endpoints::Endpoints;
+use crate::offsets_topic;
 use crate::security::authorized_operations;
 
 /// The maximum number of partitions per page, regardless of the limit in the request.
@@ -94,6 +95,9 @@ fn refuse(request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsRes
 }
 
 async fn describe(cx: &RequestContext, name: &str) -> Result<TopicInfo, KafkaError> {
+    if name == offsets_topic::NAME {
+        return offsets_topic::info(cx).ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
+    }
     let name = TopicName::new(name).map_err(|_| KafkaError::INVALID_TOPIC_EXCEPTION)?;
     // A topic that this node does not know may have just been created, so ask the controller.
     if cx.broker().topic_id_named(&name).is_none() {
@@ -150,7 +154,7 @@ impl Page {
             error_code: KafkaError::NONE,
             name: Some(name.to_owned()),
             topic_id: info.topic_id,
-            is_internal: false,
+            is_internal: info.topic_id == offsets_topic::ID,
             partitions: partitions.collect(),
             topic_authorized_operations: operations,
         });

@@ -1,7 +1,7 @@
 //! DescribeTransactions: returns the state of transactional ids that this node coordinates.
 //!
 //! The response lists only the partitions of topics that the client may describe. A transaction's offsets partitions
-//! are not listed, because Floe has no `__consumer_offsets` topic.
+//! are not listed, because `__consumer_offsets` is only a view in Floe.
 
 use std::collections::BTreeMap;
 

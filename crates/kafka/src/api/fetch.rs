@@ -38,6 +38,7 @@ use crate::errors::{RequestFamily, kafka_error};
 use crate::lookup::endpoints::kafka_id;
 use crate::lookup::leader_hints::LeaderHints;
 use crate::lookup::topic_lookup::{self, partition_key};
+use crate::offsets_topic;
 
 /// From this version on, topics are identified by id instead of by name.
 const IDS_FROM: i16 = 13;
@@ -188,6 +189,10 @@ async fn find_keys(
             None => {
                 let found = match topic {
                     _ if !allowed.contains(topic) => Err(allowed.error),
+                    FetchedTopic::Named(name) if &**name == offsets_topic::NAME => {
+                        Ok(offsets_topic::ID)
+                    }
+                    FetchedTopic::Identified(offsets_topic::ID) => Ok(offsets_topic::ID),
                     FetchedTopic::Named(name) => topic_lookup::by_name(cx, name).await,
                     FetchedTopic::Identified(id) if cx.broker().has_topic(id) => Ok(*id),
                     FetchedTopic::Identified(_) => Err(KafkaError::UNKNOWN_TOPIC_ID),
@@ -230,6 +235,7 @@ async fn allowed_topics(cx: &RequestContext, wanted: &[PartitionFetch]) -> Reada
     let named = topics.into_iter().filter_map(|topic| {
         let name = match topic {
             FetchedTopic::Named(name) => &**name,
+            FetchedTopic::Identified(offsets_topic::ID) => offsets_topic::NAME,
             // An unknown topic id needs no authorization, and is reported as unknown.
             FetchedTopic::Identified(id) => state.topic(id)?.name.as_str(),
         };
@@ -322,9 +328,15 @@ async fn read(
         isolation: isolation_of(request.isolation_level),
         parts,
     };
-    let fetched = match locality.is_same_rack() {
-        true => cx.broker().fetch_from_replicas(fetch).await,
-        false => cx.broker().fetch(fetch).await,
+    let from_logs = |fetch| async move {
+        match locality.is_same_rack() {
+            true => cx.broker().fetch_from_replicas(fetch).await,
+            false => cx.broker().fetch(fetch).await,
+        }
+    };
+    let fetched = match fetch.parts.iter().any(offsets_topic::is_part) {
+        true => Box::pin(offsets_topic::fetch(cx, fetch, from_logs)).await,
+        false => from_logs(fetch).await,
     };
     let (mut replies, refused) = match fetched {
         Ok(replies) => (replies.into_iter(), None),

@@ -17,6 +17,7 @@ use crate::api::fetch::isolation_of;
 use crate::context::RequestContext;
 use crate::errors::{RequestFamily, kafka_error};
 use crate::lookup::topic_lookup::{self, partition_key};
+use crate::offsets_topic;
 use crate::security::permissions::AllowedTopics;
 
 /// The special timestamps that select a position in the log.
@@ -69,6 +70,7 @@ async fn in_topic(
     let denied = allowed.check(&topic.name).err();
     let found = match denied {
         Some(error) => Err(error),
+        None if topic.name == offsets_topic::NAME => Ok(offsets_topic::ID),
         None => topic_lookup::by_name(cx, &topic.name).await,
     };
     let partitions = topic.partitions.into_iter().map(|partition| {
@@ -114,7 +116,11 @@ async fn find(
         sought,
         isolation,
     };
-    match cx.broker().list_offset(request).await {
+    let found = match key.topic_id {
+        offsets_topic::ID => offsets_topic::list_offset(cx, key.partition, sought),
+        _ => cx.broker().list_offset(request).await,
+    };
+    match found {
         Ok(found) => offset_response(partition, found),
         Err(failure) => failed(partition, error_of(&failure, version)),
     }

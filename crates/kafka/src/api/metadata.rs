@@ -19,6 +19,7 @@ use floe_model::{NodeId, TopicId, TopicName};
 use crate::context::RequestContext;
 use crate::errors::{RequestFamily, kafka_error};
 use crate::lookup::endpoints::{Endpoints, kafka_id};
+use crate::offsets_topic;
 use crate::security::authorized_operations;
 use crate::security::permissions::AllowedTopics;
 
@@ -158,6 +159,9 @@ async fn allowed_topics(cx: &RequestContext, request: &MetadataRequest) -> Known
         let state = cx.broker().metadata_state();
         for one in wanted {
             match (&one.name, state.topic(&one.topic_id)) {
+                _ if one.topic_id == offsets_topic::ID => {
+                    ids.insert(one.topic_id, offsets_topic::NAME.to_owned());
+                }
                 (_, Some(topic)) => drop(ids.insert(one.topic_id, topic.name.to_string())),
                 (Some(name), None) if one.topic_id == NO_TOPIC => names.push(name.as_str()),
                 (Some(_) | None, None) => {}
@@ -186,7 +190,11 @@ async fn by_name(
     let Ok(topic) = TopicName::new(name) else {
         return failed(KafkaError::INVALID_TOPIC_EXCEPTION);
     };
-    if let Some(info) = cx.broker().topic_named(&topic) {
+    let known = match name {
+        offsets_topic::NAME => offsets_topic::info(cx),
+        _ => cx.broker().topic_named(&topic),
+    };
+    if let Some(info) = known {
         return found(&info, endpoints);
     }
     let request = TopicsRequest {
@@ -239,7 +247,11 @@ fn by_id(
     if wanted.topic_id == NO_TOPIC {
         return failed(KafkaError::INVALID_REQUEST);
     }
-    match cx.broker().topic_with_id(&wanted.topic_id) {
+    let known = match wanted.topic_id {
+        offsets_topic::ID => offsets_topic::info(cx),
+        id => cx.broker().topic_with_id(&id),
+    };
+    match known {
         Some(info) => found(&info, endpoints),
         None => failed(KafkaError::UNKNOWN_TOPIC_ID),
     }
@@ -251,6 +263,7 @@ fn found(info: &TopicInfo, endpoints: &Endpoints) -> MetadataResponseTopic {
         error_code: KafkaError::NONE,
         name: Some(info.name.as_str().to_owned()),
         topic_id: info.topic_id,
+        is_internal: info.topic_id == offsets_topic::ID,
         partitions: partitions.map(|one| partition(one, endpoints)).collect(),
         ..MetadataResponseTopic::default()
     }

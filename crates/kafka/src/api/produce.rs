@@ -37,6 +37,7 @@ use crate::errors::transaction::for_version;
 use crate::errors::{NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT, RequestFamily, kafka_error};
 use crate::lookup::leader_hints::LeaderHints;
 use crate::lookup::topic_lookup::partition_key;
+use crate::offsets_topic;
 use crate::security::permissions::AllowedTopics;
 
 /// From this version on, a transactional batch adds its partition to the transaction.
@@ -193,6 +194,13 @@ fn begin_topic(
             (Err(refusal), ..) => BegunPartition::Refused(refusal.clone()),
             (Ok(_), Err(_), _) => {
                 BegunPartition::Refused(BatchRefusal::of(KafkaError::INVALID_TOPIC_EXCEPTION))
+            }
+            (Ok(_), Ok(name), None) if name.as_str() == offsets_topic::NAME => {
+                let text = "this topic is a read-only view of the committed offsets";
+                BegunPartition::Refused(BatchRefusal::new(
+                    KafkaError::INVALID_TOPIC_EXCEPTION,
+                    text,
+                ))
             }
             (Ok(_), Ok(name), None) => BegunPartition::Unknown(name.clone()),
             (Ok(_), Ok(_), Some(topic_id)) => {

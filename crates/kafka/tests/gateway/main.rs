@@ -8,6 +8,7 @@ mod hostile;
 mod listeners;
 mod login;
 mod metadata;
+mod offsets_topic;
 mod pipeline;
 mod producers;
 mod quotas;

@@ -146,10 +146,15 @@ async fn asking_makes_a_topic_for_kafka_clients_unless_it_is_off_and_for_native_
 async fn asking_for_the_topics_of_a_broker_s_own_state_never_makes_them() {
     let server = Server::start().await;
     let mut client = server.connect().await;
-    for name in ["__consumer_offsets", "__transaction_state"] {
+    for (name, code) in [
+        ("__consumer_offsets", KafkaError::NONE),
+        (
+            "__transaction_state",
+            KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
+        ),
+    ] {
         for version in [0, 12] {
             let found = client.call(version, &named(name, true)).await;
-            let code = KafkaError::UNKNOWN_TOPIC_OR_PARTITION;
             assert_eq!(found.topics[0].error_code, code);
         }
     }

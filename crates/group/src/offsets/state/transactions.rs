@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use floe_model::{GroupName, ProducerId, TopicIdPartition, TransactionNumber, TransactionOutcome};
 
-use super::{OffsetsState, StoredOffset};
+use super::OffsetsState;
 use crate::offsets::staged::Staged;
 use crate::offsets::{OffsetsEffect, OffsetsRefusal, Outcome, Stage};
 use crate::versioned::{self, DecodeError};
@@ -72,14 +72,14 @@ impl OffsetsState {
             let Some(known) = self.groups.get_mut(&group) else {
                 continue;
             };
-            let committed = &mut Arc::make_mut(known).committed;
+            let known = Arc::make_mut(known);
             for (partition, offset) in offsets {
                 self.staged.supersede(&group, &partition, &offset);
-                let stored = StoredOffset {
-                    committed: offset.committed,
-                    aging_since_ms: at_ms,
-                };
-                self.totals.insert(committed, partition, stored);
+                let stored = self
+                    .changes
+                    .0
+                    .commit(known, &partition, offset.committed, at_ms);
+                self.totals.insert(&mut known.committed, partition, stored);
             }
         }
     }
