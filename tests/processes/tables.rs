@@ -232,3 +232,39 @@ fn a_repair_reports_its_gap_and_restarts_watches() {
     let read = cluster.floe(&["consume", "t", "--until-end"]);
     assert_eq!(stdout(&read), "old\nkept\nnew\nnewest\n");
 }
+
+#[test]
+fn an_export_reads_on_when_compaction_overtakes_it() {
+    let cluster = cluster_with_table(1, "1");
+    for setting in ["max.compaction.lag.ms=200", "cleanup.policy=compact"] {
+        refused(
+            &cluster.floe(&["topic", "alter", "t", "--set", setting]),
+            0,
+            &[],
+        );
+    }
+    // The records exceed what the pipe and the consumer can buffer.
+    let value = "x".repeat(100_000);
+    let lines: Vec<_> = (0..400).map(|key| format!("{key}={value}\n")).collect();
+    put(&cluster, &lines.concat());
+    let mut export = Command::new(binary())
+        .args(["consume", "t", "--until-end", "--format", "%k=%v\\n"])
+        .env("FLOE_SERVER", cluster.servers())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(export.stdout.take().unwrap()).lines();
+    lines.next().unwrap().unwrap();
+    put(&cluster, "399=new\n");
+    let last = ["consume", "t", "--offset", "399", "-n", "1"];
+    let is_compacted = (0..600).any(|_| {
+        std::thread::sleep(Duration::from_millis(100));
+        stdout(&cluster.floe(&last)) == "new\n"
+    });
+    let rest: Vec<_> = lines.map(Result::unwrap).collect();
+    assert!(export.wait().unwrap().success() && is_compacted);
+    assert_eq!(
+        (rest.len(), rest.last().unwrap().len()),
+        (399, "399=new".len())
+    );
+}

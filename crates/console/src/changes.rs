@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::api::{Api, no_such_path};
+use crate::api::{Api, no_such_path, topic_defaults};
 use crate::documents::TopicDocument;
 use crate::error::ApiError;
 use crate::query::parameter;
@@ -121,6 +121,9 @@ impl Api {
                 admin.delete_group(group.as_str()).await?;
                 json!({ "group": group, "deleted": true })
             }
+            (&Method::PATCH, ["topic-defaults"]) => {
+                Box::pin(topic_defaults::alter(&admin, body(request)?)).await?
+            }
             (&Method::POST, ["leaders"]) => {
                 let everywhere = ElectLeaders {
                     topic: None,
@@ -171,6 +174,16 @@ impl Api {
     }
 
     async fn trim(&self, admin: &Admin, topic: &str, trim: &TrimTo) -> Result<Value, ApiError> {
+        // The broker refuses this too, but a preview does not reach it.
+        let settings = admin.describe_topic(topic).await?.configs;
+        if settings
+            .get("cleanup.policy")
+            .is_some_and(|policy| policy == "compact")
+        {
+            return Err(ApiError::invalid(
+                "records cannot be deleted from a topic with cleanup.policy=compact",
+            ));
+        }
         let targets = self.targets(admin, topic, trim.partition, &trim.to).await?;
         let mut rows = Vec::new();
         for target in targets.into_iter().filter(|one| one.start < one.to) {

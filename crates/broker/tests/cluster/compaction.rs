@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use floe_broker::api::{ListOffset, OffsetSought};
+use floe_broker::api::{Error, Fetch, ListOffset, OffsetSought};
 use floe_broker::{Broker, NodeConfig};
 use floe_journal::RaftGroupLog;
 use floe_model::{Level, NodeId, Offset, RequestId, Sequence};
@@ -11,7 +11,9 @@ use floe_record::{BatchBuilder, Compression, Limits, Record, records};
 use floe_rpc::{AlterTopic, PartitionKey, Severity, UpgradeCluster};
 
 use crate::findings::{finding, found};
-use crate::harness::{Cluster, batch, end_of, eventually, fetch, key_of, topic_name};
+use crate::harness::{
+    Cluster, batch, end_of, eventually, fetch, fetch_request, key_of, topic_name,
+};
 use crate::retention::{create, lead, now_ms, often};
 use crate::survival::{back_up, recover, restore, start};
 
@@ -161,8 +163,8 @@ async fn a_replica_that_missed_a_tombstone_does_not_revive_the_key() {
     // Write more than the leader keeps for an absent member, so that the member needs a snapshot.
     let large = "x".repeat(200 << 10);
     put(&cluster, key, &[("gone", Some(&large)), ("new", Some("2"))]).await;
-    put(&cluster, key, &[("gone", None)]).await;
-    let expected = [row(2, "kept", Some("1")), row(4, "new", Some("2"))];
+    put(&cluster, key, &[("gone", None), ("new", Some("2"))]).await;
+    let expected = [row(2, "kept", Some("1")), row(6, "new", Some("2"))];
     all_hold(&cluster, &expected).await;
     all_purged(&cluster, Offset(5)).await;
 
@@ -175,7 +177,7 @@ async fn a_replica_that_missed_a_tombstone_does_not_revive_the_key() {
         fetch(&broker, key, Offset(0), 0).await.unwrap()[0],
         (Offset(2), "1".to_owned())
     );
-    assert_eq!(put(&cluster, key, &[("next", Some("3"))]).await, Offset(6));
+    assert_eq!(put(&cluster, key, &[("next", Some("3"))]).await, Offset(7));
     drop(broker);
     cluster.stop().await;
 }
@@ -363,10 +365,10 @@ async fn disaster_recovery_keeps_compacted_segments_even_beyond_the_end_of_the_l
     put(
         &cluster,
         key,
-        &[("a", Some("2")), ("c", Some("1")), ("b", None)],
+        &[("a", Some("2")), ("b", None), ("c", Some("1"))],
     )
     .await;
-    let mut expected = vec![row(3, "a", Some("2")), row(4, "c", Some("1"))];
+    let mut expected = vec![row(3, "a", Some("2")), row(5, "c", Some("1"))];
     all_hold(&cluster, &expected).await;
 
     // The backup becomes a replica that has received the leader's compacted segments, and nothing else.
@@ -502,6 +504,48 @@ async fn compaction_and_retention_pass_the_gaps_of_a_repair() {
         broker
             .log_ends(key)
             .is_some_and(|ends| ends.log_start_offset == Offset(4))
+    })
+    .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_record_stays_until_another_one_follows() {
+    let cluster = Cluster::start_with(1, often).await;
+    let broker = cluster.broker(1);
+    let key = key_of(&create(&broker, "table", &EAGER[1..]).await, 0);
+    cluster.produce(key, &batch(&["no", "key"], None)).await;
+    set(&broker, "cleanup.policy", "compact").await;
+    all_hold(&cluster, &[row(1, "", Some("key"))]).await;
+    put(&cluster, key, &[("a", None), ("b", None)]).await;
+    all_hold(&cluster, &[row(3, "b", None)]).await;
+    put(&cluster, key, &[("c", Some("1"))]).await;
+    all_hold(&cluster, &[row(4, "c", Some("1"))]).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_serves_no_record_that_it_has_yet_to_compact() {
+    let mut cluster = Cluster::start_with(3, often).await;
+    let key = key_of(&create(&cluster.broker(1), "table", &EAGER).await, 0);
+    // After a restart, a new cluster would wait a day before it raises its level.
+    put(&cluster, key, &[("a", Some("0")), ("a", Some("1"))]).await;
+    all_hold(&cluster, &[row(1, "a", Some("1"))]).await;
+    let slow = NodeId(cluster.leader(key).await.0.0 % 3 + 1);
+    cluster.stop_node(slow).await;
+    cluster.tune(|config| config.compaction_bytes_per_s = 1);
+    cluster.start_node(slow).await;
+    let is_served = async |offset| {
+        let request = Fetch::from(fetch_request(key, Offset(offset), 0));
+        let read = cluster.broker(slow.0).fetch_from_replicas(request).await;
+        !matches!(read.unwrap()[0].outcome, Err(Error::NotLeader(_)))
+    };
+    cluster.ready().await;
+    eventually("the compacted records", || is_served(0)).await;
+    let large = "x".repeat(10 << 10);
+    put(&cluster, key, &[("a", None), ("b", Some(&large))]).await;
+    eventually("a referral for the old offsets only", || async {
+        is_served(4).await && !is_served(0).await && is_served(4).await
     })
     .await;
     cluster.stop().await;

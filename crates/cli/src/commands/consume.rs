@@ -79,7 +79,8 @@ pub(crate) struct ConsumeArgs {
         value_name = "N"
     )]
     number: Option<u64>,
-    /// Stop at the end offsets that the partitions had when the command started, or earlier at an open transaction
+    /// Stop at the end offsets that the partitions had when the command started, or earlier at an open transaction.
+    /// If compaction passes those offsets, read on so that no key is missing
     #[arg(long)]
     until_end: bool,
     /// Stop before this offset, or before the first record at or after this @TIME, in each partition. Like

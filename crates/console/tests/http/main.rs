@@ -2,12 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod access_changes;
+mod advice;
 mod api;
 mod changes;
 mod closed;
 mod guards;
 mod latest;
 mod latest_access;
+mod latest_corners;
 mod nodes;
 mod records;
 mod security;

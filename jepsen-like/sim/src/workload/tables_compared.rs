@@ -38,7 +38,7 @@ pub async fn compare_tables(book: &Book, servers: &[Server]) {
         {
             let (group, end, node) = (log.id(), log.high_watermark(), server.name());
             let before = (log.compaction_status(), log.progress());
-            let read = read(&log, start, end).await;
+            let read = read(&log, start, end, newest_end(servers, group)).await;
             // A reader may miss a tombstone that is removed during the read. A replica that has just received its
             // segments has compacted records that it has not applied yet.
             if before != (log.compaction_status(), log.progress()) || before.0.end > end {
@@ -81,6 +81,18 @@ async fn require_compaction(book: &Book, servers: &[Server]) {
     }
 }
 
+/// The highest high watermark among the replicas of a partition.
+fn newest_end(servers: &[Server], group: RaftGroupId) -> Offset {
+    let logs = servers
+        .iter()
+        .filter_map(Server::broker)
+        .flat_map(|broker| table_logs(&broker));
+    let ends = logs
+        .filter(|(log, _)| log.id() == group)
+        .map(|(log, _)| log.high_watermark());
+    ends.max().unwrap_or_default()
+}
+
 /// The logs of a node's replicas of the table, each with its log start offset.
 fn table_logs(broker: &Broker) -> Vec<(RaftGroupLog, Offset)> {
     let replicas = broker.replicas();
@@ -97,8 +109,15 @@ fn table_logs(broker: &Broker) -> Vec<(RaftGroupLog, Offset)> {
 }
 
 /// Reads the offsets `start..end`. Returns `None` if the disk fails, and an error if records are missing.
-async fn read(log: &RaftGroupLog, start: Offset, end: Offset) -> Result<Option<Table>, String> {
+async fn read(
+    log: &RaftGroupLog,
+    start: Offset,
+    end: Offset,
+    newest_end: Offset,
+) -> Result<Option<Table>, String> {
     let (mut table, mut from) = (Table::new(), start);
+    // A replica that is behind can end at a record that is no longer the last one.
+    let is_behind = end < newest_end;
     if log.first_offset() > start {
         return Err(format!(
             "the records below offset {} are missing",
@@ -116,6 +135,12 @@ async fn read(log: &RaftGroupLog, start: Offset, end: Offset) -> Result<Option<T
         // The gap of a repair is a control batch without records.
         for batch in batches.iter().filter(|batch| !batch.header().is_control()) {
             let decoded = records(batch, &LIMITS).map_err(|error| error.to_string())?;
+            let has_last = decoded.last().is_some_and(|(offset, _)| *offset + 1 == end);
+            if batch.next_offset() == end && !has_last && !is_behind {
+                return Err(format!(
+                    "compaction has removed the last record, before offset {end}"
+                ));
+            }
             for (offset, record) in decoded.into_iter().filter(|(offset, _)| *offset >= start) {
                 let key = record.key.as_deref().unwrap_or_default().to_vec();
                 match record.value {

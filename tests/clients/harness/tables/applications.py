@@ -41,16 +41,16 @@ def leader_killed(run: "Run", topic: str) -> Iterator[None]:
 
 
 def await_compacted(run: "Run", topic: str) -> list[bytes]:
-    """Waits until a topic of one partition has gaps, no tombstones and one record per key. Returns the keys."""
+    """Waits until a topic of one partition has gaps, one record per key, and no tombstone before its last record. Returns the live keys."""
     wire = run.topics.wire
 
     def compacted() -> list[bytes]:
         pairs = [pair for batch in wire.read(topic, 0) for pair in batch.pairs]
         keys = sorted(key for key, _ in pairs)
         check(len(keys) == len(set(keys)), f"{topic} still has {len(keys) - len(set(keys))} superseded records")
-        check(all(value for _, value in pairs), f"{topic} still has tombstones")
+        check(all(value for _, value in pairs[:-1]), f"{topic} still has tombstones")
         check(len(keys) < wire.end_offset(topic, 0), f"{topic} has no gaps")
-        return keys
+        return sorted(key for key, value in pairs if value)
 
     keys: list[bytes] = eventually(compacted, LIMIT_S)
     return keys

@@ -1,7 +1,7 @@
 """Prepares two compacted topics with every kind of gap, which all clients then read.
 
-Both have the records of `SEGMENTS`. The topic `ended` ends with removed tombstones. The topic `continued` has a few
-uncompacted records after them.
+Both have the records of `SEGMENTS`. The topic `ended` keeps the tombstone that is its last record. The topic
+`continued` has a few uncompacted records after it, and has therefore lost that tombstone too.
 
 Invariant: a topic is handed to the clients only after its stored batches and files have been seen to match the plan.
 """
@@ -58,6 +58,7 @@ class GapTopics:
         self.end = len(self.marks)
         self.written = [self._record(offset) for offset in range(self.end)]
         self.kept = [record for record in self.written if self.marks[record.offset] == "k"]
+        self.kept_at_end = [*self.kept, self.written[-1]]
         self.appended = [Record(self.end, self.now_ms, b"appended", b"value"), Record(self.end + 1, self.now_ms, b"tombstone", None)]
         check(all(self.marks[offset] != "k" for offset in STARTS.values()), "a start is not in a gap")
 
@@ -79,13 +80,15 @@ class GapTopics:
     def prepare(self) -> None:
         expected = self._write()
         for topic in (self.ended, self.continued):
-            eventually(lambda: self._check_batches(topic, expected), 40)
+            eventually(lambda: self._check_batches(topic, [*expected[:-1], (expected[-1][0], 1)]), 40)
         eventually(self._check_files)
         self.run.cluster.alter_topic(self.continued, STOPPED)
         # The leader learns of the new settings a moment later, and nothing shows when.
         time.sleep(1)
         self._produce(self.continued, self.appended, "none")
-        self._check_batches(self.continued, [*expected, (self.end, len(self.appended))])
+        # A change of the settings makes the cleaner look at the partition again.
+        self.run.cluster.alter_topic(self.continued, {"delete.retention.ms": "400"})
+        eventually(lambda: self._check_batches(self.continued, [*expected, (self.end, len(self.appended))]), 40)
         check(self.wire.start_offset(self.ended, 0) == 0, "compaction has moved the log start offset")
         check(self.wire.end_offset(self.ended, 0) == self.end, "compaction has moved the log end offset")
 
@@ -111,7 +114,7 @@ class GapTopics:
         stored = self.wire.read(topic, 0)
         found = [(batch.base_offset, batch.count) for batch in stored]
         check(found == expected, f"{topic} has the batches {found}, not {expected}")
-        codecs = [batch.codec for batch in stored if 0 < batch.count <= batch.last_delta]
+        codecs = [batch.codec for batch in stored if 0 < batch.count <= batch.last_delta and batch.base_offset < self.marks.index("x")]
         planned = [codec for segment in SEGMENTS for codec, marks in segment if "k" in marks and "." in marks]
         check(codecs == planned, f"the partly emptied batches of {topic} have the codecs {codecs}, not {planned}")
 

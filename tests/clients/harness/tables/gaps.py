@@ -53,7 +53,7 @@ class Reader:
                 list(pool.map(lambda read: read(), reads[first : first + at_once]))
 
     def from_start(self) -> None:
-        topics = (("that ends in a gap", self.topics.ended, self.topics.kept), ("that continues", self.topics.continued, self.records))
+        topics = (("that ends with a tombstone", self.topics.ended, self.topics.kept_at_end), ("that continues", self.topics.continued, self.records))
         self._all([partial(self._consume, f"the topic {what}", topic, {"at": "start"}, expected) for what, topic, expected in topics])
 
     def from_gaps(self) -> None:
@@ -71,7 +71,7 @@ class Reader:
         self._consume("from the timestamp of a removed record", self.topics.continued, start, self.records[first:])
 
     def to_end(self) -> None:
-        self._expect("to the end", self.topics.kept, "consume_to_end", topic=self.topics.ended)
+        self._expect("to the end", self.topics.kept_at_end, "consume_to_end", topic=self.topics.ended)
 
 
 CHECKS = {

@@ -80,7 +80,7 @@ def restore(run: "Run", java: Client) -> None:
 
     keys = await_compacted(run, baskets.changelog)
     check(keys == sorted(key.encode() for key in baskets.expected), "the compacted changelog has other keys than the store")
-    check(run.topics.wire.read(baskets.changelog, 0)[-1].count == 0, "the changelog does not end with a removed tombstone")
+    check(not run.topics.wire.read(baskets.changelog, 0)[-1].pairs[-1][1], "the changelog does not end with a tombstone")
 
     with baskets.instance() as driver:
         driver.await_events(lambda events: any("restored" in event for event in events), LIMIT_S, "the restoration starts")

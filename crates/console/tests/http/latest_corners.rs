@@ -1,0 +1,252 @@
+//! Tables with keys in several partitions or with oversized records, and deleting the records of a table.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use floe_broker::api::{PartitionKey, Produce, ProducePart};
+use floe_client::{
+    Acks, Change, Compression, ErrorKind, Message, Offset, PartitionIndex, Table, Watch,
+};
+use floe_console::documents::Diagnosis;
+use futures::TryStreamExt as _;
+
+use super::latest::{create_table, listen};
+use super::records::hear;
+use super::*;
+
+type View = BTreeMap<Bytes, Bytes>;
+
+fn pair(message: Message) -> (Bytes, Bytes) {
+    (message.key.unwrap(), message.value.unwrap())
+}
+
+async fn listed(table: &Table) -> Vec<(Bytes, Bytes)> {
+    let mut pairs: Vec<_> = table
+        .list()
+        .start()
+        .map_ok(pair)
+        .try_collect()
+        .await
+        .unwrap();
+    pairs.sort();
+    pairs
+}
+
+/// Applies changes until `view` equals `expected`, and returns their number.
+async fn follow(watch: &mut Watch, view: &mut View, expected: &View) -> usize {
+    let mut count = 0;
+    while view != expected {
+        let next = tokio::time::timeout(LIMIT, watch.next()).await;
+        match next.unwrap().unwrap().unwrap() {
+            Change::Record(message) => view.extend([pair(message)]),
+            Change::Deleted(key) => drop(view.remove(&key)),
+            other => panic!("{other:?}"),
+        }
+        count += 1;
+    }
+    count
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn get_list_and_watch_agree_on_a_key_in_several_partitions() {
+    let served = serve().await;
+    let producer = create_table(&served, &[]).await;
+    let table = served.client().await.table("couriers").await.unwrap();
+    let start = || [table.watch(), table.watch().keys(["a"])].map(|one| (one.start(), View::new()));
+    let (mut watches, now_ms) = (start(), served.env.clock.wall_ms());
+    for (partition, timestamp_ms, value, winner) in [
+        (0, 10, Some("first"), Some("first")),
+        (1, 20, Some("newer"), Some("newer")),
+        (2, 15, Some("older"), Some("newer")),
+        (2, 20, Some("higher partition"), Some("higher partition")),
+        (2, 5, Some("backdated"), Some("newer")),
+        (0, 30, None, None),
+        (1, 40, Some("revived"), Some("revived")),
+        (2, 35, None, Some("revived")),
+        (0, 50, Some("last"), Some("last")),
+    ] {
+        let record = value.map_or(Record::tombstone("a"), |value| Record::new(value).key("a"));
+        let record = record
+            .partition(partition)
+            .timestamp_ms(now_ms + timestamp_ms);
+        producer.send(record).await.unwrap();
+        let winner = winner.map(|value| (Bytes::from("a"), Bytes::from(value)));
+        assert_eq!(table.get("a").await.unwrap().map(pair), winner);
+        assert_eq!(listed(&table).await, winner.as_slice());
+        let expected = View::from_iter(winner);
+        for (watch, view) in watches.iter_mut().chain(&mut start()) {
+            assert!(follow(watch, view, &expected).await <= 1, "{expected:?}");
+        }
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_index_that_follows_added_partitions_has_the_new_values_and_is_reported() {
+    let served = serve().await;
+    create_table(&served, &["healthy", "keys"]).await;
+    let client = served.client().await;
+    let (admin, now_ms) = (client.admin(), served.env.clock.wall_ms());
+    admin
+        .create_topic("grown")
+        .partitions(1)
+        .send()
+        .await
+        .unwrap();
+    let keys: Vec<_> = (10..30)
+        .map(|number| Bytes::from(number.to_string()))
+        .collect();
+    let write = async |value: &'static str, timestamp_ms| {
+        let producer = served
+            .client()
+            .await
+            .producer("grown")
+            .build()
+            .await
+            .unwrap();
+        for key in &keys {
+            producer
+                .send(
+                    Record::new(value)
+                        .key(key.clone())
+                        .timestamp_ms(timestamp_ms),
+                )
+                .await
+                .unwrap();
+        }
+    };
+    write("old", now_ms - 1).await;
+    admin
+        .alter_topic("grown")
+        .partitions(4)
+        .send()
+        .await
+        .unwrap();
+    write("new", now_ms).await;
+    admin
+        .alter_topic("grown")
+        .config("key.index.enable", "true")
+        .send()
+        .await
+        .unwrap();
+    let table = client.table("grown").await.unwrap();
+    let expected: Vec<_> = keys
+        .iter()
+        .map(|key| (key.clone(), Bytes::from("new")))
+        .collect();
+    assert_eq!(listed(&table).await, expected);
+    let found = table.get_many(&keys).await.unwrap().into_iter().flatten();
+    assert_eq!(found.map(pair).collect::<Vec<_>>(), expected);
+    let some: Vec<_> = table.list().limit(7).start().try_collect().await.unwrap();
+    assert_eq!(some.len(), 7);
+
+    let mut diagnosis = Diagnosis::ask(&admin, &[], "").await;
+    let reported = async {
+        while diagnosis.findings.is_empty() {
+            Box::pin(diagnosis.add_duplicate_keys(&client)).await;
+        }
+    };
+    tokio::time::timeout(LIMIT, reported).await.unwrap();
+    assert_eq!(diagnosis.warnings, 1);
+    let what = &diagnosis.findings[0].what;
+    assert!(
+        what.starts_with("topic 'grown'") && what.ends_with("partition 0"),
+        "{what}"
+    );
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_exceeds_a_frame_is_returned_and_ends_no_watch() {
+    let served = serve().await;
+    let producer = create_table(&served, &[]).await;
+    let put = async |key: &'static str, value: &'static str| {
+        producer
+            .send(Record::new(value).key(key).partition(0))
+            .await
+            .unwrap();
+    };
+    put("z", "first").await;
+    let mut stream = listen(&served, "key=m&key=z", "").await;
+    hear(&mut stream, "first").await;
+
+    let (client, broker) = (served.client().await, served.node.broker());
+    let large = Bytes::from(vec![b'x'; 20 << 20]);
+    let mut record = floe_testkit::record(0, 16);
+    (record.key, record.value) = (Some("m".into()), Some(large.clone()));
+    let batch = floe_testkit::batch_of(Compression::Lz4, &[record]).to_bytes();
+    let topic_id = client
+        .admin()
+        .describe_topic("couriers")
+        .await
+        .unwrap()
+        .topic_id;
+    let key = PartitionKey {
+        topic_id,
+        partition: PartitionIndex(0),
+    };
+    let admission = broker
+        .admit_produce(&Arc::default(), batch.len(), 20_000, || usize::MAX)
+        .await;
+    let request = Produce {
+        acks: Acks::Quorum,
+        timeout_ms: 20_000,
+        parts: vec![ProducePart {
+            key,
+            batches: vec![batch],
+        }],
+        transaction: None,
+    };
+    assert!(
+        broker.produce(request, admission).await.unwrap()[0]
+            .outcome
+            .is_ok()
+    );
+
+    let table = client.table("couriers").await.unwrap();
+    let mut expected = View::from([("m".into(), large.clone()), ("z".into(), "first".into())]);
+    // A failure of `assert_eq!` would print the whole value.
+    assert!(table.get("m").await.unwrap().unwrap().value == Some(large));
+    assert!(View::from_iter(listed(&table).await) == expected);
+    let (mut watch, mut view) = (table.watch().start(), View::new());
+    assert_eq!(follow(&mut watch, &mut view, &expected).await, 2);
+    put("z", "second").await;
+    expected.insert("z".into(), "second".into());
+    assert_eq!(follow(&mut watch, &mut view, &expected).await, 1);
+    hear(&mut stream, "second").await;
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trim_is_refused_beyond_the_end_and_for_a_topic_that_only_compacts() {
+    let served = serve().await;
+    let producer = create_table(&served, &[]).await;
+    producer
+        .send(Record::new("kept").key("a").partition(0))
+        .await
+        .unwrap();
+    let client = served.client().await;
+    let (admin, table) = (client.admin(), client.table("couriers").await.unwrap());
+    let trim = |before| admin.trim("couriers", PartitionIndex(0), Offset(before));
+    let set = |policy| {
+        admin
+            .alter_topic("couriers")
+            .config("cleanup.policy", policy)
+            .send()
+    };
+    assert_eq!(trim(2).await.unwrap_err().kind(), ErrorKind::OutOfRange);
+    set("compact").await.unwrap();
+    assert_eq!(trim(1).await.unwrap_err().kind(), ErrorKind::InvalidInput);
+    for body in [r#"{"to":"end"}"#, r#"{"to":"end","preview":true}"#] {
+        let (status, refusal) = served
+            .ask("POST", "/api/v1/topics/couriers/trim", body)
+            .await;
+        assert_eq!(status, 400, "{refusal}");
+    }
+    assert_eq!(listed(&table).await.len(), 1);
+    set("compact,delete").await.unwrap();
+    trim(1).await.unwrap();
+    assert_eq!(listed(&table).await, []);
+    served.stop().await;
+}
