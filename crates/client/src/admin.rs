@@ -6,6 +6,7 @@
 
 mod access;
 mod chaos;
+mod clients;
 mod compaction;
 mod findings;
 mod groups;
@@ -14,11 +15,13 @@ mod node_details;
 mod nodes;
 mod positions;
 mod probes;
+mod topic_defaults;
 mod topic_details;
 mod topics;
 mod transactions;
 
 pub use groups::GroupList;
+pub use topic_defaults::{AffectedTopic, TopicDefaultsPreview};
 pub use topic_details::TopicSizes;
 pub use topics::{AlterTopicRequest, CreateTopicRequest};
 pub use transactions::TransactionList;

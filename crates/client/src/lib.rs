@@ -61,7 +61,8 @@ mod table;
 mod transaction;
 
 pub use admin::{
-    Admin, AlterTopicRequest, CreateTopicRequest, GroupList, TopicSizes, TransactionList,
+    Admin, AffectedTopic, AlterTopicRequest, CreateTopicRequest, GroupList, TopicDefaultsPreview,
+    TopicSizes, TransactionList,
 };
 pub use builder::ClientBuilder;
 pub use client::{Client, ClientStats};
@@ -92,13 +93,15 @@ pub use floe_model::{
 pub use floe_record::{Compression, Header};
 pub use floe_rpc::{
     AccessQuestion, AccessReport, Assignor, ChaosFault, ChaosHits, ChaosRequest, ChaosState,
-    ClusterInfo, ClusterLevel, CommittedOffset, CopyOf, ElectLeaders, FailureDetail, FindingReport,
-    GroupDescription, GroupListing, GroupMember, GroupPhase, GroupPositions, InitOutcome,
-    LetThroughInfo, MoveOrder, MovePlan, NodeFindings, NodeInfo, NodeLevel, NodeOrder, NodeSetting,
-    NodeState, NodeStats, OpenTransaction, PROTOCOL_VERSION, PartitionInfo, PartitionKey,
+    ClientReport, ClusterInfo, ClusterLevel, CommittedOffset, CopyOf, ElectLeaders, FailureDetail,
+    FindingReport, GroupDescription, GroupListing, GroupMember, GroupPhase, GroupPositions,
+    InitOutcome, LetThroughInfo, MoveOrder, MovePlan, NodeFindings, NodeInfo, NodeLevel, NodeOrder,
+    NodeSetting, NodeState, NodeStats, ObservedGroup, ObservedPosition, ObservedProducer,
+    ObservedRebalances, OpenTransaction, PROTOCOL_VERSION, PartitionInfo, PartitionKey,
     PlannedMove, PositionsPage, PositionsRequest, QuotaInfo, Severity, StopVerdict, StoreHealth,
-    StuckCopy, TopicInfo, TopicSetting, TrafficSample, TransactionInfo, TransactionPhase,
-    UpgradeCluster, UserInfo,
+    StricterCleanup, StuckCopy, TopicDefault, TopicDefaultEdits, TopicInfo, TopicSetting,
+    TrafficSample, TransactionInfo, TransactionPhase, UnreadQuery, UnreadRecord, UpgradeCluster,
+    UserInfo,
 };
 
 /// The partition that a replica belongs to. Another name for [`CopyOf`].

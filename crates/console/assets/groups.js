@@ -7,6 +7,7 @@ import { Chart, Ranges } from "./chart.js";
 import { GROUP_COLUMNS } from "./cluster.js";
 import { List } from "./topics.js";
 import { open } from "./changes.js";
+import { RecordList, place } from "./record.js";
 
 export const groups = {
   title: () => "Groups",
@@ -40,6 +41,25 @@ const COLUMNS = [
   { title: "Assigned to", wide: 2, cell: (row) => (row.member_id ? html`<span class="member">${marks(row.member_id)}</span>` : html`<span class="quiet">unassigned</span>`) },
 ];
 
+const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;
+
+/** What `floe doctor` says about the group, and the records at which its consumers are stuck. */
+function Advice({ document: { advice = [], blocking_records: records = [], allows } }) {
+  if (advice.length === 0) return null;
+  return html`
+    <section class="card" id="advice">
+      <h2>Advice</h2>
+      ${advice.map((row, index) => html`
+        <p>${marks(sentence(row.what))}</p>
+        ${advice[index + 1]?.finding !== row.finding && html`<p class="quiet">${sentence(row.advice)}</p>`}`)}
+    </section>
+    ${records.length > 0 && html`
+      <section id="blocking">
+        <h2>Blocking records</h2>
+        <${RecordList} rows=${records.map((row) => [`${row.topic}/${place(row)}`, row])} allows=${{ ...allows, changes: false }} />
+      </section>`}`;
+}
+
 export const group = {
   title: (_, query) => query.get("name") || "Group",
   source: (_, query) => `/api/v1/group?name=${encodeURIComponent(query.get("name") ?? "")}`,
@@ -66,6 +86,7 @@ export const group = {
         ]} />
         <${Chart} points=${document.history} value=${known(group.lag)} label="Lag in records"><${Ranges} /><//>
       </div>
+      <${Advice} document=${document} />
       <section class="card">
         <h2>Partitions</h2>
         <${Table} id="lags" columns=${COLUMNS} rows=${group.partitions} rowKey=${(row) => `${row.topic}/${row.partition}`}

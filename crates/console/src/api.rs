@@ -7,6 +7,7 @@ mod estimated_rates;
 mod groups;
 mod list;
 mod nodes;
+pub(crate) mod topic_defaults;
 mod topics;
 mod transactions;
 
@@ -34,7 +35,7 @@ use crate::{ConsoleOptions, search};
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
-const PATHS: [&str; 32] = [
+const PATHS: [&str; 34] = [
     "GET /api/v1/cluster",
     "GET /api/v1/traffic",
     "GET /api/v1/nodes/N",
@@ -45,6 +46,7 @@ const PATHS: [&str; 32] = [
     "GET /api/v1/topics/T/records",
     "GET /api/v1/topics/T/records/P/OFFSET",
     "GET /api/v1/topics/T/latest",
+    "GET /api/v1/topic-defaults",
     "GET /api/v1/groups",
     "GET /api/v1/group?name=G",
     "GET /api/v1/transactions",
@@ -56,6 +58,7 @@ const PATHS: [&str; 32] = [
     "DELETE /api/v1/topics/T",
     "POST /api/v1/topics/T/records",
     "POST /api/v1/topics/T/trim",
+    "PATCH /api/v1/topic-defaults",
     "POST /api/v1/group/seek",
     "DELETE /api/v1/group?name=G",
     "POST /api/v1/leaders",
@@ -167,7 +170,7 @@ impl Api {
             return Box::pin(self.latest(principal, request, topic)).await;
         }
         let document = match path {
-            [] | [""] => Document::json(StatusCode::OK, &json!({ "paths": PATHS })),
+            [] | [""] => Document::json(StatusCode::OK, &json!({ "paths": PATHS[..] })),
             ["cluster"] => self.cluster().await?,
             ["traffic"] => self.traffic().await?,
             ["nodes", node] => self.node(node).await?,
@@ -175,8 +178,9 @@ impl Api {
             ["nodes", node, "settings"] => Box::pin(self.node_settings(node)).await?,
             ["topics"] => self.topics(request).await?,
             ["topics", topic] => Box::pin(self.topic(topic)).await?,
+            ["topic-defaults"] => Box::pin(self.topic_defaults()).await?,
             ["groups"] => self.groups(request).await?,
-            ["group"] => self.group(&parameter(request, "name")?).await?,
+            ["group"] => Box::pin(self.group(request, &parameter(request, "name")?)).await?,
             ["transactions"] => self.transactions().await?,
             ["users"] => self.users(request).await?,
             ["acls"] => Box::pin(self.acls(request)).await?,

@@ -6,6 +6,7 @@
 
 mod access;
 mod acl_warnings;
+mod advice;
 mod cluster;
 mod diagnosis;
 mod duplicate_keys;
@@ -13,10 +14,12 @@ mod group;
 mod record;
 mod summary;
 mod topic;
+mod topic_defaults;
 mod transaction;
 
 pub use access::{AclRow, QuotaRow, UserRow};
 pub use acl_warnings::acl_warnings;
+pub use advice::{AdviceKind, AdviceRow, ClientAdvice, STUCK_AFTER};
 pub use cluster::{NodeRow, StatusDocument, access_word};
 pub use diagnosis::{Diagnosis, FindingRow, Reason, UncheckedNode};
 pub use group::{
@@ -27,4 +30,5 @@ pub(crate) use summary::hidden_replicas;
 pub use summary::{Summary, SummaryState, stopped_without};
 pub(crate) use topic::live_leader;
 pub use topic::{Offsets, PartitionRow, SettingRow, TopicDocument, TopicRow};
+pub use topic_defaults::{AffectedTopicRow, DefaultsChange};
 pub use transaction::{TransactionPartition, TransactionRow, TransactionRows};

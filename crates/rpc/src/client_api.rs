@@ -9,6 +9,7 @@
 mod access;
 mod admin;
 mod chaos;
+mod clients;
 mod detail;
 mod findings;
 mod group;
@@ -18,6 +19,7 @@ mod node_details;
 mod nodes;
 mod positions;
 mod records;
+mod topic_defaults;
 mod topic_details;
 mod transaction;
 mod upgrade;
@@ -30,6 +32,10 @@ pub use admin::{
     SetReplication, StoreHealth, TopicInfo, Topics, TopicsRequest,
 };
 pub use chaos::{ChaosFault, ChaosHits, ChaosRequest, ChaosState};
+pub use clients::{
+    ClientReport, ObservedGroup, ObservedPosition, ObservedProducer, ObservedRebalances,
+    UnreadQuery, UnreadRecord,
+};
 pub use detail::{Excerpt, FailureDetail, RecordPlaces, WaitTarget};
 pub use findings::{FindingReport, NodeFindings, Severity};
 pub use floe_model::ProducerIdentity;
@@ -52,6 +58,7 @@ pub use records::{
     Ownership, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt, Trim,
     WireBatch,
 };
+pub use topic_defaults::{StricterCleanup, StricterCleanups, TopicDefault, TopicDefaultEdits};
 pub use topic_details::{ReplicaSize, TopicSetting, TopicSettingsRequest};
 pub use transaction::{
     AbortInPartition, EndTransaction, InitTransactions, ListTransactions, OpenTransaction,
@@ -284,4 +291,19 @@ pub trait ClientApi {
     async fn locate_keys(request: LocateKeys) -> Result<Vec<Option<Vec<u16>>>, Failure>;
     /// How far a partition that this node leads may have been compacted.
     async fn compaction_bounds(key: PartitionKey) -> Result<CompactionBounds, Failure>;
+    /// The defaults of topic settings, sorted by name.
+    async fn topic_defaults() -> Result<Vec<TopicDefault>, Failure>;
+    /// Validates a change of the defaults without applying it.
+    async fn preview_topic_defaults(edits: TopicDefaultEdits) -> Result<StricterCleanups, Failure>;
+    /// Changes the defaults atomically, and returns all defaults.
+    async fn alter_topic_defaults(edits: TopicDefaultEdits) -> Result<Vec<TopicDefault>, Failure>;
+    /// Declares that the client accepts replies above 16 MiB on this connection. Until then, a fetch that needs such a
+    /// reply fails with `BatchTooLarge`.
+    async fn accept_large_frames() -> Result<(), Failure>;
+    /// What this node has observed about its clients, or only about one group.
+    async fn client_report(group: Option<GroupName>) -> Result<ClientReport, Failure>;
+    /// The first unread records of partitions that this node leads, in the order of the queries.
+    async fn unread_records(
+        queries: Vec<UnreadQuery>,
+    ) -> Result<Vec<Option<UnreadRecord>>, Failure>;
 }

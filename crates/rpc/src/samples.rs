@@ -280,6 +280,14 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::NodeSettings {},
         R::NodeTraffic {},
         R::InitCluster {},
+        R::TopicDefaults {},
+        R::PreviewTopicDefaults {
+            edits: [("retention.ms".to_owned(), None)].into(),
+        },
+        R::AlterTopicDefaults {
+            edits: [("retention.ms".to_owned(), None)].into(),
+        },
+        R::AcceptLargeFrames {},
         R::LocateKeys {
             request: crate::LocateKeys {
                 topic_id: key().topic_id,
@@ -294,6 +302,14 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         },
         R::MemberHosts {
             group: GroupName::new("billing").unwrap(),
+        },
+        R::ClientReport { group: None },
+        R::UnreadRecords {
+            queries: vec![crate::UnreadQuery {
+                key: key(),
+                offset: floe_model::Offset(3),
+                only_expiring: true,
+            }],
         },
     ]
 }

@@ -12,6 +12,8 @@ use floe_rpc::{DiskSpeed, HealthReport, TrafficSample};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
+use super::clients::{Rebalances, WeakProducers};
+
 /// A node's report and when it arrived, by this node's monotonic clock.
 pub(crate) struct ReceivedReport {
     pub(crate) report: HealthReport,
@@ -40,6 +42,8 @@ pub(crate) struct Health {
     pub(crate) unresolved_peers: Mutex<BTreeMap<NodeId, UnresolvedName>>,
     /// The traffic counters of the last hour, oldest first.
     pub(crate) traffic: Mutex<VecDeque<TrafficSample>>,
+    pub(crate) weak_producers: Mutex<WeakProducers>,
+    pub(crate) rebalances: Mutex<Rebalances>,
     /// The latest count of the segments of this node's partition replicas.
     pub(crate) segments: AtomicU64,
     pub(crate) gateway_budgets: Mutex<BTreeMap<GatewayBudget, ReadUsage>>,

@@ -7,6 +7,7 @@
 
 mod byte_budget;
 mod cleaner;
+pub(crate) mod clients;
 mod cluster;
 mod cluster_clock;
 mod coordinator_request;

@@ -168,7 +168,7 @@ impl Broker {
         })
     }
 
-    fn group_member(&self, member: MemberDescription) -> GroupMember {
+    pub(crate) fn group_member(&self, member: MemberDescription) -> GroupMember {
         let state = self.core.metadata.state();
         // In a classic group, an assignment is opaque bytes. If the bytes are in Kafka's consumer protocol format, they
         // refer to topics by name.

@@ -12,6 +12,7 @@
 mod back_pressure;
 pub(crate) mod budgets;
 mod catch_up;
+mod clients;
 mod committed_offsets;
 pub(crate) mod findings;
 pub(crate) mod inspection;

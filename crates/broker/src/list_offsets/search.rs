@@ -66,6 +66,14 @@ pub(super) async fn record_at(
 /// The timestamp of the first record at or after `from`; `None` if there is none below the high watermark. Markers
 /// and aborted records do not count, but the records of an open transaction do.
 pub(crate) async fn time_of(partition: &Partition, from: Offset) -> Result<Option<i64>, Error> {
+    Ok(first_record(partition, from).await?.map(|(_, at_ms)| at_ms))
+}
+
+/// Like [`time_of`], but also returns the record's offset.
+pub(crate) async fn first_record(
+    partition: &Partition,
+    from: Offset,
+) -> Result<Option<(Offset, i64)>, Error> {
     let view = partition.stable_view();
     let (mut from, end) = (from.max(partition.log_start_offset()), view.high_watermark);
     // The first batch usually has the record. Larger reads follow only if it does not.
@@ -79,11 +87,12 @@ pub(crate) async fn time_of(partition: &Partition, from: Offset) -> Result<Optio
         view.aborted.hide_in(&mut batches);
         for batch in batches.iter().filter(|batch| !batch.header().is_control()) {
             let Ok(kept) = records(batch, &LIMITS) else {
-                return Ok(Some(batch.header().max_timestamp_ms));
+                let offset = from.max(batch.base_offset());
+                return Ok(Some((offset, batch.header().max_timestamp_ms)));
             };
             // Compaction may have removed the rest of this batch.
-            if let Some((_, record)) = kept.iter().find(|(offset, _)| *offset >= from) {
-                return Ok(Some(record.timestamp_ms));
+            if let Some((offset, record)) = kept.iter().find(|(offset, _)| *offset >= from) {
+                return Ok(Some((*offset, record.timestamp_ms)));
             }
         }
         from = next_offset;

@@ -136,8 +136,9 @@ fn answer(
             .serve(context, request)
             .right_future(),
     };
+    let frame_limit = service.frame_limit.clone();
     async move {
-        let answer = answered.await;
+        let answer = answered.await.map(|answer| frame_limit.fit(answer));
         if let Some(failure) = answer.as_ref().ok().and_then(failure_of)
             && !is_counted
         {
@@ -197,9 +198,14 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::Readiness(answer) => answer.as_ref().err(),
         R::NodeSettings(answer) => answer.as_ref().err(),
         R::MemberHosts(answer) => answer.as_ref().err(),
+        R::ClientReport(answer) => answer.as_ref().err(),
+        R::UnreadRecords(answer) => answer.as_ref().err(),
         R::NodeTraffic(answer) => answer.as_ref().err(),
         R::InitCluster(answer) => answer.as_ref().err(),
+        R::TopicDefaults(answer) | R::AlterTopicDefaults(answer) => answer.as_ref().err(),
+        R::PreviewTopicDefaults(answer) => answer.as_ref().err(),
         R::Trim(answer)
+        | R::AcceptLargeFrames(answer)
         | R::StageOffsets(answer)
         | R::AlterAcls(answer)
         | R::LeaveGroup(answer)

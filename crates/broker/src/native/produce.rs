@@ -49,6 +49,7 @@ impl ClientService {
                 transaction,
                 ..request.into()
             };
+            broker.observe_producer("native", self.for_edits().1.address, &request);
             let produced = broker.produce(request, admission);
             drop(not_reading);
             async move { Ok(produced.await?.into_iter().map(Into::into).collect()) }

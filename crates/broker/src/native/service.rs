@@ -9,16 +9,17 @@ use floe_access::{AclEdit, Operation, RequiredPermission, Resource, UserName};
 use floe_model::{GroupName, LeaderEpoch, NodeAddress, Offset, TopicId, TopicName};
 use floe_rpc::{
     AbortInPartition, AccessEdits, AccessQuestion, AccessReport, AclListing, AlterTopic,
-    ChaosRequest, ChaosState, ClientApi, ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset,
-    CompactionBounds, CreateTopic, ElectLeaders, EndTransaction, Failure, Fetch, FetchOffsets,
-    FetchPartReply, GroupDescription, GroupHeartbeat, GroupHeartbeatReply, GroupListing,
-    InitOutcome, InitTransactions, JoinGroup, JoinGroupReply, Latest, LatestPage, LeaveGroup,
-    ListOffsets, ListTransactions, ListedOffset, LocateKeys, MoveOrder, MovePlan, NodeFindings,
-    NodeOrder, NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves, PartitionKey,
-    PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity, RecordTime,
-    RecordTimes, ReplicaSize, SetReplication, StageOffsets, StopVerdict, TopicInfo, TopicSetting,
+    ChaosRequest, ChaosState, ClientApi, ClientReport, ClusterInfo, ClusterLevel, CommitOffsets,
+    CommittedOffset, CompactionBounds, CreateTopic, ElectLeaders, EndTransaction, Failure, Fetch,
+    FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat, GroupHeartbeatReply,
+    GroupListing, InitOutcome, InitTransactions, JoinGroup, JoinGroupReply, Latest, LatestPage,
+    LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys, MoveOrder, MovePlan,
+    NodeFindings, NodeOrder, NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves,
+    PartitionKey, PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity,
+    RecordTime, RecordTimes, ReplicaSize, SetReplication, StageOffsets, StopVerdict,
+    StricterCleanups, TopicDefault, TopicDefaultEdits, TopicInfo, TopicSetting,
     TopicSettingsRequest, Topics, TopicsRequest, TrafficSample, TransactionInfo,
-    TransactionalProduce, TransactionsPage, Trim, UpgradeCluster,
+    TransactionalProduce, TransactionsPage, Trim, UnreadQuery, UnreadRecord, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -551,5 +552,54 @@ impl ClientApi for ClientService {
 
     async fn init_cluster(self, _: Context) -> Result<InitOutcome, Failure> {
         Ok(self.create_cluster().await?)
+    }
+
+    async fn topic_defaults(self, _: Context) -> Result<Vec<TopicDefault>, Failure> {
+        let broker = self.with(Operation::DescribeConfigs, CLUSTER).await?;
+        Ok(Box::pin(broker.topic_defaults()).await?)
+    }
+
+    async fn preview_topic_defaults(
+        self,
+        _: Context,
+        edits: TopicDefaultEdits,
+    ) -> Result<StricterCleanups, Failure> {
+        Ok(Box::pin(self.preview_defaults(edits)).await?)
+    }
+
+    async fn alter_topic_defaults(
+        self,
+        _: Context,
+        edits: TopicDefaultEdits,
+    ) -> Result<Vec<TopicDefault>, Failure> {
+        Ok(Box::pin(self.change_defaults(edits)).await?)
+    }
+
+    async fn accept_large_frames(self, _: Context) -> Result<(), Failure> {
+        self.frame_limit.raise();
+        Ok(())
+    }
+
+    async fn client_report(
+        self,
+        _: Context,
+        group: Option<GroupName>,
+    ) -> Result<ClientReport, Failure> {
+        let resource = group
+            .as_ref()
+            .map_or(CLUSTER, |group| Resource::Group(group.as_str()));
+        let broker = self.with(Operation::Describe, resource).await?;
+        let sees = |resource: Resource<'_>| self.sees(Operation::Describe, resource);
+        Ok(Box::pin(broker.client_report(group, &sees)).await?)
+    }
+
+    async fn unread_records(
+        self,
+        _: Context,
+        queries: Vec<UnreadQuery>,
+    ) -> Result<Vec<Option<UnreadRecord>>, Failure> {
+        let topics: Vec<_> = queries.iter().map(|query| query.key.topic_id).collect();
+        let broker = self.with_topics(Operation::Describe, topics).await?;
+        Ok(Box::pin(broker.unread_records(queries)).await?)
     }
 }

@@ -105,7 +105,7 @@ impl RetentionBounds {
 /// the segment. If the records have no timestamps, or the largest timestamp lies in the future, the time of the last
 /// append is used instead. That includes a segment that compaction has emptied, because consumers may have committed
 /// its offsets. A segment without offsets counts as infinitely old.
-fn newest_ms(segment: &SegmentInfo, now_ms: i64) -> i64 {
+pub(super) fn newest_ms(segment: &SegmentInfo, now_ms: i64) -> i64 {
     match segment.max_timestamp_ms {
         i64::MIN if segment.base_offset == segment.next_offset => i64::MIN,
         stated_ms if (0..=now_ms).contains(&stated_ms) => stated_ms,

@@ -7,6 +7,7 @@
 
 mod contents;
 mod delete_records;
+pub(crate) mod forecast;
 mod limits;
 pub(crate) mod producers;
 pub(crate) mod segments;

@@ -10,10 +10,20 @@ use serde_json::json;
 
 use super::list::{Page, contains};
 use super::{Api, alive};
-use crate::documents::{GroupDocument, GroupRow, oldest_unread, phase_name};
+use crate::documents::{
+    AdviceKind, AdviceRow, ClientAdvice, GroupDocument, GroupRow, STUCK_AFTER, oldest_unread,
+    phase_name,
+};
 use crate::error::ApiError;
 use crate::lag::GroupLag;
+use crate::query::number;
+use crate::records::shown;
 use crate::snapshot::{ClusterSnapshot, GroupSnapshot, ask_ends};
+
+/// The page of a group shows at most this many rows of advice, and this many blocking records.
+const ADVICE_MAX: usize = 50;
+const BLOCKING_MAX: usize = 5;
+const BLOCKING_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Api {
     pub(super) async fn groups(&self, request: &Request) -> Result<Document, ApiError> {
@@ -46,7 +56,9 @@ impl Api {
         ))
     }
 
-    pub(super) async fn group(&self, name: &str) -> Result<Document, ApiError> {
+    pub(super) async fn group(&self, request: &Request, name: &str) -> Result<Document, ApiError> {
+        let stuck_after = number(request, "stuck_after_ms")?
+            .map_or(STUCK_AFTER, |ms| Duration::from_millis(ms as u64));
         let admin = self.admin().await?;
         let snapshot = self.snapshot().await?;
         let seen = snapshot
@@ -82,10 +94,41 @@ impl Api {
             points.map(|(at, point)| (*at, point.lag as f64)).collect()
         };
         let history = self.chart(history, document.lag.map(|lag| lag as f64));
+        let (nodes, topics) = (&snapshot.cluster.nodes, &snapshot.topics);
+        let asked = ClientAdvice::ask_group(&admin, nodes, topics, &group, stuck_after);
+        let mut advice = Box::pin(asked).await.advice;
+        let blocking = self.blocking_records(&advice).await;
+        advice.truncate(ADVICE_MAX);
         Ok(self.document(
             &snapshot,
-            json!({ "group": document, "behind": behind, "member_hosts": hosts, "history": history }),
+            json!({
+                "group": document,
+                "behind": behind,
+                "member_hosts": hosts,
+                "history": history,
+                "advice": advice,
+                "blocking_records": blocking,
+            }),
         ))
+    }
+
+    /// Reads the records at which consumers are stuck. The reads use the viewer's credentials, so a record that the
+    /// viewer may not read is left out.
+    async fn blocking_records(&self, advice: &[AdviceRow]) -> Vec<serde_json::Value> {
+        let mut reads = Vec::new();
+        for row in advice {
+            if self.options.records
+                && row.finding == AdviceKind::ConsumerStuck
+                && reads.len() < BLOCKING_MAX
+                && let ([topic], Some(partition), Some(offset)) =
+                    (&row.topics[..], row.partition, row.offset)
+            {
+                let read = self.read_one(topic, partition, offset);
+                reads.push(tokio::time::timeout(BLOCKING_TIMEOUT, read));
+            }
+        }
+        let found = futures::future::join_all(reads).await;
+        found.iter().flatten().flatten().map(shown).collect()
     }
 }
 

@@ -153,6 +153,9 @@ pub(crate) fn begin(
             transaction,
             parts,
         };
+        let client_id = cx.client_id.as_deref().unwrap_or_default();
+        cx.broker()
+            .observe_producer(client_id, cx.peer_addr.ip(), &request);
         cx.broker().produce(request, admission)
     });
     // Combinators, because an async block would hold a second copy of the broker's future.

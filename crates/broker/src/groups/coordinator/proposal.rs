@@ -73,6 +73,10 @@ pub(super) async fn propose(
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
         Ok(MetadataEffect::Rebalanced { generation, tokens }) => {
             core.metrics.group_rebalances.inc();
+            if let Command::CompleteRebalance(rebalance) = &command {
+                let now = core.env.clock.now();
+                core.health.rebalances.lock().note(&rebalance.group, now);
+            }
             Event::ProposalCommitted(generation, tokens)
         }
         // Only a rebalance starts a new generation. After any other command, the group keeps its former generation.

@@ -38,7 +38,9 @@ enum Answer {
 /// The match is exhaustive, so a new request needs an expected response for a user without permissions.
 fn expected(request: &Request) -> Answer {
     match request {
-        Request::DescribeCluster { .. } | Request::InitCluster { .. } => Answer::Anything,
+        Request::DescribeCluster { .. }
+        | Request::InitCluster { .. }
+        | Request::AcceptLargeFrames { .. } => Answer::Anything,
         Request::ListGroups { .. }
         | Request::GroupPositions { .. }
         | Request::ListTransactions { .. }
@@ -93,7 +95,12 @@ fn expected(request: &Request) -> Answer {
         | Request::StopTurn { .. }
         | Request::Readiness { .. }
         | Request::NodeSettings { .. }
+        | Request::ClientReport { .. }
+        | Request::UnreadRecords { .. }
         | Request::NodeTraffic { .. }
+        | Request::TopicDefaults { .. }
+        | Request::PreviewTopicDefaults { .. }
+        | Request::AlterTopicDefaults { .. }
         | Request::AlterAcls { .. }
         | Request::AlterAccess { .. } => Answer::Refusal,
     }
@@ -291,8 +298,24 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         Request::StopTurn { takes_turn: true },
         Request::Readiness {},
         Request::NodeSettings {},
+        Request::ClientReport { group: None },
+        Request::UnreadRecords {
+            queries: vec![floe_rpc::UnreadQuery {
+                key,
+                offset: Offset(0),
+                only_expiring: false,
+            }],
+        },
         Request::NodeTraffic {},
         Request::InitCluster {},
+        Request::TopicDefaults {},
+        Request::PreviewTopicDefaults {
+            edits: [("retention.ms".to_owned(), None)].into(),
+        },
+        Request::AlterTopicDefaults {
+            edits: [("retention.ms".to_owned(), None)].into(),
+        },
+        Request::AcceptLargeFrames {},
         Request::ReplicaSizes { topic: None },
         Request::TopicSettings {
             request: floe_rpc::TopicSettingsRequest {
@@ -482,6 +505,7 @@ async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
                 | Request::Fetch { .. }
                 | Request::ListOffsets { .. }
                 | Request::RecordTimes { .. }
+                | Request::UnreadRecords { .. }
                 | Request::ReplicaSizes { .. }
                 | Request::CurrentTopic { .. }
         )

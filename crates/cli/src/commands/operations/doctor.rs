@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use floe_console::documents::Diagnosis;
+use floe_console::documents::{ClientAdvice, Diagnosis};
+use floe_model::units::parse_duration;
+use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, Unconnected};
@@ -23,25 +25,49 @@ pub(crate) struct DoctorArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+    /// Report a live consumer as stuck if it has not committed past a record for this long
+    #[arg(long, default_value = "1m", value_parser = parse_duration, value_name = "TIME")]
+    stuck_after: Duration,
+}
+
+/// The JSON document of `floe doctor`.
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    diagnosis: &'a Diagnosis,
+    #[serde(flatten)]
+    clients: &'a ClientAdvice,
 }
 
 /// Runs `floe doctor`.
 pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
     let unconnected = Connection::prepare(&args.connect)?;
-    let diagnosis = tokio::select! {
-        diagnosis = Box::pin(diagnose(&args.connect, unconnected.clone())) => diagnosis?,
-        Some(diagnosis) = Box::pin(diagnose_unformed(unconnected)) => diagnosis,
+    let (diagnosis, clients) = tokio::select! {
+        diagnosis = Box::pin(diagnose(&args, unconnected.clone())) => diagnosis?,
+        Some(diagnosis) = Box::pin(diagnose_unformed(unconnected)) => (diagnosis, ClientAdvice::default()),
     };
     let mut out = Stdout::new();
     match args.output.output {
-        OutputForm::Json => out.json(&diagnosis)?,
+        OutputForm::Json => out.json(&Report {
+            diagnosis: &diagnosis,
+            clients: &clients,
+        })?,
         OutputForm::Table => {
             for line in diagnosis.lines() {
                 out.line(&typeable(&line))?;
             }
+            for line in clients.lines() {
+                out.line(&line)?;
+            }
         }
     }
     out.flush()?;
+    if diagnosis.errors == 0
+        && diagnosis.unknown.is_empty()
+        && !clients.clients_unchecked.is_empty()
+    {
+        say("not all clients were examined, because a node is busy or runs an older build");
+    }
     if args.connect.local.is_some() && !diagnosis.unknown.is_empty() {
         say(
             "only its own node accepts --local; to check all nodes, omit it, and pass --user if the cluster is closed",
@@ -56,8 +82,11 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
     }
 }
 
-async fn diagnose(args: &ConnectArgs, unconnected: Unconnected) -> Result<Diagnosis, CommandError> {
-    let connection = Connection::connect(args, unconnected, Duration::MAX).await?;
+async fn diagnose(
+    args: &DoctorArgs,
+    unconnected: Unconnected,
+) -> Result<(Diagnosis, ClientAdvice), CommandError> {
+    let connection = Connection::connect(&args.connect, unconnected, Duration::MAX).await?;
     let cluster = connection.admin().cluster().await;
     let cluster = cluster.map_err(|error| connection.explain(&error))?;
     let (admin, here) = (connection.admin(), connection.here());
@@ -67,7 +96,8 @@ async fn diagnose(args: &ConnectArgs, unconnected: Unconnected) -> Result<Diagno
         diagnosis.add_orphaned_transactions(&admin, &here).await;
     }
     Box::pin(diagnosis.add_duplicate_keys(&connection.client)).await;
-    Ok(diagnosis)
+    let clients = ClientAdvice::ask(&admin, &cluster.nodes, args.stuck_after).await;
+    Ok((diagnosis, clients))
 }
 
 /// After a delay, diagnoses the nodes given on the command line. Returns a diagnosis only if the nodes cannot form a

@@ -1,0 +1,169 @@
+//! Remembers the producers that ask for weak durability, and the latest rebalances of groups (ADR 71).
+//!
+//! Invariant: each table has at most [`ENTRIES_MAX`] entries, and reports nothing older than [`WINDOW`].
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use floe_model::{Acks, GroupName, TopicId};
+
+const ENTRIES_MAX: usize = 1024;
+const WINDOW: Duration = Duration::from_secs(15 * 60);
+const CLIENT_ID_BYTES_MAX: usize = 128;
+/// A full table of producers is searched for old entries at most this often.
+const PURGE_INTERVAL: Duration = Duration::from_secs(10);
+/// A group rebalances constantly if it does so this often within the window.
+pub(crate) const REBALANCES: usize = 6;
+/// New generations within this time count as one rebalance, because an incremental rebalance takes several.
+const SAME_REBALANCE: Duration = Duration::from_secs(5);
+
+/// Truncates a long client id.
+pub(crate) fn shortened(client_id: &str) -> &str {
+    let mut ends = (0..=client_id.len().min(CLIENT_ID_BYTES_MAX)).rev();
+    ends.find_map(|end| client_id.get(..end))
+        .unwrap_or_default()
+}
+
+/// The latest request of a producer for one topic.
+#[derive(Clone, Copy)]
+pub(crate) struct WeakWrite {
+    pub(crate) acks: Acks,
+    pub(crate) host: IpAddr,
+    pub(crate) at: Duration,
+}
+
+/// The producers with `acks=0` or `acks=1`, by topic and client id.
+#[derive(Default)]
+pub(crate) struct WeakProducers {
+    topics: BTreeMap<TopicId, BTreeMap<String, WeakWrite>>,
+    count: usize,
+    purged_at: Duration,
+}
+
+impl WeakProducers {
+    /// Allocates only for a new producer, and ignores it if the table is full.
+    pub(crate) fn note(&mut self, topic: TopicId, client_id: &str, write: WeakWrite) {
+        let client_id = shortened(client_id);
+        let clients = self.topics.get_mut(&topic);
+        if let Some(known) = clients.and_then(|clients| clients.get_mut(client_id)) {
+            *known = write;
+            return;
+        }
+        if self.count == ENTRIES_MAX && write.at >= self.purged_at + PURGE_INTERVAL {
+            self.purge(write.at);
+        }
+        if self.count < ENTRIES_MAX {
+            self.count += 1;
+            self.topics
+                .entry(topic)
+                .or_default()
+                .insert(client_id.to_owned(), write);
+        }
+    }
+
+    fn purge(&mut self, now: Duration) {
+        self.topics.retain(|_, clients| {
+            clients.retain(|_, write| now <= write.at + WINDOW);
+            !clients.is_empty()
+        });
+        self.count = self.topics.values().map(BTreeMap::len).sum();
+        self.purged_at = now;
+    }
+
+    pub(crate) fn recent(&mut self, now: Duration) -> Vec<(TopicId, String, WeakWrite)> {
+        self.purge(now);
+        let mut recent = Vec::new();
+        for (topic, clients) in &self.topics {
+            recent.extend(
+                clients
+                    .iter()
+                    .map(|(id, write)| (*topic, id.clone(), *write)),
+            );
+        }
+        recent
+    }
+}
+
+/// The times of the last [`REBALANCES`] rebalances of the groups that rebalanced most recently.
+#[derive(Default)]
+pub(crate) struct Rebalances(BTreeMap<GroupName, VecDeque<Duration>>);
+
+impl Rebalances {
+    pub(crate) fn note(&mut self, group: &GroupName, now: Duration) {
+        let times = self.0.entry(group.clone()).or_default();
+        if times
+            .back()
+            .is_none_or(|&last| now >= last + SAME_REBALANCE)
+        {
+            times.push_back(now);
+        }
+        if times.len() > REBALANCES {
+            times.pop_front();
+        }
+        if self.0.len() > ENTRIES_MAX {
+            let oldest = self.0.iter().min_by_key(|(_, times)| times.back());
+            if let Some(group) = oldest.map(|(group, _)| group.clone()) {
+                self.0.remove(&group);
+            }
+        }
+    }
+
+    /// If the group rebalances constantly, returns the time since the first of its last [`REBALANCES`] rebalances.
+    pub(crate) fn constant_for(&self, group: &GroupName, now: Duration) -> Option<Duration> {
+        let times = self
+            .0
+            .get(group)
+            .filter(|times| times.len() == REBALANCES)?;
+        Some(now.saturating_sub(*times.front()?)).filter(|&period| period <= WINDOW)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+
+    #[test]
+    fn producers_are_bounded_and_forgotten() {
+        let write = |at| WeakWrite {
+            acks: Acks::Leader,
+            host: [127, 0, 0, 1].into(),
+            at,
+        };
+        let (mut producers, topic) = (WeakProducers::default(), TopicId([1; 16]));
+        for number in 0..2 * ENTRIES_MAX {
+            producers.note(topic, &number.to_string(), write(Duration::ZERO));
+        }
+        assert_eq!(producers.recent(WINDOW).len(), ENTRIES_MAX);
+        producers.note(topic, "0", write(WEEK));
+        producers.note(topic, &"€".repeat(999), write(WEEK));
+        let ids: Vec<_> = producers
+            .recent(WEEK)
+            .into_iter()
+            .map(|one| one.1)
+            .collect();
+        assert_eq!(ids, ["0".to_owned(), "€".repeat(42)]);
+        assert!(producers.recent(2 * WEEK).is_empty());
+    }
+
+    #[test]
+    fn only_separate_and_recent_rebalances_are_constant() {
+        let (mut rebalances, group) = (Rebalances::default(), GroupName::new("g").unwrap());
+        let minute = Duration::from_secs(60);
+        for round in 0..6 {
+            assert_eq!(rebalances.constant_for(&group, round * minute), None);
+            (0..10).for_each(|_| rebalances.note(&group, round * minute));
+        }
+        assert_eq!(
+            rebalances.constant_for(&group, 6 * minute),
+            Some(6 * minute)
+        );
+        assert_eq!(rebalances.constant_for(&group, WEEK), None);
+        for number in 0..ENTRIES_MAX {
+            rebalances.note(&GroupName::new(number.to_string()).unwrap(), WEEK);
+        }
+        assert!(rebalances.0.len() == ENTRIES_MAX && !rebalances.0.contains_key(&group));
+    }
+}
