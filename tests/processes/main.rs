@@ -45,6 +45,7 @@ mod signal;
 mod slow_readers;
 mod tables;
 mod tls;
+mod topic_defaults;
 mod transactions;
 mod upgrade;
 mod views;

@@ -82,7 +82,7 @@ impl PieceReader {
             let error = match self.client.core.layouts.leader(key) {
                 None => self.client.core.layouts.missing_leader(key),
                 Some((_, _, addr)) => {
-                    let ask = |call: Call| async move { call.api.fetch(call.context, fetch).await };
+                    let ask = |call: Call| call.fetch(fetch);
                     let timeout = retry.left().min(ATTEMPT_TIMEOUT);
                     let asked = self.connections.ask(&addr, timeout, false, ask).await;
                     match asked.and_then(|replies| self.piece(target, offset, replies)) {

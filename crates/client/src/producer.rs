@@ -206,13 +206,19 @@ impl Producer {
     /// earlier records expire first.
     ///
     /// # Errors
-    /// `TooLarge` if the record exceeds 8 MiB, `NotFound` if its partition does not exist,
-    /// `Closed`.
+    /// `TooLarge` if the record exceeds both 8 MiB and the topic's `max.message.bytes`, `NotFound` if its partition
+    /// does not exist, `Closed`.
     pub async fn enqueue(&self, record: Record) -> Result<Delivery, Error> {
         let shared = &self.handle.shared;
         let size_bytes = record.size_bytes();
-        if size_bytes > limits::BATCH_BYTES_MAX {
-            let limit_bytes = limits::BATCH_BYTES_MAX;
+        let mut limit_bytes = limits::LEGACY_BATCH_BYTES_MAX;
+        if size_bytes > limit_bytes {
+            // Only a higher limit of the topic shows that the nodes accept a request of this size.
+            let layout = shared.client.core.layouts.topic(&shared.topic);
+            let topic_bytes = layout.and_then(|layout| layout.batch_bytes_max);
+            limit_bytes = limit_bytes.max(topic_bytes.unwrap_or(0));
+        }
+        if size_bytes > limit_bytes {
             let error = Error::from(Cause::RecordTooLarge {
                 size_bytes,
                 limit_bytes,

@@ -6,6 +6,7 @@
 //! - Each attempt knows whether an earlier one may have taken effect (`Call::is_unsure`).
 
 mod attempts;
+mod large_frames;
 mod newer_requests;
 mod offsets;
 mod refresh;

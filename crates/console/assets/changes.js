@@ -124,6 +124,25 @@ const DIALOGS = {
       <label>Value <input name="value" placeholder="such as 7d or 1GiB; empty for the default" autocomplete="off" /></label>`,
     send: (fields, { topic }) => ask(topicPath(topic.name), { method: "PATCH", body: { configs: { [fields.key]: fields.value || null } } }),
   },
+  defaults: {
+    title: () => "Change a default of all topics",
+    button: "Change",
+    isDanger: true,
+    preview: ({ topics, unlisted }) => {
+      const [shown, total] = [topics.slice(0, 100), topics.length + unlisted];
+      if (total === 0) return "No topic loses records through this change.";
+      const verb = (row) => (row.loses_records === null ? "may lose" : row.loses_records ? "loses" : "loses nothing yet, but later");
+      return html`
+        Topics that will permanently delete records sooner: <b>${count(total)}</b>
+        ${shown.map((row) => html`<br /><b>${row.topic}</b> ${verb(row)} ${row.removes}.`)}
+        ${total > shown.length && html`<br />Not shown: ${count(total - shown.length)}`}`;
+    },
+    view: ({ rows }) => html`
+      <label>Setting <input name="key" list="defaults-known" required placeholder="retention.ms" autocomplete="off" /></label>
+      <datalist id="defaults-known">${rows.map((row) => html`<option value=${row.name} />`)}</datalist>
+      <label>Value <input name="value" placeholder="such as 7d or 1GiB; empty to remove the default" autocomplete="off" /></label>`,
+    send: (fields, _, preview) => ask("/api/v1/topic-defaults", { method: "PATCH", body: { configs: { [fields.key]: fields.value || null }, preview } }),
+  },
   trim: {
     title: ({ topic }) => `Delete old records of ${topic.name}`,
     button: "Delete records",
@@ -254,7 +273,9 @@ async function submit(event) {
   redraw();
   try {
     const answer = await dialog.send(fields, mine.context, isPreview);
-    if (isPreview) mine.preview = answer;
+    // A preview must not confirm values that were typed while it was being computed.
+    const isEdited = JSON.stringify(fields) !== JSON.stringify(Object.fromEntries(new FormData(event.target)));
+    if (isPreview) mine.preview = isEdited ? null : answer;
     else if (typeof answer === "string") mine.done = answer;
     else if (state.dialog === mine) state.dialog = null;
     if (!isPreview) refresh();

@@ -6,7 +6,7 @@ import { Refusal, Sentence, groupLink, marks, name, span, topicLink } from "./pa
 import { Dialog } from "./changes.js";
 import { cluster } from "./cluster.js";
 import { node } from "./node.js";
-import { topic, topics } from "./topics.js";
+import { topic, topicDefaults, topics } from "./topics.js";
 import { group, groups } from "./groups.js";
 import { acls, quotas, users } from "./security.js";
 import { transactions } from "./transactions.js";
@@ -21,6 +21,7 @@ const PAGES = [
   [/^\/nodes\/([^/]+)$/, node],
   [/^\/topics$/, topics],
   [/^\/topics\/([^/]+)$/, topic],
+  [/^\/topic-defaults$/, topicDefaults],
   [/^\/groups$/, groups],
   [/^\/group$/, group],
   [/^\/transactions$/, transactions],
@@ -39,7 +40,7 @@ function find(path) {
 
 const NAVIGATION = [
   ["/", "Cluster", [cluster, node]],
-  ["/topics", "Topics", [topics, topic]],
+  ["/topics", "Topics", [topics, topic, topicDefaults]],
   ["/groups", "Groups", [groups, group]],
   ["/transactions", "Transactions", [transactions]],
   ["/users", "Security", [users, acls, quotas]],

@@ -1,6 +1,6 @@
 // The list of topics, and the page of one topic with its records, partitions, groups and settings.
 
-import { ask, count, html } from "./ui.js";
+import { ask, count, html, url } from "./ui.js";
 import { go, redraw, state } from "./state.js";
 import { Facts, Table, bytes, known, marks, name, nodeLink, rate, size, span, topicLink } from "./parts.js";
 import { Chart, Ranges } from "./chart.js";
@@ -74,6 +74,7 @@ export const topics = {
       <h1>Topics</h1>
       <${List} kind="topics" columns=${columns} rowKey=${(row) => row.topic_id} empty="No matching topics."
         sorts=${[["name", "by name"], ["rate", "by rate"], ["size", "by size"], ["partitions", "by partitions"]]}>
+        <a href=${url("/topic-defaults")}>Defaults</a>
         ${document.allows.changes && html`<button onClick=${() => open("create")}>New topic …</button>`}
       <//>`;
   },
@@ -124,6 +125,27 @@ const SETTING_COLUMNS = [
   { title: "Value", cell: (row) => html`${marks(row.value)}${readable(row) && html` <span class="quiet">(${readable(row)})</span>`}` },
   { title: "Source", cell: (row) => html`${row.is_default ? html`<span class="quiet">default</span>` : html`<b>topic</b>`}${row.has_effect === false && html`<span class="quiet">, no effect</span>`}` },
 ];
+
+const DEFAULT_COLUMNS = [
+  ...SETTING_COLUMNS.slice(0, 2),
+  { title: "Source", cell: (row) => html`${row.is_set ? html`<b>cluster</b>` : html`<span class="quiet">default</span>`}${!row.has_effect && html`<span class="quiet">, no effect</span>`}` },
+];
+
+export const topicDefaults = {
+  title: () => "Topic defaults",
+  source: () => "/api/v1/topic-defaults",
+  view({ document }) {
+    if (!document) return null;
+    const rows = document.defaults.filter((row) => row.is_set || row.has_effect).sort((a, b) => b.is_set - a.is_set);
+    return html`
+      <h1>Topic defaults</h1>
+      <p class="quiet">A default applies to every topic without a value of its own, including existing topics.</p>
+      <section class="card settings">
+        ${document.allows.changes && html`<p class="buttons"><button onClick=${() => open("defaults", { rows })}>Change a default …</button></p>`}
+        <${Table} id="defaults" rows=${rows} rowKey=${(row) => row.name} columns=${DEFAULT_COLUMNS} />
+      </section>`;
+  },
+};
 
 function Settings({ topic, allows }) {
   const settings = topic.settings ?? Object.entries(topic.configs).map(([name, value]) => ({ name, value, is_default: false }));

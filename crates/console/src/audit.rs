@@ -41,6 +41,7 @@ pub(crate) fn begin(
         (&Method::POST, ["topics", topic, "trim"]) => ("delete_records", Resource::Topic(topic)),
         (&Method::POST, ["group", "seek"]) => ("reset_offsets", Resource::Group(text("group"))),
         (&Method::DELETE, ["group"]) => ("delete_group", Resource::Group(&named)),
+        (&Method::PATCH, ["topic-defaults"]) => ("alter_topic_defaults", Resource::Cluster),
         (&Method::POST, ["leaders"]) => ("elect_leaders", Resource::Cluster),
         (&Method::PATCH, ["acls"]) => ("alter_acls", Resource::Cluster),
         (&Method::POST, ["users"]) => return of_user("create_user", text("user")),
@@ -48,9 +49,12 @@ pub(crate) fn begin(
         (&Method::DELETE, ["user"]) => return of_user("delete_user", &named),
         _ => return None,
     };
-    // Only these two actions support `preview` (a dry run). Setting `preview` on any other action must not suppress
+    // Only these actions support `preview` (a dry run). Setting `preview` on any other action must not suppress
     // the audit record.
-    let has_preview = matches!(action, "delete_records" | "reset_offsets");
+    let has_preview = matches!(
+        action,
+        "delete_records" | "reset_offsets" | "alter_topic_defaults"
+    );
     let mut change = AuditedChange::begin(principal, action, resource);
     for name in LOGGED_FIELDS {
         if let Some(value) = body.get(name) {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use floe_env::{Clock, IoWake, Spawn, Vfs};
-use floe_model::{NodeUuid, RaftGroupId};
+use floe_model::{NodeUuid, RaftGroupId, limits};
 use parking_lot::Mutex;
 
 use crate::background::queue::BackgroundQueue;
@@ -61,10 +61,15 @@ pub(crate) struct Wakes {
 }
 
 impl Node {
-    /// The maximum size in bytes of one journal record (frame). A record of this size fits in an empty journal
-    /// segment together with the necessary headers.
+    /// The maximum size in bytes of one journal record (frame). Every segment size that a node can be configured
+    /// with allows the largest Raft entry. The smallest segment files grow to hold it.
     pub(crate) fn frame_bytes_max(&self) -> u64 {
-        self.config.journal_segment_bytes / 4 * 3
+        let segment_bytes = self.config.journal_segment_bytes;
+        let largest_bytes = (limits::DATA_ENTRY_BYTES_MAX + FRAME_HEADER_BYTES) as u64;
+        match segment_bytes >= limits::BATCH_BYTES_MAX as u64 {
+            true => largest_bytes.max(segment_bytes / 4 * 3),
+            false => segment_bytes / 4 * 3,
+        }
     }
 
     /// The largest entry, bytes as encoded.

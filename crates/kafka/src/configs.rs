@@ -5,3 +5,4 @@ pub(crate) mod features;
 pub(crate) mod node_settings;
 pub(crate) mod replication_throttle;
 pub(crate) mod resource;
+pub(crate) mod topic_defaults;

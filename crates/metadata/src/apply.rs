@@ -132,6 +132,9 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
             replace,
             edits,
         } => topics::edit_config(state, topic_id, replace, edits),
+        Command::EditTopicDefaults { replace, edits } => {
+            topics::edit_defaults(state, replace, edits)
+        }
         Command::CreateTopicAt { topic, nodes } => topics::create(state, topic, Some(&nodes)),
         Command::AddPartitionsAt {
             topic_id,

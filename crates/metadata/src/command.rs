@@ -318,6 +318,13 @@ pub enum Command {
         /// The keys.
         keys: TokenKeys,
     },
+    /// Changes the cluster-wide topic defaults atomically.
+    EditTopicDefaults {
+        /// Whether the defaults that are not named are removed.
+        replace: bool,
+        /// The changes, by the names of the topic settings.
+        edits: BTreeMap<String, ConfigEdit>,
+    },
 }
 
 impl Command {
@@ -362,6 +369,7 @@ impl Command {
             Self::RegisterListeners { .. } => Level::PLATFORM,
             Self::ReportRestored { .. } => Level::SAFETY,
             Self::StoreTokenKeys { .. } => Level::SAFETY,
+            Self::EditTopicDefaults { .. } => Level::COMPATIBILITY,
         }
     }
 }

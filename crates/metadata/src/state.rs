@@ -22,6 +22,7 @@ pub(crate) mod replica_set;
 mod snapshot;
 pub(crate) mod token_keys;
 pub(crate) mod topic;
+mod topic_defaults;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,7 +44,7 @@ use self::listeners::NodeListeners;
 use self::token_keys::TokenKeys;
 use crate::{
     DeadReplica, DesiredNodeState, Formation, GroupRecord, MoveRate, NodeRecord, OffsetsPartition,
-    Operations, Partition, ReplicaSet, Tombstone, Topic,
+    Operations, Partition, ReplicaSet, Tombstone, Topic, TopicDefaults,
 };
 
 /// The first replica id to allocate. Lower ids are reserved for the seed nodes' replicas of the metadata group.
@@ -83,6 +84,9 @@ pub struct State {
     /// The named listeners of each node that has any. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) listeners: Arc<BTreeMap<NodeId, NodeListeners>>,
+    /// The cluster-wide topic defaults. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) topic_defaults: Arc<TopicDefaults>,
     /// The identity provider's keys, by source. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) token_keys: Arc<BTreeMap<Fingerprint, TokenKeys>>,
@@ -152,6 +156,7 @@ impl Default for State {
             access: Arc::default(),
             compacted_groups_from: 0,
             listeners: Arc::default(),
+            topic_defaults: Arc::default(),
             token_keys: Arc::default(),
             forgotten_groups: None,
             indexes: Indexes::default(),

@@ -5,6 +5,7 @@
 //!
 //! Invariant: every stored value was valid for the topic's replication factor when it was set.
 
+mod defaults;
 mod error;
 mod setting;
 mod table;
@@ -13,11 +14,13 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use floe_model::Level;
-use floe_model::limits::BATCH_BYTES_DEFAULT;
+use floe_model::limits::{BATCH_BYTES_DEFAULT, LEGACY_BATCH_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
+pub use defaults::TopicDefaults;
 pub use error::ConfigError;
 pub use setting::{Effect, Setting, SettingKind, setting, setting_at};
 pub use table::SETTINGS;
@@ -92,6 +95,9 @@ pub struct CompactionSettings {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicConfig {
     overrides: BTreeMap<String, String>,
+    /// The cluster's defaults, which the state shares with all its topics and stores only once.
+    #[serde(skip)]
+    pub(crate) defaults: Arc<TopicDefaults>,
 }
 
 impl TopicConfig {
@@ -106,11 +112,14 @@ impl TopicConfig {
         level: Level,
     ) -> Result<Self, ConfigError> {
         let checked = overrides.into_iter().map(|(key, value)| {
-            let value = canonical(known(&key, level)?, &value, replication)?;
+            let value = canonical(known(&key, level)?, &value, replication, level)?;
             Ok((key, value))
         });
         let overrides = checked.collect::<Result<_, _>>()?;
-        Ok(Self { overrides })
+        Ok(Self {
+            overrides,
+            defaults: Arc::default(),
+        })
     }
 
     /// The same settings after `changes`, where `None` returns a key to its default.
@@ -138,36 +147,50 @@ impl TopicConfig {
         replication: u32,
         level: Level,
     ) -> Result<Self, ConfigError> {
-        let mut overrides = self.overrides.clone();
+        let mut edited = self.clone();
         for (key, edit) in edits {
-            let row = known(&key, level)?;
-            let list = || self.list(row);
-            let value = match edit {
-                ConfigEdit::Set(value) => value,
-                ConfigEdit::Reset => {
-                    overrides.remove(&key);
-                    continue;
-                }
-                ConfigEdit::Append(more) => [list()?, &more].join(","),
-                ConfigEdit::Subtract(less) => {
-                    let less = setting::items(&less);
-                    let mut left = setting::items(list()?);
-                    left.retain(|item| !less.contains(item));
-                    left.join(",")
-                }
-            };
-            let value = canonical(row, &value, replication)?;
-            overrides.insert(key, value);
+            edited.edit(known(&key, level)?, edit, replication, level)?;
         }
-        Ok(Self { overrides })
+        Ok(edited)
+    }
+
+    fn edit(
+        &mut self,
+        row: &Setting,
+        edit: ConfigEdit,
+        replication: u32,
+        level: Level,
+    ) -> Result<(), ConfigError> {
+        let value = match edit {
+            ConfigEdit::Set(value) => value,
+            ConfigEdit::Reset => {
+                self.overrides.remove(row.key);
+                return Ok(());
+            }
+            ConfigEdit::Append(more) => [self.list(row)?, &more].join(","),
+            ConfigEdit::Subtract(less) => {
+                let less = setting::items(&less);
+                let mut left = setting::items(self.list(row)?);
+                left.retain(|item| !less.contains(item));
+                left.join(",")
+            }
+        };
+        let value = canonical(row, &value, replication, level)?;
+        self.overrides.insert(row.key.to_owned(), value);
+        Ok(())
+    }
+
+    /// The settings of this topic after all of them were reset.
+    pub(crate) fn without_overrides(&self) -> Self {
+        Self {
+            overrides: BTreeMap::new(),
+            defaults: Arc::clone(&self.defaults),
+        }
     }
 
     fn list(&self, row: &Setting) -> Result<&str, ConfigError> {
         if row.is_list() {
-            Ok(self
-                .overrides
-                .get(row.key)
-                .map_or(row.default, String::as_str))
+            Ok(self.configured(row.key).unwrap_or(row.default))
         } else {
             Err(ConfigError::NotAList {
                 key: row.key.to_owned(),
@@ -181,10 +204,38 @@ impl TopicConfig {
         &self.overrides
     }
 
+    /// The cluster's defaults, which apply where the topic has no value of its own.
+    #[must_use]
+    pub fn defaults(&self) -> &TopicDefaults {
+        &self.defaults
+    }
+
+    /// The explicitly set values, and the inherited values that clients must know to write or delete records safely.
+    #[must_use]
+    pub fn for_clients(&self) -> BTreeMap<String, String> {
+        let keys = [
+            table::CLEANUP_POLICY,
+            table::MAX_MESSAGE_BYTES,
+            table::RETENTION_BYTES,
+            table::RETENTION_MS,
+        ];
+        let inherited = |key: &str| Some((key.to_owned(), self.defaults.get(key)?.to_owned()));
+        keys.into_iter()
+            .filter_map(inherited)
+            .chain(self.overrides.clone())
+            .collect()
+    }
+
+    /// The topic's own value, or else the cluster's default.
+    fn configured(&self, key: &str) -> Option<&str> {
+        let own = self.overrides.get(key).map(String::as_str);
+        own.or_else(|| self.defaults.get(key))
+    }
+
     /// The effective value, or `None` for an unknown key.
     #[must_use]
     pub fn value(&self, key: &str) -> Option<&str> {
-        match self.overrides.get(key) {
+        match self.configured(key) {
             Some(value) => Some(value),
             None => setting(key).map(|setting| setting.default),
         }
@@ -247,13 +298,13 @@ impl TopicConfig {
     /// default.
     #[must_use]
     pub fn segment_bytes(&self) -> Option<u64> {
-        self.overrides.get(table::SEGMENT_BYTES)?.parse().ok()
+        self.configured(table::SEGMENT_BYTES)?.parse().ok()
     }
 
     /// The maximum time span of a partition segment, or `None` for the node's default.
     #[must_use]
     pub fn segment_ms(&self) -> Option<i64> {
-        self.overrides.get(table::SEGMENT_MS)?.parse().ok()
+        self.configured(table::SEGMENT_MS)?.parse().ok()
     }
 
     /// Largest record batch.
@@ -267,7 +318,7 @@ impl TopicConfig {
     /// sets no limit.
     #[must_use]
     pub fn max_decompressed_message_bytes(&self) -> Option<usize> {
-        let bytes = self.overrides.get(table::MAX_DECOMPRESSED_MESSAGE_BYTES)?;
+        let bytes = self.configured(table::MAX_DECOMPRESSED_MESSAGE_BYTES)?;
         bytes.parse().ok()
     }
 
@@ -310,15 +361,17 @@ impl TopicConfig {
 
     fn timestamp_bound(&self, key: &str) -> Option<i64> {
         let difference = || self.overrides.get(table::TIMESTAMP_DIFFERENCE_MAX);
-        let bound = self.overrides.get(key).or_else(difference)?;
+        let own = self.overrides.get(key).or_else(difference);
+        let bound = own.map(String::as_str).or_else(|| self.defaults.get(key))?;
         bound.parse().ok().filter(|&bound| bound != i64::MAX)
     }
 
-    /// The number of replicas that must have a record before it is acknowledged. It never exceeds a
-    /// majority.
+    /// The topic's own `min.insync.replicas`, which never exceeds a majority. The cluster's default does not restrict
+    /// the replication factor.
     #[must_use]
     pub fn min_insync_replicas(&self) -> u32 {
-        u32::try_from(self.number(table::MIN_INSYNC_REPLICAS, 1)).unwrap_or(1)
+        let own = self.overrides.get(table::MIN_INSYNC_REPLICAS);
+        own.and_then(|value| value.parse().ok()).unwrap_or(1)
     }
 
     /// The effective value of an integer setting. If the stored value is not a number, which can happen in a snapshot
@@ -339,7 +392,18 @@ fn known(key: &str, level: Level) -> Result<&'static Setting, ConfigError> {
 }
 
 /// Validates a value and returns it in its stored form.
-fn canonical(row: &Setting, value: &str, replication: u32) -> Result<String, ConfigError> {
+fn canonical(
+    row: &Setting,
+    value: &str,
+    replication: u32,
+    level: Level,
+) -> Result<String, ConfigError> {
+    let mut row = *row;
+    if row.key == table::MAX_MESSAGE_BYTES && level < Level::COMPATIBILITY {
+        // Refusals are part of the state, so they must name the same range as on older nodes.
+        let max = LEGACY_BATCH_BYTES_MAX as i32;
+        row.kind = SettingKind::Int { min: 0, max };
+    }
     let value = row.canonical(value)?;
     let majority = replication / 2 + 1;
     match value.parse::<i64>() {

@@ -10,15 +10,21 @@ pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 1024;
 /// and length fields.
 pub const BATCH_BYTES_DEFAULT: usize = (1 << 20) + 12;
 /// Largest record batch that any setting can allow, bytes.
-pub const BATCH_BYTES_MAX: usize = 8 << 20;
-/// The maximum size of a Raft entry in bytes. An entry can hold several batches, and the largest
-/// batch always fits.
-pub const ENTRY_BYTES_MAX: usize = BATCH_BYTES_MAX + (64 << 10);
+pub const BATCH_BYTES_MAX: usize = 16 << 20;
+/// The largest record batch below feature level 11, in bytes.
+pub const LEGACY_BATCH_BYTES_MAX: usize = 8 << 20;
+/// The maximum size in bytes of a Raft entry that holds commands. All releases must decode the same commands, so
+/// this limit never changes.
+pub const ENTRY_BYTES_MAX: usize = (8 << 20) + (64 << 10);
+/// The maximum size in bytes of a Raft entry that holds record batches. The largest batch always fits.
+pub const DATA_ENTRY_BYTES_MAX: usize = BATCH_BYTES_MAX + (64 << 10);
 /// Most batches in one Raft entry.
 pub const ENTRY_BATCHES_MAX: usize = 256;
 /// The maximum size in bytes of one message (frame) on client connections that use Floe's own protocol, and on the
-/// data and bulk connections between nodes.
-pub const FRAME_BYTES_MAX: usize = 16 << 20;
+/// data and bulk connections between nodes. The largest batch still fits after 4 MiB of other batches.
+pub const FRAME_BYTES_MAX: usize = 24 << 20;
+/// The largest frame that clients and nodes from before feature level 11 accept, in bytes.
+pub const LEGACY_FRAME_BYTES_MAX: usize = 16 << 20;
 /// Largest frame on a control connection, bytes.
 pub const CONTROL_FRAME_BYTES_MAX: usize = 1 << 20;
 /// Partitions one topic may have.

@@ -213,7 +213,11 @@ impl RaftGroup {
             return Err(ProposeError::Busy);
         }
         let size_bytes = proposal.size_bytes();
-        if size_bytes > limits::ENTRY_BYTES_MAX {
+        let limit_bytes = match proposal {
+            Proposal::Data(_) => limits::DATA_ENTRY_BYTES_MAX,
+            Proposal::Control(_) => limits::ENTRY_BYTES_MAX,
+        };
+        if size_bytes > limit_bytes {
             return Err(ProposeError::TooLarge { size_bytes });
         }
         let log = &self.replica.log;

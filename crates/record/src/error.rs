@@ -157,7 +157,7 @@ pub enum EntryError {
         /// The second byte.
         kind: u8,
     },
-    /// The entry is larger than `limits::ENTRY_BYTES_MAX`, or its stated size is smaller than the sum of its parts.
+    /// The entry is larger than `limits::DATA_ENTRY_BYTES_MAX`, or its stated size is smaller than the sum of its parts.
     #[error("invalid entry size of {size_bytes} bytes")]
     Size {
         /// The size stated or reached.

@@ -132,7 +132,7 @@ fn sizes_and_counts_are_bounded_before_anything_is_reserved() {
         damaged[at..at + bytes.len()].copy_from_slice(bytes);
         Entry::decode(&damaged.into()).unwrap_err()
     };
-    let size_bytes = limits::ENTRY_BYTES_MAX + 1;
+    let size_bytes = limits::DATA_ENTRY_BYTES_MAX + 1;
     let too_large = u32::try_from(size_bytes).unwrap().to_le_bytes();
     assert_eq!(damaged(4, &too_large), EntryError::Size { size_bytes });
     assert_eq!(
@@ -173,7 +173,7 @@ fn what_decode_refuses_is_refused_before_it_is_proposed() {
         Entry::decode(&encoded(&many)),
         Err(EntryError::BatchCount { count: 257 })
     );
-    let large = entry(vec![batch(0, 1, limits::ENTRY_BYTES_MAX)]);
+    let large = entry(vec![batch(0, 1, limits::DATA_ENTRY_BYTES_MAX)]);
     let size_bytes = large.encoded_len();
     assert_eq!(large.check_limits(), Err(EntryError::Size { size_bytes }));
     assert_eq!(

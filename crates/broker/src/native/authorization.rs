@@ -15,6 +15,7 @@ use std::time::Duration;
 use floe_access::{Credential, Operation, Phase, Principal, RequiredPermission, Resource};
 use floe_env::Tls;
 use floe_metadata::State;
+use floe_model::limits::LEGACY_BATCH_BYTES_MAX;
 use floe_model::{GroupName, TopicId, TopicName};
 use floe_rpc::{
     Caller, CommittedOffset, Failure, FetchPartReply, GroupDescription, GroupPositions,
@@ -24,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
+use crate::native::frame_limit::FrameLimit;
 use crate::{AuditedChange, Authorization, Broker, OpenSession, ProducerAccount, SESSION_ENDED};
 
 /// Handles the requests of one connection of Floe's own (native) protocol, on behalf of the principal that the client
@@ -40,6 +42,7 @@ pub(crate) struct ClientService {
     ends_at: Option<Duration>,
     pub(crate) producer: Arc<ProducerAccount>,
     pub(crate) read_gate: ReadGate,
+    pub(super) frame_limit: FrameLimit,
     session: Option<Arc<OpenSession>>,
     /// The TLS settings of the listener, if the listener offers TLS but the user authenticated without it.
     unused_tls: Option<Arc<dyn Tls>>,
@@ -69,6 +72,7 @@ impl ClientService {
             ends_at,
             producer: Arc::default(),
             read_gate: ReadGate::default(),
+            frame_limit: FrameLimit::default(),
             session: None,
             unused_tls: None,
         }
@@ -440,7 +444,11 @@ impl ClientService {
     pub(crate) fn shown(&self, mut topic: TopicInfo) -> TopicInfo {
         let name = Resource::Topic(topic.name.as_str());
         if !self.sees(Operation::DescribeConfigs, name) {
-            topic.configs.clear();
+            // A producer sends a record above the limit of older nodes only if it knows that the topic allows it.
+            let is_large = |bytes: usize| bytes > LEGACY_BATCH_BYTES_MAX;
+            topic.configs.retain(|key, value| {
+                key == "max.message.bytes" && value.parse().is_ok_and(is_large)
+            });
         }
         topic
     }

@@ -1,5 +1,6 @@
 //! Creates, describes, alters and deletes topics, and handles requests to elect partition leaders.
 
+mod defaults;
 pub(crate) mod plan;
 pub(crate) mod replication_factor;
 pub(crate) mod reserved_names;
@@ -116,7 +117,12 @@ impl Broker {
     async fn await_level_of<V: Sync>(&self, settings: &BTreeMap<String, V>) {
         let config = &self.core.config;
         let known = settings.keys().filter_map(|key| setting(key));
-        let needed = known.map(|row| row.since).max().unwrap_or(Level::FIRST);
+        let levels = known.map(|row| match row.key {
+            // The range of this setting depends on the level.
+            "max.message.bytes" => Level::COMPATIBILITY.min(config.level_newest),
+            _ => row.since,
+        });
+        let needed = levels.max().unwrap_or(Level::FIRST);
         if needed <= config.level_newest && !config.is_upgrade_manual {
             self.await_level(needed).await;
         }
@@ -306,7 +312,7 @@ impl Broker {
         {
             let made = CreateTopic {
                 name: name.clone(),
-                partitions: self.core.config.default_partitions,
+                partitions: self.default_partitions(),
                 replication: None,
                 configs: BTreeMap::new(),
                 if_not_exists: true,
@@ -368,7 +374,7 @@ impl Broker {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
             metadata_version: state.version(),
-            configs: topic.config.overrides().clone(),
+            configs: topic.config.for_clients(),
             partitions: topic
                 .partitions
                 .iter()

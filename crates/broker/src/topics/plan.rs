@@ -28,7 +28,7 @@ pub(crate) const LIMIT_MAX: Duration = Duration::from_secs(120);
 pub struct TopicPlan {
     /// Its name.
     pub name: TopicName,
-    /// How many partitions; `None` is the node's default.
+    /// How many partitions; `None` is the default of the cluster or of the node.
     pub partitions: Option<u32>,
     /// The replication factor, or `None` for the default.
     pub replication: Option<u32>,
@@ -116,9 +116,7 @@ impl Broker {
         let topic = NewTopic {
             topic_id,
             name: plan.name,
-            partitions: plan
-                .partitions
-                .unwrap_or(self.core.config.default_partitions),
+            partitions: plan.partitions.unwrap_or_else(|| self.default_partitions()),
             replication: plan.replication,
             configs: plan.configs,
             at_ms: self.core.clock.wall_ms(),
@@ -247,7 +245,7 @@ impl Broker {
 
     /// Proposes `command` and returns the resulting metadata. In a dry run, the command is applied to a copy of the
     /// metadata instead.
-    async fn carry_out(
+    pub(super) async fn carry_out(
         &self,
         command: &Command,
         intent: Intent,

@@ -65,13 +65,16 @@ fn effective(config: &TopicConfig, level: Level, node: NodeDefaults) -> Vec<Topi
 
 /// The value that applies to a topic with `config` if the topic does not set `setting`.
 fn default_of(setting: &Setting, config: &TopicConfig, node: NodeDefaults) -> String {
-    match setting.key {
-        "segment.bytes" => node.segment_bytes.to_string(),
-        "segment.ms" => node.segment_ms.to_string(),
-        "message.timestamp.before.max.ms" | "message.timestamp.after.max.ms" => {
-            let both = config.value("message.timestamp.difference.max.ms");
-            both.unwrap_or(setting.default).to_owned()
+    let both = config
+        .overrides()
+        .get("message.timestamp.difference.max.ms");
+    match (setting.key, both, config.defaults().get(setting.key)) {
+        ("message.timestamp.before.max.ms" | "message.timestamp.after.max.ms", Some(both), _) => {
+            both.clone()
         }
+        (_, _, Some(of_cluster)) => of_cluster.to_owned(),
+        ("segment.bytes", ..) => node.segment_bytes.to_string(),
+        ("segment.ms", ..) => node.segment_ms.to_string(),
         _ => setting.default.to_owned(),
     }
 }

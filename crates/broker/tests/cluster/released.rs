@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use floe_access::Secret;
 use floe_broker::NodeConfig;
+use floe_broker::api::{ConfigEdit, Intent};
 use floe_model::{GroupName, Level, Offset};
 use floe_rpc::{FetchOffsets, KeySelection, Latest, PartitionKey, UpgradeCluster};
 
@@ -22,6 +23,8 @@ const FORMAT_5: &[u8] = include_bytes!("format-5.tar.zst");
 const FORMAT_6: &[u8] = include_bytes!("format-6.tar.zst");
 /// Three stopped nodes of format 7: a compacted topic with a tombstone and key files, whose Raft logs were purged.
 const FORMAT_7: &[u8] = include_bytes!("format-7.tar.zst");
+/// Three stopped nodes of commit c4f3d6b: a topic with its own settings, which is in a metadata snapshot.
+const FORMAT_10: &[u8] = include_bytes!("format-10.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -102,6 +105,45 @@ fn table_key(cluster: &Cluster) -> PartitionKey {
         topic_id: topic.topic_id,
         partition: topic.partitions[0].index,
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_10_open_whole_and_take_defaults_after_an_upgrade() {
+    let cluster = Cluster::start_on(unpacked(FORMAT_10), 3, with_small_journal).await;
+    let broker = cluster.broker(1);
+    assert_eq!(
+        broker.metadata_state().level(),
+        Level::SAFETY,
+        "nodes can still go back"
+    );
+    let records = read_all(&cluster, table_key(&cluster)).await;
+    assert_eq!(
+        records,
+        [(Offset(0), "a".to_owned()), (Offset(1), "b".to_owned())]
+    );
+    let edit = |edit: ConfigEdit| {
+        let edits = ["retention.ms", "segment.ms"].map(|key| (key.to_owned(), edit.clone()));
+        broker.edit_topic_defaults(false, edits.into(), Intent::CarryOut { limit: PATIENCE })
+    };
+    eventually("a removal to succeed below level 11", || async {
+        edit(ConfigEdit::Reset).await.is_ok()
+    })
+    .await;
+    let upgrade = UpgradeCluster {
+        without: Vec::new(),
+        is_question: false,
+    };
+    eventually("the upgrade", || async {
+        broker.upgrade_cluster(upgrade.clone()).await.is_ok()
+    })
+    .await;
+    edit(ConfigEdit::Set("5".to_owned())).await.unwrap();
+    let config = broker.topic_config(&topic_name("table")).unwrap();
+    assert_eq!(
+        (config.retention_ms(), config.segment_ms()),
+        (None, Some(5))
+    );
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

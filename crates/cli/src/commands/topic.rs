@@ -1,5 +1,6 @@
 //! `floe topic`: creates, lists, describes, alters and deletes topics, and deletes their records.
 
+mod defaults;
 mod delete_records;
 mod row;
 mod settings;
@@ -54,6 +55,11 @@ pub(crate) enum TopicCommand {
     /// segments. With a time, each partition keeps its first record at or after that time, and all later records.
     #[command(visible_alias = "trim")]
     DeleteRecords(delete_records::DeleteRecordsArgs),
+    /// Show or change the cluster-wide defaults of topic settings
+    ///
+    /// A default applies to every topic without a value of its own, including existing topics. If a change makes topics
+    /// delete records sooner, the command lists them and asks for confirmation.
+    Defaults(defaults::DefaultsArgs),
 }
 
 /// Arguments of `floe topic create`.
@@ -179,6 +185,7 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), CommandError> {
         TopicCommand::List(args) => list(args).await,
         TopicCommand::Describe(args) => describe(args).await,
         TopicCommand::Alter(args) => alter(args).await,
+        TopicCommand::Defaults(args) => Box::pin(defaults::run(args)).await,
         TopicCommand::Delete(args) => delete(args).await,
         TopicCommand::DeleteRecords(args) => delete_records::run(args).await,
     }

@@ -12,7 +12,7 @@ use crate::error::Cause;
 use crate::{Error, Message};
 
 /// The maximum size of a batch after decompression.
-const DECOMPRESSED_BYTES_MAX: usize = 8 * limits::BATCH_BYTES_MAX;
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// The records of one batch that have not been returned yet.
 pub(super) struct CurrentBatch {

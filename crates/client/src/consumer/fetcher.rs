@@ -233,7 +233,7 @@ impl Fetcher {
         *self.busy.entry(node).or_default() += 1;
         let connections = self.connections.clone();
         let send = async move {
-            let ask = |call: Call| async move { call.api.fetch(call.context, fetch).await };
+            let ask = |call: Call| call.fetch(fetch);
             let outcome = connections
                 .ask(&addr, wait + ANSWER_SLACK, false, ask)
                 .await;

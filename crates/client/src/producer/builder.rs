@@ -119,7 +119,7 @@ impl ProducerBuilder {
         check(
             bytes.contains(&self.batch_bytes),
             "batch_bytes",
-            "1 byte to 8 MiB",
+            "1 byte to 16 MiB",
         )?;
         check(self.buffer_bytes > 0, "buffer_bytes", "at least 1")?;
         check(

@@ -135,3 +135,56 @@ async fn a_dead_letter_is_resent_to_another_topic_with_its_bytes_and_headers() {
     assert_eq!(served.get("/api/v1/topics").await["total"], 2);
     served.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_preview_of_defaults_names_the_topics_that_would_lose_records() {
+    let served = serve().await;
+    served.become_ready().await;
+    for topic in [r#"{"name":"empty"}"#, r#"{"name":"full"}"#] {
+        served.ask("POST", "/api/v1/topics", topic).await;
+    }
+    served
+        .ask("POST", "/api/v1/topics/full/records", r#"{"value":"v"}"#)
+        .await;
+    let path = "/api/v1/topic-defaults";
+    for (key, value, expected) in [
+        ("retention.ms", "30d", ""),
+        ("retention.ms", "1d", "empty=false full=false"),
+        ("log.retention.bytes", "1GiB", "empty=false full=false"),
+        ("retention.bytes", "1", "full=true empty=false"),
+        ("cleanup.policy", "compact", "full=true empty=false"),
+    ] {
+        let body = serde_json::json!({ "configs": { key: value }, "preview": true });
+        let (status, told) = served.ask("PATCH", path, &body.to_string()).await;
+        assert_eq!(status, 200, "{told}");
+        let rows = told["topics"].as_array().unwrap().iter();
+        let rows = rows.map(|row| {
+            format!(
+                "{}={}",
+                row["topic"].as_str().unwrap(),
+                row["loses_records"]
+            )
+        });
+        assert_eq!(
+            rows.collect::<Vec<_>>().join(" "),
+            expected,
+            "{key}={value}"
+        );
+    }
+    for (body, status) in [
+        (r#"{"configs":{"log.dirs":"x"}}"#, 400),
+        (r#"{"configs":{"log.roll.ms":"1h"}}"#, 200),
+    ] {
+        assert_eq!(served.ask("PATCH", path, body).await.0, status);
+    }
+    let listed = served.get(path).await;
+    let set = listed["defaults"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|row| row["is_set"] == true);
+    assert_eq!(
+        set.map(|row| &row["value"]).collect::<Vec<_>>(),
+        ["3600000"]
+    );
+}

@@ -21,6 +21,17 @@ const LIMITS: Limits = Limits {
     decompressed_bytes_max: 64 << 20,
 };
 
+/// The limits for a batch that is compressed again. If older releases can read the batch, they can read the result.
+fn rewrite_limits(batch: &StampedBatch) -> Limits {
+    match batch.size_bytes() <= limits::LEGACY_BATCH_BYTES_MAX {
+        true => Limits {
+            batch_bytes_max: limits::LEGACY_BATCH_BYTES_MAX,
+            ..LIMITS
+        },
+        false => LIMITS,
+    }
+}
+
 /// Whether a batch holds records of an aborted transaction.
 pub(super) type IsAborted = Arc<dyn Fn(&StampedBatch) -> bool + Send + Sync>;
 
@@ -89,7 +100,7 @@ impl RecordFilter {
             };
             let kept = match batch.header().is_control() || (self.is_aborted)(&batch) {
                 true => Ok(None),
-                false => retain_records(&batch, &LIMITS, keep),
+                false => retain_records(&batch, &rewrite_limits(&batch), keep),
             };
             let kept = kept.unwrap_or_else(|error| {
                 let offset = batch.base_offset();

@@ -73,6 +73,9 @@ struct CurrentSegment {
     segment: FreeSegment,
     /// The number of bytes used in the segment file, which is 0 until the segment header is written.
     used_bytes: u64,
+    /// The segment size, or more if the first bundle almost fills it. Without room after that bundle, the next write
+    /// would seal the segment, and an uncommitted entry would be copied from segment to segment forever.
+    limit_bytes: u64,
     entries: BTreeMap<RaftGroupId, LogIndex>,
 }
 
@@ -197,7 +200,7 @@ impl JournalWriter {
     fn reserve_space(&mut self, padded: u64) -> Result<(), Step> {
         let segment_bytes = self.node.config.journal_segment_bytes;
         if let Some(current) = &self.current
-            && current.used_bytes.max(JOURNAL_BLOCK_BYTES as u64) + padded <= segment_bytes
+            && current.used_bytes.max(JOURNAL_BLOCK_BYTES as u64) + padded <= current.limit_bytes
         {
             if self.can_grow(current, padded) {
                 return Ok(());
@@ -222,6 +225,7 @@ impl JournalWriter {
             seg_seq,
             segment,
             used_bytes: 0,
+            limit_bytes: segment_bytes.max(padded + segment_bytes / 16),
             entries: BTreeMap::new(),
         };
         if let Some(full) = self.current.replace(next) {
@@ -240,9 +244,11 @@ impl JournalWriter {
     }
 
     /// Whether the disk has space for the next journal write, of `padded` bytes. A preallocated file needs no
-    /// additional space.
+    /// additional space up to the segment size.
     fn can_grow(&self, current: &CurrentSegment, padded: u64) -> bool {
-        if current.segment.prewritten {
+        // The first write is always attempted, because a segment must not be sealed without its header.
+        let fits = current.used_bytes + padded <= self.node.config.journal_segment_bytes;
+        if current.segment.prewritten && (fits || current.used_bytes == 0) {
             return true;
         }
         // Continue if the free space cannot be determined.

@@ -170,22 +170,35 @@ fn groups_that_cannot_commit_leave_room_for_those_that_can() {
 /// Or a follower with smaller journal segments than its leader's would stop at a large record.
 #[test]
 fn the_largest_entry_fits_the_smallest_segment_that_a_node_can_have() {
-    let vfs = disk();
-    life(&vfs, async |env| {
-        let smallest = JournalConfig {
+    for prewrite in [false, true] {
+        let vfs = floe_env::SimVfs::new(floe_env::Rng::from_seed(7), 256 << 20);
+        let smallest = || JournalConfig {
             journal_bytes: 64 << 20,
             journal_segment_bytes: 16 << 20,
             disk_reserve_bytes: 1 << 20,
-            prewrite: false,
+            prewrite,
             ..JournalConfig::new("/data")
         };
-        let journal = Journal::open(smallest, NodeId(1), env).await.unwrap();
-        let log = create(&journal, GROUP).await;
-        log.admit(limits::ENTRY_BYTES_MAX as u64).unwrap();
-        append(&log, 0, limits::BATCH_BYTES_MAX - 1000)
-            .await
-            .unwrap();
-    });
+        life(&vfs, async |env| {
+            let journal = Journal::open(smallest(), NodeId(1), env).await.unwrap();
+            let log = create(&journal, GROUP).await;
+            tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+            log.admit(limits::DATA_ENTRY_BYTES_MAX as u64).unwrap();
+            append(&log, 0, limits::BATCH_BYTES_MAX - 100)
+                .await
+                .unwrap();
+            append(&log, 1, 100).await.unwrap();
+            // The entries stay uncommitted, as they do without a quorum.
+            tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+            assert_eq!(journal.metrics().frames_reappended, 0);
+        });
+        vfs.crash(CrashPlan::LoseUnsynced);
+        life(&vfs, async |env| {
+            let journal = Journal::open(smallest(), NodeId(1), env).await.unwrap();
+            let log = journal.group(GROUP).unwrap();
+            assert_eq!(log.next_offset(), Offset(2));
+        });
+    }
 }
 
 #[test]

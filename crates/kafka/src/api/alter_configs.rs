@@ -1,5 +1,5 @@
-//! AlterConfigs: replaces all settings of a topic. As in Kafka, settings that the request omits
-//! return to their defaults.
+//! AlterConfigs: replaces all settings of a topic, or the cluster's defaults. As in Kafka, settings that the
+//! request omits return to their defaults.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,13 @@ use floe_kafka_codec::messages::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use crate::configs::replication_throttle;
 use crate::configs::resource::{ConfigResourceKind, audit_refusal, refuse_change};
+use crate::configs::{replication_throttle, topic_defaults};
 use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, intent, repeated, topic_name};
 
 /// The timeout for AlterConfigs and IncrementalAlterConfigs, whose requests do not specify one.
-pub(super) const TIMEOUT_MS: i32 = 30_000;
+pub(crate) const TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -62,6 +62,14 @@ async fn alter(
     let refused = |error: &AdminError| audit_refusal(cx, (kind, name), validate_only, error);
     if is_duplicate {
         return Err(AdminError::duplicate("the resource")).inspect_err(refused);
+    }
+    if kind == ConfigResourceKind::Broker && name.is_empty() {
+        return Box::pin(topic_defaults::replace(
+            cx,
+            &resource.configs,
+            validate_only,
+        ))
+        .await;
     }
     if kind == ConfigResourceKind::Broker && resource.configs.is_empty() {
         return replication_throttle::reset(cx, &resource.resource_name, validate_only).await;

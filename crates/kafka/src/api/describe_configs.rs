@@ -65,7 +65,11 @@ async fn entries(
         ConfigResourceKind::Topic => Ok(topic_entries(cx, &topic_config(cx, name).await?)),
         ConfigResourceKind::Broker if is_this_node(cx, name)? => Ok(node_entries(cx)),
         ConfigResourceKind::Group => Ok(group_entries(cx)),
-        ConfigResourceKind::Broker => Ok(all_nodes_entries(cx)),
+        ConfigResourceKind::Broker => {
+            // Tools read the defaults back right after a change. Without a controller, the local metadata must do.
+            let _caught_up = cx.broker().topic_defaults().await;
+            Ok(all_nodes_entries(cx))
+        }
         // Floe has no settings for loggers or client metrics.
         ConfigResourceKind::BrokerLogger | ConfigResourceKind::ClientMetrics => Ok(Vec::new()),
     }

@@ -1,6 +1,6 @@
 //! IncrementalAlterConfigs: sets or resets individual topic settings, and adds or removes list
-//! items. The edits of one topic are atomic. For nodes, only the replication throttles can be
-//! changed.
+//! items. The edits of one topic are atomic. The cluster's topic defaults can be edited too. For a single node, only
+//! the replication throttles can be changed.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use floe_kafka_codec::messages::{
 };
 
 use super::alter_configs::TIMEOUT_MS;
-use crate::configs::replication_throttle;
 use crate::configs::resource::{ConfigResourceKind, audit_refusal, refuse_change};
+use crate::configs::{replication_throttle, topic_defaults};
 use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, intent, repeated, topic_name};
 
@@ -71,6 +71,15 @@ async fn alter(
     if is_duplicate {
         return Err(AdminError::duplicate("the resource")).inspect_err(refused);
     }
+    if kind == ConfigResourceKind::Broker && name.is_empty() {
+        return Box::pin(topic_defaults::alter(
+            cx,
+            false,
+            &resource.configs,
+            validate_only,
+        ))
+        .await;
+    }
     if kind == ConfigResourceKind::Broker && replication_throttle::are_all(&resource.configs) {
         let name = &resource.resource_name;
         return replication_throttle::alter(cx, name, &resource.configs, validate_only).await;
@@ -101,7 +110,7 @@ async fn alter(
     Ok(change.record(edited.await)?)
 }
 
-fn edit(config: &IncrementalAlterableConfig) -> Result<ConfigEdit, AdminError> {
+pub(crate) fn edit(config: &IncrementalAlterableConfig) -> Result<ConfigEdit, AdminError> {
     let name = &config.name;
     let value = || {
         let missing = || AdminError::invalid(format!("topic setting '{name}' has no value"));

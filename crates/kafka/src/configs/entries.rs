@@ -5,7 +5,7 @@ use floe_broker::api::{Effect, SETTINGS, Setting, SettingKind, TopicConfig};
 use floe_kafka_codec::messages::{DescribeConfigsResourceResult, DescribeConfigsSynonym};
 
 use crate::configs::node_settings::{NodeSetting, node_settings};
-use crate::configs::replication_throttle;
+use crate::configs::{replication_throttle, topic_defaults};
 use crate::context::RequestContext;
 
 /// The source of a setting's value. `code` gives Kafka's number for it.
@@ -116,16 +116,19 @@ fn topic_entry(setting: &Setting, config: &TopicConfig, node: &[NodeSetting]) ->
     let default = default.unwrap_or(setting.default).to_owned();
     let default_source = of_node.map_or(ConfigSource::Default, |other| other.source);
     let mut synonyms = Vec::new();
-    let (value, source) = match config.overrides().get(setting.key) {
-        Some(value) => {
-            synonyms.push((setting.key, value.clone(), ConfigSource::Topic));
-            (value.clone(), ConfigSource::Topic)
-        }
-        None => (default.clone(), default_source),
-    };
-    if let Some(key) = setting.node_key {
-        synonyms.push((key, default, default_source));
+    if let Some(value) = config.overrides().get(setting.key) {
+        synonyms.push((setting.key, value.clone(), ConfigSource::Topic));
     }
+    if let Some(key) = setting.node_key {
+        if let Some(value) = config.defaults().get(setting.key) {
+            synonyms.push((key, value.to_owned(), ConfigSource::AllNodesWhileTheyRun));
+        }
+        synonyms.push((key, default.clone(), default_source));
+    }
+    let (value, source) = match synonyms.first() {
+        Some((_, value, source)) => (value.clone(), *source),
+        None => (default, default_source),
+    };
     ConfigEntry {
         name: setting.key,
         value: Some(value),
@@ -139,14 +142,37 @@ fn topic_entry(setting: &Setting, config: &TopicConfig, node: &[NodeSetting]) ->
 
 /// Every setting of this node, by name.
 pub(crate) fn node_entries(cx: &RequestContext) -> Vec<ConfigEntry> {
-    let settings = node_settings(cx).into_iter();
-    settings.map(|one| node_entry(one.name, one)).collect()
+    let state = cx.broker().metadata_state();
+    let describe = |setting: NodeSetting| {
+        let mut entry = node_entry(setting.name, setting);
+        let row = topic_defaults::setting(entry.name);
+        if let Some(value) = row.and_then(|row| state.topic_defaults().get(row.key)) {
+            entry.value = Some(value.to_owned());
+            entry.source = ConfigSource::AllNodesWhileTheyRun;
+            entry
+                .synonyms
+                .insert(0, (entry.name, value.to_owned(), entry.source));
+        }
+        entry
+    };
+    node_settings(cx).into_iter().map(describe).collect()
 }
 
 /// Returns the dynamic settings that apply to all nodes, sorted by name.
 pub(crate) fn all_nodes_entries(cx: &RequestContext) -> Vec<ConfigEntry> {
-    let settings = replication_throttle::settings(cx, None).into_iter();
-    settings.map(|one| node_entry(one.name, one)).collect()
+    let mut entries = node_entries(cx);
+    entries.retain(|entry| {
+        entry.source == ConfigSource::AllNodesWhileTheyRun
+            && !replication_throttle::is_throttle(entry.name)
+    });
+    for entry in &mut entries {
+        entry.read_only = false;
+        entry.synonyms.truncate(1);
+    }
+    let throttles = replication_throttle::settings(cx, None).into_iter();
+    entries.extend(throttles.map(|one| node_entry(one.name, one)));
+    entries.sort_by_key(|entry| entry.name);
+    entries
 }
 
 /// Returns the settings of a consumer group, sorted by name. All groups use this node's values.

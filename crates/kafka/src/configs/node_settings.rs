@@ -1,5 +1,5 @@
 //! This node's settings under their Kafka names, which clients and tools read before they create
-//! topics or groups. Only the replication throttles can change while the node runs.
+//! topics or groups. `entries` adds the cluster's topic defaults, which take precedence.
 
 use std::time::Duration;
 

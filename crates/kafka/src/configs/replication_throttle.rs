@@ -1,4 +1,4 @@
-//! The replication throttles, which are the only node settings that can change at run time.
+//! The replication throttles, which are the only settings of a single node that can change at run time.
 //!
 //! `kafka-reassign-partitions --throttle` sets the throttles on individual nodes, and `--verify` removes the
 //! throttles again.
@@ -42,6 +42,10 @@ const THROTTLES: [Throttle; 2] = [
 
 fn throttle(name: &str) -> Option<&'static Throttle> {
     THROTTLES.iter().find(|one| one.name == name)
+}
+
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    THROTTLES.iter().map(|one| one.name)
 }
 
 /// Whether `name` is one of the replication throttles.
@@ -118,7 +122,7 @@ fn audit(cx: &RequestContext, node: Option<NodeId>) -> AuditedChange {
     cx.audit("set_throttle", resource)
 }
 
-fn bytes(config: &IncrementalAlterableConfig) -> Result<Option<u64>, AdminError> {
+pub(super) fn bytes(config: &IncrementalAlterableConfig) -> Result<Option<u64>, AdminError> {
     let name = &config.name;
     let given = config.value.as_deref().unwrap_or_default().trim();
     match config.config_operation {

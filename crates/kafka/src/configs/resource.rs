@@ -73,7 +73,8 @@ pub(crate) fn refuse_change(
             Err(AdminError::invalid(
                 "settings of a node are read from its configuration file when it starts; while it \
                  runs only leader.replication.throttled.rate and \
-                 follower.replication.throttled.rate can be changed",
+                 follower.replication.throttled.rate can be changed; topic defaults can be \
+                 changed for the whole cluster (--entity-default)",
             ))
         }
         ConfigResourceKind::BrokerLogger => Err(AdminError::invalid(

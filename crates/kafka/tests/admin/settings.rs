@@ -1,5 +1,7 @@
 //! DescribeConfigs, AlterConfigs, IncrementalAlterConfigs, ListConfigResources.
 
+mod defaults;
+
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     AlterConfigsRequest, AlterConfigsResource, AlterableConfig, DescribeConfigsRequest,
@@ -340,7 +342,7 @@ async fn settings_are_edited_one_by_one_all_or_none() {
         (
             ("max.message.bytes", 0, Some("999999999")),
             KafkaError::INVALID_CONFIG,
-            "8388608",
+            "16777216",
         ),
     ];
     for (refused, code, words) in refusals {

@@ -16,6 +16,7 @@ mod recovery;
 mod scale;
 mod size;
 mod token_keys;
+mod topic_defaults;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,7 +12,7 @@ use crate::placement::{self, Candidate};
 use crate::{
     AssignmentFault, ConfigEdit, DesiredNodeState, MetadataEffect, MetadataRefusal, NewTopic,
     NodeRecord, NodeRegistration, Partition, Replica, ReplicaSet, State, Tombstone, Topic,
-    TopicConfig,
+    TopicConfig, TopicDefaults,
 };
 
 /// The replication factor of a topic that does not specify one.
@@ -126,7 +126,7 @@ pub(super) fn edit_config(
         .get(&topic_id)
         .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
     let former = if replace {
-        &TopicConfig::default()
+        &known.config.without_overrides()
     } else {
         &known.config
     };
@@ -137,6 +137,26 @@ pub(super) fn edit_config(
     let mut topic = Topic::clone(known);
     topic.config = config;
     state.store_topic(topic);
+    Ok((MetadataEffect::Done, Reach::Layout))
+}
+
+/// Edits the cluster-wide defaults. With `replace`, defaults that are not named are removed.
+pub(super) fn edit_defaults(
+    state: &mut State,
+    replace: bool,
+    edits: BTreeMap<String, ConfigEdit>,
+) -> Change {
+    let former = if replace {
+        &TopicDefaults::default()
+    } else {
+        state.topic_defaults()
+    };
+    let defaults = former.edited(edits, state.level())?;
+    if defaults == *state.topic_defaults {
+        return Ok((MetadataEffect::Done, Reach::Nothing));
+    }
+    state.topic_defaults = Arc::new(defaults);
+    state.share_topic_defaults();
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 

@@ -41,6 +41,8 @@ const TOKEN_KEYS: u16 = 15;
 /// The highest counters of the deleted consumer groups that have been forgotten. It is present once there are any,
 /// which requires feature level 10.
 const FORGOTTEN_GROUPS: u16 = 12;
+/// The cluster-wide topic defaults. It is present while there are any, which requires feature level 11.
+const TOPIC_DEFAULTS: u16 = 8;
 
 impl State {
     /// The whole state as bytes.
@@ -68,6 +70,9 @@ impl State {
         }
         if self.level() >= Level::PLATFORM {
             sections.push((LISTENERS, versioned::encode(&*self.listeners)));
+        }
+        if !self.topic_defaults.is_empty() {
+            sections.push((TOPIC_DEFAULTS, versioned::encode(&*self.topic_defaults)));
         }
         if self.level() >= Level::SAFETY {
             sections.push((TOKEN_KEYS, versioned::encode(&*self.token_keys)));
@@ -101,6 +106,9 @@ impl State {
             Some(_) | None => versioned::decode_any_size::<Self>(bytes)?,
         };
         state.rebuild_indexes();
+        if !state.topic_defaults.is_empty() {
+            state.share_topic_defaults();
+        }
         state.layout_log = LayoutLog::starting_at(state.layout_version);
         Ok(state)
     }
@@ -110,6 +118,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut state, mut answered, mut operations) = (None, None, None);
     let (mut access, mut range_acls, mut compaction) = (None, None, None);
     let (mut listeners, mut token_keys, mut forgotten_groups) = (None, None, None);
+    let mut topic_defaults = None;
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
         let number = u16::from_le_bytes([n0, n1]);
@@ -127,6 +136,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             RANGE_ACLS => range_acls = Some(versioned::decode_any_size::<Vec<Acl>>(body)?),
             COMPACTION => compaction = Some(versioned::decode_any_size::<u64>(body)?),
             LISTENERS => listeners = Some(versioned::decode_any_size(body)?),
+            TOPIC_DEFAULTS => topic_defaults = Some(versioned::decode_any_size(body)?),
             TOKEN_KEYS => token_keys = Some(versioned::decode_any_size(body)?),
             FORGOTTEN_GROUPS => forgotten_groups = Some(versioned::decode_any_size(body)?),
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
@@ -154,6 +164,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             ),
             compacted_groups_from: compaction.unwrap_or_default(),
             listeners: Arc::new(listeners.unwrap_or_default()),
+            topic_defaults: Arc::new(topic_defaults.unwrap_or_default()),
             token_keys: Arc::new(token_keys.unwrap_or_default()),
             forgotten_groups,
             ..state

@@ -242,7 +242,7 @@ pub const SETTINGS: &[Setting] = &[
         "message.max.bytes",
         int(0, BATCH_BYTES_MAX as i32),
         "1048588",
-        "The maximum size of a record batch as stored, in bytes.",
+        "The maximum size of a record batch as stored, in bytes. More than 8 MiB requires feature level 11.",
     ),
     retired(kept(
         "message.downconversion.enable",

@@ -164,7 +164,7 @@ pub(super) fn check_count(kind: EntryKind, count: usize) -> Result<(), EntryErro
 
 /// Whether any entry may have `size_bytes`.
 pub(super) fn check_size(size_bytes: usize) -> Result<(), EntryError> {
-    if (ENTRY_HEADER_BYTES..=limits::ENTRY_BYTES_MAX).contains(&size_bytes) {
+    if (ENTRY_HEADER_BYTES..=limits::DATA_ENTRY_BYTES_MAX).contains(&size_bytes) {
         Ok(())
     } else {
         Err(EntryError::Size { size_bytes })

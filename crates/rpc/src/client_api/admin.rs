@@ -87,7 +87,8 @@ pub struct TopicInfo {
     pub topic_id: TopicId,
     /// The metadata version that this description reflects. A higher version is more recent.
     pub metadata_version: u64,
-    /// The settings that differ from the defaults, by their Kafka names.
+    /// The topic's own settings, by their Kafka names. Cluster-wide defaults of `cleanup.policy`, `max.message.bytes`,
+    /// `retention.bytes` and `retention.ms` are included.
     pub configs: BTreeMap<String, String>,
     /// The partitions, sorted by index.
     pub partitions: Vec<PartitionInfo>,

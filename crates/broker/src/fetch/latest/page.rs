@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_model::limits::FRAME_BYTES_MAX;
+use floe_model::limits::LEGACY_FRAME_BYTES_MAX;
 use floe_rpc::{Latest, LatestPage, LatestRecord, OversizedRecord, Payload};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -23,7 +23,7 @@ const READ_LIMIT: Duration = Duration::from_millis(500);
 /// Smaller pages need no reservation in the fetch budget.
 const UNRESERVED_BYTES_MAX: usize = 16 << 10;
 /// The largest record that fits into a response together with its key as `resume_after`.
-const RECORD_BYTES_MAX: usize = FRAME_BYTES_MAX - (64 << 10);
+const RECORD_BYTES_MAX: usize = LEGACY_FRAME_BYTES_MAX - (64 << 10);
 
 pub(super) async fn read(
     core: &Core,

@@ -8,6 +8,8 @@ use indicatif::HumanBytes;
 use crate::ui::failure::CommandError;
 use crate::ui::nearest::nearest;
 
+type KeyCheck = fn(&str) -> Result<(), CommandError>;
+
 /// Refuses a key that is not a topic setting.
 pub(super) fn check_key(key: &str) -> Result<(), CommandError> {
     if floe_metadata::setting(key).is_some() {
@@ -24,8 +26,16 @@ pub(super) fn check_key(key: &str) -> Result<(), CommandError> {
 
 /// Splits each `KEY=VALUE`, and converts values with a unit to plain numbers.
 pub(super) fn pairs(texts: &[String]) -> Result<Vec<(String, String)>, CommandError> {
+    checked_pairs(texts, check_key)
+}
+
+/// Like [`pairs`], for the keys that `check` accepts.
+pub(super) fn checked_pairs(
+    texts: &[String],
+    check: KeyCheck,
+) -> Result<Vec<(String, String)>, CommandError> {
     let texts = texts.iter().flat_map(|text| split_list(text));
-    texts.map(pair).collect()
+    texts.map(|text| pair(text, check)).collect()
 }
 
 /// Splits Kafka's `KEY=VALUE,KEY=VALUE`. Any other comma belongs to a value, as in `cleanup.policy=compact,delete`.
@@ -42,14 +52,14 @@ fn split_list(text: &str) -> Vec<&str> {
     parts
 }
 
-fn pair(text: &str) -> Result<(String, String), CommandError> {
+fn pair(text: &str, check: KeyCheck) -> Result<(String, String), CommandError> {
     let refuse = |what: String| {
         CommandError::usage(what)
             .next("for example:  --set retention.ms=7d --set retention.bytes=10GiB")
     };
     let split = text.split_once('=').filter(|(key, _)| !key.is_empty());
     let (key, value) = split.ok_or_else(|| refuse(format!("'{text}' is not KEY=VALUE")))?;
-    check_key(key)?;
+    check(key)?;
     // Kafka's tools put a value that contains commas in brackets.
     let list = value
         .strip_prefix('[')
@@ -87,7 +97,7 @@ pub(super) fn line(setting: &SettingRow) -> String {
 }
 
 /// A time or a size in a larger unit. Only a size of several MiB is rounded.
-fn with_unit(name: &str, value: &str) -> Option<String> {
+pub(super) fn with_unit(name: &str, value: &str) -> Option<String> {
     let number: i64 = value.parse().ok()?;
     if number == i64::MAX || (number == -1 && name.starts_with("retention.")) {
         return Some("unlimited".to_owned());
@@ -109,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_pair_names_a_setting_and_may_have_a_unit() {
-        let parsed = |text: &str| pair(text).map(|(key, value)| format!("{key}={value}"));
+        let parsed =
+            |text: &str| pair(text, check_key).map(|(key, value)| format!("{key}={value}"));
         assert_eq!(parsed("retention.ms=7d").unwrap(), "retention.ms=604800000");
         assert_eq!(parsed("cleanup.policy=").unwrap(), "cleanup.policy=");
         for (bad, words) in [

@@ -171,7 +171,7 @@ impl RaftGroupCore {
         let name = GroupFile::Segment(first_index).name();
         let mut reader = DiskReader::open(&*node.vfs, &node.group_dir(self.id).join(name))?;
         let len_bytes = bytes.end.saturating_sub(bytes.start);
-        let len_bytes = len_bytes.min(limits::ENTRY_BYTES_MAX as u64);
+        let len_bytes = len_bytes.min(limits::DATA_ENTRY_BYTES_MAX as u64);
         Ok(reader.read(bytes.start, len_bytes as usize))
     }
 }

@@ -1,0 +1,41 @@
+//! Lists, previews and changes the cluster-wide topic defaults.
+
+use floe_client::{Admin, TopicDefaultEdits};
+use floe_model::units::setting_value;
+use floe_web::Document;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Api;
+use crate::documents::DefaultsChange;
+use crate::error::ApiError;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewDefaults {
+    /// A `null` value removes a default.
+    configs: TopicDefaultEdits,
+    #[serde(default)]
+    preview: bool,
+}
+
+impl Api {
+    pub(super) async fn topic_defaults(&self) -> Result<Document, ApiError> {
+        let snapshot = self.snapshot().await?;
+        let defaults = self.admin().await?.topic_defaults().await?;
+        Ok(self.document(&snapshot, json!({ "defaults": defaults })))
+    }
+}
+
+pub(crate) async fn alter(admin: &Admin, mut new: NewDefaults) -> Result<Value, ApiError> {
+    for (key, value) in &mut new.configs {
+        if let Some(value) = value {
+            *value = setting_value(key, value).map_err(ApiError::invalid)?;
+        }
+    }
+    let mut change = DefaultsChange::new(&admin.preview_topic_defaults(&new.configs).await?);
+    if !new.preview {
+        change = change.applied(admin.alter_topic_defaults(&new.configs).await?);
+    }
+    Ok(json!(change))
+}
