@@ -9,6 +9,7 @@
 //! - `layout_version` increases when Raft groups, their replicas or topic settings change.
 
 mod answered_requests;
+mod base_terms;
 pub(crate) mod cluster;
 mod compaction;
 pub(crate) mod group_record;
@@ -37,6 +38,7 @@ use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
 use self::answered_requests::AnsweredRequests;
+use self::base_terms::BaseTerms;
 use self::group_record::RetiredGroup;
 use self::indexes::Indexes;
 use self::layout_log::LayoutLog;
@@ -94,6 +96,9 @@ pub struct State {
     /// from them. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) forgotten_groups: Option<RetiredGroup>,
+    /// The terms in which re-created topics start. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) base_terms: BaseTerms,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -159,6 +164,7 @@ impl Default for State {
             topic_defaults: Arc::default(),
             token_keys: Arc::default(),
             forgotten_groups: None,
+            base_terms: BaseTerms::default(),
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }

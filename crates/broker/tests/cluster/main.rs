@@ -30,6 +30,7 @@ mod nodes;
 mod offset_expiry;
 mod overload;
 mod producer_budget;
+mod recreated_topics;
 mod released;
 mod restarts;
 mod restored;

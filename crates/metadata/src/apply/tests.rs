@@ -3,6 +3,7 @@
 
 mod access;
 mod assignment;
+mod base_terms;
 mod damage;
 mod desired_state;
 mod golden;

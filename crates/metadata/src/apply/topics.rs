@@ -72,6 +72,7 @@ pub(super) fn create(
         Some(nodes) => grow_at(state, &mut topic, nodes)?,
         None => grow(state, &mut topic, new.partitions)?,
     }
+    state.assign_base_term(&topic);
     state.store_topic(topic);
     Ok((
         MetadataEffect::TopicCreated {
@@ -164,6 +165,7 @@ pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change
     let topic = state
         .remove_topic(&topic_id)
         .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
+    state.retire_terms(&topic);
     let sets = topic
         .partitions
         .iter()

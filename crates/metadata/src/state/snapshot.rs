@@ -13,6 +13,7 @@ use std::sync::Arc;
 use floe_access::{Access, Acl};
 use floe_model::Level;
 
+use crate::state::base_terms::BaseTerms;
 use crate::state::layout_log::LayoutLog;
 use crate::versioned::{self, DecodeError};
 use crate::{Operations, State};
@@ -43,6 +44,8 @@ const TOKEN_KEYS: u16 = 15;
 const FORGOTTEN_GROUPS: u16 = 12;
 /// The cluster-wide topic defaults. It is present while there are any, which requires feature level 11.
 const TOPIC_DEFAULTS: u16 = 8;
+/// The terms in which re-created topics start. It is present once a topic was deleted at feature level 11.
+const BASE_TERMS: u16 = 16;
 
 impl State {
     /// The whole state as bytes.
@@ -79,6 +82,9 @@ impl State {
         }
         if let Some(forgotten) = &self.forgotten_groups {
             sections.push((FORGOTTEN_GROUPS, versioned::encode(forgotten)));
+        }
+        if self.base_terms != BaseTerms::default() {
+            sections.push((BASE_TERMS, versioned::encode(&self.base_terms)));
         }
         let lengths = sections
             .iter()
@@ -119,6 +125,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut access, mut range_acls, mut compaction) = (None, None, None);
     let (mut listeners, mut token_keys, mut forgotten_groups) = (None, None, None);
     let mut topic_defaults = None;
+    let mut base_terms = BaseTerms::default();
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
         let number = u16::from_le_bytes([n0, n1]);
@@ -139,6 +146,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             TOPIC_DEFAULTS => topic_defaults = Some(versioned::decode_any_size(body)?),
             TOKEN_KEYS => token_keys = Some(versioned::decode_any_size(body)?),
             FORGOTTEN_GROUPS => forgotten_groups = Some(versioned::decode_any_size(body)?),
+            BASE_TERMS => base_terms = versioned::decode_any_size(body)?,
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
@@ -167,6 +175,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             topic_defaults: Arc::new(topic_defaults.unwrap_or_default()),
             token_keys: Arc::new(token_keys.unwrap_or_default()),
             forgotten_groups,
+            base_terms,
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

@@ -26,6 +26,14 @@ fn golden_bytes_of_commands() {
         (end(epoch(2), Commit, V2), "020e04010100"),
         (Action::Abort { number }, "0309"),
         (Action::Complete { number }, "0409"),
+        (
+            Action::Extend {
+                producer: epoch(2),
+                number,
+                participant: Participant::Offsets(5),
+            },
+            "050e04090105",
+        ),
     ];
     for (action, golden) in actions {
         let commands = [Command::Change(id(), action)];

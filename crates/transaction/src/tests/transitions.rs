@@ -214,3 +214,20 @@ fn a_disaster_recovery_keeps_a_decided_commit_and_aborts_an_open_transaction() {
         assert_eq!(coordinator.apply(init(None)), Ok(Effect::NeedsProducerId));
     }
 }
+
+#[test]
+fn a_late_extension_begins_no_transaction() {
+    let mut coordinator = Coordinator::open();
+    let number = TransactionNumber(1);
+    let extend = |number| Action::Extend {
+        producer: epoch(0),
+        number,
+        participant: Participant::Offsets(9),
+    };
+    let refusal = Err(floe_model::TransactionError::NotInTransaction);
+    assert_eq!(coordinator.apply(extend(TransactionNumber(0))), refusal);
+    assert_eq!(coordinator.apply(extend(number)), Ok(Effect::Added(number)));
+    coordinator.apply(end(epoch(0), Commit, V1)).unwrap();
+    coordinator.apply(Action::Complete { number }).unwrap();
+    assert_eq!(coordinator.apply(extend(number)), refusal);
+}

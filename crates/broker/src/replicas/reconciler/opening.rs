@@ -47,9 +47,10 @@ pub(super) async fn open(
             let Some(topic) = state.topic(&key.topic_id) else {
                 return Ok(());
             };
-            let Some(spec) = spec(core, set, LogKind::Data) else {
+            let Some(mut spec) = spec(core, set, LogKind::Data) else {
                 return Ok(());
             };
+            spec.base_term = state.base_term(&key.topic_id);
             let applied = Arc::new(Mutex::default());
             let account = core.produce.state_budgets.account();
             let machine = PartitionMachine::new(
