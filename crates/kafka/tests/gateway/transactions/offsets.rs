@@ -117,6 +117,8 @@ async fn a_commit_that_names_a_member_must_come_from_the_current_generation() {
         ),
         (member.as_str(), Some("static"), generation, NONE),
         ("", None, -1, NONE),
+        ("", Some("static"), -1, KafkaError::UNKNOWN_MEMBER_ID),
+        ("invented", None, -1, KafkaError::UNKNOWN_MEMBER_ID),
     ];
     for (member_id, instance_id, generation_id, expected) in cases {
         let request = TxnOffsetCommitRequest {
@@ -131,6 +133,19 @@ async fn a_commit_that_names_a_member_must_come_from_the_current_generation() {
             "{request:?}"
         );
     }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_consumer_that_assigns_its_own_partitions_may_have_a_member_id() {
+    let (server, mut client) = start().await;
+    let producer = Producer::start(&mut client, ID, TV2).await;
+    let request = TxnOffsetCommitRequest {
+        member_id: "invented".to_owned(),
+        generation_id: -1,
+        ..producer.offset_request(1)
+    };
+    assert_eq!(commit_offset(&mut client, 5, &request).await, NONE);
     server.stop().await;
 }
 
