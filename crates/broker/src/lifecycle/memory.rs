@@ -9,6 +9,7 @@
 //! - No limit falls below what the largest record batch needs.
 
 use floe_env::SocketBudget;
+use floe_model::limits::FRAME_BYTES_MAX;
 use floe_rpc::LinkLimits;
 
 use crate::NodeConfig;
@@ -55,9 +56,11 @@ impl MemoryBound {
         self.socket_bytes() / SOCKET_BYTES_MIN
     }
 
-    /// The limit on the appends that are queued for one peer or in flight to it.
+    /// The limit on the appends that are queued for one peer or in flight to it. Appends do not wait in line, so
+    /// the largest one must fit beside others.
     pub(crate) fn link_append_bytes(self) -> usize {
         self.share_bytes(16, LinkLimits::default().append_bytes)
+            .max(FRAME_BYTES_MAX)
     }
 }
 
@@ -135,10 +138,10 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_frame_fits_under_any_bound() {
+    fn the_largest_batch_fits_under_any_bound() {
         let lowest = limits_bytes(Some(1));
         assert_eq!(lowest, limits_bytes(Some(MemoryBound::TOTAL_BYTES_MIN)));
-        let frame_bytes = limits::FRAME_BYTES_MAX as u64;
-        assert!(lowest[..4].iter().all(|&bytes| bytes >= frame_bytes));
+        let batch_bytes = limits::BATCH_BYTES_MAX as u64;
+        assert!(lowest[..4].iter().all(|&bytes| bytes >= batch_bytes));
     }
 }

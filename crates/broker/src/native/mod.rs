@@ -4,6 +4,7 @@ pub(crate) mod accept;
 pub(crate) mod authentication;
 pub(crate) mod authorization;
 mod errors;
+mod fetch;
 mod frame_limit;
 mod init;
 pub(crate) mod listener;

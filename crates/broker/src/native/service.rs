@@ -3,10 +3,8 @@
 //!
 //! The work itself is done in the broker's methods, which the Kafka gateway and the console call too.
 
-use std::pin::pin;
-
 use floe_access::{AclEdit, Operation, RequiredPermission, Resource, UserName};
-use floe_model::{GroupName, LeaderEpoch, NodeAddress, Offset, TopicId, TopicName};
+use floe_model::{GroupName, NodeAddress, TopicId, TopicName};
 use floe_rpc::{
     AbortInPartition, AccessEdits, AccessQuestion, AccessReport, AclListing, AlterTopic,
     ChaosRequest, ChaosState, ClientApi, ClientReport, ClusterInfo, ClusterLevel, CommitOffsets,
@@ -108,36 +106,7 @@ impl ClientApi for ClientService {
     }
 
     async fn fetch(self, _: Context, request: Fetch) -> Result<Vec<FetchPartReply>, Failure> {
-        let Fetch {
-            wait_ms_max,
-            min_bytes,
-            bytes_max,
-            parts,
-        } = request;
-        let fetch = |broker: &Broker, parts| {
-            let request = Fetch {
-                wait_ms_max,
-                min_bytes,
-                bytes_max,
-                parts,
-            };
-            let broker = broker.clone();
-            async move {
-                let read = broker.fetch(request.into()).await;
-                let read = read.inspect_err(|error| broker.core.metrics.failed("fetch", error))?;
-                Ok(read.into_iter().map(Into::into).collect())
-            }
-        };
-        let refuse = |key, failure| FetchPartReply {
-            key,
-            log_start_offset: Offset(0),
-            high_watermark: Offset(0),
-            leader_epoch: LeaderEpoch(-1),
-            outcome: Err(failure),
-        };
-        let keys = parts.iter().map(|part| part.key).collect();
-        let fetching = self.by_part(Operation::Read, parts, |part| part.key, fetch, refuse);
-        self.while_readable(keys, pin!(fetching), refuse).await
+        self.read_batches(request).await
     }
 
     async fn list_offsets(
