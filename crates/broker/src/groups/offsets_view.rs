@@ -4,7 +4,8 @@
 //! epoch and the leader's number for the change.
 //!
 //! Invariants:
-//! - A new leader presents all committed offsets again, above every position of its predecessors.
+//! - A new leader presents all committed offsets again, above every position of its predecessors unless the offsets
+//!   wrap around.
 //! - The end offset directly follows the last record that the reader may see, because monitors wait for that record.
 
 use std::collections::BTreeMap;
@@ -60,6 +61,12 @@ struct Led {
     /// The offset of the change with the number 0.
     base: i64,
     metadata: Arc<State>,
+}
+
+/// The first offset of an epoch. A restore or a repair can raise the epoch by a million, so the offsets wrap around.
+/// A reader's position is then out of range, and the reader resets it.
+fn base_of(epoch: LeaderEpoch) -> i64 {
+    i64::from(epoch.0).rem_euclid(i64::MAX / EPOCH_OFFSETS) * EPOCH_OFFSETS
 }
 
 impl Led {
@@ -141,7 +148,7 @@ impl Broker {
         Ok(Led {
             coordinator,
             epoch,
-            base: i64::from(epoch.0).saturating_mul(EPOCH_OFFSETS),
+            base: base_of(epoch),
             metadata,
         })
     }
@@ -225,5 +232,19 @@ impl Broker {
                 .max_by_key(|one| (one.at_ms, -one.number))
                 .map(record),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_epoch_has_room_for_its_offsets_after_any_number_of_restores() {
+        for epoch in (1..i32::MAX).step_by(1_000_000) {
+            let [base, next] = [epoch, epoch + 1].map(|one| base_of(LeaderEpoch(one)));
+            let end = base.checked_add(EPOCH_OFFSETS).unwrap();
+            assert!(base >= 0 && (next == end || next == 0), "{epoch}");
+        }
     }
 }

@@ -239,9 +239,9 @@ impl Tracker {
         match state.from.or(state.reported_before) {
             Some(known) if record.offset < known => {}
             _ if is_live => self.steps.push_back(Step::Record(partition, record)),
-            Some(_) => self.steps.push_back(Step::Deleted(partition, record.key.0)),
-            // The key was deleted before the watch began.
-            None => {}
+            // The key was deleted before the watch began. A later tombstone can hide a value of another partition.
+            None if record.offset < next_from => {}
+            Some(_) | None => self.steps.push_back(Step::Deleted(partition, record.key.0)),
         }
     }
 

@@ -133,13 +133,9 @@ async fn only_a_viewer_who_may_read_the_topic_sees_the_blocking_record() {
         is_local_administrator: true,
         ..Principal::anonymous(Ipv4Addr::LOCALHOST.into())
     };
+    let broker = served.node.broker();
     for edits in [edits, vec![AccessEdit::SetClosed { is_closed: true }]] {
-        served
-            .node
-            .broker()
-            .alter_access(&owner, edits)
-            .await
-            .unwrap();
+        broker.alter_access(&owner, edits).await.unwrap();
     }
     let addr = served.node.client_addr().to_string();
     let connect = async |name: &str| {

@@ -139,6 +139,21 @@ fn a_named_key_is_unique_once_all_other_partitions_are_known_to_lack_it() {
 }
 
 #[test]
+fn a_tombstone_that_is_written_between_the_first_pages_is_a_change() {
+    let mut tracker = Tracker::new(keys(&["a", "b", "c"]), 2, false);
+    tracker.accept(0, page(&[("c", 0)], 1));
+    let first = LatestPage {
+        resume_after: Some(name("a")),
+        ..page(&[("a", 3)], 10)
+    };
+    tracker.accept(1, first);
+    assert_eq!(steps(&mut tracker), "c@0 0:1 a@3");
+    tracker.accept(1, page(&[("-b", 9), ("-c", 10)], 11));
+    tracker.accept(1, page(&[("-c", 10)], 11));
+    assert_eq!(steps(&mut tracker), "-c 1:10 1:11");
+}
+
+#[test]
 fn a_new_history_restarts_a_prefix_and_reports_named_keys_again() {
     let mut tracker = Tracker::new(KeySelection::Prefix(name("")), 1, false);
     assert!(!tracker.forget(0), "nothing was read yet");
