@@ -272,19 +272,20 @@ async fn take_over(
     }
 }
 
-/// The newest term of a Raft group that was reported to the metadata.
+/// The newest term of a Raft group that was reported to the metadata, and at least the group's base term.
 pub(super) fn newest_term(state: &State, group: RaftGroupId) -> Term {
     let set = state.replica_set(group);
     let led = set.and_then(|set| set.leader).map(|report| report.epoch);
     let changed = set.and_then(|set| set.membership.as_ref());
-    let coordinated = match state.owner_of(group) {
-        Some(RaftGroupOwner::Offsets(index)) => state.offsets_partition(index),
-        Some(RaftGroupOwner::Metadata | RaftGroupOwner::Partition(_)) | None => None,
+    let (coordinated, base) = match state.owner_of(group) {
+        Some(RaftGroupOwner::Offsets(index)) => (state.offsets_partition(index), Term(0)),
+        Some(RaftGroupOwner::Partition(key)) => (None, state.base_term(&key.topic_id)),
+        Some(RaftGroupOwner::Metadata) | None => (None, Term(0)),
     };
     let newest = led
         .max(changed.map(|report| report.epoch))
         .max(coordinated.map(|partition| partition.coordinator_epoch));
-    Term(newest.map_or(0, |epoch| epoch.0.unsigned_abs().into()))
+    Term(newest.map_or(0, |epoch| epoch.0.unsigned_abs().into())).max(base)
 }
 
 /// Replays the metadata log on the disk, and returns the resulting state.
@@ -315,4 +316,65 @@ async fn read_offsets(
         all.insert(group, state);
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use floe_metadata::{Command, NewTopic, NodeRegistration, apply};
+    use floe_model::{ClusterId, Incarnation, Level, NodeUuid, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn a_recreated_partition_without_a_reported_leader_continues_from_its_base_term() {
+        let seed = NodeRegistration {
+            node_id: NodeId(1),
+            node_uuid: NodeUuid([1; 16]),
+            incarnation: Incarnation(1),
+            client_addr: "host:1".to_owned(),
+            peer_addr: "host:2".to_owned(),
+            kafka_addr: None,
+            http_addr: None,
+            rack: None,
+        };
+        let (old, new, at_ms) = (TopicId([1; 16]), TopicId([2; 16]), 1);
+        let create = |topic_id| {
+            Command::CreateTopic(NewTopic {
+                topic_id,
+                name: TopicName::new("orders").unwrap(),
+                partitions: 1,
+                replication: None,
+                configs: BTreeMap::new(),
+                at_ms,
+                if_not_exists: false,
+            })
+        };
+        let mut state = State::new();
+        for command in [
+            Command::Form {
+                cluster_id: ClusterId([1; 16]),
+                name: "floe".to_owned(),
+                seeds: vec![seed],
+                at_ms,
+            },
+            Command::RaiseLevel {
+                level: Level::COMPATIBILITY,
+                at_ms,
+            },
+            create(old),
+            Command::DeleteTopic {
+                topic_id: old,
+                at_ms,
+            },
+            create(new),
+        ] {
+            apply(&mut state, command).unwrap();
+        }
+        let partition = state.topic(&new).unwrap().partitions.first().unwrap();
+        let term = newest_term(&state, partition.replica_set.raft_group);
+        assert!(term > Term(0));
+        assert_eq!(term, state.base_term(&new));
+    }
 }

@@ -1,6 +1,6 @@
-//! Keeps fetch replies within the frame size of clients from before feature level 11.
+//! Keeps fetch replies within the frame size of the client, which is smaller before feature level 11.
 //!
-//! Such a client would close its connection on a larger frame and repeat the request forever.
+//! A client would close its connection on a larger frame and repeat the request forever.
 //!
 //! Invariant: a batch is never skipped. It is returned, left for the next fetch, or reported as too large.
 
@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use floe_model::ErrorCode;
-use floe_model::limits::LEGACY_FRAME_BYTES_MAX;
+use floe_model::limits::{FRAME_BYTES_MAX, LEGACY_FRAME_BYTES_MAX};
 use floe_rpc::{ClientApiResponse, Excerpt, Failure, FailureDetail, FetchPartReply, WireBatch};
 
-/// The room for records in a frame of an older client.
-const RECORDS_BYTES_MAX: usize = LEGACY_FRAME_BYTES_MAX - (64 << 10);
+/// The part of a frame that is not available for records.
+const RESERVED_BYTES: usize = 64 << 10;
 /// What a partition and a batch add to a reply, as the client's decoder counts it.
 const PART_BYTES: usize = 128;
 const BATCH_BYTES: usize = 16;
@@ -31,9 +31,12 @@ impl FrameLimit {
     /// Shortens a reply that the client could not receive, or replaces it with an error.
     pub(super) fn fit(&self, reply: ClientApiResponse) -> ClientApiResponse {
         use ClientApiResponse as R;
+        let frame_bytes = match self.is_raised.load(Ordering::Acquire) {
+            true => FRAME_BYTES_MAX,
+            false => LEGACY_FRAME_BYTES_MAX,
+        };
         match reply {
-            reply if self.is_raised.load(Ordering::Acquire) => reply,
-            R::Fetch(Ok(parts)) => R::Fetch(Ok(fit_batches(parts, RECORDS_BYTES_MAX))),
+            R::Fetch(Ok(parts)) => R::Fetch(Ok(fit_batches(parts, frame_bytes - RESERVED_BYTES))),
             reply => reply,
         }
     }
@@ -108,6 +111,24 @@ mod tests {
             leader_epoch: LeaderEpoch(1),
             outcome: Ok(sizes_kib.iter().map(batch).collect()),
         }
+    }
+
+    #[test]
+    fn a_large_batch_waits_if_earlier_partitions_have_filled_a_large_frame() {
+        let limit = FrameLimit::default();
+        limit.raise();
+        let counts = |first_kib| {
+            let parts = vec![part(&[first_kib]), part(&[(16 << 10) - 1])];
+            match limit.fit(ClientApiResponse::Fetch(Ok(parts))) {
+                ClientApiResponse::Fetch(Ok(parts)) => parts
+                    .into_iter()
+                    .map(|part| part.outcome.unwrap().len())
+                    .collect(),
+                _ => Vec::new(),
+            }
+        };
+        assert_eq!(counts(4 << 10), [1, 1]);
+        assert_eq!(counts(11 << 10), [1, 0]);
     }
 
     #[test]
