@@ -19,7 +19,7 @@ class AccessTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
         directory = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.cluster = cluster = secured_cluster(directory, (1,), "http.changes=true")
+        cls.cluster = cluster = secured_cluster(directory, (1,), "http.changes=true", "cluster.seeds=")
         os.chmod(directory / "password", 0o600)
         cluster.base_port = free_ports() - PORTS_PER_NODE
         cls.addClassCleanup(cluster.end)

@@ -48,10 +48,10 @@ const NewSettings = () => html`
   </label>
   ${state.dialog.policy !== "compact" && html`
     <div class="pair">
-      <label>Retention time <input name="retention.ms" placeholder="such as 7d; -1 for no limit" pattern="-1|[0-9].*[a-zA-Z] *" title="a time with a unit, or -1" autocomplete="off" /></label>
+      <label>Retention time <input name="retention.ms" placeholder="7d, or -1 for no limit" pattern="-1|[0-9].*[a-zA-Z] *" title="a time with a unit, or -1" autocomplete="off" /></label>
       <label>Retention size per partition <input name="retention.bytes" placeholder="such as 10GiB" pattern="-1|[0-9].*[a-zA-Z] *" title="a size with a unit, or -1" autocomplete="off" /></label>
     </div>`}
-  <label class="check"><input name="key.index.enable" type="checkbox" value="true" /> Index keys, for latest values; fixes the partition count</label>
+  <label class="check"><input name="key.index.enable" type="checkbox" value="true" /> Index keys for latest values (prevents adding partitions)</label>
   <label>Other settings <textarea name="others" rows="2" placeholder="name=value, one per line"></textarea></label>`;
 
 function newSettingsOf(fields) {
