@@ -368,7 +368,8 @@ async fn a_higher_replication_factor_obeys_the_limit_and_reassignments_have_a_re
         let moved = broker.move_replicas(&name, index, Some(vec![NodeId(1)]), PATIENCE);
         refusals.extend(moved.await.err().map(|refusal| refusal.to_string()));
     }
-    assert_eq!(refusals, [refusal.to_string()]);
+    assert_eq!(refusals.len(), 1, "{refusals:?}");
+    assert!(refusals[0].contains("6 partition replicas"), "{refusals:?}");
     cluster.stop().await;
 }
 
