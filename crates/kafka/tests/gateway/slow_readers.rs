@@ -135,7 +135,8 @@ async fn a_large_description_waits_for_memory_and_a_small_one_does_not() {
 /// A request whose response has about 2 MiB, which is more than one stalled fetch leaves free.
 fn large_lookup() -> MetadataRequest {
     let topics = (0..8000).map(|n| MetadataRequestTopic {
-        name: Some(format!("{n:0240}")),
+        // An invalid name is answered without asking the controller.
+        name: Some(format!("?{n:0240}")),
         ..MetadataRequestTopic::default()
     });
     MetadataRequest {
