@@ -178,6 +178,7 @@ class ConsoleTest(unittest.TestCase):
             self.assertEqual(visitor.complaints, [])
 
     def test_a_refresh_keeps_what_was_typed(self) -> None:
+        self.dev.command("topic", "alter", "orders", "--set", "key.index.enable=true")
         with chromium() as browser:
             page = Visitor(browser).page
             forms = [("/topics/orders", "key"), ("/topics/orders?tab=latest", "prefix"), ("/topics", "partitions")]
