@@ -273,7 +273,9 @@ async fn key_files_are_merged_reused_after_a_restart_and_rebuilt_when_damaged() 
 async fn a_position_outside_the_log_is_expired_and_deleted_records_are_not_found() {
     let cluster = Cluster::start_with(1, often).await;
     let broker = cluster.broker(1);
-    let key = key_of(&create(&broker, "table", &[INDEXED]).await, 0);
+    // The records are dated 1970.
+    let settings = [INDEXED, ("retention.ms", "-1")];
+    let key = key_of(&create(&broker, "table", &settings).await, 0);
     cluster
         .produce(key, &batch(["a=1", "b=1", "b", "c=1"]))
         .await;
