@@ -39,6 +39,8 @@ use crate::{
 
 /// The minimum time that Raft groups get to close, however short the shutdown deadline is.
 const CLOSE_LIMIT_MIN: Duration = Duration::from_secs(1);
+/// How long a stopping node waits until the cluster that it has just founded has the newest feature level.
+const LEVEL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A running node. Dropping it does not stop it cleanly; call [`Node::shutdown`].
 pub struct Node {
@@ -200,6 +202,13 @@ impl Node {
     pub fn shutdown(self, deadline: Duration) -> BoxFuture<'static, Result<(), ShutdownError>> {
         Box::pin(async move {
             let core = self.core;
+            // A new cluster of one node would stay at a low feature level for a day if it stopped while raising it.
+            let is_alone = core.metadata.state().nodes().count() == 1;
+            if is_alone && core.has_just_founded() && !core.config.is_upgrade_manual {
+                let newest = core.config.level_newest;
+                let raised = core.metadata.wait_for(|view| view.state.level() >= newest);
+                drop(tokio::time::timeout((deadline / 3).min(LEVEL_WAIT_MAX), raised).await);
+            }
             // 1. Refuse new requests, and report the node as not ready.
             core.draining.cancel();
             // 2. Transfer leadership, so that clients can continue on other nodes. Pending proposals complete

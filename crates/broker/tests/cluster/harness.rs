@@ -254,6 +254,16 @@ impl Cluster {
         }
     }
 
+    /// Waits until the new cluster has raised its feature level.
+    pub(crate) async fn at_newest_level(&self) {
+        let is_raised =
+            |broker: &Broker| broker.metadata_state().level() == floe_model::Level::NEWEST;
+        eventually("the newest level", async || {
+            self.brokers().iter().all(is_raised)
+        })
+        .await;
+    }
+
     pub(crate) fn broker(&self, id: u32) -> Broker {
         self.nodes[&NodeId(id)].broker()
     }

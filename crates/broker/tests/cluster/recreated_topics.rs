@@ -22,6 +22,7 @@ async fn epoch_of(cluster: &Cluster, key: PartitionKey) -> LeaderEpoch {
 async fn the_new_topic_has_higher_epochs_and_accepts_a_running_producer() {
     let mut cluster = Cluster::start(3).await;
     let old = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    cluster.at_newest_level().await;
     let producer = cluster.broker(1).init_producer().await.unwrap();
     cluster
         .produce(old, &batch(&["old"], Some((producer, 0))))
