@@ -3,6 +3,7 @@
 //! A [`Server`] is a machine that runs one node. The node's process can start, fail and be stopped many times.
 //! The disk, the address and the clock skew persist across restarts.
 
+pub mod calendar;
 mod volume;
 
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ use crate::machine;
 use crate::net::{Links, SimNet};
 use crate::plan::{Limits, NemesisPlan};
 use crate::signals::Signals;
-use crate::workload::{migrate, throttle};
+use crate::workload::{days, migrate, throttle};
 
 pub use volume::DATA_DIR;
 
@@ -121,7 +122,7 @@ pub fn client_env(host: &str, rng: &Rng, links: &Links) -> Env {
         )),
         // Clients have no files.
         vfs: Arc::new(SimVfs::new(rng.fork(), 0)),
-        clock: Arc::new(SimClock::new(wall_now_ms())),
+        clock: calendar::following(Arc::new(SimClock::new(wall_now_ms()))),
         rng: rng.fork(),
         spawn: Spawn::sim(rng.fork(), IO_LATENCY),
     }
@@ -411,7 +412,7 @@ impl Server {
         Env {
             net: Arc::new(net),
             vfs: Arc::new(self.vfs.clone()),
-            clock,
+            clock: calendar::following(clock),
             rng: self.rng.fork(),
             spawn: Spawn::sim(self.rng.fork(), IO_LATENCY)
                 .with_disk(self.vfs.clone())
@@ -435,6 +436,9 @@ impl Server {
         config.classic_groups.session_timeout_ms_min = 1_000;
         config.consumer_groups.session_timeout_ms = 3_000;
         config.consumer_groups.heartbeat_interval_ms = 500;
+        // Only the scenario `days` reaches these.
+        config.offsets_retention = days::KEPT;
+        config.transactional_id_expiry = days::KEPT;
         let seed = |node| Seed {
             node_id: NodeId(node),
             peer_addr: format!("{}:{PEER_PORT}", node_name(node)),
@@ -464,5 +468,5 @@ pub fn rack_of(node: u32) -> String {
 
 /// What a clock that is right shows.
 pub fn wall_now_ms() -> i64 {
-    i64::try_from((machine::EPOCH + now()).as_millis()).unwrap_or(i64::MAX)
+    i64::try_from((machine::EPOCH + now() + calendar::skipped()).as_millis()).unwrap_or(i64::MAX)
 }

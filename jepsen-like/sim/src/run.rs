@@ -4,6 +4,7 @@
 //! and every partition must acknowledge again in bounded time), stop, an optional power cut of all nodes, and
 //! the final read.
 
+mod days;
 mod episodes;
 mod liveness;
 mod recovery;
@@ -27,7 +28,7 @@ use crate::machine;
 use crate::nemesis::{Machines, Nemesis};
 use crate::net::Links;
 use crate::oracle::Oracle;
-use crate::plan::{Bias, Episode, Fault, NemesisPlan};
+use crate::plan::{Bias, Episode, Fault, NemesisPlan, Scenario};
 use crate::signals::{Phase, Signals};
 use crate::verdict::Verdict;
 use crate::workload::transactions::{
@@ -165,6 +166,7 @@ fn least_seen(plan: &NemesisPlan) -> u64 {
 /// The simulation with its actors in place.
 struct Stage {
     servers: Vec<Server>,
+    workload: Workload,
     signals: Signals,
     nemesis: Nemesis,
     oracle: Oracle,
@@ -308,7 +310,7 @@ impl Stage {
             backlog_leader: plan.liveness.and_then(|liveness| liveness.backlog?.leader),
         };
         start_clients(sim, rng, &links, &workload);
-        start_other_clients(sim, rng, &links, workload, servers.clone());
+        start_other_clients(sim, rng, &links, workload.clone(), servers.clone());
         let machines = Machines {
             servers: servers.clone(),
             clients: CLIENTS,
@@ -321,6 +323,7 @@ impl Stage {
         let nemesis = Nemesis::new(machines, book.clone());
         Self {
             servers,
+            workload,
             signals,
             nemesis,
             oracle: Oracle::default(),
@@ -341,6 +344,9 @@ impl Stage {
             self.book
                 .trouble("the topics could not be created".to_owned());
             return Ok(());
+        }
+        if plan.scenario == Scenario::Days {
+            self.let_days_pass(sim)?;
         }
         if run.lying_disks {
             self.servers.iter().for_each(Server::make_disk_lie);

@@ -7,6 +7,7 @@ mod bytes_compared;
 mod caller;
 mod churn;
 mod contents;
+pub mod days;
 mod hoard;
 mod kafka;
 mod liveness;

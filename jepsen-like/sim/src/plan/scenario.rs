@@ -27,6 +27,8 @@ pub enum Scenario {
     Survive,
     /// The budgets of replicated state are so small that the run reaches them.
     Budgets,
+    /// Before the faults, days pass between bursts of work.
+    Days,
 }
 
 impl Scenario {
@@ -109,7 +111,7 @@ impl Episode {
     pub(super) fn draw(rng: &Rng, scenario: Scenario) -> Option<Self> {
         let node = pick(rng, &[1, 2, 3]);
         Some(match scenario {
-            Scenario::Ordinary | Scenario::Damage => return None,
+            Scenario::Ordinary | Scenario::Damage | Scenario::Days => return None,
             Scenario::Budgets => Self::Producers,
             Scenario::Restore => Self::Restore {
                 node,

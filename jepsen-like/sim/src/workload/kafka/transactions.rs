@@ -4,6 +4,7 @@
 //! first topic to the second and commit their offsets. The seed determines the version of the transaction protocol.
 
 mod fetched;
+mod idle;
 mod nearest;
 mod reader;
 mod replay;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use floe_jepsen::Key;
 
+pub use idle::IdleClients;
 pub use nearest::run as read_from_followers;
 pub use reader::run as read_transactions;
 pub use scratch::TOPIC as SCRATCH_TOPIC;
