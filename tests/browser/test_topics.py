@@ -57,6 +57,20 @@ class TopicsTest(unittest.TestCase):
         expected = {"cleanup.policy": "compact,delete", "retention.ms": "172800000", "key.index.enable": "true", "max.message.bytes": "2097152"}
         self.assertEqual(self.dev.ask("GET", "topics/prices")["topic"]["configs"], expected)
 
+    def test_a_default_is_changed_after_a_preview_of_its_topics(self) -> None:
+        self.dev.ask("POST", "topics", {"name": "inherits"})
+        self.page.goto(f"{self.dev.url}/topic-defaults")
+        self.page.get_by_role("button", name="Change a default").click()
+        dialog = self.page.locator("dialog")
+        dialog.locator("[name=key]").fill("retention.ms")
+        dialog.locator("[name=value]").fill("3d")
+        dialog.get_by_role("button", name="Preview").click()
+        dialog.locator(".preview", has_text="inherits loses nothing yet").wait_for()
+        self.assertEqual(self.dev.ask("GET", "topics/inherits")["topic"]["configs"], {})
+        self.addCleanup(self.dev.ask, "PATCH", "topic-defaults", {"configs": {"retention.ms": None}})
+        dialog.get_by_role("button", name="Change").click()
+        self.page.locator("tr", has_text="259200000").get_by_text("cluster", exact=True).wait_for()
+
     def test_the_first_chart_shows_the_records_from_before_the_visit(self) -> None:
         line = json.dumps({"value": "v", "timestamp_ms": int(time.time() - 120) * 1000})
         self.dev.command("produce", "earlier", "--input", "json", stdin=f"{line}\n" * 90)
