@@ -19,7 +19,7 @@ use floe_record::StampedBatch;
 use crate::context::RequestContext;
 
 pub(crate) const NAME: &str = "__consumer_offsets";
-pub(crate) const ID: TopicId = TopicId(*b"consumer_offsets");
+pub(crate) const ID: TopicId = floe_broker::api::OFFSETS_VIEW_ID;
 
 /// How often a long poll looks for new records. Waking it for each commit would slow down the commits.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -38,7 +38,7 @@ pub(crate) fn info(cx: &RequestContext) -> Option<TopicInfo> {
     })
 }
 
-/// Checks the permission on the topic too, because a native client can give a topic of its own the id [`ID`].
+/// Checks the permission on the topic too, because a node of an older release can create a topic with the id [`ID`].
 fn sees(cx: &RequestContext, group: &GroupName) -> bool {
     let may = |operation, resource| cx.broker().sees(&cx.principal, operation, resource);
     may(Operation::Describe, Resource::Group(group.as_str()))

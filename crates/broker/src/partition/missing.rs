@@ -35,6 +35,17 @@ const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(1);
 /// A producer that has not been seen for this long is dropped from the table.
 const EVICT_AFTER: Duration = RETRY_WAIT.saturating_mul(3);
 
+/// What a new leader knows about the requests that may still wait at a former leader.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Election {
+    /// The leader is the partition's first one, or its only replica.
+    pub(super) has_no_predecessor: bool,
+    /// Nothing was written since a repair or a disaster recovery, for which the nodes were stopped.
+    pub(super) begins_history: bool,
+    /// No voter is suspected of having failed, so a former leader can still answer its requests.
+    pub(super) all_voters_live: bool,
+}
+
 /// How long this replica has served as the leader.
 #[derive(Default)]
 pub(crate) struct Tenure {
@@ -44,18 +55,24 @@ pub(crate) struct Tenure {
     first_commit_ms: Option<i64>,
     /// Whether it is known without the monotonic clock that no client still waits for a former leader.
     is_settled: bool,
+    all_voters_live: bool,
 }
 
 impl Tenure {
-    /// `is_settled` says that no client can be waiting for a former leader. Either there was none, or its process has
-    /// ended, as for the only replica of a partition and after a repair.
-    pub(super) fn begun(epoch: LeaderEpoch, now: Duration, is_settled: bool) -> Self {
+    pub(super) fn begun(epoch: LeaderEpoch, now: Duration, election: Election) -> Self {
         Self {
             epoch,
             since: now,
             first_commit_ms: None,
-            is_settled,
+            is_settled: election.has_no_predecessor
+                || (election.begins_history && election.all_voters_live),
+            all_voters_live: election.all_voters_live,
         }
+    }
+
+    /// Like [`Tenure::is_settled`], for a producer that has not written since a repair or a disaster recovery.
+    pub(super) fn is_settled_after_loss(&self, epoch: LeaderEpoch, now: Duration) -> bool {
+        (epoch == self.epoch && self.all_voters_live) || self.is_settled(epoch, now)
     }
 
     /// Notes a committed entry. Its time also covers a suspended machine, whose monotonic clock stands still.
@@ -312,8 +329,12 @@ mod tests {
     #[test]
     fn the_long_wait_counts_from_the_election() {
         assert!(Tenure::default().is_settled(FIRST_EPOCH, START));
-        assert!(Tenure::begun(LATER, START, true).is_settled(LATER, START));
-        let mut tenure = Tenure::begun(LATER, START, false);
+        let first = Election {
+            has_no_predecessor: true,
+            ..Election::default()
+        };
+        assert!(Tenure::begun(LATER, START, first).is_settled(LATER, START));
+        let mut tenure = Tenure::begun(LATER, START, Election::default());
         assert!(!tenure.is_settled(LATER, START + RETRY_WAIT));
         assert!(tenure.is_settled(LATER, START + RETRY_WAIT + SECOND));
         assert!(!tenure.is_settled(LeaderEpoch(3), START + RETRY_WAIT + SECOND));

@@ -35,8 +35,8 @@ use floe_env::Env;
 use floe_journal::RaftGroupLog;
 use floe_metadata::{State, TopicConfig};
 use floe_model::{
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, RaftGroupId, Sequence, TopicIdPartition,
-    TopicName,
+    LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, RaftGroupId, Sequence,
+    TopicIdPartition, TopicName,
 };
 use floe_raft::{Proposal, RaftGroup, Role, RoleState};
 use parking_lot::Mutex;
@@ -249,14 +249,18 @@ impl Partition {
         self.sequencer.lock().release_idle_memory(now);
     }
 
-    /// Notes the time if this replica has just begun to serve as the leader.
-    pub(crate) fn note_elected(&self) {
+    /// Notes the time if this replica has just begun to serve as the leader. `is_suspected` tells which nodes may have
+    /// failed.
+    pub(crate) fn note_elected(&self, is_suspected: impl Fn(NodeId) -> bool) {
         if let Ok(epoch) = self.serving_epoch() {
-            let (now, is_alone) = (self.env.clock.now(), self.raft.voters().len() == 1);
-            let base = self.raft.base_term();
-            let is_first = epoch.term().0 == base.0 + 1;
-            let is_settled = is_alone || is_first || self.state.lock().begins_history(base, epoch);
-            self.sequencer.lock().tenure = missing::Tenure::begun(epoch, now, is_settled);
+            let (voters, base) = (self.raft.voters(), self.raft.base_term());
+            let election = missing::Election {
+                has_no_predecessor: voters.len() == 1 || epoch.term().0 == base.0 + 1,
+                begins_history: self.state.lock().begins_history(base, epoch),
+                all_voters_live: !voters.iter().any(|voter| is_suspected(voter.node_id)),
+            };
+            let now = self.env.clock.now();
+            self.sequencer.lock().tenure = missing::Tenure::begun(epoch, now, election);
         }
     }
 

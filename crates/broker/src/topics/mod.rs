@@ -23,7 +23,7 @@ use crate::cluster::availability::Availability;
 use crate::cluster::lookup::has_been_led;
 use crate::core::METADATA_TIMEOUT;
 use crate::error::{Error, timed_out};
-use crate::topics::reserved_names::{is_reserved, refuse_reserved};
+use crate::topics::reserved_names::{OFFSETS_VIEW_ID, is_reserved, refuse_reserved};
 
 /// The upper limit on the timeout of a request.
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
@@ -78,6 +78,9 @@ impl Broker {
     pub async fn create_topic(&self, request: CreateTopic) -> Result<TopicInfo, Error> {
         self.check_serving_metadata()?;
         refuse_reserved(&request.name)?;
+        if request.topic_id == Some(OFFSETS_VIEW_ID) {
+            return Err(Error::invalid_request("the topic id is reserved"));
+        }
         let limit = Duration::from_millis(request.timeout_ms.into()).min(TIMEOUT_MAX);
         tokio::time::timeout(limit, self.create(request, limit))
             .await

@@ -1,9 +1,12 @@
 //! Refuses the names of Kafka's internal topics. Floe stores groups and metadata elsewhere, and clients would
 //! misinterpret an ordinary topic with such a name.
 
-use floe_model::TopicName;
+use floe_model::{TopicId, TopicName};
 
 use crate::error::Error;
+
+/// The id of the view `__consumer_offsets`, which no topic may have.
+pub const OFFSETS_VIEW_ID: TopicId = TopicId(*b"consumer_offsets");
 
 const NAMES: [&str; 4] = [
     "__cluster_metadata",

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_access::Resource;
-use floe_broker::api::{PartitionInfo, TopicInfo, TopicsRequest};
+use floe_broker::api::{Error, PartitionInfo, TopicInfo, TopicsRequest};
 use floe_kafka_codec::messages::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
@@ -111,6 +111,7 @@ async fn named(
         });
     let known: Vec<TopicId> = known.collect();
     cx.broker().first_leaders(Some(&known), LEADERS_LIMIT).await;
+    let confirmed = confirm_missing(cx, wanted().filter(is_allowed).collect()).await;
     let mut topics = Vec::new();
     let mut seen = BTreeSet::new();
     for wanted in wanted().filter(|one| seen.insert((&one.name, one.topic_id))) {
@@ -127,12 +128,45 @@ async fn named(
         topics.push(match &wanted.name {
             // The Java client sends an empty name along with an id.
             Some(name) if wanted.topic_id == NO_TOPIC => {
-                by_name(cx, name, auto_create, endpoints).await
+                by_name(cx, name, auto_create, confirmed, endpoints).await
             }
             Some(_) | None => by_id(cx, wanted, endpoints),
         });
     }
     topics
+}
+
+/// Brings the local metadata up to date if it lacks a named topic. One request to the controller serves all names.
+async fn confirm_missing(
+    cx: &RequestContext,
+    wanted: Vec<&MetadataRequestTopic>,
+) -> Result<(), KafkaError> {
+    let missing: Vec<_> = wanted
+        .into_iter()
+        .filter(|one| one.topic_id == NO_TOPIC)
+        .filter_map(|one| TopicName::new(one.name.as_deref()?).ok())
+        .filter(|name| match name.as_str() {
+            offsets_topic::NAME => offsets_topic::info(cx).is_none(),
+            _ => cx.broker().topic_id_named(name).is_none(),
+        })
+        .collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let request = TopicsRequest {
+        names: Some(missing),
+        auto_create: false,
+    };
+    let answer = cx.broker().topics(request).await;
+    answer.map(drop).map_err(|failure| topic_error(&failure))
+}
+
+/// The error for a topic that could not be looked up or created. Clients retry after `LEADER_NOT_AVAILABLE`.
+fn topic_error(failure: &Error) -> KafkaError {
+    match failure.is_retriable() {
+        true => KafkaError::LEADER_NOT_AVAILABLE,
+        false => kafka_error(failure, RequestFamily::Admin),
+    }
 }
 
 /// The authorization result for the requested topics.
@@ -180,6 +214,7 @@ async fn by_name(
     cx: &RequestContext,
     name: &str,
     auto_create: bool,
+    confirmed: Result<(), KafkaError>,
     endpoints: &Endpoints,
 ) -> MetadataResponseTopic {
     let failed = |error_code| MetadataResponseTopic {
@@ -197,17 +232,11 @@ async fn by_name(
     if let Some(info) = known {
         return found(&info, endpoints);
     }
-    let request = TopicsRequest {
-        names: Some(vec![topic.clone()]),
-        auto_create: false,
-    };
-    let mut answer = cx.broker().topics(request).await;
-    let is_missing = answer.as_ref().is_ok_and(|answer| answer.topics.is_empty());
-    if is_missing {
-        cx.shared.missing_topics.note(cx, &topic);
+    if let Err(error) = confirmed {
+        return failed(error);
     }
-    let creates = auto_create && cx.broker().config().creates_topics_for_kafka();
-    if is_missing && creates {
+    cx.shared.missing_topics.note(cx, &topic);
+    if auto_create && cx.broker().config().creates_topics_for_kafka() {
         if let Err(error) = cx.may_create_topic(name).await {
             return failed(error);
         }
@@ -218,19 +247,10 @@ async fn by_name(
             .audit("create_topic", Resource::Topic(name))
             .with("automatic", true);
         if let Err(failure) = change.record(cx.broker().create_for_kafka(&topic).await) {
-            answer = Err(failure);
+            return failed(topic_error(&failure));
         }
     }
-    match answer {
-        Ok(answer) => match answer.topics.first() {
-            Some(info) => found(info, endpoints),
-            None => failed(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
-        },
-        // This node could not confirm that its metadata is up to date, so return an error that makes the client
-        // retry.
-        Err(failure) if failure.is_retriable() => failed(KafkaError::LEADER_NOT_AVAILABLE),
-        Err(failure) => failed(kafka_error(&failure, RequestFamily::Admin)),
-    }
+    failed(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
 fn by_id(

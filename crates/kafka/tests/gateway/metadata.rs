@@ -1,7 +1,9 @@
 //! Topics, identities and leaders as clients see them.
 
+use std::collections::BTreeMap;
+
 use floe_broker::NodeConfig;
-use floe_broker::api::TopicsRequest;
+use floe_broker::api::{CreateTopic, Error, TopicsRequest};
 use floe_kafka::GatewayLimits;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{MetadataRequest, MetadataRequestTopic};
@@ -68,6 +70,42 @@ async fn a_topic_that_is_named_twice_is_described_once() {
         topics.extend_from_within(..);
     }
     assert_eq!(client.call(12, &request).await.topics.len(), 1);
+    server.stop().await;
+}
+
+/// With one round trip to the controller for each name, the response would take longer than the client waits.
+#[tokio::test]
+async fn thousands_of_missing_topics_are_confirmed_together() {
+    let server = Server::start().await;
+    server.topic("t-0", 1, &[]).await;
+    let mut client = server.connect().await;
+    let mut request = named("", false);
+    let topics = (0..8_000).flat_map(|index| named(&format!("t-{index}"), false).topics.unwrap());
+    request.topics = Some(topics.collect());
+    let topics = client.call(12, &request).await.topics;
+    assert_eq!(topics[0].error_code, KafkaError::NONE);
+    let missing = topics
+        .iter()
+        .filter(|one| one.error_code == KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
+    assert_eq!(missing.count(), 7_999);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn no_topic_can_take_the_id_of_the_offsets_view() {
+    let server = Server::start().await;
+    let request = CreateTopic {
+        name: TopicName::new("t").unwrap(),
+        partitions: 1,
+        replication: None,
+        configs: BTreeMap::new(),
+        if_not_exists: false,
+        timeout_ms: 30_000,
+        topic_id: Some(TopicId(*b"consumer_offsets")),
+    };
+    let outcome = server.broker().create_topic(request).await;
+    assert!(matches!(outcome, Err(Error::InvalidRequest(_))));
+    assert!(server.broker().all_topics().is_empty());
     server.stop().await;
 }
 

@@ -77,8 +77,8 @@ impl Sequencer {
                 && !self.unapplied.contains_key(&identity.producer_id)
             {
                 // The producer cannot resend an acknowledged batch, and a sequence error is fatal for some clients.
-                // The nodes that had the batch were stopped, so no request still waits for them.
-                self.wait_for_retries(identity, true, now)?;
+                let is_settled = self.tenure.is_settled_after_loss(self.epoch, now);
+                self.wait_for_retries(identity, is_settled, now)?;
                 self.missing.forget(identity);
                 return Ok(SequencedBatch::Pending(self.accept(new)));
             }

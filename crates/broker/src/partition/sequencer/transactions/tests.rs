@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 
 use super::Verification::{self, Failed, Impossible, Skipped};
 use crate::error::Error;
+use crate::partition::missing::{Election, Tenure};
 use crate::partition::sequencer::{Answer, NewBatch, SequencedBatch, Sequencer};
 use crate::partition::transactions::tests::{apply, batch, marker};
 use crate::partition::{BatchIdentity, PartitionState, ProducerAccount, snapshot};
@@ -296,11 +297,42 @@ fn a_producer_whose_batch_a_repair_has_lost_waits_only_seconds_at_a_new_leader()
     assert!(!leader.state.begins_history(Term(100_000), repaired));
     assert!(leader.state.begins_history(Term(0), repaired));
     leader.sequencer.enter(repaired, leader.now).unwrap();
+    let handover = Election {
+        all_voters_live: true,
+        ..Election::default()
+    };
+    leader.sequencer.tenure = Tenure::begun(repaired, leader.now, handover);
     assert_eq!(leader.refusal(write(2), Impossible), Error::NotLeader(None));
     leader.now += Duration::from_secs(4);
     assert_eq!(leader.refusal(write(3), Impossible), Error::NotLeader(None));
     leader.send(write(2), Impossible).unwrap();
     leader.send(write(3), Impossible).unwrap();
+}
+
+#[test]
+fn after_a_repair_no_batch_overtakes_one_that_waits_at_a_failed_leader() {
+    let write = |sequence| batch(ID, 0, sequence, false);
+    // The producer is unknown in the first round, and known in the second.
+    for hanging in [0, 1] {
+        let (mut leader, later) = (Leader::new(), LeaderEpoch(100_009));
+        if hanging == 1 {
+            leader.send(write(0), Impossible).unwrap();
+            leader.commit();
+        }
+        leader.sequencer.enter(later, leader.now).unwrap();
+        let failover = Election {
+            begins_history: true,
+            ..Election::default()
+        };
+        leader.sequencer.tenure = Tenure::begun(later, leader.now, failover);
+        for _ in 0..3 {
+            let refusal = leader.refusal(write(hanging + 1), Impossible);
+            assert_eq!(refusal, Error::NotLeader(None));
+            leader.now += Duration::from_secs(20);
+        }
+        leader.send(write(hanging), Impossible).unwrap();
+        leader.send(write(hanging + 1), Impossible).unwrap();
+    }
 }
 
 #[test]
