@@ -44,7 +44,7 @@ impl Broker {
         let number = self
             .verify_group(producer, &coordinator, adds_group)
             .await?;
-        let offsets = kafka_commits(&self.core, &group, offsets);
+        let offsets = kafka_commits(&self.core, &group, member.as_ref(), offsets);
         let mut tries_left = COMMIT_TRIES;
         loop {
             let committer = match &member {
