@@ -15,7 +15,7 @@ use crate::core::{Core, METADATA_TIMEOUT};
 use crate::error::Error;
 use crate::leadership;
 use crate::leadership::transfer;
-use crate::lifecycle::formation::{ask_for_replica, form_or_join, watch_for_seekers};
+use crate::lifecycle::formation::{ask_for_replica, form_or_join, unfinished, watch_for_seekers};
 use crate::lifecycle::removal;
 use crate::lifecycle::restore::{self, witness};
 use crate::lifecycle::seeds;
@@ -101,6 +101,7 @@ async fn complete_founding(core: Arc<Core>) {
     loop {
         if core.metadata.state().formation().is_some() {
             note_shared_founding(&core).await;
+            unfinished::finish(&core).await;
             return;
         }
         if core.controller.is_here()

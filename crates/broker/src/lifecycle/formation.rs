@@ -8,6 +8,7 @@
 //! - The cluster id is durable on the founder before any other node learns it.
 
 pub(crate) mod init;
+pub(crate) mod unfinished;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -355,6 +356,7 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<ClusterId
     let founders: Vec<Founder> = (0..).zip(disks).take(voters).map(founder).collect();
     let fresh = || new_cluster_id(core);
     let cluster_id = core.journal.identity().cluster_id.unwrap_or_else(fresh);
+    unfinished::mark(core).await;
     adopt(core, cluster_id).await?;
     tracing::info!(%cluster_id, voters, "creating a new cluster");
     let founding = FoundingRecord {

@@ -126,6 +126,27 @@ async fn a_dead_node_is_left_behind_only_when_it_is_named() {
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_single_node_finishes_raising_its_level_after_a_crash() {
+    let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 1, new);
+    let node = NodeId(1);
+    cluster.start_node(node).await;
+    cluster.slow_disk(node, Duration::from_millis(20));
+    eventually("the new cluster", || async {
+        cluster.broker(1).metadata_state().formation().is_some()
+    })
+    .await;
+    cluster.heal();
+    cluster.kill_node(node).await;
+    cluster.start_node(node).await;
+    cluster.at_newest_level().await;
+    let mark = cluster
+        .data_dir(node)
+        .join(format!("founding.{}", Level::NEWEST.0));
+    eventually("the removal of the mark", || async { !mark.exists() }).await;
+    cluster.stop().await;
+}
+
 /// A build that reads up to the level before topics had the newest settings.
 fn former(config: &mut NodeConfig) {
     config.level_newest = Level::OPERATIONS;
