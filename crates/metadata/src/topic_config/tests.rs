@@ -67,7 +67,7 @@ fn every_key_of_kafka_is_known_once_and_its_default_is_legal_on_any_topic() {
     );
     for (place, row) in SETTINGS.iter().enumerate() {
         assert_eq!(
-            canonical(row, row.default, 1).as_deref(),
+            canonical(row, row.default, 1, Level::COMPATIBILITY).as_deref(),
             Ok(row.default),
             "{}",
             row.key
