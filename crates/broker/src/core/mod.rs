@@ -166,7 +166,7 @@ impl Core {
             due: DueQueue::default(),
             cleaner: CleanerActivity::default(),
             fetch_budget: FetchBudget::new(config.answer_bytes_max),
-            response_budgets: ResponseBudgets::new(config.memory),
+            response_budgets: ResponseBudgets::new(&config),
             read_leases: ReadLeases::default(),
             metrics: Counters::default(),
             produce: ProduceState::new(&config, &env),

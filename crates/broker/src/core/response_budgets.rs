@@ -4,7 +4,7 @@
 //! administration tool therefore delays the lookups that producers and consumers depend on.
 
 use super::FetchBudget;
-use crate::MemoryBound;
+use crate::NodeConfig;
 
 /// The size of each budget on a node without a memory bound.
 const BYTES_MAX: usize = 64 << 20;
@@ -25,8 +25,8 @@ pub(crate) struct ResponseBudgets {
 }
 
 impl ResponseBudgets {
-    pub(crate) fn new(memory: MemoryBound) -> Self {
-        let bytes_max = memory.share_bytes(64, BYTES_MAX);
+    pub(crate) fn new(config: &NodeConfig) -> Self {
+        let bytes_max = config.memory.share_bytes(64, BYTES_MAX);
         Self {
             lookups: FetchBudget::new(bytes_max),
             descriptions: FetchBudget::new(bytes_max),

@@ -9,7 +9,7 @@
 //! - No limit falls below what the largest record batch needs.
 
 use floe_env::SocketBudget;
-use floe_model::limits::FRAME_BYTES_MAX;
+use floe_model::limits::{BATCH_BYTES_MAX, FRAME_BYTES_MAX, LEGACY_BATCH_BYTES_MAX};
 use floe_rpc::LinkLimits;
 
 use crate::NodeConfig;
@@ -19,6 +19,8 @@ const MIB: u64 = 1 << 20;
 const FIXED_BYTES: usize = 128 << 20;
 /// The part of the bound that a client connection needs.
 const CONNECTION_BYTES: usize = 64 << 10;
+/// The smallest bound that holds while several of the largest batches are in flight.
+const LARGE_BATCHES_FROM_BYTES: u64 = 512 * MIB;
 /// The smallest receive buffer that a [`SocketBudget`] gives a connection.
 const SOCKET_BYTES_MIN: usize = 32 << 10;
 
@@ -44,6 +46,14 @@ impl MemoryBound {
         let total_bytes = self.total_bytes.map(|it| it.max(Self::TOTAL_BYTES_MIN));
         let share = total_bytes.and_then(|total| usize::try_from(total / divisor).ok());
         share.map_or(limit_bytes, |share| share.min(limit_bytes))
+    }
+
+    /// The largest batch that a leader accepts, whatever its topic allows.
+    pub(crate) fn batch_bytes_max(self) -> usize {
+        match self.total_bytes {
+            Some(..LARGE_BATCHES_FROM_BYTES) => LEGACY_BATCH_BYTES_MAX,
+            Some(_) | None => BATCH_BYTES_MAX,
+        }
     }
 
     /// The memory for the receive buffers of client sockets.
@@ -103,7 +113,7 @@ impl NodeConfig {
 
 #[cfg(test)]
 mod tests {
-    use floe_model::{NodeId, limits};
+    use floe_model::NodeId;
 
     use super::*;
 
@@ -141,7 +151,7 @@ mod tests {
     fn the_largest_batch_fits_under_any_bound() {
         let lowest = limits_bytes(Some(1));
         assert_eq!(lowest, limits_bytes(Some(MemoryBound::TOTAL_BYTES_MIN)));
-        let batch_bytes = limits::BATCH_BYTES_MAX as u64;
+        let batch_bytes = BATCH_BYTES_MAX as u64;
         assert!(lowest[..4].iter().all(|&bytes| bytes >= batch_bytes));
     }
 }

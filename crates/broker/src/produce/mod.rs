@@ -229,7 +229,8 @@ impl Broker {
         }
         let policy = partition.produce_policy(&self.core.metadata.state());
         let validator =
-            BatchValidator::new(policy, self.core.clock.wall_ms(), shared.request_bytes);
+            BatchValidator::new(policy, self.core.clock.wall_ms(), shared.request_bytes)
+                .within(self.core.config.memory);
         let batch_count = batches.len();
         let (mut valid, mut records, mut bytes) = (Vec::with_capacity(batch_count), 0, 0);
         let (mut invalid, mut transactional_producer) = (None, None);

@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_record::{
-    BatchBuilder, BatchError, BatchHeader, Compression, Record, StampedBatch, TimestampType,
-    records, validate,
+    BatchBuilder, BatchError, BatchHeader, Compression, Limits, Record, StampedBatch,
+    TimestampType, records, validate,
 };
 
+use crate::MemoryBound;
 use crate::error::{BatchFault, Error, RecordFault};
 use crate::partition::BatchIdentity;
 use crate::partition::produce_policy::ProducePolicy;
@@ -25,6 +26,7 @@ const RECORDS_REPORTED_MAX: usize = 16_384;
 /// Validates the batches of one request against the settings of one topic.
 pub(crate) struct BatchValidator {
     policy: Arc<ProducePolicy>,
+    limits: Limits,
     /// The cluster's time when the request arrived.
     now_ms: i64,
     /// The size of the buffer that the request's batches are slices of.
@@ -34,10 +36,17 @@ pub(crate) struct BatchValidator {
 impl BatchValidator {
     pub(crate) fn new(policy: Arc<ProducePolicy>, now_ms: i64, buffer_bytes: usize) -> Self {
         Self {
+            limits: policy.limits,
             policy,
             now_ms,
             buffer_bytes,
         }
+    }
+
+    /// Also refuses the batches that are too large for this node's memory.
+    pub(crate) fn within(mut self, memory: MemoryBound) -> Self {
+        self.limits.batch_bytes_max = self.limits.batch_bytes_max.min(memory.batch_bytes_max());
+        self
     }
 
     /// The timestamp that the broker gives the batches, if the topic uses `LogAppendTime`.
@@ -62,7 +71,7 @@ impl BatchValidator {
     ) -> Result<(StampedBatch, Option<BatchIdentity>), Error> {
         let refused = |error: BatchError| invalid(index, error.into());
         let batch = StampedBatch::split(batch).map_err(refused)?;
-        let header = validate(&batch, &self.policy.limits).map_err(refused)?;
+        let header = validate(&batch, &self.limits).map_err(refused)?;
         if header.is_control() || (header.is_transactional() && !header.has_producer()) {
             return Err(invalid(index, BatchFault::Transactional));
         }
@@ -100,7 +109,7 @@ impl BatchValidator {
         recompress: Option<Compression>,
     ) -> Result<StampedBatch, Error> {
         let refused = |error: BatchError| invalid(index, error.into());
-        let records = records(&batch, &self.policy.limits).map_err(refused)?;
+        let records = records(&batch, &self.limits).map_err(refused)?;
         let times = self.timestamps_ms();
         let times = times.map_or(i64::MIN..=i64::MAX, |(earliest, latest)| earliest..=latest);
         let check = |fault, is_at_fault: &dyn Fn(&Record) -> bool| {
@@ -141,7 +150,7 @@ impl BatchValidator {
             builder.push(record);
         }
         let stored = builder.build();
-        let (size_bytes, limit_bytes) = (stored.len(), self.policy.limits.batch_bytes_max);
+        let (size_bytes, limit_bytes) = (stored.len(), self.limits.batch_bytes_max);
         if size_bytes > limit_bytes {
             return Err(refused(BatchError::TooLarge {
                 size_bytes,
@@ -165,7 +174,6 @@ mod tests {
 
     use floe_metadata::TopicConfig;
     use floe_model::{ErrorCode, Level, ProducerEpoch, ProducerId, Sequence};
-    use floe_record::Limits;
 
     use super::*;
 
@@ -193,6 +201,24 @@ mod tests {
 
     fn refused(validator: &BatchValidator, batch: Bytes) -> ErrorCode {
         validator.validate(0, batch).unwrap_err().code()
+    }
+
+    #[test]
+    fn a_small_node_refuses_the_batches_that_would_exceed_its_bound() {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.push(&Record {
+            timestamp_ms: 5,
+            key: None,
+            value: Some(vec![0; 9 << 20].into()),
+            headers: Vec::new(),
+        });
+        let large = builder.build();
+        for (bound_mib, fits) in [(256, false), (512, true)] {
+            let mut config = crate::NodeConfig::single(floe_model::NodeId(1), "data".into());
+            config.bound_memory(bound_mib << 20);
+            let validator = validator(&[("max.message.bytes", "16777216")]).within(config.memory);
+            assert_eq!(validator.validate(0, large.clone()).is_ok(), fits);
+        }
     }
 
     #[test]
