@@ -86,7 +86,10 @@ impl PartitionQueue {
             ErrorCode::UnknownTopicOrPartition | ErrorCode::Internal => Verdict::Retry,
             // An earlier attempt has an unknown outcome, so retry with the same producer id. The error may come
             // from a deposed leader that does not know about batches that its successor appended.
-            ErrorCode::UnknownProducer if self.has_doubt() => Verdict::Retry,
+            // In a transaction, however, the transactional id has expired, and the abort settles every doubt.
+            ErrorCode::UnknownProducer if self.has_doubt() && !self.is_transactional => {
+                Verdict::Retry
+            }
             ErrorCode::UnknownProducer if self.identity.is_some() => Verdict::Forgotten,
             ErrorCode::OutOfOrderSequence => {
                 self.disorder += 1;

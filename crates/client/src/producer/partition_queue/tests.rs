@@ -231,6 +231,19 @@ fn a_stale_leader_that_forgot_the_producer_is_not_believed() {
 }
 
 #[test]
+fn an_expired_transactional_id_ends_the_transaction_despite_an_unknown_outcome() {
+    let current = identity(7).expect("an identity");
+    let mut queue = queue(&[]);
+    assert!(queue.join_transaction(current));
+    queue.seal(gathered(1));
+    send(&mut queue, 1);
+    fail(&mut queue, ErrorCode::Timeout);
+    send(&mut queue, 2);
+    assert!(fail(&mut queue, ErrorCode::UnknownProducer).1.identity);
+    assert!(!queue.join_transaction(current), "nothing is resent");
+}
+
+#[test]
 fn a_forgotten_producer_starts_at_zero_under_another_identity() {
     let mut queue = queue(&[2]);
     send(&mut queue, 1);
