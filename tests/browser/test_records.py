@@ -46,6 +46,7 @@ class RecordsTest(unittest.TestCase):
         with self.page.expect_download() as download:
             self.page.locator("dialog").get_by_role("button", name="Export").click()
         self.assertTrue(download.value.suggested_filename.endswith(f".{file_format}"))
+        self.outcome = self.page.get_by_text("Records saved").inner_text()
         self.page.get_by_role("button", name="Close").click()
         return Path(download.value.path()).read_bytes().decode("utf-8-sig")
 
@@ -140,6 +141,17 @@ class RecordsTest(unittest.TestCase):
             for partition in (0, 1):
                 offsets = [row["offset"] for row in rows if row["partition"] == partition]
                 self.assertEqual(offsets, list(range(40 - len(offsets), 40)))
+
+    def test_an_export_has_the_keys_that_compaction_moved_and_warns_of_expired_tombstones(self) -> None:
+        configs = {"cleanup.policy": "compact", "max.compaction.lag.ms": "200", "delete.retention.ms": "0"}
+        self.dev.ask("POST", "topics", {"name": "table", "partitions": 1, "configs": configs})
+        self.dev.produce("table", [{"key": str(key), "value": "old"} for key in range(80)])
+        self.open("table", 50)
+        self.dev.produce("table", [{"key": "0", "value": "new"}])
+        self.visitor.wait_until(lambda: self.dev.ask("GET", "topics/table/records?from=start&limit=1")["records"][0]["offset"], "compacted")
+        values = {row["key"]: row["value"] for row in map(json.loads, self.export("jsonl", "all").splitlines())}
+        self.assertEqual((len(values), values.get("0")), (80, "new"))
+        self.assertIn("The file may contain deleted keys", self.outcome)
 
     def test_latin_1_text_and_negative_numbers_keep_their_meaning(self) -> None:
         self.create("balances")

@@ -83,6 +83,9 @@ fn clusters_on_free_ports_run_side_by_side_and_keep_their_data() {
         larger.to_str().unwrap(),
     ];
     refused(&floe("", &fewer, b""), 2, &["larger than --nodes 1"]);
+    let smaller = home.path().join("1");
+    let more = ["dev", "--free-ports", "--dir", smaller.to_str().unwrap()];
+    refused(&floe("", &more, b""), 2, &["smaller", "pass --nodes 1"]);
 }
 
 #[test]

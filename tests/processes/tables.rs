@@ -268,3 +268,26 @@ fn an_export_reads_on_when_compaction_overtakes_it() {
         (399, "399=new".len())
     );
 }
+
+#[test]
+fn an_export_warns_if_it_outlasts_the_tombstones() {
+    let cluster = cluster_with_table(1, "1");
+    let set = |setting: &str| {
+        refused(
+            &cluster.floe(&["topic", "alter", "t", "--set", setting]),
+            0,
+            &[],
+        );
+    };
+    set("max.compaction.lag.ms=200");
+    set("cleanup.policy=compact");
+    put(&cluster, "a=old\na=new\n");
+    let export = || cluster.floe(&["consume", "t", "--until-end"]);
+    assert!((0..600).any(|_| {
+        std::thread::sleep(Duration::from_millis(100));
+        stdout(&export()) == "new\n"
+    }));
+    assert!(!String::from_utf8_lossy(&export().stderr).contains("warning"));
+    set("delete.retention.ms=0");
+    refused(&export(), 0, &["may contain deleted keys"]);
+}

@@ -19,9 +19,30 @@ const FILES = {
   csv: { title: "CSV (for spreadsheets)", type: "text/csv", header: CSV_HEADER, line: csvLine },
 };
 
+const pathOf = (topic) => `/api/v1/topics/${encodeURIComponent(topic)}/records`;
+
+/** The value of a topic setting, or undefined if the user may not read it. */
+const setting = ({ settings }, name) => settings?.find((one) => one.name === name)?.value;
+
+/** Reads the first page again, oldest first, because compaction replaces records with ones that are newer than the list. */
+async function restarted(context) {
+  const query = new URLSearchParams(context.query);
+  if ((query.get("from") ?? "end") === "end") query.set("from", "start");
+  query.set("past_compaction", "1");
+  const { records: rows, next } = await ask(`${pathOf(context.topic)}?${query}`);
+  return { ...context, query, rows, next };
+}
+
+/** A warning if a tombstone may have expired after the older value of its key was read. */
+function tombstoneWarning(context, tookMs) {
+  const limit = setting(context, "delete.retention.ms");
+  if (limit === undefined) return ` If the topic is compacted and its delete.retention.ms is below ${count(tookMs)}, the file may contain deleted keys.`;
+  return tookMs < Number(limit) ? "" : " The file may contain deleted keys, because the export took longer than the topic's delete.retention.ms.";
+}
+
 /** Yields the listed records, and then those of the following pages if `next` is set. Stops when `isWanted` turns false. */
 async function* records({ topic, rows, query, next }, isWanted) {
-  const path = `/api/v1/topics/${encodeURIComponent(topic)}/records`;
+  const path = pathOf(topic);
   // Records whose timestamps are out of order can appear on two pages.
   const seen = new Set();
   for (;;) {
@@ -55,7 +76,7 @@ function save(name, type, parts) {
   setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
 }
 
-/** The context has `topic` and `rows`, and `query` and `next` if more records match than are listed. */
+/** The context has `topic` and `rows`, and `settings`, `query` and `next` if more records match than are listed. */
 export const exportDialog = {
   title: ({ topic }) => `Export records of ${topic}`,
   button: "Export",
@@ -75,7 +96,10 @@ export const exportDialog = {
     const isWanted = () => state.dialog === dialog;
     const lines = [];
     let [characters, isCut] = [0, false];
-    for await (const row of records({ ...context, next: scope === "all" ? context.next : null }, isWanted)) {
+    const began = Date.now();
+    const racesCompaction = scope === "all" && (setting(context, "cleanup.policy")?.includes("compact") ?? true);
+    const source = racesCompaction ? await restarted(context) : { ...context, next: scope === "all" ? context.next : null };
+    for await (const row of records(source, isWanted)) {
       isCut = lines.length >= RECORDS_MAX || characters >= CHARACTERS_MAX;
       if (isCut) break;
       lines.push({ partition: row.partition, offset: row.offset, timestamp_ms: row.timestamp_ms, text: line(row) });
@@ -84,7 +108,7 @@ export const exportDialog = {
     }
     if (!isWanted()) return null;
     save(`${context.topic}.${format}`, type, [header, oldestFirst(lines).join("")]);
-    const saved = `Records saved: ${count(lines.length)}.`;
+    const saved = `Records saved: ${count(lines.length)}.${racesCompaction ? tombstoneWarning(context, Date.now() - began) : ""}`;
     return isCut ? `${saved} The export is incomplete, because it reached its size limit. Use floe consume to read more.` : saved;
   },
 };

@@ -151,7 +151,7 @@ export function Records({ topic, allows }) {
   const mine = state.own.records;
   if (!mine) return null;
   const skipped = mine.isLive && mine.skipped && Date.now() - mine.skippedAt < 1500 ? `${count(mine.skipped)} more in the last second not shown` : "";
-  const startExport = () => open("export", { topic: topic.name, rows: [...mine.list], query: parameters(), next: mine.next });
+  const startExport = () => open("export", { topic: topic.name, settings: topic.settings, rows: [...mine.list], query: parameters(), next: mine.next });
   return html`
     <${Filters} topic=${topic} />
     <div class="title">

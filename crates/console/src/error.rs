@@ -38,6 +38,12 @@ impl ApiError {
         self.code
     }
 
+    /// Appends a remark to the message.
+    pub(crate) fn noting(mut self, remark: &str) -> Self {
+        self.error = format!("{}; {remark}", self.error);
+        self
+    }
+
     /// Adds a command that fixes the problem or shows details.
     pub(crate) fn next(mut self, command: impl Into<String>) -> Self {
         self.next = Some(command.into());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_access::Principal;
-use floe_client::{Error, PartitionIndex, Table};
+use floe_client::{Error, ErrorKind, PartitionIndex, Table};
 use floe_web::{Answer, Document, Request, StatusCode};
 use serde_json::json;
 
@@ -15,7 +15,7 @@ pub(crate) use self::stream::Watches;
 use crate::api::Api;
 use crate::documents::RecordRow;
 use crate::error::ApiError;
-use crate::query::{from_hex, number};
+use crate::query::{flag, from_hex, number};
 use crate::records::shown;
 use crate::snapshot::Poller;
 
@@ -24,6 +24,8 @@ const RECORDS: usize = 100;
 const RECORDS_MAX: usize = 1000;
 /// How long a request to one partition is retried.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const PARTITIONER_HINT: &str = "if all producers partition keys as Floe and Java do, \
+                                assume_default_partitioner=1 needs only the key's partition";
 
 /// The keys that a request names.
 enum Selection {
@@ -58,8 +60,36 @@ impl Selection {
     }
 }
 
-async fn open(poller: &Poller, topic: &str) -> Result<Table, Error> {
-    let table = poller.client().await?.table(topic).await?;
+/// The topic that a request reads, and where its keys are looked for.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct TableTopic {
+    name: String,
+    has_default_partitioner: bool,
+}
+
+impl TableTopic {
+    fn of(request: &Request, name: &str) -> Result<Self, ApiError> {
+        Ok(Self {
+            name: name.to_owned(),
+            has_default_partitioner: flag(request, "assume_default_partitioner")?,
+        })
+    }
+
+    /// Names the parameter that may avoid an unavailable partition.
+    fn explain(&self, error: Error) -> ApiError {
+        let is_unavailable = matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::TimedOut);
+        match is_unavailable && !self.has_default_partitioner {
+            true => ApiError::from(error).noting(PARTITIONER_HINT),
+            false => error.into(),
+        }
+    }
+}
+
+async fn open(poller: &Poller, topic: &TableTopic) -> Result<Table, Error> {
+    let mut table = poller.client().await?.table(&topic.name).await?;
+    if topic.has_default_partitioner {
+        table = table.assume_default_partitioner();
+    }
     Ok(table.timeout(READ_TIMEOUT))
 }
 
@@ -71,26 +101,27 @@ impl Api {
         request: &Request,
         topic: &str,
     ) -> Result<Answer, ApiError> {
+        let topic = &TableTopic::of(request, topic)?;
         if request.wants_events() {
             return Ok(self.watch(principal, request, topic));
         }
         let selection = Selection::of(request)?;
         let table = open(&self.poller, topic).await?;
         let document = match selection {
-            Selection::Keys(keys) => get(&table, &keys).await?,
+            Selection::Keys(keys) => get(&table, topic, &keys).await?,
             Selection::Prefix(prefix) => list(&table, &prefix, request).await?,
         };
         Ok(document.into())
     }
 }
 
-async fn get(table: &Table, keys: &[Bytes]) -> Result<Document, ApiError> {
+async fn get(table: &Table, topic: &TableTopic, keys: &[Bytes]) -> Result<Document, ApiError> {
     let [key] = keys else {
         return Err(ApiError::invalid(
             "specify one key; only an event stream accepts several",
         ));
     };
-    let message = table.get(key).await?;
+    let message = table.get(key).await.map_err(|error| topic.explain(error))?;
     let missing = || ApiError::new(StatusCode::NOT_FOUND, "no_value", "the key has no value");
     let message = message.ok_or_else(missing)?;
     Ok(Document::json(StatusCode::OK, &RecordRow::new(&message)))

@@ -12,6 +12,17 @@ pub(crate) fn parameter(request: &Request, name: &str) -> Result<String, ApiErro
     request.parameter(name).ok_or_else(missing)
 }
 
+/// A switch in the query, which is off by default.
+pub(crate) fn flag(request: &Request, name: &str) -> Result<bool, ApiError> {
+    match request.parameter(name).as_deref() {
+        None | Some("0" | "false") => Ok(false),
+        Some("1" | "true") => Ok(true),
+        Some(text) => Err(ApiError::invalid(format!(
+            "{name} must be 0 or 1, not '{text}'"
+        ))),
+    }
+}
+
 /// A number in the query.
 pub(crate) fn number(request: &Request, name: &str) -> Result<Option<usize>, ApiError> {
     let parse = |text: String| {

@@ -1,5 +1,6 @@
 //! The API routes that list a topic's records and return a single record.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -16,8 +17,8 @@ use crate::api::Api;
 use crate::cursor::Cursor;
 use crate::documents::RecordRow;
 use crate::error::ApiError;
-use crate::query::{number, position};
-use crate::search::{Direction, Filter, Search, default_partitions};
+use crate::query::{flag, number, position};
+use crate::search::{Direction, Filter, Search, SearchPage, default_partitions};
 use crate::{LogPosition, find_offsets};
 
 /// The default and maximum number of records per response.
@@ -103,6 +104,34 @@ fn shorten(bytes: &mut Option<Bytes>) -> Option<usize> {
     }
     whole.truncate(end);
     Some(length)
+}
+
+/// Adds to `next` the partitions that were read to their ends, if compaction has passed those ends meanwhile. It may
+/// have replaced unread records with newer ones.
+async fn past_compaction(
+    admin: &Admin,
+    topic: &TopicName,
+    places: Vec<(PartitionIndex, Offset, Offset)>,
+    next: Option<Cursor>,
+) -> Result<Option<Cursor>, ApiError> {
+    let mut open = next.map(|next| next.0).unwrap_or_default();
+    for (partition, _, end) in places {
+        let Entry::Vacant(finished) = open.entry(partition) else {
+            continue;
+        };
+        let topic = topic.clone();
+        let place = TopicPartition { topic, partition };
+        match admin.end_after_compaction(&place, end).await {
+            Ok(Some(_)) => {
+                finished.insert(end);
+            }
+            Ok(None) => {}
+            // Exports must keep working during a rolling upgrade.
+            Err(error) if error.kind() == ErrorKind::Incompatible => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok((!open.is_empty()).then_some(Cursor(open)))
 }
 
 /// The selection of records that a request specifies.
@@ -202,10 +231,20 @@ impl Api {
             true => None,
             false => self.searches.acquire().await.ok(),
         };
-        let found = search.step(places).await?;
+        let places: Vec<_> = places.collect();
+        let mut found = search.step(places.clone()).await?;
+        if flag(request, "past_compaction")? && direction == Direction::Forwards && until.is_none()
+        {
+            found.next =
+                Box::pin(past_compaction(&admin, search.topic, places, found.next)).await?;
+        }
+        Ok(self.page(found, searched.as_deref(), is_held_back))
+    }
+
+    fn page(&self, found: SearchPage, searched: Option<&[u32]>, is_held_back: bool) -> Document {
         let records: Vec<_> = found.messages.iter().map(shown).collect();
-        let only = searched.as_ref().filter(|searched| searched.len() == 1);
-        Ok(Document::json(
+        let only = searched.filter(|searched| searched.len() == 1);
+        Document::json(
             StatusCode::OK,
             &json!({
                 "time_ms": self.poller.env.clock.wall_ms(),
@@ -217,7 +256,7 @@ impl Api {
                 "partitions": searched,
                 "held_back": is_held_back,
             }),
-        ))
+        )
     }
 
     /// Handles `GET topics/T/records/P/OFFSET`: returns one complete record, or only its raw value with

@@ -197,6 +197,7 @@ impl Broker {
         queries: Vec<UnreadQuery>,
     ) -> Result<Vec<Option<UnreadRecord>>, Error> {
         self.check_serving()?;
+        check_query_count(queries.len())?;
         let mut found = Vec::with_capacity(queries.len());
         for query in queries {
             tokio::task::consume_budget().await;
@@ -223,4 +224,26 @@ impl Broker {
 
 fn age_ms(since_ms: i64, now_ms: i64) -> u64 {
     u64::try_from(now_ms.saturating_sub(since_ms)).unwrap_or(0)
+}
+
+fn check_query_count(count: usize) -> Result<(), Error> {
+    let limit = UnreadQuery::PER_REQUEST_MAX;
+    if count > limit {
+        return Err(Error::invalid_request(format!(
+            "the request has {count} queries; the limit is {limit}"
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_with_too_many_queries_is_refused() {
+        check_query_count(1000).unwrap();
+        let refusal = check_query_count(1001).unwrap_err();
+        assert!(refusal.to_string().contains("the limit is 1000"));
+    }
 }

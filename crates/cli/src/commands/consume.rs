@@ -180,6 +180,7 @@ pub(crate) async fn run(mut args: ConsumeArgs) -> Result<(), CommandError> {
     let needed_acls = NeededAcls::to_consume(&args.topics, args.group.as_deref());
     let connection = Connection::open(&args.connect).await?;
     let connection = connection.needing(needed_acls.clone());
+    let began = env.clock.now();
     let opened = Source::open(&connection, &args, range);
     let source = tokio::select! {
         opened = opened => opened?,
@@ -205,7 +206,8 @@ pub(crate) async fn run(mut args: ConsumeArgs) -> Result<(), CommandError> {
     let finish = Finish::new(&source.plan, args.number, range.until.is_some());
     let is_export = range.until == Some(LogPosition::End) && args.last.is_none();
     let mut reading = ConsumeRun {
-        compaction: is_export.then(|| CompactionCheck::new(connection.admin(), &source.plan)),
+        compaction: is_export
+            .then(|| CompactionCheck::new(connection.admin(), &source.plan, began)),
         source,
         filter: args.filter(),
         finish,
@@ -304,6 +306,9 @@ impl ConsumeRun {
             return Ok(false);
         };
         let ends = check.extend(&self.source).await?;
+        if ends.is_empty() {
+            check.warn_of_expired_tombstones(self.clock.now()).await;
+        }
         let places: Vec<_> = ends.keys().cloned().collect();
         self.source.consumer.resume(&places);
         self.finish.continue_to(ends);

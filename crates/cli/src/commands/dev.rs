@@ -4,6 +4,7 @@
 
 mod advertised;
 mod ports;
+mod size;
 mod welcome;
 
 use std::io::ErrorKind;
@@ -69,15 +70,8 @@ impl DevArgs {
             ));
         }
         match &self.dir {
-            Some(dir) if node_dir(dir, usize::from(self.nodes) + 1).exists() => {
-                let what = format!(
-                    "{} holds a cluster that is larger than --nodes {}",
-                    dir.display(),
-                    self.nodes
-                );
-                Err(CommandError::usage(what).next("raise --nodes, or use another directory"))
-            }
-            Some(_) | None => Ok(()),
+            Some(dir) => size::check_or_record(dir, self.nodes),
+            None => Ok(()),
         }
     }
 }

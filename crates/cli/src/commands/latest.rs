@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use floe_client::{Change, Error, Message, Table};
+use floe_client::{Change, Error, ErrorKind, Message, Table};
 use futures::FutureExt as _;
 use serde_json::json;
 
@@ -20,6 +20,8 @@ use crate::ui::stderr::say;
 
 /// How long a request to one partition is retried, unless `--timeout` is given.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+const PARTITIONER_HINT: &str = "if all producers partition keys as Floe and Java do, \
+                                --assume-default-partitioner needs only the key's partition";
 
 /// The arguments that `floe get` and `floe watch` share.
 #[derive(Args, Debug)]
@@ -32,6 +34,9 @@ struct KeyArgs {
     /// Select all keys that start with this prefix; '' selects every key
     #[arg(long, value_name = "PREFIX", conflicts_with = "keys")]
     prefix: Option<String>,
+    /// Look for a key only in the partition that Floe's and Java's producers choose
+    #[arg(long)]
+    assume_default_partitioner: bool,
     /// Stop after this many records
     #[arg(short = 'n', long = "number", value_name = "N")]
     number: Option<usize>,
@@ -127,6 +132,10 @@ impl<'a> Session<'a> {
             Ok(table) => table.timeout(args.connect.timeout.unwrap_or(TIMEOUT_DEFAULT)),
             Err(error) => return Err(connection.explain_existing_topic(&error, &args.topic).await),
         };
+        let table = match args.assume_default_partitioner {
+            true => table.assume_default_partitioner(),
+            false => table,
+        };
         Ok(Self {
             args,
             connection,
@@ -139,7 +148,18 @@ impl<'a> Session<'a> {
     }
 
     fn explain(&self, error: &Error) -> CommandError {
-        self.connection.explain(error)
+        let failure = self.connection.explain(error);
+        match self.hint(error) {
+            Some(hint) => failure.also(hint),
+            None => failure,
+        }
+    }
+
+    /// How to read keys without the other partitions, if that could avoid `error`.
+    fn hint(&self, error: &Error) -> Option<&'static str> {
+        let may_help = !self.keys.is_empty() && !self.args.assume_default_partitioner;
+        (may_help && matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::TimedOut))
+            .then_some(PARTITIONER_HINT)
     }
 
     async fn get(&mut self, limit: usize) -> Result<(), CommandError> {
@@ -189,7 +209,10 @@ impl<'a> Session<'a> {
                     remaining -= usize::from(change != Change::Restart);
                     self.print_change(&change)?;
                 }
-                Some(Err(error)) if error.is_retriable() => say(format_args!("{error}; retrying")),
+                Some(Err(error)) if error.is_retriable() => {
+                    say(format_args!("{error}; retrying"));
+                    self.hint(&error).into_iter().for_each(say);
+                }
                 Some(Err(error)) => return Err(self.explain(&error)),
                 None => break,
             }

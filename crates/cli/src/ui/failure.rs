@@ -110,6 +110,14 @@ impl CommandError {
         self
     }
 
+    /// Adds an alternative to the suggested next step.
+    pub(crate) fn also(mut self, other: &str) -> Self {
+        match self.next.take() {
+            Some(next) => self.next(format!("{next}\n  {other}")),
+            None => self.next(other),
+        }
+    }
+
     /// Sets the suggested next step, but only if the error does not have a suggestion yet.
     pub(crate) fn or_next(mut self, next: &str) -> Self {
         self.next.get_or_insert_with(|| next.to_owned());

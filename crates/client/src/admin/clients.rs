@@ -34,13 +34,16 @@ impl Admin {
         addr: &str,
         queries: &[UnreadQuery],
     ) -> Result<Vec<Option<UnreadRecord>>, Error> {
-        let ask = |call: Call| async move {
-            call.api
-                .unread_records(call.context, queries.to_vec())
-                .await
-        };
-        self.client
-            .ask_newer(addr, "unread_records", self.timeout, ask)
-            .await
+        let mut records = Vec::with_capacity(queries.len());
+        for chunk in queries.chunks(UnreadQuery::PER_REQUEST_MAX) {
+            let ask = |call: Call| async move {
+                call.api.unread_records(call.context, chunk.to_vec()).await
+            };
+            let asked = self
+                .client
+                .ask_newer(addr, "unread_records", self.timeout, ask);
+            records.extend(asked.await?);
+        }
+        Ok(records)
     }
 }

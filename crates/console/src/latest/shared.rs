@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+use super::TableTopic;
 use super::stream::{INTERVAL, ended, event_of, open_with_retries};
 use crate::snapshot::Poller;
 
@@ -45,7 +46,7 @@ pub(super) enum KeyState {
 
 #[derive(Default)]
 pub(super) struct SharedWatches {
-    topics: Mutex<BTreeMap<String, Cells>>,
+    topics: Mutex<BTreeMap<TableTopic, Cells>>,
 }
 
 #[derive(Default)]
@@ -99,7 +100,7 @@ impl SharedWatches {
     /// `None` if too many keys are watched.
     pub(super) fn subscribe(
         &self,
-        topic: &str,
+        topic: &TableTopic,
         keys: Vec<Bytes>,
     ) -> Option<(Vec<Subscription>, bool)> {
         let mut topics = self.topics.lock();
@@ -108,7 +109,7 @@ impl SharedWatches {
             return None;
         }
         let is_first = !topics.contains_key(topic);
-        let cells = topics.entry(topic.to_owned()).or_default();
+        let cells = topics.entry(topic.clone()).or_default();
         let subscribe = |key: Bytes| {
             cells.ungrouped.insert(key.clone());
             let cell = cells.by_key.entry(key).or_insert_with(|| Cell {
@@ -126,7 +127,7 @@ impl SharedWatches {
     }
 
     /// Fills the cells of a topic until no stream reads them, or until watching fails permanently.
-    pub(super) async fn run(&self, poller: &Poller, topic: &str) {
+    pub(super) async fn run(&self, poller: &Poller, topic: &TableTopic) {
         let Err(error) = self.follow(poller, topic).await else {
             return;
         };
@@ -137,7 +138,7 @@ impl SharedWatches {
         }
     }
 
-    async fn follow(&self, poller: &Poller, topic: &str) -> Result<(), Error> {
+    async fn follow(&self, poller: &Poller, topic: &TableTopic) -> Result<(), Error> {
         let table = open_with_retries(poller, topic).await?;
         let (mut groups, mut ticks) = (Vec::new(), 0_u64);
         let mut timer = tokio::time::interval(INTERVAL);
@@ -168,7 +169,7 @@ impl SharedWatches {
         }
     }
 
-    fn publish(&self, topic: &str, group: u64, change: &Change) {
+    fn publish(&self, topic: &TableTopic, group: u64, change: &Change) {
         let key = match change {
             Change::Record(message) => message.key.as_deref().unwrap_or_default(),
             Change::Deleted(key) => key,
@@ -187,7 +188,13 @@ impl SharedWatches {
     }
 
     /// Starts watching the new keys. Returns false, and removes the topic, if no key is left.
-    fn regroup(&self, topic: &str, table: &Table, groups: &mut Vec<Group>, prunes: bool) -> bool {
+    fn regroup(
+        &self,
+        topic: &TableTopic,
+        table: &Table,
+        groups: &mut Vec<Group>,
+        prunes: bool,
+    ) -> bool {
         let mut topics = self.topics.lock();
         let Some(cells) = topics.get_mut(topic) else {
             return false;

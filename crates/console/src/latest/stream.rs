@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::shared::{KeyState, SharedWatches, Subscription};
-use super::{Selection, open};
+use super::{Selection, TableTopic, open};
 use crate::api::Api;
 use crate::error::ApiError;
 use crate::records::record_event;
@@ -108,7 +108,12 @@ impl Stream for BrowserEvents {
 
 impl Api {
     /// Starts an event stream. It never waits, so that thousands of browsers can connect at once.
-    pub(super) fn watch(&self, principal: &Principal, request: &Request, topic: &str) -> Answer {
+    pub(super) fn watch(
+        &self,
+        principal: &Principal,
+        request: &Request,
+        topic: &TableTopic,
+    ) -> Answer {
         let states = Selection::of(request).and_then(|selection| match selection {
             Selection::Keys(keys) => self.subscribe(topic, keys).map(states_of_keys),
             Selection::Prefix(prefix) => {
@@ -129,13 +134,13 @@ impl Api {
 
     fn states_of_prefix(
         &self,
-        topic: &str,
+        topic: &TableTopic,
         prefix: String,
         cursor: WatchCursor,
     ) -> Result<States, ApiError> {
         let permit = Arc::clone(&self.watches.prefix_streams).try_acquire_owned();
         let permit = permit.map_err(|_| busy("too many prefixes are being watched"))?;
-        let (poller, topic) = (Arc::clone(&self.poller), topic.to_owned());
+        let (poller, topic) = (Arc::clone(&self.poller), topic.clone());
         let opening = Box::pin(async move {
             let table = match open_with_retries(&poller, &topic).await {
                 Ok(table) => table,
@@ -152,7 +157,11 @@ impl Api {
         Ok(stream::once(opening).flatten().boxed())
     }
 
-    fn subscribe(&self, topic: &str, mut keys: Vec<Bytes>) -> Result<Vec<Subscription>, ApiError> {
+    fn subscribe(
+        &self,
+        topic: &TableTopic,
+        mut keys: Vec<Bytes>,
+    ) -> Result<Vec<Subscription>, ApiError> {
         keys.sort();
         keys.dedup();
         if keys.len() > Table::KEYS_MAX || keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
@@ -166,7 +175,7 @@ impl Api {
             subscribed.ok_or_else(|| busy("too many keys are being watched"))?;
         if is_first {
             let (poller, watches) = (Arc::clone(&self.poller), Arc::clone(&self.watches));
-            let topic = topic.to_owned();
+            let topic = topic.clone();
             self.spawn(async move { Box::pin(watches.shared.run(&poller, &topic)).await });
         }
         Ok(receivers)
@@ -198,7 +207,7 @@ pub(super) fn event_of(change: &Change) -> Event {
 }
 
 /// Opens a table, and retries for as long as the cluster is unavailable.
-pub(super) async fn open_with_retries(poller: &Poller, topic: &str) -> Result<Table, Error> {
+pub(super) async fn open_with_retries(poller: &Poller, topic: &TableTopic) -> Result<Table, Error> {
     loop {
         match open(poller, topic).await {
             Err(error) if error.is_retriable() => tokio::time::sleep(REOPEN_PAUSE).await,

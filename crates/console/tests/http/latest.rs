@@ -231,3 +231,22 @@ async fn a_stream_of_too_many_keys_ends_with_the_limit() {
     assert!(heard.contains("event: end"), "{heard}");
     served.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_can_assume_the_default_partitioner() {
+    let (served, producer) = serve_table(&["a"]).await;
+    let elsewhere = (floe_client::partition_for_key(b"a", 3) + 1) % 3;
+    let record = Record::new("moved").key("a").partition(elsewhere);
+    let later_ms = served.env.clock.wall_ms() + 1000;
+    producer.send(record.timestamp_ms(later_ms)).await.unwrap();
+    let mut streams = Vec::new();
+    for (switch, value) in [(0, "moved"), (1, "first")] {
+        let query = format!("key=a&assume_default_partitioner={switch}");
+        assert_eq!(served.get(&format!("{PATH}?{query}")).await["value"], value);
+        let mut stream = listen(&served, &query, "").await;
+        hear(&mut stream, value).await;
+        streams.push(stream);
+    }
+    drop(streams);
+    served.stop().await;
+}

@@ -77,6 +77,11 @@ pub struct UnreadQuery {
     pub only_expiring: bool,
 }
 
+impl UnreadQuery {
+    /// The maximum number of queries in one request, each of which can cost a read of the log.
+    pub const PER_REQUEST_MAX: usize = 1000;
+}
+
 /// The first unread record of a partition. Markers and aborted records do not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnreadRecord {

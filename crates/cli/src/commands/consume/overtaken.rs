@@ -1,10 +1,12 @@
 //! Keeps `floe consume --until-end` from omitting keys of a compacted topic.
 //!
-//! While the command reads, compaction can remove a record whose successor lies beyond the end offset.
+//! While the command reads, compaction can remove a record whose successor lies beyond the end offset. It can
+//! also remove a tombstone whose older value was already printed, which the command can only warn about.
 //!
 //! Invariant: a partition is finished only if it had no gaps, or if compaction had not passed its end after it was read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use floe_client::{Admin, ErrorKind, Offset, TopicPartition};
 
@@ -23,10 +25,12 @@ pub(super) struct CompactionCheck {
     /// The end offset of each partition, and how many offsets below it have not yielded a record.
     unchecked: BTreeMap<TopicPartition, (Offset, i64)>,
     extensions: u32,
+    with_gaps: BTreeSet<TopicPartition>,
+    began: Duration,
 }
 
 impl CompactionCheck {
-    pub(super) fn new(admin: Admin, plan: &Plan) -> Self {
+    pub(super) fn new(admin: Admin, plan: &Plan, began: Duration) -> Self {
         let unchecked = plan.stops.iter().map(|(place, &end)| {
             let begin = plan.begins.get(place).copied().unwrap_or_default();
             (place.clone(), (end, end - begin))
@@ -35,6 +39,8 @@ impl CompactionCheck {
             admin,
             unchecked: unchecked.collect(),
             extensions: 0,
+            with_gaps: BTreeSet::new(),
+            began,
         }
     }
 
@@ -53,6 +59,7 @@ impl CompactionCheck {
             let Some((end, 1..)) = unchecked.remove(&place) else {
                 continue;
             };
+            self.with_gaps.insert(place.clone());
             match self.admin.end_after_compaction(&place, end).await {
                 Ok(None) => {}
                 Ok(Some(later)) => {
@@ -62,7 +69,7 @@ impl CompactionCheck {
                 Err(error) if error.kind() == ErrorKind::Incompatible => {
                     if source.plan.compacted.contains(&place.topic) {
                         say(format_args!(
-                            "warning: keys that were updated during the read may be missing: {error}"
+                            "warning: keys that were updated during the read may be missing, and deleted keys may remain: {error}"
                         ));
                     }
                 }
@@ -82,5 +89,43 @@ impl CompactionCheck {
             return Err(CommandError::new(ExitStatus::Partial, what).next(next));
         }
         Ok(ends)
+    }
+
+    /// Warns about each topic in which a tombstone may have expired during a read that ended at `now`.
+    pub(super) async fn warn_of_expired_tombstones(&self, now: Duration) {
+        let mut topics = BTreeSet::new();
+        for place in &self.with_gaps {
+            if !topics.contains(&place.topic) && self.may_be_compacted(place).await {
+                topics.insert(&place.topic);
+            }
+        }
+        let took_ms = now.saturating_sub(self.began).as_millis();
+        for topic in topics {
+            let reason = match self.delete_retention_ms(topic.as_str()).await {
+                Some(limit_ms) if took_ms < limit_ms => continue,
+                Some(limit_ms) => format!("its delete.retention.ms is only {limit_ms}"),
+                None => "its delete.retention.ms cannot be read".to_owned(),
+            };
+            say(format_args!(
+                "warning: the output may contain deleted keys, because reading topic '{topic}' took {took_ms} ms and {reason}"
+            ));
+        }
+    }
+
+    /// Transactions leave gaps too. [`Self::extend`] has already warned about a node that is too old to tell.
+    async fn may_be_compacted(&self, place: &TopicPartition) -> bool {
+        match self.admin.end_after_compaction(place, Offset::ZERO).await {
+            Ok(end) => end.is_some(),
+            Err(error) => error.kind() != ErrorKind::Incompatible,
+        }
+    }
+
+    async fn delete_retention_ms(&self, topic: &str) -> Option<u128> {
+        let info = self.admin.describe_topic(topic).await.ok()?;
+        let settings = self.admin.topic_settings(&info).await.ok()??;
+        let setting = settings
+            .iter()
+            .find(|one| one.name == "delete.retention.ms")?;
+        setting.value.parse().ok()
     }
 }
