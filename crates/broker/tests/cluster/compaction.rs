@@ -12,7 +12,7 @@ use floe_rpc::{AlterTopic, PartitionKey, Severity, UpgradeCluster};
 
 use crate::findings::{finding, found};
 use crate::harness::{
-    Cluster, batch, end_of, eventually, fetch, fetch_request, key_of, topic_name,
+    Cluster, batch, batch_of, end_of, eventually, fetch, fetch_request, key_of, topic_name,
 };
 use crate::retention::{create, lead, now_ms, often};
 use crate::survival::{back_up, recover, restore, start};
@@ -514,7 +514,9 @@ async fn the_last_record_stays_until_another_one_follows() {
     let cluster = Cluster::start_with(1, often).await;
     let broker = cluster.broker(1);
     let key = key_of(&create(&broker, "table", &EAGER[1..]).await, 0);
-    cluster.produce(key, &batch(&["no", "key"], None)).await;
+    cluster
+        .produce(key, &batch_of(now_ms(), &["no", "key"], None))
+        .await;
     set(&broker, "cleanup.policy", "compact").await;
     all_hold(&cluster, &[row(1, "", Some("key"))]).await;
     put(&cluster, key, &[("a", None), ("b", None)]).await;

@@ -92,7 +92,7 @@ mod tests {
     fn only_newer_requests_to_the_transaction_coordinator_get_producer_fenced() {
         let fenced = |api| codes(TransactionError::Fenced, api);
         assert_eq!(fenced(ApiKey::InitProducerId), [47, 47, 47, 47, 90, 90]);
-        assert_eq!(fenced(ApiKey::AddPartitionsToTxn), [47, 47, 90, 90]);
+        assert_eq!(fenced(ApiKey::AddPartitionsToTxn), [47, 47, 90, 90, 90, 90]);
         assert_eq!(fenced(ApiKey::AddOffsetsToTxn), [47, 47, 90, 90, 90]);
         assert_eq!(fenced(ApiKey::EndTxn), [47, 47, 90, 90, 90, 90]);
         assert_eq!(fenced(ApiKey::TxnOffsetCommit), [47; 6]);
@@ -120,7 +120,7 @@ mod tests {
             concurrent(ApiKey::TxnOffsetCommit),
             [15, 15, 15, 15, 15, 51]
         );
-        assert_eq!(concurrent(ApiKey::AddPartitionsToTxn), [51; 4]);
+        assert_eq!(concurrent(ApiKey::AddPartitionsToTxn), [51; 6]);
         let unavailable = |api| codes(TransactionError::CoordinatorUnavailable, api);
         assert_eq!(unavailable(ApiKey::Produce), [19; 10]);
         assert_eq!(unavailable(ApiKey::TxnOffsetCommit), [15; 6]);

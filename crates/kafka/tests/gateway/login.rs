@@ -249,9 +249,9 @@ async fn a_login_ends_and_is_made_anew_by_the_same_user_in_the_same_way() {
     .await;
     server.close(&["alice", "bob"]).await;
     let scram = Mechanism::ScramSha256;
-    let mut client = server.connect_as("alice").await;
     let mut idle = server.connect_as("alice").await;
     let mut other = server.connect_as("alice").await;
+    let mut client = server.connect_as("alice").await;
     let too_soon = client.shake(1, scram.name()).await;
     assert_eq!(too_soon, KafkaError::ILLEGAL_SASL_STATE);
     tokio::time::sleep(Duration::from_millis(1100)).await;

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_kafka_codec::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
-    AddPartitionsToTxnTransaction, DescribeTransactionsRequest, EndTxnRequest,
-    FindCoordinatorRequest, InitProducerIdRequest, InitProducerIdResponse, ProduceRequest,
-    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction, DescribeTransactionsRequest,
+    EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, InitProducerIdResponse,
+    ProduceRequest, TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
 };
 use floe_kafka_codec::{ApiKey, KafkaError, Request};
 use floe_model::{ProducerEpoch, ProducerId, Sequence};
@@ -142,21 +143,32 @@ impl Producer {
             name: name.to_owned(),
             partitions: vec![0],
         });
-        let request = AddPartitionsToTxnRequest {
-            transactions: Vec::new(),
-            v3_and_below_transactional_id: self.id.clone(),
-            v3_and_below_producer_id: self.producer_id,
-            v3_and_below_producer_epoch: self.epoch,
-            v3_and_below_topics: topics.collect(),
+        let mut request = AddPartitionsToTxnRequest::default();
+        if version < 4 {
+            request.v3_and_below_transactional_id.clone_from(&self.id);
+            request.v3_and_below_producer_id = self.producer_id;
+            request.v3_and_below_producer_epoch = self.epoch;
+            request.v3_and_below_topics = topics.collect();
+        } else {
+            request.transactions.push(AddPartitionsToTxnTransaction {
+                transactional_id: self.id.clone(),
+                producer_id: self.producer_id,
+                producer_epoch: self.epoch,
+                verify_only: false,
+                topics: topics.collect(),
+            });
+        }
+        let errors = |response: &AddPartitionsToTxnResponse| -> Vec<KafkaError> {
+            let batched = response
+                .results_by_transaction
+                .iter()
+                .flat_map(|one| &one.topic_results);
+            batched
+                .chain(&response.results_by_topic_v3_and_below)
+                .map(|topic| topic.results_by_partition[0].partition_error_code)
+                .collect()
         };
-        let response = call(client, version, &request, |response| {
-            response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
-        })
-        .await;
-        let topics = response.results_by_topic_v3_and_below.iter();
-        topics
-            .map(|topic| topic.results_by_partition[0].partition_error_code)
-            .collect()
+        errors(&call(client, version, &request, |response| errors(response)[0]).await)
     }
 
     /// The producer's next batch for a topic, with one record.
