@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Buf as _;
 use floe_broker::Broker;
+use floe_jepsen::Key;
 use floe_metadata::State;
 use floe_model::{
-    FencingToken, Generation, GroupName, LogIndex, MemberId, RaftGroupId, ReplicaId,
+    FencingToken, Generation, GroupName, LogIndex, MemberId, Offset, RaftGroupId, ReplicaId,
     TopicIdPartition,
 };
 
@@ -25,6 +27,8 @@ pub struct States {
     /// Replicas whose state differed from the others' at the last check.
     suspects: BTreeMap<(RaftGroupId, ReplicaId), (LogIndex, u64)>,
     compared: u64,
+    /// The offsets that a recovery has reported as lost on all replicas.
+    pub(super) gaps: BTreeMap<Key, Vec<(Offset, Offset)>>,
 }
 
 impl States {
@@ -37,7 +41,10 @@ impl States {
         for state in broker.replicated_states() {
             let (group, applied) = (state.group, state.applied);
             let mut digest = Fnv64::default();
-            digest.add(&state.bytes);
+            match self.end_of_gaps(&broker.metadata_state(), group) {
+                Some(end) => add_from(&mut digest, &state.bytes, end),
+                None => digest.add(&state.bytes),
+            }
             let digest = digest.0;
             let known = self.digests.entry(group).or_default();
             let (first, replica) = *known.entry(applied).or_insert((digest, state.replica_id));
@@ -57,6 +64,17 @@ impl States {
             }
         }
         self.check_tokens(&broker.metadata_state(), book);
+    }
+
+    fn end_of_gaps(&self, state: &State, group: RaftGroupId) -> Option<Offset> {
+        let (topic, partition) = state.partition_of(group)?;
+        let gaps = self
+            .gaps
+            .get(&Key(format!("{}/{}", topic.name, partition.index)))?;
+        gaps.iter()
+            .filter(|(start, end)| start < end)
+            .map(|(_, end)| *end)
+            .max()
     }
 
     /// Checks that each token belongs to only one member, and that a partition's tokens increase.
@@ -89,4 +107,25 @@ impl States {
             }
         }
     }
+}
+
+/// Adds a partition's encoded state, without the batches below `from` that it keeps for deduplication.
+///
+/// A replica that had saved its state after a gap still lists the lost batches, and the others list earlier ones instead.
+fn add_from(digest: &mut Fnv64, mut state: &[u8], from: Offset) {
+    // The version, two offsets and the log's time.
+    digest.add(&state.copy_to_bytes(25));
+    let epochs = state.get_u32_le() as usize;
+    digest.add(&state.copy_to_bytes(12 * epochs));
+    for _ in 0..state.get_u32_le() {
+        let producer = state.copy_to_bytes(18);
+        for _ in 0..state.get_u8() {
+            let batch = state.copy_to_bytes(16);
+            if (&batch[8..]).get_i64_le() >= from.0 {
+                digest.add(&producer);
+                digest.add(&batch);
+            }
+        }
+    }
+    digest.add(state);
 }

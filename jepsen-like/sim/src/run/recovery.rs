@@ -10,7 +10,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use floe_env::{Env, Rng};
+use floe_env::{Env, Rng, Vfs as _};
 use floe_jepsen::{Action, Key, Loss};
 use floe_model::{Offset, TopicName};
 use turmoil::Sim;
@@ -116,9 +116,10 @@ impl Stage {
         tracing::info!(?loss, "reported");
         let book = self.book.at(sim.elapsed());
         book.note(book.new_process(), Action::Loss(loss.clone()));
-        self.signals.report_loss(loss);
         // The oracle expects three voters, and that they remember what it has seen.
         (self.oracle, self.is_oracle_paused) = (Oracle::default(), true);
+        self.oracle.excuse(&loss);
+        self.signals.report_loss(loss);
         self.nemesis.heal(sim);
 
         let (servers, book) = (self.servers.clone(), self.book.clone());
@@ -147,10 +148,12 @@ impl Stage {
         Err(FirstTrouble.into())
     }
 
-    /// Whether every node votes in every Raft group.
+    /// Whether every node votes in every Raft group. A replica with a repair mark may still have to wait for all peers.
     fn is_replicated(&self) -> bool {
         self.servers.iter().all(|server| {
-            server.broker().is_some_and(|broker| {
+            let files = server.disk().list(Path::new(DATA_DIR));
+            let is_settled = files.is_ok_and(|files| files.iter().all(|it| it.name != "repaired"));
+            server.broker().filter(|_| is_settled).is_some_and(|broker| {
                 let is_whole =
                     |voters: &[Vec<_>]| matches!(voters, [all] if all.len() == self.servers.len());
                 let replicas = broker.replicas();

@@ -29,8 +29,8 @@ pub const KEPT: Duration = HOUR.saturating_mul(40);
 pub const DAY: Duration = HOUR.saturating_mul(24);
 /// The shortest pauses, in hours: below [`DAY`], between that and [`KEPT`], and beyond both.
 const PAUSES: [u32; 3] = [1, 30, 50];
-/// The time after a leap in which the nodes check what has expired.
-const CHECKS: Duration = Duration::from_millis(600);
+/// The time after a leap in which the nodes check what has expired. A log's clock loses every hour without a check.
+const CHECKS: Duration = Duration::from_millis(1_200);
 /// The time in which restarted nodes serve again.
 const RECOVERY: Duration = Duration::from_secs(8);
 /// The time limit of a few requests. It is below the time for which a leader delays an unknown producer.

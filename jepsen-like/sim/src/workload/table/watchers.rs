@@ -59,7 +59,11 @@ pub async fn watch(run: &TableRun<'_>, table: &Table, kind: Kind, rng: &Rng) {
     while run.is_writing.get() {
         watcher.poll().await;
         if early.is_none() && watcher.view.len() > KEYS as usize / 3 {
-            early = Some((watcher.watch.cursor().clone(), watcher.view.clone()));
+            early = Some((
+                watcher.watch.cursor().clone(),
+                watcher.view.clone(),
+                watcher.has_restarted,
+            ));
         }
         if run.workload.signals.phase() == Phase::Faults && rng.chance(0.02) {
             let waking = run.workload.signals.until(Phase::Liveness);
@@ -76,10 +80,10 @@ pub async fn watch(run: &TableRun<'_>, table: &Table, kind: Kind, rng: &Rng) {
         }
     }
     watcher.converge(table, kind).await;
-    if let Some((cursor, view)) = early.filter(|_| kind == Kind::Prefix) {
+    if let Some((cursor, view, has_restarted)) = early.filter(|_| kind == Kind::Prefix) {
         tokio::time::sleep(EXPIRY).await;
         (watcher.watch, watcher.view) = (builder().resume(cursor).start(), view);
-        watcher.has_restarted = false;
+        watcher.has_restarted = has_restarted;
         watcher.converge(table, kind).await;
     }
 }
