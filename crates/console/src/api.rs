@@ -145,6 +145,7 @@ impl Api {
     ) -> Result<Answer, ApiError> {
         if !request.is_read_only() {
             self.check_changes()?;
+            crate::changes::check_preview(request)?;
             if let Some(route) = access_changes::Route::of(request.method(), path) {
                 let changed = Box::pin(self.change_access(principal, request, route));
                 return changed.await.map(Answer::from);

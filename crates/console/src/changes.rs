@@ -292,6 +292,17 @@ pub(crate) fn body<T: DeserializeOwned>(request: &Request) -> Result<T, ApiError
     serde_json::from_slice(request.body()).map_err(ApiError::invalid)
 }
 
+/// Refuses the preview of a deletion, which would otherwise ignore its body and delete.
+pub(crate) fn check_preview(request: &Request) -> Result<(), ApiError> {
+    let is_preview = |body: serde_json::Value| body["preview"] == true;
+    match request.method() == Method::DELETE && body(request).is_ok_and(is_preview) {
+        true => Err(ApiError::invalid(
+            "a deletion has no preview; remove the field to delete",
+        )),
+        false => Ok(()),
+    }
+}
+
 fn header(header: NewHeader) -> Header {
     Header {
         key: header.key.into(),
