@@ -9,7 +9,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_rpc::Failure;
+use floe_rpc::{ClientConnection, Failure};
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 
@@ -25,8 +25,15 @@ const OLDER_FOR: Duration = Duration::from_secs(30);
 /// The connections and state for requests that older releases do not support.
 pub(crate) struct NewerRequests {
     connections: Connections,
-    /// For each node and unsupported method, the time until which the method is not sent again.
-    older_until: Mutex<BTreeMap<(String, &'static str), Duration>>,
+    /// For each node and unsupported method, how long the method is not sent again.
+    older_until: Mutex<BTreeMap<(String, &'static str), Until>>,
+}
+
+/// The end of the assumption that a node runs an older release.
+struct Until {
+    at: Duration,
+    /// Repeated crashes look like an older release too, so the assumption must not outlive the node's process.
+    closed: ClientConnection,
 }
 
 impl NewerRequests {
@@ -93,8 +100,7 @@ impl Client {
                 addr: addr.to_owned(),
             })
         };
-        let until = older_until.lock().get(&known).copied();
-        if until.is_some_and(|until| connections.now() < until) {
+        if self.is_known_to_lack(addr, method) {
             return Err(older());
         }
         // A node of an older release closes the connection on an unknown request, but so does a node that shuts
@@ -112,8 +118,10 @@ impl Client {
                 Ok(_) | Err(_) => {}
             }
         }
-        let until = connections.now() + OLDER_FOR;
-        older_until.lock().insert(known, until);
+        if let Ok(closed) = self.core.control.get_within(addr, timeout).await {
+            let at = connections.now() + OLDER_FOR;
+            older_until.lock().insert(known, Until { at, closed });
+        }
         Err(older())
     }
 
@@ -124,6 +132,6 @@ impl Client {
         let mut lacking = older_until
             .iter()
             .filter(|((at, of), _)| at == addr && *of == method);
-        lacking.any(|(_, until)| newer.connections.now() < *until)
+        lacking.any(|(_, until)| newer.connections.now() < until.at && !until.closed.is_closed())
     }
 }

@@ -141,6 +141,25 @@ async fn a_node_that_does_not_know_a_question_is_told_from_one_that_is_away() {
 }
 
 #[tokio::test]
+async fn a_node_counts_as_older_only_until_its_process_ends() {
+    let cluster = Cluster::start(3).await;
+    let admin = cluster
+        .client()
+        .await
+        .admin()
+        .timeout(Duration::from_secs(2));
+    cluster.shared.state.lock().older.insert(NodeId(2));
+    let addr = cluster.shared.state.lock().addrs[&NodeId(2)].clone();
+    let is_older =
+        async || admin.findings(&addr).await.unwrap_err().kind() == ErrorKind::Incompatible;
+    assert!(is_older().await);
+    cluster.kill(2);
+    // The assumption would also expire after twice this time.
+    let limit = Duration::from_secs(15);
+    floe_testkit::eventually_within(limit, "a new attempt", async || !is_older().await).await;
+}
+
+#[tokio::test]
 async fn node_commands_report_a_cluster_of_an_older_build_instead_of_timing_out() {
     let cluster = Cluster::start(3).await;
     let older = [1, 2, 3].map(NodeId);
