@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use crate::crash_recovery::journal_scan::JournalFile;
 use crate::crash_recovery::replay::{Locator, RaftGroupReplay};
 use crate::crash_recovery::rescue;
-use crate::crash_recovery::segments::{RecoveryMode, recover_segments};
+use crate::crash_recovery::segments::{RecoveredSegments, RecoveryMode, recover_segments};
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
 use crate::log::tail::TailSlot;
@@ -81,7 +81,11 @@ pub(crate) fn recover_group(
         Some(_) => RecoveryMode::ReadOnly,
         None => mode,
     };
-    let segments = recover_segments(vfs, dir, image, careful).map_err(io)?;
+    let segments = match recover_segments(vfs, dir, image, careful) {
+        // The replica will not run, so its bad blocks must not keep the node from starting.
+        Err(error) if damage.is_some() && mode.heals(&error) => RecoveredSegments::none(image),
+        found => found.map_err(io)?,
+    };
     let mut state = LogState::new(image.start);
     state.damage = damage.or(segments.damage);
     state.damage_recorded = image.damaged && state.damage.is_some();

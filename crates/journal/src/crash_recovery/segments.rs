@@ -69,6 +69,21 @@ pub(crate) struct RecoveredSegments {
     pub(crate) suspects: Suspects,
 }
 
+impl RecoveredSegments {
+    /// A log of which no file has been read.
+    pub(crate) fn none(image: &RaftGroupImage) -> Self {
+        Self {
+            list: Vec::new(),
+            states: Vec::new(),
+            terms: TermIndex::default(),
+            written: image.start,
+            damage: None,
+            compaction: None,
+            suspects: Suspects::default(),
+        }
+    }
+}
+
 /// Reads the directory of a group.
 pub(crate) fn recover_segments(
     vfs: &dyn Vfs,
@@ -96,13 +111,9 @@ pub(crate) fn recover_segments(
         image,
         mode,
         out: RecoveredSegments {
-            list: Vec::new(),
-            states: Vec::new(),
-            terms: TermIndex::default(),
-            written: image.start,
-            damage: None,
             compaction,
             suspects,
+            ..RecoveredSegments::none(image)
         },
         skipped: None,
     };

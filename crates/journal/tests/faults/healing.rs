@@ -140,6 +140,13 @@ fn damage_that_hides_the_end_of_the_log_stops_the_replica_but_not_the_node() {
                 .restart(env, |one| fault(one, one.files(".log").len() - 1))
                 .await;
             assert!(one.log.is_damaged().is_some());
+            // From now on, the damage is recorded.
+            let files = one.files("");
+            let one = one
+                .restart(env, |one| make_unreadable(one, ".idx", 0, 0))
+                .await;
+            let one = one.restart(env, |_| {}).await;
+            assert!(one.log.is_damaged().is_some() && one.files("") == files);
         });
     }
 }
