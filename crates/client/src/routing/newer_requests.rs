@@ -112,7 +112,19 @@ impl Client {
                 outcome => return outcome,
             }
             let stats = |call: Call| async move { call.api.node_stats(call.context).await };
-            match self.ask_addr(addr, timeout, stats).await {
+            // Waiting for a node that is down would make its restart look like a refusal of the request.
+            let probe = || {
+                self.core
+                    .control
+                    .ask(addr, timeout.min(ATTEMPT_TIMEOUT), false, stats)
+            };
+            let probed = match probe().await {
+                Err(error) if matches!(error.cause(), Cause::ConnectionLost { .. }) => {
+                    probe().await
+                }
+                probed => probed,
+            };
+            match probed {
                 // An authorization failure is still a response, so it proves that the node is running.
                 Err(error) if error.access() != Some(AccessFault::Denied) => return Err(error),
                 Ok(_) | Err(_) => {}
