@@ -34,7 +34,12 @@ fn make_unreadable(replica: &Replica, suffix: &str, nth: usize, byte: u64) {
 
 #[test]
 fn every_kind_of_damage_is_healed_on_a_running_node_and_at_startup() {
-    let faults: [fn(&Replica); 15] = [
+    let faults: [fn(&Replica); 16] = [
+        |one| {
+            one.flip(".log", 1, 10);
+            one.flip(".idx", 1, 30);
+            one.flip(".log", 2, 10);
+        },
         |one| one.flip_entry(12, 500),
         |one| one.flip_entry(12, 5),
         |one| one.flip_entry(ENTRIES - 2, 500),

@@ -84,7 +84,7 @@ impl Recovery<'_> {
                 (meta.end, meta.len_bytes) = (summary.end, summary.log_len);
                 meta.max_timestamp_ms = summary.max_timestamp_ms;
                 self.out.suspects.add(file);
-            } else if let Some(end) = self.header_of(end_index) {
+            } else if let Some(end) = self.boundary_at(end_index) {
                 self.push_terms(end.id.map(|id| (id.index, id.term)).as_slice());
                 let opened = self.vfs.open(&self.dir.join(file.name()), OpenMode::READ);
                 let len_bytes = opened.and_then(|file| file.len_bytes()).unwrap_or(0);
@@ -122,6 +122,14 @@ impl Recovery<'_> {
             reader.read(position, 1);
         }
         Ok(reader.has_read_errors())
+    }
+
+    /// The position before the segment that starts at `index`, from its header or from the state that was saved there.
+    fn boundary_at(&self, index: LogIndex) -> Option<LogPosition> {
+        self.header_of(index).or_else(|| {
+            let saved = self.read_state(index, false).ok()?;
+            saved.filter(|position| position.next_index() == index)
+        })
     }
 
     fn header_of(&self, first_index: LogIndex) -> Option<LogPosition> {
