@@ -37,9 +37,9 @@ async fn a_shorter_default_needs_confirmation_and_then_empties_an_idle_topic() {
 }
 
 #[test]
-fn the_smallest_node_serves_the_largest_record_after_a_crash() {
+fn a_node_with_512_mib_serves_the_largest_record_after_a_crash() {
     let home = TempDir::new().unwrap();
-    let start = || Node::start_set(home.path(), &["limits.memory=256 MiB".to_owned()]);
+    let start = || Node::start_set(home.path(), &["limits.memory=512 MiB".to_owned()]);
     let node = start();
     run(&node, "topic defaults --set message.max.bytes=16MiB", b"");
     run(

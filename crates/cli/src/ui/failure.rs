@@ -165,6 +165,10 @@ impl CommandError {
 pub(crate) fn advice(detail: &FailureDetail, topic: Option<&str>, here: &str) -> Option<String> {
     let topic = topic.unwrap_or("TOPIC");
     match detail {
+        FailureDetail::BatchSize { limit_bytes, .. } if *limit_bytes == 8 << 20 => Some(
+            "send smaller records; more than 8 MiB needs a higher max.message.bytes, and nodes with a limits.memory \
+             of at least 512 MiB".to_owned(),
+        ),
         FailureDetail::BatchSize { size_bytes, .. } => Some(format!(
             "send smaller records, or raise the limit:  floe topic alter {topic} --set \
              max.message.bytes={size_bytes}{here}"
