@@ -345,10 +345,14 @@ impl Undo {
             | Self::SpeedUpDisk { node }
             | Self::StartRotten { node, .. }
             | Self::StartWiped { node, .. }
-            | Self::Release { node }
             | Self::Resume { node }
             | Self::ClearUp { node } => *node == minority,
-            Self::Accept { .. } | Self::EndStorm | Self::EndMigration | Self::Nothing => false,
+            // Mending a cut also releases that link, which can leave only the clients' messages held.
+            Self::Release { .. }
+            | Self::Accept { .. }
+            | Self::EndStorm
+            | Self::EndMigration
+            | Self::Nothing => false,
         }
     }
 
