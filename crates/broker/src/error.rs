@@ -105,7 +105,7 @@ pub enum Error {
         /// The node's budget for produce requests.
         limit_bytes: usize,
     },
-    /// A queue or the journal (the node's write-ahead log) is full. Nothing was written.
+    /// A queue or the journal is full. Nothing was written.
     Busy,
     /// The disk is full. Nothing was written.
     DiskFull,

@@ -33,7 +33,7 @@ pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The attempt timeout for a request that only confirms another node's response.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The attempt timeout for slow operations, such as creating a topic.
-pub(crate) const PATIENT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const LONG_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The releases whose nodes support a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -217,7 +217,7 @@ impl Client {
     }
 
     /// Like `ask_any`, with a longer attempt timeout for slow operations.
-    pub(crate) async fn ask_any_patiently<T, F>(
+    pub(crate) async fn ask_any_with_long_timeout<T, F>(
         &self,
         timeout: Duration,
         ask: impl FnMut(Call) -> F,
@@ -225,13 +225,8 @@ impl Client {
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        self.rounds(
-            timeout,
-            PATIENT_ATTEMPT_TIMEOUT,
-            SupportedBy::AllReleases,
-            ask,
-        )
-        .await
+        self.rounds(timeout, LONG_ATTEMPT_TIMEOUT, SupportedBy::AllReleases, ask)
+            .await
     }
 
     /// Asks the node at `addr`.

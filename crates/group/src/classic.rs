@@ -9,8 +9,8 @@
 //! opaque bytes, so cooperative rebalancing and Kafka Connect work as they do with Kafka.
 //!
 //! Invariants:
-//! - A member learns of a generation only after the generation is stored in the cluster metadata, and the
-//!   offsets log has its fence (the log entry that lists which members may commit offsets).
+//! - A member learns of a generation only after the generation is stored in the cluster metadata, and the offsets log
+//!   has its fence.
 //! - A member learns of an assignment only after it is stored in the cluster metadata.
 //! - At most one change is being replicated at a time. Requests that would change the group wait
 //!   until it completes.

@@ -14,8 +14,7 @@
 //! - A partition is assigned to a member only after its previous owner has released it or has left
 //!   the group.
 //! - A member learns of an epoch, a fencing token or a partition only after the change is stored in the cluster
-//!   metadata, and the offsets log has the new fence (the log entry that lists which members may commit
-//!   offsets).
+//!   metadata, and the offsets log has the new fence.
 //! - Epochs are group generations and are never reused.
 
 mod admission;

@@ -44,9 +44,8 @@ pub enum Event {
 /// confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// This node is no longer the group's coordinator, so the write is not retried. Either the cluster metadata
-    /// has a newer coordinator epoch, or the offsets log has another leader or a newer fence (the entry that
-    /// lists which members may commit offsets).
+    /// This node is no longer the group's coordinator, so the write is not retried. Either the cluster metadata has a
+    /// newer coordinator epoch, or the offsets log has another leader or a newer fence.
     NotCoordinator,
     /// It is unknown whether the write took effect. The cause is a timeout, a missing controller, or an
     /// unexpected generation, which an earlier attempt of the same write may have created. The group reads its
@@ -63,8 +62,8 @@ pub enum Action {
     /// Propose this membership change to the cluster metadata, and report the result to the group with the
     /// event `ProposalCommitted` or `ProposalFailed`.
     Propose(Proposal),
-    /// Append this fence (the list of members that may commit offsets) to the offsets log, and report the
-    /// result to the group with the event `FenceApplied` or `FenceFailed`.
+    /// Append this fence to the offsets log, and report the result to the group with the event `FenceApplied` or
+    /// `FenceFailed`.
     Fence(Fence),
     /// Read the group's record from the cluster metadata, after the controller confirms that the metadata is up
     /// to date. Report the result to the group with the event `RecordRead`, or `ProposalFailed` if the read
@@ -88,9 +87,8 @@ pub enum StandaloneCommits {
 
 /// One group on its coordinator.
 pub trait Membership: Send {
-    /// Restores the group from the record that the previous coordinator stored in the cluster metadata. The
-    /// group first writes a fence (the list of members that may commit offsets) to the offsets log. After that
-    /// write, each member gets a full session timeout.
+    /// Restores the group from the record that the previous coordinator stored in the cluster metadata. The group first
+    /// writes a fence to the offsets log. After that write, each member gets a full session timeout.
     fn restore(&mut self, now_ms: u64, record: Record) -> Vec<Action>;
 
     /// Handles one event and returns the resulting actions.

@@ -135,8 +135,7 @@ enum Step {
         proposal: Proposal,
         fence: Option<Fence>,
     },
-    /// The cluster metadata has committed the proposal. The resulting fence (the list of members that may
-    /// commit offsets) has been sent to the offsets log.
+    /// The cluster metadata has committed the proposal. The resulting fence has been sent to the offsets log.
     Fencing { proposal: Proposal, fence: Fence },
     /// Another node is now the coordinator.
     Closed,
@@ -161,8 +160,7 @@ pub struct Replication {
     /// The current fence, which lists the members that may commit offsets. It matches the cluster metadata.
     /// Once the group has finished loading, it also matches the offsets log.
     fence: Fence,
-    /// Whether the offsets log has applied a fence (a list of the members that may commit) from this
-    /// coordinator.
+    /// Whether the offsets log has applied a fence from this coordinator.
     is_fenced: bool,
     wants_standalone: bool,
     step: Step,

@@ -142,7 +142,7 @@ pub enum Damage {
     /// details.
     #[error("previously marked as damaged")]
     Recorded,
-    /// Part of the journal (the node's write-ahead log) is unreadable, so the Raft group may have lost records.
+    /// Part of the journal is unreadable, so the Raft group may have lost records.
     #[error("journal segment {seg_seq} is damaged at byte {position}")]
     Journal {
         /// The journal segment.
@@ -178,9 +178,8 @@ pub enum StoreError {
     /// under the same id.
     #[error("Raft group {0} was deleted")]
     Deleted(RaftGroupId),
-    /// The journal (the node's write-ahead log) lost records of this Raft group, possibly including the record of
-    /// its creation. Creating the group again is unsafe, because the replica would forget its votes and
-    /// acknowledged entries.
+    /// The journal lost records of this Raft group, possibly including the record of its creation. Creating the group
+    /// again is unsafe, because the replica would forget its votes and acknowledged entries.
     #[error("the data of Raft group {group} was lost: {damage}")]
     Lost {
         /// The group.
@@ -352,7 +351,7 @@ pub enum StoreStatus {
     Full {
         /// Free disk space is below the reserve.
         disk: bool,
-        /// The journal (the node's write-ahead log) is nearly full: only its reserved segments are still free.
+        /// The journal is nearly full: only its reserved segments are still free.
         journal: bool,
     },
     /// A write or sync failed. The node must be restarted once the disk works again.

@@ -42,8 +42,8 @@ pub struct JournalMetrics {
     pub queued_bytes: u64,
     /// A checkpoint is under way.
     pub checkpoint_is_running: bool,
-    /// Whether the journal (the node's write-ahead log) is written with direct or buffered I/O. This is `None`
-    /// until the node starts writing to the journal.
+    /// Whether the journal is written with direct or buffered I/O. This is `None` until the node starts writing to the
+    /// journal.
     pub journal_writes: Option<JournalWrites>,
     /// Damaged files that were written anew.
     pub healed_files: u64,

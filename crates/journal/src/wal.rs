@@ -1,4 +1,4 @@
-//! The write-ahead log (the journal): its file format, its write queue and its writer.
+//! The journal: its file format, its write queue and its writer.
 
 pub(crate) mod aligned_buffer;
 pub(crate) mod bundle;

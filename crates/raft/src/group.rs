@@ -222,8 +222,8 @@ impl RaftGroup {
         }
         let log = &self.replica.log;
         match self.check_store(size_bytes) {
-            // Even on a full disk, accept commands and markers if the journal (the write-ahead log) still has room.
-            // A command may free disk space, and a marker lets consumers and compaction advance.
+            // Even on a full disk, accept commands and markers if the journal still has room. A command may free disk
+            // space, and a marker lets consumers and compaction advance.
             Err(ProposeError::DiskFull)
                 if proposal.is_control() && log.has_space_for_replicated(size_bytes as u64) => {}
             checked => checked?,

@@ -93,9 +93,9 @@ pub(crate) struct Effects {
 
 /// How much a leader's commits depend on one of its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum QuorumRole {
     /// The replica does not vote.
-    None,
+    Learner,
     /// The replica votes, but a majority is reachable without it.
     Voter,
     /// Nothing is committed without the replica.
@@ -177,7 +177,7 @@ impl Liveness {
         heard.is_none_or(|heard| heard == incarnation) && !self.detector.suspects(node)
     }
 
-    /// Records the disk id and the incarnation (the number of the process start) that a peer presented in a handshake.
+    /// Records the disk id and the incarnation that a peer presented in a handshake.
     pub(crate) fn met(&mut self, peer: &PeerIdentity, now: Duration) -> Effects {
         let (node, incarnation) = (peer.node_id, peer.incarnation);
         let mut changes = self.detector.runs_on(node, peer.node_uuid);
@@ -443,15 +443,15 @@ impl Liveness {
         fenced
     }
 
-    pub(crate) fn need_of(&self, group: RaftGroupId, node: NodeId) -> Need {
+    pub(crate) fn quorum_role_of(&self, group: RaftGroupId, node: NodeId) -> QuorumRole {
         let Some(facts) = self.groups.get(&group).map(|view| &view.facts) else {
-            return Need::None;
+            return QuorumRole::Learner;
         };
         let is_other_live = |one| one != node && (one == self.me || self.detector.reaches(one));
         match facts.has_voter_on(node) {
-            false => Need::None,
-            true if facts.is_majority(is_other_live) => Need::Voter,
-            true => Need::Essential,
+            false => QuorumRole::Learner,
+            true if facts.is_majority(is_other_live) => QuorumRole::Voter,
+            true => QuorumRole::Essential,
         }
     }
 

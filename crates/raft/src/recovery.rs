@@ -45,11 +45,11 @@ pub(crate) struct Recovery {
     window_bytes: usize,
     /// The flow control state of the running replica recoveries, keyed by the peer and by whether the entries are
     /// throttled.
-    lanes: Mutex<BTreeMap<(NodeId, bool), Weak<Lane>>>,
+    flows: Mutex<BTreeMap<(NodeId, bool), Weak<FlowControl>>>,
 }
 
 /// Flow control for the recovery appends that are in flight to one peer.
-struct Lane {
+struct FlowControl {
     /// Locked before a chunk of entries is read from disk, and unlocked once the limit on unacknowledged bytes
     /// (`window`) has room for that chunk. At most one unsent chunk therefore waits in memory.
     reading: tokio::sync::Mutex<()>,
@@ -74,7 +74,7 @@ pub(crate) struct Chunk {
 pub(crate) struct WindowShare {
     _bytes: OwnedSemaphorePermit,
     size_bytes: usize,
-    lane: Arc<Lane>,
+    flow: Arc<FlowControl>,
 }
 
 impl WindowShare {
@@ -82,12 +82,12 @@ impl WindowShare {
     /// unacknowledged bytes) grows by the chunk's size if `latency` is below [`CONGESTED_AFTER`], and shrinks by the
     /// chunk's size otherwise.
     pub(crate) fn answered(self, latency: Duration) {
-        let mut window_bytes = self.lane.window_bytes.lock();
+        let mut window_bytes = self.flow.window_bytes.lock();
         let next = match latency < CONGESTED_AFTER {
             true => *window_bytes + self.size_bytes,
             false => window_bytes.saturating_sub(self.size_bytes),
         };
-        *window_bytes = next.max(WINDOW_BYTES_MIN).min(self.lane.window_bytes_max);
+        *window_bytes = next.max(WINDOW_BYTES_MIN).min(self.flow.window_bytes_max);
     }
 }
 
@@ -96,7 +96,7 @@ impl Recovery {
         Self {
             throttle: Throttle::new(clock),
             window_bytes: window_bytes.clamp(1, u32::MAX as usize),
-            lanes: Mutex::default(),
+            flows: Mutex::default(),
         }
     }
 
@@ -114,8 +114,8 @@ impl Recovery {
     where
         F: Future<Output = Result<Vec<Entry>, E>>,
     {
-        let lane = self.lane(peer, is_throttled);
-        let reading = lane.reading.lock().await;
+        let flow = self.flow(peer, is_throttled);
+        let reading = flow.reading.lock().await;
         let turn = match is_throttled {
             true => Some(self.throttle.turn().await),
             false => None,
@@ -129,9 +129,9 @@ impl Recovery {
         if let Some(turn) = turn {
             turn.charge(size_bytes);
         }
-        let (current, max) = (*lane.window_bytes.lock() as u64, self.window_bytes as u64);
+        let (current, max) = (*flow.window_bytes.lock() as u64, self.window_bytes as u64);
         let share = u32::try_from(size_bytes.min(current) * max / current).unwrap_or(u32::MAX);
-        let bytes = Arc::clone(&lane.window).acquire_many_owned(share).await;
+        let bytes = Arc::clone(&flow.window).acquire_many_owned(share).await;
         drop(reading);
         Ok(Chunk {
             entries,
@@ -139,7 +139,7 @@ impl Recovery {
             share: WindowShare {
                 _bytes: bytes.expect("the window's semaphore is never closed"),
                 size_bytes: size_bytes as usize,
-                lane,
+                flow,
             },
         })
     }
@@ -149,20 +149,20 @@ impl Recovery {
         self.throttle.turn().await.charge(size_bytes);
     }
 
-    fn lane(&self, peer: NodeId, is_throttled: bool) -> Arc<Lane> {
-        let mut lanes = self.lanes.lock();
-        if let Some(lane) = lanes.get(&(peer, is_throttled)).and_then(Weak::upgrade) {
-            return lane;
+    fn flow(&self, peer: NodeId, is_throttled: bool) -> Arc<FlowControl> {
+        let mut flows = self.flows.lock();
+        if let Some(flow) = flows.get(&(peer, is_throttled)).and_then(Weak::upgrade) {
+            return flow;
         }
-        lanes.retain(|_, lane| lane.strong_count() > 0);
-        let lane = Arc::new(Lane {
+        flows.retain(|_, flow| flow.strong_count() > 0);
+        let flow = Arc::new(FlowControl {
             reading: tokio::sync::Mutex::default(),
             window: Arc::new(Semaphore::new(self.window_bytes)),
             window_bytes_max: self.window_bytes,
             window_bytes: Mutex::new(self.window_bytes.min(WINDOW_BYTES_MIN)),
         });
-        lanes.insert((peer, is_throttled), Arc::downgrade(&lane));
-        lane
+        flows.insert((peer, is_throttled), Arc::downgrade(&flow));
+        flow
     }
 }
 
@@ -206,11 +206,11 @@ mod tests {
     #[tokio::test]
     async fn the_window_grows_on_a_fast_link_and_shrinks_on_a_saturated_one() {
         let recovery = recovery(1 << 20);
-        let lane = recovery.lane(NodeId(2), false);
+        let flow = recovery.flow(NodeId(2), false);
         let answer_after = |latency| {
             let chunk = chunk_now(&recovery, 2, false).unwrap();
             chunk.share.answered(latency);
-            *lane.window_bytes.lock() - WINDOW_BYTES_MIN
+            *flow.window_bytes.lock() - WINDOW_BYTES_MIN
         };
         let size_bytes = entry(1).encoded_len();
         assert_eq!(answer_after(Duration::ZERO), size_bytes);

@@ -15,8 +15,7 @@ use crate::{InitOutcome, Payload};
 /// A request to another node's broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterRequest {
-    /// Asks a seed node (one of the configured initial members) for its identity, and for what it knows about the
-    /// cluster's formation.
+    /// Asks a seed node for its identity, and for what it knows about the cluster's formation.
     ProbeSeed {
         /// The sender's configured cluster name.
         cluster_name: String,

@@ -36,7 +36,7 @@ pub(crate) enum Holder {
     Hosts {
         /// The advertised hosts.
         hosts: Vec<String>,
-        /// The certificates that the same node uses on its peer port (the port for traffic between nodes).
+        /// The certificates that the same node uses on its peer port.
         peer: Option<Arc<Certificates>>,
     },
     /// The URI by which other nodes identify the node.

@@ -8,7 +8,7 @@ use std::path::Path;
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::fault::{FaultKind, Need};
+use crate::fault::{Capability, FaultKind};
 use crate::isolation;
 use crate::kafka;
 use crate::network::relay::RELAY;
@@ -57,11 +57,11 @@ impl Diagnosis {
         let isolated = probe("true").await;
         let mut found = BTreeMap::new();
         for need in [
-            Need::Filter,
-            Need::Rejection,
-            Need::Shaper,
-            Need::Relay,
-            Need::Volume,
+            Capability::Filter,
+            Capability::Rejection,
+            Capability::Shaper,
+            Capability::Relay,
+            Capability::Volume,
         ] {
             let outcome = match &isolated {
                 Ok(()) => probe(&script(need)).await,
@@ -97,7 +97,7 @@ impl Diagnosis {
 
     /// This machine's capabilities if namespaces are not used.
     pub(crate) fn plain(self) -> Self {
-        let nothing = |need: &Need| {
+        let nothing = |need: &Capability| {
             (
                 *need,
                 Err("namespaces were disabled with --plain".to_owned()),
@@ -116,7 +116,7 @@ impl Diagnosis {
     }
 
     /// Whether the machine has what something needs.
-    pub(crate) fn has(&self, need: Need) -> bool {
+    pub(crate) fn has(&self, need: Capability) -> bool {
         self.found.get(&need).is_some_and(Result::is_ok)
     }
 
@@ -129,52 +129,66 @@ impl Diagnosis {
     }
 }
 
-type Outcomes = BTreeMap<Need, Result<(), String>>;
+type Outcomes = BTreeMap<Capability, Result<(), String>>;
 
 /// Returns `Ok`, possibly with a remark, if the capability is available, and otherwise the reason.
-fn outcome_of(need: Need, found: &Outcomes, isolated: bool) -> Result<Option<String>, String> {
+fn outcome_of(
+    need: Capability,
+    found: &Outcomes,
+    isolated: bool,
+) -> Result<Option<String>, String> {
     let of = |need| found.get(&need).cloned().unwrap_or(Ok(()));
     let has_proxy = !isolated;
     match need {
-        Need::Signals | Need::Hooks => Ok(None),
-        Need::CutMatrix => Ok(of(Need::Filter)
+        Capability::Signals | Capability::Hooks => Ok(None),
+        Capability::CutMatrix => Ok(of(Capability::Filter)
             .err()
             .map(|why| format!("injected inside the nodes, not on the network: {why}"))),
-        Need::ClientCut | Need::Rejection | Need::Shaper | Need::Relay if has_proxy => Ok(Some(
-            "injected by a proxy in front of each node, not on the network".to_owned(),
-        )),
-        Need::ClientCut => of(Need::Filter).map(|()| None),
-        Need::Filter | Need::Rejection | Need::Shaper | Need::Relay | Need::Volume => {
-            of(need).map(|()| None)
+        Capability::ClientCut | Capability::Rejection | Capability::Shaper | Capability::Relay
+            if has_proxy =>
+        {
+            Ok(Some(
+                "injected by a proxy in front of each node, not on the network".to_owned(),
+            ))
         }
+        Capability::ClientCut => of(Capability::Filter).map(|()| None),
+        Capability::Filter
+        | Capability::Rejection
+        | Capability::Shaper
+        | Capability::Relay
+        | Capability::Volume => of(need).map(|()| None),
     }
 }
 
 /// The shell script that probes a capability in its own namespaces. `probe` passes helper programs as
 /// arguments.
-fn script(need: Need) -> String {
+fn script(need: Capability) -> String {
     match need {
-        Need::Filter => format!(
+        Capability::Filter => format!(
             "{PAIR} && ip link add br0 type bridge && ip link set end0 master br0 && mount -t tmpfs none /run && \
              ip netns add n && nft 'add table bridge t; add set bridge t s {{ type ifname . ifname; }}; \
              add chain bridge t c {{ type filter hook forward priority 0; }}; \
              add rule bridge t c iifname . oifname @s counter drop; \
              add rule bridge t c numgen random mod 100 < 10 counter drop'"
         ),
-        Need::Rejection => "nft 'add table inet t; \
+        Capability::Rejection => "nft 'add table inet t; \
              add chain inet t c { type filter hook input priority 0; }; \
              add rule inet t c meta l4proto tcp counter reject with tcp reset'"
             .to_owned(),
-        Need::Shaper => {
+        Capability::Shaper => {
             format!("{PAIR} && tc qdisc add dev end0 root tbf rate 1mbit burst 16kb latency 100ms")
         }
         // The relay's stdin is already closed, so it exits at once.
-        Need::Relay => format!("{PAIR} && perl -e \"$1\" end0 end1 10 1"),
-        Need::Volume => "mount -t tmpfs none /run && cd /run && mkdir d && truncate -s 16M i && \
+        Capability::Relay => format!("{PAIR} && perl -e \"$1\" end0 end1 10 1"),
+        Capability::Volume => {
+            "mount -t tmpfs none /run && cd /run && mkdir d && truncate -s 16M i && \
              mkfs.ext4 -q -m 0 i && mount -o loop i d && perl -e \"$2\" d && umount d && \
              mount -o loop i d"
-            .to_owned(),
-        Need::Signals | Need::Hooks | Need::CutMatrix | Need::ClientCut => "true".to_owned(),
+                .to_owned()
+        }
+        Capability::Signals | Capability::Hooks | Capability::CutMatrix | Capability::ClientCut => {
+            "true".to_owned()
+        }
     }
 }
 
@@ -188,15 +202,19 @@ async fn probe(script: &str) -> Result<(), String> {
     }
 }
 
-fn remedy(need: Need, is_isolated: bool) -> String {
+fn remedy(need: Capability, is_isolated: bool) -> String {
     let words = match need {
         _ if !is_isolated => "run it as root, or: sysctl kernel.unprivileged_userns_clone=1",
-        Need::ClientCut | Need::Filter | Need::Rejection => "apt-get install iproute2 nftables",
-        Need::Shaper => "apt-get install iproute2; a kernel with CONFIG_NET_SCH_TBF",
-        Need::Relay => "apt-get install iproute2 perl; a kernel with CONFIG_PACKET",
-        Need::Volume if !isolation::is_root() => "run it as root",
-        Need::Volume => "apt-get install e2fsprogs mount perl-base; a kernel with loop devices",
-        Need::Signals | Need::Hooks | Need::CutMatrix => "nothing is missing",
+        Capability::ClientCut | Capability::Filter | Capability::Rejection => {
+            "apt-get install iproute2 nftables"
+        }
+        Capability::Shaper => "apt-get install iproute2; a kernel with CONFIG_NET_SCH_TBF",
+        Capability::Relay => "apt-get install iproute2 perl; a kernel with CONFIG_PACKET",
+        Capability::Volume if !isolation::is_root() => "run it as root",
+        Capability::Volume => {
+            "apt-get install e2fsprogs mount perl-base; a kernel with loop devices"
+        }
+        Capability::Signals | Capability::Hooks | Capability::CutMatrix => "nothing is missing",
     };
     words.to_owned()
 }

@@ -50,7 +50,7 @@ pub(crate) enum FaultKind {
 
 /// What a fault needs of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Need {
+pub(crate) enum Capability {
     /// Signals to own processes.
     Signals,
     /// Faults that nodes inject into themselves.
@@ -124,17 +124,17 @@ impl FaultKind {
     }
 
     /// What it needs of the machine.
-    pub(crate) fn need(self) -> Need {
+    pub(crate) fn need(self) -> Capability {
         match self {
-            Self::Kill | Self::KillAll | Self::Pause | Self::Starve => Need::Signals,
-            Self::Cut | Self::CutOneWay | Self::Bridge => Need::CutMatrix,
-            Self::CutClients => Need::ClientCut,
-            Self::Loss => Need::Filter,
-            Self::Reset => Need::Rejection,
-            Self::Bandwidth => Need::Shaper,
-            Self::Delay => Need::Relay,
-            Self::PowerCut | Self::PowerCutAll => Need::Volume,
-            Self::DiskFull | Self::DiskFails | Self::DiskSlow | Self::Clock => Need::Hooks,
+            Self::Kill | Self::KillAll | Self::Pause | Self::Starve => Capability::Signals,
+            Self::Cut | Self::CutOneWay | Self::Bridge => Capability::CutMatrix,
+            Self::CutClients => Capability::ClientCut,
+            Self::Loss => Capability::Filter,
+            Self::Reset => Capability::Rejection,
+            Self::Bandwidth => Capability::Shaper,
+            Self::Delay => Capability::Relay,
+            Self::PowerCut | Self::PowerCutAll => Capability::Volume,
+            Self::DiskFull | Self::DiskFails | Self::DiskSlow | Self::Clock => Capability::Hooks,
         }
     }
 

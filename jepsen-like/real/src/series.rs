@@ -15,7 +15,7 @@ use tokio::process::{Child, Command};
 use crate::arguments::Series;
 use crate::doctor::Diagnosis;
 use crate::failure::Failure;
-use crate::fault::{FaultKind, Need};
+use crate::fault::{Capability, FaultKind};
 use crate::isolation;
 use crate::kafka;
 use crate::round_spec::RoundSpec;
@@ -101,8 +101,8 @@ fn order(
         seconds: series.seconds,
         kinds: kinds.filter(|kind| diagnosis.allows(*kind)).collect(),
         is_isolated: diagnosis.isolated,
-        has_filter: diagnosis.has(Need::Filter),
-        has_volumes: diagnosis.has(Need::Volume),
+        has_filter: diagnosis.has(Capability::Filter),
+        has_volumes: diagnosis.has(Capability::Volume),
         binary,
         python,
         out,

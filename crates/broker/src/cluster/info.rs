@@ -104,8 +104,8 @@ impl Core {
         node == self.config.node_id || !self.raft.suspects(node)
     }
 
-    /// Whether one write to the journal (the node's write-ahead log) has been pending for so long that this node has
-    /// stopped leading its Raft groups.
+    /// Whether one write to the journal has been pending for so long that this node has stopped leading its Raft
+    /// groups.
     pub(crate) fn is_disk_hanging(&self) -> bool {
         self.journal.writing_for() >= self.config.raft.disk_hangs_after
     }

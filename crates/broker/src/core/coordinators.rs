@@ -24,12 +24,11 @@ use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica, SilentMemb
 /// How many requests can wait for one coordinator. Further requests fail with `Busy`.
 const MAILBOX: usize = 4096;
 
-/// The coordinator of the consumer groups that hash to one offsets partition (the equivalent of one partition of
-/// Kafka's `__consumer_offsets`).
+/// The coordinator of the consumer groups that hash to one offsets partition.
 pub(crate) struct Coordinator {
     pub(crate) replica: Arc<OffsetsReplica>,
-    /// The committed offsets of each consumer group, and each group's fence (the list of members that may commit). Only
-    /// the Raft state machine changes this value.
+    /// The committed offsets of each consumer group, and each group's fence. Only the Raft state machine changes this
+    /// value.
     pub(crate) state: Arc<Mutex<OffsetsState>>,
     /// The replicated list of silent members.
     pub(crate) silent: Arc<Mutex<SilentMembers>>,

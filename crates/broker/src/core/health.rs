@@ -36,7 +36,7 @@ pub(crate) struct Health {
     pub(crate) has_back_pressure: AtomicBool,
     /// The latest measurement of this node's disk.
     pub(crate) disk_speed: Mutex<DiskSpeed>,
-    /// The seed nodes (the configured initial members of the cluster) that did not answer this node's last probe.
+    /// The seed nodes that did not answer this node's last probe.
     pub(crate) missing_seeds: Mutex<BTreeMap<NodeId, MissingSeed>>,
     /// Disconnected peers whose host name does not resolve.
     pub(crate) unresolved_peers: Mutex<BTreeMap<NodeId, UnresolvedName>>,

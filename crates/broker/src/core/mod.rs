@@ -241,9 +241,9 @@ impl Core {
     }
 
     pub(crate) fn other_seeds(&self) -> Vec<NodeId> {
-        let callers = self.lifecycle.callers.lock();
+        let discovered = self.lifecycle.discovered_members.lock();
         let seeds = self.lifecycle.seeds.iter().map(|(node_id, _)| node_id);
-        let ids = seeds.chain(callers.keys()).copied();
+        let ids = seeds.chain(discovered.keys()).copied();
         ids.filter(|&node_id| node_id != self.config.node_id)
             .collect()
     }
@@ -258,13 +258,13 @@ impl Core {
     /// The addresses of the other seed nodes from the configuration. They are used until the metadata lists this node's
     /// peers.
     pub(crate) fn seed_peers(&self) -> BTreeMap<NodeId, PeerAddr> {
-        let callers = self.lifecycle.callers.lock().clone();
+        let discovered = self.lifecycle.discovered_members.lock().clone();
         let others = self
             .lifecycle
             .seeds
             .iter()
             .cloned()
-            .chain(callers)
+            .chain(discovered)
             .filter(|(node_id, _)| *node_id != self.config.node_id);
         let peer = |(node_id, addr): (NodeId, String)| {
             let peer = PeerAddr {

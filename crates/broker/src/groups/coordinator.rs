@@ -37,8 +37,8 @@ use crate::error::Error;
 use crate::metadata::{Budget, ProposalError, StateKind};
 use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
 
-/// Starts the group coordinator task for this node's replica of an offsets partition (the equivalent of a
-/// `__consumer_offsets` partition). The task runs until the node stops or the replica is reopened.
+/// Starts the group coordinator task for this node's replica of an offsets partition. The task runs until the node
+/// stops or the replica is reopened.
 pub(crate) fn start(core: &Arc<Core>, replica: Arc<OffsetsReplica>, state: &OffsetsPartitionState) {
     let replaced = replica.replaced.clone();
     let budget = core.budget(StateKind::Offsets);
@@ -413,8 +413,8 @@ impl ActiveCoordinator {
     }
 
     fn standalone(&mut self, name: &GroupName, reply: Reply<()>) {
-        // An interrupted deletion can leave a group in memory although its fence (the stored list of members that may
-        // commit offsets) has been deleted. Unload such a group first.
+        // An interrupted deletion can leave a group in memory although its fence has been deleted. Unload such a group
+        // first.
         self.unload_if_unused(name);
         let admitted = self.admit_standalone(name);
         if let Err(failure) = admitted.and_then(|()| self.load_as_recorded(name)) {

@@ -47,8 +47,8 @@ pub struct StableOffsets {
 }
 
 impl Broker {
-    /// Atomically commits offsets for a consumer group that uses Floe's own protocol. If the sender's fencing token
-    /// (its proof of ownership) is outdated for any one partition, the whole commit fails.
+    /// Atomically commits offsets for a consumer group that uses Floe's own protocol. If the sender's fencing token is
+    /// outdated for any one partition, the whole commit fails.
     ///
     /// # Errors
     /// The sender may not commit, this node is not the group's coordinator, or the request timed out.

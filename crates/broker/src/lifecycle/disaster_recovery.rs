@@ -41,8 +41,7 @@ pub struct Survival {
     pub kept: Vec<KeptPartition>,
     /// The partitions without a readable replica on the disk. Their records are lost, and they restart empty.
     pub lost: Vec<(TopicName, PartitionIndex)>,
-    /// The number of lost offsets partitions (the equivalent of `__consumer_offsets` partitions). The committed offsets
-    /// stored in those partitions are lost too.
+    /// The number of lost offsets partitions. The committed offsets stored in those partitions are lost too.
     pub coordinators_lost: usize,
     /// Committed offsets that were beyond the end of the surviving log, and are reset to that end.
     pub reset_offsets: Vec<ResetOffset>,

@@ -171,7 +171,7 @@ async fn survey(core: &Core) -> Result<Seeds, NodeFailure> {
         );
     }
     note_caller(core);
-    if let Some(&member) = core.lifecycle.callers.lock().keys().next() {
+    if let Some(&member) = core.lifecycle.discovered_members.lock().keys().next() {
         return Ok(Seeds::KnownMember(member));
     }
     if let Some((peer, _)) = answers.iter().find(|(_, answer)| !answer.seeds_agree) {
@@ -231,7 +231,7 @@ fn note_member(core: &Core, node: NodeId, peer_addr: &str) {
     }
     let before = core
         .lifecycle
-        .callers
+        .discovered_members
         .lock()
         .insert(node, peer_addr.to_owned());
     if before.as_deref() != Some(peer_addr) {

@@ -22,7 +22,7 @@ const REPLACED_LIMIT: Duration = Duration::from_secs(3);
 /// Missing seeds are logged only after this delay, because nodes that start together need a moment to connect.
 const MISSING_LOGGED_AFTER: Duration = Duration::from_secs(2);
 
-/// A seed node (a configured initial member) whose response this node needs in order to create or join a cluster.
+/// A seed node whose response this node needs in order to create or join a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AwaitedSeed {
     pub(crate) seed: NodeId,
@@ -120,7 +120,7 @@ pub(crate) fn awaits_init(core: &Core) -> bool {
             .group(floe_model::RaftGroupId::METADATA)
             .is_none()
         && core.lifecycle.founding.lock().is_none()
-        && core.lifecycle.callers.lock().is_empty()
+        && core.lifecycle.discovered_members.lock().is_empty()
         && core
             .journal
             .identity()

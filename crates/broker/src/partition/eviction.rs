@@ -79,7 +79,7 @@ impl Partition {
     /// replicas' nodes needs the memory.
     pub(crate) fn eviction(&self, history: &LogHistory, idle: Duration) -> Option<Control> {
         let (epoch, now) = (self.serving_epoch().ok()?, self.env.clock.now());
-        let served = self.sequencer.lock().tenure.served(epoch, now);
+        let served = self.sequencer.lock().leader_term.served(epoch, now);
         if served < RETRY_WAIT.min(idle) || !self.room().wants_eviction {
             return None;
         }

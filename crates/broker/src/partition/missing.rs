@@ -48,7 +48,7 @@ pub(super) struct Election {
 
 /// How long this replica has served as the leader.
 #[derive(Default)]
-pub(crate) struct Tenure {
+pub(crate) struct LeaderTerm {
     epoch: LeaderEpoch,
     since: Duration,
     /// The append time of the first batch that was committed in the epoch.
@@ -58,7 +58,7 @@ pub(crate) struct Tenure {
     all_voters_live: bool,
 }
 
-impl Tenure {
+impl LeaderTerm {
     pub(super) fn begun(epoch: LeaderEpoch, now: Duration, election: Election) -> Self {
         Self {
             epoch,
@@ -70,7 +70,7 @@ impl Tenure {
         }
     }
 
-    /// Like [`Tenure::is_settled`], for a producer that has not written since a repair or a disaster recovery.
+    /// Like [`LeaderTerm::is_settled`], for a producer that has not written since a repair or a disaster recovery.
     pub(super) fn is_settled_after_loss(&self, epoch: LeaderEpoch, now: Duration) -> bool {
         (epoch == self.epoch && self.all_voters_live) || self.is_settled(epoch, now)
     }
@@ -201,7 +201,7 @@ impl MissingBatches {
     }
 
     /// Whether to accept `batch` although the leader does not know its producer. Returns true once the leader has
-    /// waited long enough for any earlier batch of that producer. See [`Tenure::is_settled`].
+    /// waited long enough for any earlier batch of that producer. See [`LeaderTerm::is_settled`].
     pub(crate) fn may_be_next(
         &self,
         batch: &BatchIdentity,
@@ -328,20 +328,20 @@ mod tests {
 
     #[test]
     fn the_long_wait_counts_from_the_election() {
-        assert!(Tenure::default().is_settled(FIRST_EPOCH, START));
+        assert!(LeaderTerm::default().is_settled(FIRST_EPOCH, START));
         let first = Election {
             has_no_predecessor: true,
             ..Election::default()
         };
-        assert!(Tenure::begun(LATER, START, first).is_settled(LATER, START));
-        let mut tenure = Tenure::begun(LATER, START, Election::default());
-        assert!(!tenure.is_settled(LATER, START + RETRY_WAIT));
-        assert!(tenure.is_settled(LATER, START + RETRY_WAIT + SECOND));
-        assert!(!tenure.is_settled(LeaderEpoch(3), START + RETRY_WAIT + SECOND));
-        tenure.committed(LATER, 86_400_000);
-        assert!(!tenure.is_settled(LATER, START));
-        tenure.committed(LATER, 2 * 86_400_000);
-        assert!(tenure.is_settled(LATER, START));
+        assert!(LeaderTerm::begun(LATER, START, first).is_settled(LATER, START));
+        let mut leader_term = LeaderTerm::begun(LATER, START, Election::default());
+        assert!(!leader_term.is_settled(LATER, START + RETRY_WAIT));
+        assert!(leader_term.is_settled(LATER, START + RETRY_WAIT + SECOND));
+        assert!(!leader_term.is_settled(LeaderEpoch(3), START + RETRY_WAIT + SECOND));
+        leader_term.committed(LATER, 86_400_000);
+        assert!(!leader_term.is_settled(LATER, START));
+        leader_term.committed(LATER, 2 * 86_400_000);
+        assert!(leader_term.is_settled(LATER, START));
     }
 
     #[test]

@@ -65,7 +65,7 @@ pub(crate) use state::PartitionState;
 pub(crate) use transactions::AbortedList;
 pub use transactions::AbortedTransaction;
 
-/// How long to wait until a control entry (a log entry with a command, such as moving the log start offset) is applied.
+/// How long to wait until a control entry is applied.
 const CONTROL_LIMIT: Duration = Duration::from_secs(10);
 
 /// An idempotent producer that has written to a partition.
@@ -260,7 +260,7 @@ impl Partition {
                 all_voters_live: !voters.iter().any(|voter| is_suspected(voter.node_id)),
             };
             let now = self.env.clock.now();
-            self.sequencer.lock().tenure = missing::Tenure::begun(epoch, now, election);
+            self.sequencer.lock().leader_term = missing::LeaderTerm::begun(epoch, now, election);
         }
     }
 
@@ -276,8 +276,8 @@ impl Partition {
         self.sequencer.lock().batches_waiting()
     }
 
-    /// Appends a control entry (a command such as moving the log start offset) to the log, and waits until the entry is
-    /// applied. After a timeout the entry may still be applied, for example when the partition regains its majority.
+    /// Appends a control entry to the log, and waits until the entry is applied. After a timeout the entry may still be
+    /// applied, for example when the partition regains its majority.
     pub(crate) async fn control(&self, control: Control) -> Result<(), Error> {
         let epoch = self.serving_epoch()?;
         let proposal = Proposal::Control(control.encode());

@@ -37,7 +37,7 @@ enum Attempt {
     InFlight(EntryInFlight),
     /// The outcome was known at once and has been sent to the producers.
     Settled,
-    /// The journal (the node's write-ahead log) has no space, so the entry's batches were put back into the queue.
+    /// The journal has no space, so the entry's batches were put back into the queue.
     JournalFull {
         size_bytes: usize,
     },
@@ -94,8 +94,8 @@ impl Partition {
                 Some(size_bytes) if in_flight.is_empty() => {
                     self.raft.wait_for_capacity(size_bytes).await
                 }
-                // The journal (the write-ahead log) is full. This partition's own entries in flight may be using the
-                // space, so wait until one of those entries completes.
+                // The journal is full. This partition's own entries in flight may be using the space, so wait until one
+                // of those entries completes.
                 Some(_) => drop(in_flight.next().await),
                 None => tokio::select! {
                     biased;
@@ -189,7 +189,9 @@ fn settle(
 ) {
     match outcome {
         Ok(applied) => {
-            sequencer.tenure.committed(epoch, applied.appended_at_ms);
+            sequencer
+                .leader_term
+                .committed(epoch, applied.appended_at_ms);
             sequencer.committed(ids, applied.base_offset, epoch);
         }
         Err(ProposeError::Unknown) => {

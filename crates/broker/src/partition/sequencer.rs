@@ -29,7 +29,7 @@ use self::transactions::PendingMarker;
 pub(crate) use self::transactions::Verification;
 use super::append::HeldRequest;
 use super::budget::{Charge, ReplicaAccount, Room};
-use super::missing::{MissingBatches, Tenure};
+use super::missing::{LeaderTerm, MissingBatches};
 use super::parking::ParkedRequest;
 use super::produce_memory::ProduceMemory;
 use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, check_sequence};
@@ -129,7 +129,7 @@ pub(crate) struct Sequencer {
     /// Until a transactional batch or a marker arrives, the checks for transactions are skipped.
     has_seen_transactions: bool,
     missing: MissingBatches,
-    pub(super) tenure: Tenure,
+    pub(super) leader_term: LeaderTerm,
     /// How far the partition's state may grow. The caller sets it before it appends a batch or a marker.
     pub(super) room: Room,
     /// An empty charge against the producer budget, from which reservations are derived.
@@ -257,7 +257,7 @@ impl Sequencer {
         identity: &BatchIdentity,
         now: Duration,
     ) -> Result<(), Error> {
-        self.wait_for_retries(identity, self.tenure.is_settled(self.epoch, now), now)?;
+        self.wait_for_retries(identity, self.leader_term.is_settled(self.epoch, now), now)?;
         self.missing.forget(identity);
         Ok(())
     }

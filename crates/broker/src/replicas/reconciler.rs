@@ -22,8 +22,7 @@ use crate::replicas::throttle;
 
 pub(crate) use self::opening::reopen;
 
-/// How many replicas are opened or deleted concurrently. Concurrent operations share writes to the journal (the node's
-/// write-ahead log).
+/// How many replicas are opened or deleted concurrently. Concurrent operations share writes to the journal.
 const CONCURRENT: usize = 128;
 /// The interval between attempts after an error.
 const RETRY: Duration = Duration::from_secs(1);

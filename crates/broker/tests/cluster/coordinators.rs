@@ -157,7 +157,7 @@ async fn a_group_is_as_it_was_when_its_state_is_read_from_a_file() {
 /// No coordinator serves for as long as a session lasts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeated_failovers_do_not_keep_a_departed_member_alive() {
-    const TENURE: Duration = Duration::from_millis(2_200);
+    const TERM_LENGTH: Duration = Duration::from_millis(2_200);
     let mut cluster = Cluster::start_with(1, |config| {
         config.consumer_groups.session_timeout_ms = 4_000
     })
@@ -171,7 +171,7 @@ async fn repeated_failovers_do_not_keep_a_departed_member_alive() {
         cluster.stop_node(NodeId(1)).await;
         cluster.start_node(NodeId(1)).await;
         cluster.ready().await;
-        let until = tokio::time::Instant::now() + TENURE;
+        let until = tokio::time::Instant::now() + TERM_LENGTH;
         while tokio::time::Instant::now() < until {
             let reply = beaten_in(&cluster, &group(), beat("live", epoch, held.clone())).await;
             let reply = reply.unwrap();

@@ -91,7 +91,9 @@ impl Admin {
             };
             async move { call.api.alter_access(call.context, request).await }
         };
-        self.client.ask_any_patiently(self.timeout, ask).await
+        self.client
+            .ask_any_with_long_timeout(self.timeout, ask)
+            .await
     }
 
     /// Returns the edits that set a user's password, and that create the user if necessary. Pass

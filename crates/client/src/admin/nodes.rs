@@ -5,7 +5,7 @@ use floe_rpc::{MoveOrder, MovePlan, NodeState, OrderMoves};
 
 use super::Admin;
 use crate::Error;
-use crate::routing::{ATTEMPT_TIMEOUT, Call, PATIENT_ATTEMPT_TIMEOUT};
+use crate::routing::{ATTEMPT_TIMEOUT, Call, LONG_ATTEMPT_TIMEOUT};
 
 impl Admin {
     /// Returns the operational state of every node.
@@ -49,7 +49,7 @@ impl Admin {
             async move { call.api.order_moves(call.context, request).await }
         };
         self.client
-            .ask_any_newer(self.timeout, PATIENT_ATTEMPT_TIMEOUT, ask)
+            .ask_any_newer(self.timeout, LONG_ATTEMPT_TIMEOUT, ask)
             .await
     }
 }

@@ -348,7 +348,10 @@ impl CreateTopicRequest {
             async move { call.api.create_topic(call.context, request).await }
         };
         let admin = &self.admin;
-        let made = admin.client.ask_any_patiently(admin.timeout, ask).await;
+        let made = admin
+            .client
+            .ask_any_with_long_timeout(admin.timeout, ask)
+            .await;
         made.inspect(|info| admin.client.core.layouts.merge_topic(info))
             .map_err(|error| error.in_topic(&topic))
     }
@@ -400,7 +403,10 @@ impl AlterTopicRequest {
             async move { call.api.alter_topic(call.context, request).await }
         };
         let admin = &self.admin;
-        let outcome = admin.client.ask_any_patiently(admin.timeout, ask).await;
+        let outcome = admin
+            .client
+            .ask_any_with_long_timeout(admin.timeout, ask)
+            .await;
         outcome
             .inspect(|info| admin.client.core.layouts.merge_topic(info))
             .map_err(|error| error.in_topic(&name))

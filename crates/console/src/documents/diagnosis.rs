@@ -208,7 +208,7 @@ impl Diagnosis {
     }
 
     /// Diagnoses the nodes at `addrs`, which may not belong to a cluster yet. Returns a diagnosis only if one of the
-    /// nodes is waiting for a seed node (one of the cluster's initial members).
+    /// nodes is waiting for a seed node.
     pub async fn ask_unformed(admin: &Admin, addrs: &[&str], here: &str) -> Option<Self> {
         let admin = admin.clone().timeout(NODE_TIMEOUT);
         let asked = addrs.iter().map(|addr| admin.findings(addr));

@@ -8,8 +8,8 @@
 //! partition can therefore move as soon as it is released, independently of the owner's other partitions.
 //!
 //! Invariants:
-//! - A response lists a partition only if both the cluster metadata and the offsets log's fence (the entry that
-//!   determines who may commit offsets) assign the partition to the member, and no pending rebalance revokes it.
+//! - A response lists a partition only if both the cluster metadata and the offsets log's fence assign the partition to
+//!   the member, and no pending rebalance revokes it.
 //! - Targets do not change while a rebalance is being replicated.
 
 use std::collections::{BTreeMap, BTreeSet};

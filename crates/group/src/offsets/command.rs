@@ -17,8 +17,7 @@ use crate::versioned::{self, DecodeError};
 /// One entry of an offsets group's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Stores offsets, provided that the group's fence (the list of members that may commit) allows the
-    /// committer.
+    /// Stores offsets, provided that the group's fence allows the committer.
     Commit {
         /// The group.
         group: GroupName,
@@ -40,8 +39,8 @@ pub enum Command {
         /// The partitions.
         partitions: BTreeSet<TopicIdPartition>,
     },
-    /// Deletes the offsets of a group without members, and the group's fence (its record of who may commit).
-    /// The group's generation number is retained.
+    /// Deletes the offsets of a group without members, and the group's fence. The group's generation number is
+    /// retained.
     DeleteGroup {
         /// The group.
         group: GroupName,
@@ -71,8 +70,7 @@ pub enum Command {
         /// happened before this time.
         before_ms: i64,
     },
-    /// Deletes the fence (the record of who may commit) of a group that has no members and no offsets. The
-    /// group's generation number is retained.
+    /// Deletes the fence of a group that has no members and no offsets. The group's generation number is retained.
     DeleteUnused {
         /// The group.
         group: GroupName,

@@ -1,8 +1,7 @@
 //! The checkpoint image file format.
 //!
-//! A checkpoint frees old segments of the journal (the node's write-ahead log). The checkpoint image is a file that
-//! preserves the facts that were recorded only in the freed segments: each Raft group's existence, vote, log start
-//! and applied index.
+//! A checkpoint frees old segments of the journal. The checkpoint image is a file that preserves the facts that were
+//! recorded only in the freed segments: each Raft group's existence, vote, log start and applied index.
 //!
 //! Invariant: two image files are written in turn, and recovery uses the valid one with the higher
 //! generation, so a torn write loses nothing.

@@ -64,8 +64,7 @@ impl<'a> SlotFiles<'a> {
     }
 }
 
-/// Rebuilds the in-memory log state of one Raft group from the group's files and from its records in the journal
-/// (the node's write-ahead log).
+/// Rebuilds the in-memory log state of one Raft group from the group's files and from its records in the journal.
 pub(crate) fn recover_group(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -125,8 +124,8 @@ pub(crate) fn recover_group(
             rescue::write(vfs, dir, replay, slots)?;
             state.rescued = true;
         }
-        // The Raft group is undamaged. Any rescue file (a copy of the entries of a damaged group) is therefore left
-        // over from before a repair, and may contradict the current log.
+        // The Raft group is undamaged. Any rescue file is therefore left over from before a repair, and may contradict
+        // the current log.
         RecoveryMode::Normal | RecoveryMode::Healing => rescue::remove(vfs, dir).map_err(io)?,
         RecoveryMode::ReadOnly | RecoveryMode::AcceptLoss => {}
     }
@@ -168,8 +167,8 @@ fn refill_tail(
             Some(entry) => {
                 state.terms.push(entry.index, entry.term);
                 let mut slot = TailSlot::new(Arc::new(entry), 0);
-                // An entry without a journal location comes from the rescue file (a copy of the entries of a
-                // damaged group). Give it segment number 0, which is older than any journal segment.
+                // An entry without a journal location comes from the rescue file. Give it segment number 0, which is
+                // older than any journal segment.
                 slot.journal_seq = Some(locator.map_or(0, |locator| locator.seg_seq));
                 state.tail.push(slot);
             }

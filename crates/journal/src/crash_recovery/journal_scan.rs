@@ -51,7 +51,7 @@ pub(crate) enum ScanItem<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
     pub(crate) lsn: u64,
-    /// The CRC of the last bundle (a set of records written with one sync) in the segment, or `None` if unknown.
+    /// The CRC of the last bundle in the segment, or `None` if unknown.
     pub(crate) last_crc: Option<u32>,
 }
 
@@ -157,9 +157,8 @@ fn read_into_aligned(
     Ok(())
 }
 
-/// Reconstructs a torn or corrupt segment header from the segment's first valid bundle (a set of records written
-/// with one sync), because a bundle's header repeats the same information. Also returns the position at which that
-/// bundle ends.
+/// Reconstructs a torn or corrupt segment header from the segment's first valid bundle, because a bundle's header
+/// repeats the same information. Also returns the position at which that bundle ends.
 ///
 /// Bundles that remain from earlier uses of the file have lower sequence numbers and are skipped.
 fn header_from_bundles(
@@ -250,8 +249,8 @@ impl Scan<'_> {
         usize::try_from(inside).unwrap_or(usize::MAX / 2) + JOURNAL_BLOCK_BYTES
     }
 
-    /// Returns the bundle (a set of records written with one sync) at byte position `at`. Returns `None` if its
-    /// checksum, segment number, LSN or link to the previous bundle's CRC is wrong for that position.
+    /// Returns the bundle at byte position `at`. Returns `None` if its checksum, segment number, LSN or link to the
+    /// previous bundle's CRC is wrong for that position.
     fn bundle_at(&self, at: usize, prev_crc: Option<u32>) -> Option<BundleView> {
         let view = BundleView::read(self.bytes.get(at..)?)?;
         let lsn = self.header.first_lsn + (at - JOURNAL_BLOCK_BYTES) as u64;

@@ -54,8 +54,7 @@ pub(crate) fn write(
         .map_err(io)
 }
 
-/// Reads the rescue file (the saved copy of a damaged Raft group's journal entries) up to its first corrupt entry.
-/// Returns no entries if there is no such file.
+/// Reads the rescue file up to its first corrupt entry. Returns no entries if there is no such file.
 pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> io::Result<BTreeMap<LogIndex, Entry>> {
     let mut rest = match read_whole(vfs, &dir.join(RESCUE_FILE)) {
         Ok(bytes) => bytes,
@@ -73,8 +72,7 @@ pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> io::Result<BTreeMap<LogIndex, E
     Ok(entries)
 }
 
-/// Removes the rescue file (the saved copy of a damaged Raft group's journal entries) once the group is no longer
-/// damaged.
+/// Removes the rescue file once the group is no longer damaged.
 pub(crate) fn remove(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
     match vfs.remove_file(&dir.join(RESCUE_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -13,8 +13,7 @@ pub struct Formation {
     pub cluster_id: ClusterId,
     /// Its configured name.
     pub name: String,
-    /// The seed nodes (the cluster's initial members), sorted by node id. The i-th seed node, counting from 1, had
-    /// replica id i in the metadata group.
+    /// The seed nodes, sorted by node id. The i-th seed node, counting from 1, had replica id i in the metadata group.
     pub seeds: Vec<(NodeId, NodeUuid)>,
     /// The initial number of voters in the metadata group (1, 3 or 5). The voters were the first nodes in `seeds`.
     pub voters: u32,

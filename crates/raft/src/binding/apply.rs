@@ -83,7 +83,7 @@ pub(crate) enum RestoreError {
 
 impl Applier {
     /// Restores `machine` from the newest snapshot on disk, and then replays the log up to the last applied index that
-    /// the journal (the node's write-ahead log) has recorded.
+    /// the journal has recorded.
     pub(crate) async fn restore(
         log: RaftGroupLog,
         mut machine: Box<dyn StateMachine>,

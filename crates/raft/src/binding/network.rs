@@ -42,7 +42,7 @@ use super::layout;
 use super::log_store::LogStore;
 use super::type_config::{RaftLogId, RaftVote, ReplicaLocation, Types, from_raft, to_raft};
 use crate::links::Links;
-use crate::liveness::Need;
+use crate::liveness::QuorumRole;
 use crate::readers::Readers;
 use crate::recovery::Recovery;
 
@@ -62,7 +62,7 @@ pub(crate) type Predicate = Arc<dyn Fn() -> bool + Send + Sync>;
 pub(crate) type NodePredicate = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 /// Reports how much the group's commits depend on the replica on a given node.
-pub(crate) type NeedOf = Arc<dyn Fn(NodeId) -> Need + Send + Sync>;
+pub(crate) type QuorumRoleOf = Arc<dyn Fn(NodeId) -> QuorumRole + Send + Sync>;
 
 type RpcResult<T> = Result<T, RPCError<Types>>;
 
@@ -79,7 +79,7 @@ pub(crate) struct RaftGroupNetwork {
     pub(crate) clock: Arc<dyn Clock>,
     /// Whether the local replica may request a vote from this node.
     pub(crate) may_request_votes: NodePredicate,
-    pub(crate) need_of: NeedOf,
+    pub(crate) quorum_role_of: QuorumRoleOf,
     /// Whether the local log holds entries that should have been purged by now.
     pub(crate) purge_overdue: Predicate,
 }
@@ -106,7 +106,7 @@ impl RaftNetworkFactory<Types> for RaftGroupNetwork {
             probed: AtomicU64::new(0),
             is_doubted: AtomicBool::new(false),
             may_request_votes: self.may_request_votes.clone(),
-            need_of: self.need_of.clone(),
+            quorum_role_of: self.quorum_role_of.clone(),
             purge_overdue: self.purge_overdue.clone(),
         }
     }
@@ -130,7 +130,7 @@ pub(crate) struct ReplicaClient {
     /// acknowledgements.
     is_doubted: AtomicBool,
     may_request_votes: NodePredicate,
-    need_of: NeedOf,
+    quorum_role_of: QuorumRoleOf,
     purge_overdue: Predicate,
 }
 

@@ -143,9 +143,9 @@ impl Detector {
         }
     }
 
-    /// Lowers the known incarnation (the number of the process start) of `node` to `to`. A lower incarnation on the
-    /// same disk means that the disk was restored from a backup. The lower number can be trusted because the latest
-    /// handshake always comes from the newest process.
+    /// Lowers the known incarnation of `node` to `to`. A lower incarnation on the same disk means that the disk was
+    /// restored from a backup. The lower number can be trusted because the latest handshake always comes from the
+    /// newest process.
     pub(crate) fn went_back(&mut self, node: NodeId, to: Incarnation) -> Vec<HealthChange> {
         let peer = self.peers.get_mut(&node);
         let known = peer.and_then(|peer| peer.health.incarnation.replace(to));

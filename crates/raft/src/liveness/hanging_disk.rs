@@ -10,9 +10,9 @@ use floe_model::NodeId;
 use super::{Effects, Liveness, RaftGroupFacts};
 
 impl Liveness {
-    /// Records how long the journal (the write-ahead log) has been working on its current write. While the disk hangs,
-    /// this node's leaders are fenced, that is, they stop serving. Transferring the leaderships instead would be
-    /// unreliable, because a transfer also waits for the disk.
+    /// Records how long the journal has been working on its current write. While the disk hangs, this node's leaders
+    /// are fenced, that is, they stop serving. Transferring the leaderships instead would be unreliable, because a
+    /// transfer also waits for the disk.
     pub(crate) fn set_writing_for(&mut self, writing_for: Duration, now: Duration) -> Effects {
         let mut effects = Effects::default();
         let is_hanging = writing_for >= self.config.disk_hangs_after;

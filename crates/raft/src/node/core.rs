@@ -25,7 +25,7 @@ use super::peer_listener::PeerConnections;
 use crate::binding::settings::openraft_config;
 use crate::binding::wake_queue::WakeQueue;
 use crate::links::Links;
-use crate::liveness::{Effects, Liveness, Need, NodeHealth};
+use crate::liveness::{Effects, Liveness, NodeHealth, QuorumRole};
 use crate::readers::Readers;
 use crate::recovery::Recovery;
 use crate::replica::Replica;
@@ -200,15 +200,15 @@ impl NodeCore {
     }
 
     /// For a Raft group that this node leads, how much the leader needs the replica on `node` in order to commit.
-    pub(crate) fn need_of(&self, group: RaftGroupId, node: NodeId) -> Need {
+    pub(crate) fn quorum_role_of(&self, group: RaftGroupId, node: NodeId) -> QuorumRole {
         // During a leadership transfer, the leader accepts no writes until the new leader has the whole log. Every
         // voter therefore counts as needed for commits.
         let is_transferring = self
             .replica(group)
             .is_some_and(|replica| replica.transfer.available_permits() == 0);
-        match self.liveness.lock().need_of(group, node) {
-            Need::Voter if is_transferring => Need::Essential,
-            need => need,
+        match self.liveness.lock().quorum_role_of(group, node) {
+            QuorumRole::Voter if is_transferring => QuorumRole::Essential,
+            role => role,
         }
     }
 

@@ -28,7 +28,7 @@ use crate::binding::layout::{self, RaftGroupMeta};
 use crate::binding::log_store::LogStore;
 use crate::binding::network::{Predicate, RaftGroupNetwork};
 use crate::binding::type_config::invalid_data;
-use crate::liveness::Need;
+use crate::liveness::QuorumRole;
 use crate::replica::{Replica, Signals};
 use crate::{OpenRaftGroupError, RaftGroupSpec, Role, StateMachine};
 
@@ -175,9 +175,9 @@ impl NodeCore {
                 .is_some_and(|core| core.may_ask_for_vote(group, node))
         };
         let core = Arc::downgrade(self);
-        let need_of = move |node| match core.upgrade() {
-            Some(core) => core.need_of(group, node),
-            None => Need::None,
+        let quorum_role_of = move |node| match core.upgrade() {
+            Some(core) => core.quorum_role_of(group, node),
+            None => QuorumRole::Learner,
         };
         let config = self.openraft_config(spec.kind, spec.timers);
         let kept = config.max_in_snapshot_log_to_keep;
@@ -193,7 +193,7 @@ impl NodeCore {
             store: store.clone(),
             clock: self.env.clock.clone(),
             may_request_votes: Arc::new(may_request_votes),
-            need_of: Arc::new(need_of),
+            quorum_role_of: Arc::new(quorum_role_of),
             purge_overdue: purge_overdue(log.clone(), signals.clone(), kept),
         };
         if !spec.founders.is_empty() {

@@ -32,8 +32,8 @@ pub struct AccessReport {
     /// The operations that this node has allowed since it started, but would have denied with ACLs
     /// enforced.
     pub let_through: Vec<LetThroughInfo>,
-    /// Running nodes whose peer port (the port for traffic between nodes) does not authenticate its callers. ACL
-    /// enforcement can be enabled only when this list is empty.
+    /// Running nodes whose peer port does not authenticate its callers. ACL enforcement can be enabled only when this
+    /// list is empty.
     pub unguarded: Vec<NodeId>,
 }
 

@@ -117,8 +117,7 @@ pub struct DiskSpeed {
     pub is_slow: bool,
 }
 
-/// How the peer port (the port for traffic between nodes) is protected. This matters because every caller on that
-/// port has full rights.
+/// How the peer port is protected. This matters because every caller on that port has full rights.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerGuard {
     /// The port is not protected.

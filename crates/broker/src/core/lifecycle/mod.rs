@@ -23,12 +23,12 @@ pub(crate) struct LifecycleState {
     /// The identity of this process at its start. The cluster id may be assigned later.
     pub(crate) identity: PeerIdentity,
     pub(crate) registration: NodeRegistration,
-    /// The configured seed nodes (the initial members of the cluster) with their peer addresses, by ascending id. If no
-    /// seeds are configured, the list contains only this node.
+    /// The configured seed nodes with their peer addresses, by ascending id. If no seeds are configured, the list
+    /// contains only this node.
     pub(crate) seeds: Vec<(NodeId, String)>,
     /// The members of an existing cluster that this node found, or was contacted by, before it joined, with their
     /// addresses. Configured seed nodes are not included.
-    pub(crate) callers: Mutex<BTreeMap<NodeId, String>>,
+    pub(crate) discovered_members: Mutex<BTreeMap<NodeId, String>>,
     /// The record of the cluster's formation, which this node returns to peers that probe it.
     pub(crate) founding: Mutex<Option<FoundingRecord>>,
     /// Held while this node decides whether to create or join a cluster.
@@ -58,7 +58,7 @@ impl LifecycleState {
             seeds: seeds(config, &registration),
             identity,
             registration,
-            callers: Mutex::default(),
+            discovered_members: Mutex::default(),
             founding: Mutex::default(),
             formation_turn: tokio::sync::Mutex::default(),
             peers_turn: Mutex::default(),

@@ -21,7 +21,7 @@ pub(crate) enum Finding {
     WithoutLeader(Shortage),
     /// These groups have a leader, but it cannot commit until a lagging replica has caught up.
     CannotCommit(Shortage),
-    /// This node cannot create or join a cluster until a seed node (one of the configured initial members) answers.
+    /// This node cannot create or join a cluster until a seed node answers.
     WaitingForSeed {
         /// The waiting node.
         node: NodeId,
@@ -142,7 +142,7 @@ pub(crate) enum Finding {
         /// What is free.
         free_bytes: u64,
     },
-    /// The journal (the node's write-ahead log) is full, although the disk has free space.
+    /// The journal is full, although the disk has free space.
     JournalFull {
         /// The node.
         node: NodeId,

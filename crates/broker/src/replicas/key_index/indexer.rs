@@ -165,7 +165,7 @@ impl Indexer<'_> {
         } else if index.has_expired(log_start) {
             self.blocking(move |replica| replica.index.drop_expired(log_start))
                 .await
-        } else if self.is_map_full() && !self.must_put_off_flush() {
+        } else if self.is_map_full() && !self.must_defer_flush() {
             self.flush().await
         } else if index.end() < partition.last_stable_offset() {
             self.read_log().await
@@ -175,7 +175,7 @@ impl Indexer<'_> {
     }
 
     /// Whether the key map keeps growing instead of being flushed. Reads then work although the disk is full.
-    fn must_put_off_flush(&self) -> bool {
+    fn must_defer_flush(&self) -> bool {
         self.core.has_full_disk(self.core.config.node_id)
             && self.replica.index.map_bytes() < 2 * self.map_bytes_max()
     }
@@ -205,7 +205,7 @@ impl Indexer<'_> {
             () = replica.awaited.notified(), if seen > end => false,
             () = tokio::time::sleep(IDLE_AFTER) => true,
         };
-        if is_idle && self.unflushed_log_bytes > 0 && !self.must_put_off_flush() {
+        if is_idle && self.unflushed_log_bytes > 0 && !self.must_defer_flush() {
             replica.waiters.clear_cache();
             self.flush().await?;
         }

@@ -47,8 +47,8 @@ impl HeldPartitions {
         Some(partition)
     }
 
-    /// Removes the partitions whose fencing token (the proof of ownership) differs from the token in `assigned`. A
-    /// changed token means that another member has owned the partition in the meantime.
+    /// Removes the partitions whose fencing token differs from the token in `assigned`. A changed token means that
+    /// another member has owned the partition in the meantime.
     pub(in crate::consumer) fn lose_interrupted(
         &mut self,
         assigned: &BTreeMap<PartitionKey, AssignedPartition>,

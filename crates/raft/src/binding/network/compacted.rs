@@ -11,7 +11,7 @@ use openraft::anyerror::AnyError;
 
 use super::appends::RECHECK_THROTTLE;
 use super::{CHUNK_BYTES, CHUNK_TIMEOUT, ReplicaClient, RpcResult, failed, unreachable};
-use crate::liveness::Need;
+use crate::liveness::QuorumRole;
 use crate::recovery::{CommitStall, LogGrowth};
 
 impl ReplicaClient {
@@ -88,13 +88,13 @@ impl ReplicaClient {
 
     /// Whether the leader can commit without the replica, so that its recovery must wait for the throttle.
     pub(super) fn is_throttled(&self, stall: &mut CommitStall) -> bool {
-        match (self.need_of)(self.location.node_id) {
-            Need::None => true,
-            Need::Voter => {
+        match (self.quorum_role_of)(self.location.node_id) {
+            QuorumRole::Learner => true,
+            QuorumRole::Voter => {
                 let (log, now) = (self.store.log().progress(), self.clock.now());
                 !stall.is_stalled(log.applied, log.last, now)
             }
-            Need::Essential => false,
+            QuorumRole::Essential => false,
         }
     }
 

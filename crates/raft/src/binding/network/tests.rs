@@ -139,7 +139,7 @@ async fn client(env: &Env, addr: String, log: RaftGroupLog) -> ReplicaClient {
         store,
         clock: env.clock.clone(),
         may_request_votes: Arc::new(|_| true),
-        need_of: Arc::new(|_| Need::Voter),
+        quorum_role_of: Arc::new(|_| QuorumRole::Voter),
         purge_overdue: Arc::new(|| false),
     };
     let location = ReplicaLocation {

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use super::Verification::{self, Failed, Impossible, Skipped};
 use crate::error::Error;
-use crate::partition::missing::{Election, Tenure};
+use crate::partition::missing::{Election, LeaderTerm};
 use crate::partition::sequencer::{Answer, NewBatch, SequencedBatch, Sequencer};
 use crate::partition::transactions::tests::{apply, batch, marker};
 use crate::partition::{BatchIdentity, PartitionState, ProducerAccount, snapshot};
@@ -301,7 +301,7 @@ fn a_producer_whose_batch_a_repair_has_lost_waits_only_seconds_at_a_new_leader()
         all_voters_live: true,
         ..Election::default()
     };
-    leader.sequencer.tenure = Tenure::begun(repaired, leader.now, handover);
+    leader.sequencer.leader_term = LeaderTerm::begun(repaired, leader.now, handover);
     assert_eq!(leader.refusal(write(2), Impossible), Error::NotLeader(None));
     leader.now += Duration::from_secs(4);
     assert_eq!(leader.refusal(write(3), Impossible), Error::NotLeader(None));
@@ -324,7 +324,7 @@ fn after_a_repair_no_batch_overtakes_one_that_waits_at_a_failed_leader() {
             begins_history: true,
             ..Election::default()
         };
-        leader.sequencer.tenure = Tenure::begun(later, leader.now, failover);
+        leader.sequencer.leader_term = LeaderTerm::begun(later, leader.now, failover);
         for _ in 0..3 {
             let refusal = leader.refusal(write(hanging + 1), Impossible);
             assert_eq!(refusal, Error::NotLeader(None));
