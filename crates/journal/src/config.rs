@@ -16,7 +16,7 @@ pub struct JournalConfig {
     pub dir: PathBuf,
     /// The total size of all journal segments. The journal uses at least four segments.
     pub journal_bytes: u64,
-    /// The size of one file of the journal (the node's write-ahead log), a multiple of 4096.
+    /// The size of one file of the journal, a multiple of 4096.
     ///
     /// One journal record may take up to three quarters of this size. With 16 MiB or more, any Raft entry fits,
     /// even an entry from a leader that uses larger journal files.

@@ -1,4 +1,4 @@
-//! `floe bench`: measures either the journal (a node's write-ahead log) alone, or a running cluster through the
+//! `floe bench`: measures either the journal alone, or a running cluster through the
 //! client library.
 
 mod consume;

@@ -112,7 +112,7 @@ impl RaftEntry for LogEntry {
     fn new(log_id: RaftLogId, payload: Self::Payload) -> Self {
         let appended_at_ms = match &payload {
             EntryPayload::Normal(command) => command.appended_at_ms,
-            // These entries have no append time of their own. The journal (the write-ahead log) replaces the 0 with the
+            // These entries have no append time of their own. The journal replaces the 0 with the
             // append time of the previous entry.
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         };

@@ -1,4 +1,4 @@
-//! `floe bench journal`: measures the journal (a node's write-ahead log) on the local disk, without a cluster.
+//! `floe bench journal`: measures the journal on the local disk, without a cluster.
 
 use std::path::{Path, PathBuf};
 

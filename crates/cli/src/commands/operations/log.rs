@@ -83,7 +83,7 @@ struct EntryRow {
 struct VerifyDocument {
     node_id: u32,
     cluster_id: Option<String>,
-    /// A description of any damage to the journal (the node's write-ahead log) that is not limited to one Raft group.
+    /// A description of any damage to the journal that is not limited to one Raft group.
     journal_damage: Option<String>,
     damaged: usize,
     groups: Vec<RaftGroupRow>,
