@@ -19,7 +19,7 @@ fn with(page: &str, part: &str, table: &str) -> String {
 
 #[test]
 fn the_page_about_security_says_what_each_api_needs() {
-    let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/security.md");
+    let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/security-reference.md");
     let written = std::fs::read_to_string(&page).unwrap();
     let fresh = with(&written, "needs", &floe_kafka::permissions_table());
     if std::env::var_os("FLOE_WRITE_PAGE").is_some() {
@@ -28,7 +28,7 @@ fn the_page_about_security_says_what_each_api_needs() {
     }
     assert!(
         written == fresh,
-        "docs/security.md is stale; write it with FLOE_WRITE_PAGE=1 as above"
+        "docs/security-reference.md is stale; write it with FLOE_WRITE_PAGE=1 as above"
     );
 }
 

@@ -1,4 +1,4 @@
-"""The tables of clients in docs/kafka-compatibility.md, made from the results of whole runs."""
+"""Generates tests/clients/matrix.md, and its summary in docs/kafka-compatibility.md, from the results of whole runs."""
 
 import os
 
@@ -24,8 +24,7 @@ def table(results):
             return "**fails**"
         if found["outcome"] == GAP:
             return f"no ({notes.setdefault('Floe: ' + GAPS[entry['client'], cell], len(notes) + 1)})"
-        # A driver reports a request that it does not implement as "has no <request>".
-        reason = "does not offer this operation" if f"has no {cell}".startswith(found["detail"]) else found["detail"]
+        reason = "does not offer this operation" if _is_not_offered(cell, found) else found["detail"]
         note = notes.setdefault(f"{entry['title']} {reason}", len(notes) + 1)
         return f"no ({note})"
 
@@ -38,9 +37,41 @@ def table(results):
     return "\n".join(lines)
 
 
+def summary(results):
+    """Markdown: a row for each client, with its version and the reasons for the checks that it does not pass."""
+    lines = ["| Client | Version | Limitations |", "|---|---|---|"]
+    for entry in results.clients.values():
+        reasons, not_offered = [], []
+        for cell, found in entry["cells"].items():
+            if found["outcome"] == PASS:
+                continue
+            if found["outcome"] == FAIL:
+                reasons.append(f"**fails** {cell}")
+            elif found["outcome"] == GAP:
+                reasons.append("Floe: " + GAPS[entry["client"], cell])
+            elif _is_not_offered(cell, found):
+                not_offered.append(cell)
+            else:
+                reasons.append(found["detail"])
+        if not_offered:
+            reasons.append("does not offer: " + ", ".join(sorted(not_offered)))
+        name = entry["title"].removesuffix(" " + entry["version"].split()[0])
+        lines.append(f"| {name} | {entry['version']} | {'; '.join(sorted(set(reasons))) or 'none'} |")
+    return "\n".join(lines)
+
+
+def _is_not_offered(cell, found):
+    """A driver reports a request that it does not implement as "has no <request>"."""
+    return f"has no {cell}".startswith(found["detail"])
+
+
 def publish(layout, results, section, write):
-    """Writes the table into the page, or compares it with the page; the number of differences."""
-    path = os.path.join(layout.root, "docs", "kafka-compatibility.md")
+    """Writes the matrix and its summary, or compares them with their pages. Returns the number of pages that differ."""
+    pages = {"tests/clients/matrix.md": table(results), "docs/kafka-compatibility.md": summary(results)}
+    return sum(_publish(os.path.join(layout.root, page), section, text, write) for page, text in pages.items())
+
+
+def _publish(path, section, text, write):
     with open(path) as file:
         page = file.read()
     before, begin, rest = page.partition(section)
@@ -48,7 +79,7 @@ def publish(layout, results, section, write):
     if not begin or not end:
         print(f"{path} has no section between {section} and {END}")
         return 1
-    new = f"{before}{section}\n{table(results)}\n{END}{after}"
+    new = f"{before}{section}\n{text}\n{END}{after}"
     if new == page:
         return 0
     if write:

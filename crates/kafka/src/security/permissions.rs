@@ -225,7 +225,7 @@ fn of(api: ApiKey) -> ApiPermissions {
     }
 }
 
-/// Returns the Markdown table of required permissions in `docs/security.md`.
+/// Returns the Markdown table of required permissions in `docs/security-reference.md`.
 #[must_use]
 pub fn permissions_table() -> String {
     let mut table = "| API | on the cluster | on the transactional id | on each group | on each topic | notes |\n\

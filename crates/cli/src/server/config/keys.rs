@@ -226,7 +226,7 @@ keys! {
     MEMORY = "limits.memory", Kind::Bytes(0, TIB), "0",
         "The memory that the node may use in total, at least 256 MiB. The other memory limits \
          are derived from it unless they are set. 0 means the memory limit of the process's \
-         cgroup, if there is one. See [Memory](memory.md).";
+         cgroup, if there is one. See [Memory](operations.md#memory).";
     TAIL_MEMORY = "limits.tail_memory", Kind::Bytes(MIB, TIB), "256 MiB",
         "The memory limit for the recent records of all partitions. Up to a quarter of it caches \
          records that are already on disk.";

@@ -17,13 +17,14 @@ Without a file, `floe serve` runs a single-node cluster in `./floe-data`.
   and exits.
 - Any key can be set with `--set section.key=value` or with the environment variable `FLOE_SECTION__KEY`.
   In both forms, list items are separated by commas. `log.level` can also be set with `FLOE_LOG`.
+- [Broker settings](kafka-compatibility.md#broker-settings) maps Kafka's `server.properties` to these keys.
 
 ";
 
 const NAMED_LISTENERS: &str = "\
 ## [listeners.NAME]
 
-A node can have up to 8 [named listeners](listeners.md) in addition to the default one. A name consists of
+A node can have up to 8 [named listeners](operations.md#listeners) in addition to the default one. A name consists of
 lowercase letters, digits and underscores. The keys can also be set as `--set listeners.NAME.kafka=...` and
 `FLOE_LISTENERS__NAME__KAFKA`.
 
