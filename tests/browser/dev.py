@@ -1,9 +1,6 @@
 """`floe dev` with some topics, groups and records in it."""
 
 import json
-import re
-import signal
-import socket
 import subprocess
 import time
 import urllib.request
@@ -12,6 +9,8 @@ from types import TracebackType
 from typing import IO, Any
 from urllib.parse import quote
 
+from launcher import DevCluster
+
 LIMIT_S = 60
 # Nobody may take any of these for more than text.
 HOSTILE = "<img src=x onerror=alert(1)>"
@@ -19,24 +18,14 @@ LONG_NUMBER = 73314510714175488
 COURIERS = 60
 
 
-class Dev:
+class Dev(DevCluster):
     """Three nodes in one process, whose console is at `url`."""
 
     def __init__(self, binary: str, *options: str) -> None:
-        port = free_ports()
-        self.binary, self.server = binary, f"127.0.0.1:{port}"
-        self.kafka_ports = [port + 1, port + 11, port + 21]
+        super().__init__(binary, *options)
+        self.binary = binary
+        self.kafka_ports = [int(address.rpartition(":")[2]) for address in self.kafka]
         self.helpers: list[subprocess.Popen[bytes]] = []
-        command = [binary, "dev", "--base-port", str(port), *options]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        assert self.process.stdout
-        said = []
-        for line in self.process.stdout:
-            said.append(line)
-            if found := re.match(r"web console:  (http\S+)", line):
-                self.url = found[1]
-                return
-        raise AssertionError("".join(said))
 
     def ask(self, method: str, path: str, body: object = None) -> Any:
         data = None if body is None else json.dumps(body).encode()
@@ -95,25 +84,4 @@ class Dev:
         for helper in self.helpers:
             helper.kill()
             helper.wait(LIMIT_S)
-        self.process.send_signal(signal.SIGINT)
-        self.process.wait(LIMIT_S)
-        assert self.process.stdout
-        self.process.stdout.close()
-
-
-def free_ports() -> int:
-    """The first of thirty ports that nobody uses."""
-    for first in range(23_000, 32_000, 40):
-        sockets = []
-        try:
-            for port in range(first, first + 30):
-                one = socket.socket()
-                sockets.append(one)
-                one.bind(("127.0.0.1", port))
-            return first
-        except OSError:
-            continue
-        finally:
-            for one in sockets:
-                one.close()
-    raise AssertionError("no ports are free")
+        self.stop()

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from deploy.page import PASSWORD, secured_cluster, start
 from drills.cluster import Cluster
+from launcher import PORTS_PER_NODE, free_base_port
 
 from browser.browser import Visitor, chromium
-from browser.dev import HOSTILE, free_ports
-from browser.test_permissions import PORTS_PER_NODE
+from browser.dev import HOSTILE
 
 
 class AccessTest(unittest.TestCase):
@@ -21,7 +21,7 @@ class AccessTest(unittest.TestCase):
         directory = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         cls.cluster = cluster = secured_cluster(directory, (1,), "http.changes=true", "cluster.seeds=")
         os.chmod(directory / "password", 0o600)
-        cluster.base_port = free_ports() - PORTS_PER_NODE
+        cluster.base_port = free_base_port() - PORTS_PER_NODE
         cls.addClassCleanup(cluster.end)
         start(cluster, (1,))
 

@@ -9,13 +9,10 @@ from pathlib import Path
 
 from deploy.page import PASSWORD, secured_cluster, start
 from drills.cluster import Cluster
+from launcher import PORTS_PER_NODE, free_base_port
 from playwright.sync_api import Browser
 
 from browser.browser import Visitor, chromium
-from browser.dev import free_ports
-
-# The cluster's ports are derived from node ids, which start at 1.
-PORTS_PER_NODE = 10
 
 
 class PermissionsTest(unittest.TestCase):
@@ -29,7 +26,7 @@ class PermissionsTest(unittest.TestCase):
         directory = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         cls.cluster = cluster = secured_cluster(directory, (1, 2, 3))
         os.chmod(directory / "password", 0o600)
-        cluster.base_port = free_ports() - PORTS_PER_NODE
+        cluster.base_port = free_base_port() - PORTS_PER_NODE
         cls.addClassCleanup(cluster.end)
         start(cluster, (1, 2, 3))
         cluster.run("topic", "create", "orders", "--partitions", 4)

@@ -3,13 +3,14 @@
 All systems have the same methods. `delete` stops what `start` has started, even after an interruption.
 """
 
-import os
 import shutil
 import subprocess
 import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
+
+from launcher import ScriptCluster
 
 from .interruption import held_back
 
@@ -48,42 +49,24 @@ def running_nodes(cluster: Cluster) -> list[int]:
 class Floe:
     """As scripts/cluster runs it; every acknowledgement is synced."""
 
-    def __init__(self, name: str, root: Path, binary: Path, directory: Path, base_port: int) -> None:
-        self.name, self.directory, self.base_port = name, directory, base_port
-        self.script = root / "scripts" / "cluster"
-        self.environment = {**os.environ, "FLOE_BIN": str(binary)}
-        self.bootstrap = ",".join(f"127.0.0.1:{base_port + 10 * (node - 1) + 1}" for node in NODES)
-
-    def _script(self, *arguments: str) -> None:
-        command = [str(self.script), *arguments, "--dir", str(self.directory)]
-        # In a session of its own Ctrl-C does not reach the script: halfway it could lose a node.
-        with held_back():
-            done = subprocess.run(
-                command,
-                check=False,
-                env=self.environment,
-                capture_output=True,
-                text=True,
-                stdin=subprocess.DEVNULL,
-                timeout=SCRIPT_LIMIT_S,
-                start_new_session=True,
-            )
-        if done.returncode != 0:
-            raise RuntimeError(f"{' '.join(command)}: {done.stderr.strip()}")
+    def __init__(self, name: str, binary: Path, directory: Path, base_port: int) -> None:
+        self.name, self.directory = name, directory
+        self.nodes = ScriptCluster(binary, directory, base_port)
+        self.bootstrap = self.nodes.addresses("kafka")
 
     def prepare(self) -> None:
         self.directory.mkdir(parents=True)
 
     def start(self) -> None:
-        self._script("up", "--nodes", str(len(NODES)), "--base-port", str(self.base_port))
+        with held_back():
+            self.nodes.up()
 
     def processes(self) -> dict[int, int]:
-        known = {node: int((self.directory / f"node-{node}" / "pid").read_text()) for node in NODES}
-        return {node: process for node, process in known.items() if Path(f"/proc/{process}").exists()}
+        return self.nodes.processes()
 
     def delete(self) -> None:
-        if (self.directory / "cluster.env").exists():
-            self._script("clean")
+        with held_back():
+            self.nodes.clean()
         shutil.rmtree(self.directory, ignore_errors=True)
 
 

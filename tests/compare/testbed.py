@@ -2,7 +2,6 @@
 
 import contextlib
 import shutil
-import socket
 import subprocess
 import sys
 from argparse import Namespace
@@ -10,36 +9,19 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 from pathlib import Path
 
+from launcher import LaunchError, free_base_port
+
 from . import install, interruption, machine
 from .clusters import Cluster, Floe, Floor, Kafka, Nats
 from .systems import FLOES, NATS
 from .tools import ToolFailed
 
 BASE_PORTS = range(24000, 27000, 100)
-# A cluster uses at most this many ports, starting at its base port.
-PORTS = 30
 FAILURES = (ToolFailed, RuntimeError, subprocess.SubprocessError)
 
 
 def say(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
-
-
-def _is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True
-
-
-def free_base_port(bases: Sequence[int]) -> int:
-    for base in bases:
-        if all(map(_is_free, range(base, base + PORTS))):
-            return base
-    raise install.Unavailable(f"ports from {bases[0]} are in use; choose others with --base-port")
 
 
 class Testbed:
@@ -88,7 +70,7 @@ class Testbed:
     def _new(self, system: str, port: int) -> Cluster:
         directory = self.home / system
         if system in FLOES:
-            return Floe(system, self.root, self.floes[system], directory, port)
+            return Floe(system, self.floes[system], directory, port)
         if system in NATS:
             return Nats(system, self.nats, directory, port)
         if system == "floor":
@@ -100,7 +82,10 @@ class Testbed:
         """A cluster that is not started yet. Only the logs of its nodes remain afterwards."""
         # A run that was killed may have left nodes and data.
         self._new(system, self.base_ports[0]).delete()
-        cluster = self._new(system, free_base_port(self.base_ports))
+        try:
+            cluster = self._new(system, free_base_port(self.base_ports))
+        except LaunchError as error:
+            raise install.Unavailable(f"{error}; choose others with --base-port") from error
         try:
             yield cluster
         finally:

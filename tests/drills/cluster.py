@@ -12,10 +12,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from launcher import LISTENERS, PORTS_PER_NODE, address, serve
+
 LIMIT_S = 1800
 LIVE_TOPIC = "live"
 ENTRY_FIELDS = ("group", "index", "term", "kind", "base_offset", "records", "size_bytes", "appended_at_ms")
-LISTENERS = ("client", "kafka", "http", "peer")
 
 
 class DrillFailure(Exception):
@@ -46,7 +47,7 @@ class Cluster:
         self.acknowledged = 0
 
     def address(self, node: int, listener: str = "client") -> str:
-        return f"127.0.0.1:{self.base_port + 10 * node + LISTENERS.index(listener)}"
+        return address(self.base_port + PORTS_PER_NODE, node, listener)
 
     def data_directory(self, node: int) -> Path:
         return self.directory / str(node) / "data"
@@ -65,9 +66,7 @@ class Cluster:
                 *(f"listeners.{listener}={self.address(node, listener)}" for listener in LISTENERS),
                 *self.settings,
             ]
-            command = [binary or self.binary, "serve", *(f"--set={setting}" for setting in settings)]
-            with open(self.directory / f"{node}.log", "ab") as log:
-                self.nodes[node] = subprocess.Popen(command, stdout=log, stderr=log)
+            self.nodes[node] = serve(binary or self.binary, settings, self.directory / f"{node}.log")
 
     def is_ready(self, node: int) -> bool:
         check(self.nodes[node].poll() is None, f"node {node} has exited")

@@ -17,10 +17,11 @@ import sys
 import tempfile
 import time
 
+from launcher import floe_binary, free_base_port
+
 from . import install
 from .clients import Layout, all_clients
 from .floe import FloeCluster
-from .run import free_base_port
 
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 LIMIT_S = 300
@@ -135,12 +136,11 @@ def parse(arguments):
 def main(arguments):
     options = parse(arguments)
     layout = Layout(os.environ["FLOE_ROOT"])
-    target = os.environ.get("CARGO_TARGET_DIR") or os.path.join(layout.root, "target")
-    binary = os.path.abspath(os.environ.get("FLOE_BIN") or os.path.join(target, "release", "floe"))
+    binary = floe_binary()
     everyone, _ = all_clients(layout, binary)
     install.provide(layout, [client for client in everyone if client.name == "rdkafka"], False)
     directory = tempfile.mkdtemp(prefix="floe-kafka-cost-")
-    cluster = FloeCluster(layout.root, directory, free_base_port(), binary)
+    cluster = FloeCluster(directory, free_base_port(), binary)
     try:
         cluster.up()
         # First, while nothing that was freed is there to be used again.

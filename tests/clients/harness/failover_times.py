@@ -13,12 +13,14 @@ import sys
 import tempfile
 import time
 
+from launcher import floe_binary, free_base_port
+
 from . import install
 from .clients import Layout, all_clients
 from .failover import BEFORE_KILL, COUNT, INTERVAL_MS, PARTITIONS
 from .floe import FloeCluster
 from .results import Results
-from .run import Run, chosen, free_base_port
+from .run import Run, chosen
 
 LIMIT_S = 180
 
@@ -72,13 +74,12 @@ def main(arguments):
     parser.add_argument("--kills", type=int, default=5)
     options = parser.parse_args(arguments)
     layout = Layout(os.environ["FLOE_ROOT"])
-    target = os.environ.get("CARGO_TARGET_DIR") or os.path.join(layout.root, "target")
-    binary = os.path.abspath(os.environ.get("FLOE_BIN") or os.path.join(target, "release", "floe"))
+    binary = floe_binary()
     everyone, native = all_clients(layout, binary)
     clients = chosen(everyone, options.clients)
     install.provide(layout, clients, False)
     directory = tempfile.mkdtemp(prefix="floe-kafka-failover-")
-    cluster = FloeCluster(layout.root, directory, free_base_port(), binary)
+    cluster = FloeCluster(directory, free_base_port(), binary)
     found = {client.title: [] for client in clients}
     try:
         cluster.up()

@@ -4,31 +4,26 @@ import os
 import shutil
 import subprocess
 
+from launcher import ScriptCluster
+
 
 class FloeCluster:
     name = "floe"
     # Of members of consumer groups; their clients have no say in it.
     TIMING = {"groups.consumer_heartbeat_interval": "1s", "groups.consumer_session_timeout": "6s"}
 
-    def __init__(self, root, directory, base_port, binary, has_tls=False, is_closed=False):
-        self.script, self.directory, self.base_port = os.path.join(root, "scripts", "cluster"), directory, base_port
+    def __init__(self, directory, base_port, binary, has_tls=False, is_closed=False):
+        self.directory, self.base_port = directory, base_port
         self.binary = binary
         self.program = directory + "-floe"
-        self.environment = {**os.environ, "FLOE_BIN": self.program}
-        self.bootstrap = ",".join(f"127.0.0.1:{base_port + 10 * node + 1}" for node in range(3))
+        self.nodes = ScriptCluster(self.program, directory, base_port)
+        self.bootstrap, self.native = self.nodes.addresses("kafka"), self.nodes.addresses("client")
         # Where the certificates of the nodes are, and the authority that clients are to trust.
         self.certificates = directory + "-certs" if has_tls else None
         self.ca = os.path.join(self.certificates, "ca.pem") if has_tls else None
         self.is_closed = is_closed
         # Further settings of all nodes; they take effect at `up`.
         self.settings = {}
-        self.native = ",".join(f"127.0.0.1:{base_port + 10 * node}" for node in range(3))
-
-    def _cluster(self, *arguments):
-        command = [self.script, *map(str, arguments), "--dir", self.directory]
-        done = subprocess.run(command, env=self.environment, capture_output=True, text=True, timeout=120)
-        if done.returncode != 0:
-            raise RuntimeError(f"{' '.join(command)}: {done.stderr.strip()}")
 
     def up(self):
         # The script keeps the settings of the caller's shell away from the nodes.
@@ -37,7 +32,7 @@ class FloeCluster:
             racks = "".join(f"*/node-{node}/*) rack={self.rack(node)};; " for node in (1, 2, 3))
             program.write(f'#!/bin/sh\ncase "$*" in {racks}esac\nexec "{self.binary}" "$@" {settings} ${{rack:+--set node.rack=$rack}}\n')
         os.chmod(self.program, 0o755)
-        self._cluster("up", "--nodes", 3, "--base-port", self.base_port)
+        self.nodes.up()
 
     def _tls(self):
         """Makes certificates. The tests' own clients go on without TLS, so that it is optional."""
@@ -55,23 +50,23 @@ class FloeCluster:
         return settings | ({"tls.kafka": "optional"} if self.is_closed else {})
 
     def kill(self, node):
-        self._cluster("kill", node)
+        self.nodes.run("kill", node)
 
     def stop(self, node: int) -> None:
-        self._cluster("stop", node)
+        self.nodes.run("stop", node)
 
     def pause(self, node: int) -> None:
-        self._cluster("pause", node)
+        self.nodes.run("pause", node)
 
     def resume(self, node: int) -> None:
-        self._cluster("resume", node)
+        self.nodes.run("resume", node)
 
     @staticmethod
     def rack(node: int) -> str:
         return f"zone-{node}"
 
     def start(self, node):
-        self._cluster("start", node)
+        self.nodes.run("start", node)
 
     def create_topic(self, _wire, topic, partitions, configs):
         self._topic(configs, "create", topic, "--partitions", str(partitions))
@@ -99,8 +94,7 @@ class FloeCluster:
         subprocess.run(command, input=b"\n".join(lines) + b"\n", check=True, stdout=subprocess.DEVNULL, timeout=60)
 
     def down(self):
-        if os.path.exists(os.path.join(self.directory, "cluster.env")):
-            self._cluster("clean")
+        self.nodes.clean()
         if os.path.exists(self.program):
             os.remove(self.program)
         if self.certificates:

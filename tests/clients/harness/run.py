@@ -4,12 +4,13 @@ import argparse
 import os
 import shutil
 import signal
-import socket
 import sys
 import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+
+from launcher import floe_binary, free_base_port
 
 from . import access, delivery, failover, followers, install, matrix, older, pairwise, snippets, sso, tables, transactions
 from .clients import Layout, all_clients
@@ -22,7 +23,6 @@ from .scenarios import SCENARIOS, Bench
 from .topics import Topics
 from .wire import Wire
 
-BASE_PORTS = range(21000, 24000, 100)
 AT_ONCE = 3
 FAILED_RUNS_KEPT = 10
 OVER_TLS = ("kcat", "confluent-kafka", "kafka-python", "aiokafka", "kafkajs", "java", "franz-go")
@@ -106,19 +106,6 @@ def wanted(only, cell):
     return not only or any(text in cell for text in only.split(","))
 
 
-def free_base_port():
-    """The first base port that no other run uses. All nodes are probed, because that run may have killed one."""
-    for base in BASE_PORTS:
-        if not any(is_listening(base + 10 * node + 1) for node in range(3)):
-            return base
-    sys.exit("scripts/test-clients: all base ports are in use")
-
-
-def is_listening(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 def keep_logs(run):
     """Copies the logs of the clients and the nodes to a folder that the next run does not erase."""
     kept = run.layout.cached("failed")
@@ -157,8 +144,7 @@ def main(arguments):
     options = parse(arguments)
     options.tls |= options.closed
     layout = Layout(os.environ["FLOE_ROOT"])
-    target = os.environ.get("CARGO_TARGET_DIR") or os.path.join(layout.root, "target")
-    binary = os.path.abspath(os.environ.get("FLOE_BIN") or os.path.join(target, "release", "floe"))
+    binary = floe_binary()
     current, native = all_clients(layout, binary)
     everyone = current + (older.clients(layout, current) if options.all else [])
     clients = chosen(everyone, options.clients or (OVER_TLS if options.tls else []))
@@ -190,7 +176,7 @@ def one_pass(options, layout, binary, clients, native, results):
     if options.reference:
         cluster = KafkaCluster(directory, free_base_port(), layout.cached("java", "jars", "*"))
     else:
-        cluster = FloeCluster(layout.root, directory, free_base_port(), binary, options.tls, options.closed)
+        cluster = FloeCluster(directory, free_base_port(), binary, options.tls, options.closed)
     issuer = Issuer() if options.closed else None
     try:
         if issuer:

@@ -5,52 +5,18 @@ import re
 import shutil
 import subprocess
 import tempfile
-import time
+
+from launcher import DevCluster
 
 from .clients import Client, go_command
 from .scenarios import check
-from .wire import Wire
 
 PRINTED = "courier-42 51.50,-0.12"
 BLOCK = re.compile(r"^```(\w+) ([\w-]+)\n(.*?)^```$", re.M | re.S)
 TOOLS = {"kafka-topics.sh": "org.apache.kafka.tools.TopicCommand", "kafka-configs.sh": "kafka.admin.ConfigCommand"}
-BASE_PORT = 21700
 LIMIT_S = 120
 # Name of the block -> the client whose cell it is.
 OWNERS = {"Locations": "java", "kafka-tools": "console"}
-
-
-class Server:
-    """A `floe dev` that makes topics on first use."""
-
-    def __init__(self, binary):
-        self.home = tempfile.mkdtemp(prefix="floe-snippets-")
-        with open(os.path.join(self.home, "log"), "wb") as log:
-            self.process = subprocess.Popen(
-                [binary, "dev", "--base-port", str(BASE_PORT), "--dir", os.path.join(self.home, "data")],
-                stdout=log, stderr=log, stdin=subprocess.DEVNULL,
-            )
-        self.address = f"127.0.0.1:{BASE_PORT + 1}"
-
-    def await_ready(self):
-        wire, deadline = Wire(self.address), time.monotonic() + 60
-        while True:
-            try:
-                wire.metadata("absent")
-            except OSError:
-                check(time.monotonic() < deadline, "floe dev does not answer Kafka clients")
-                time.sleep(0.2)
-            except Exception:  # it answers, with an unknown topic
-                return wire.close()
-
-    def stop(self):
-        self.process.terminate()
-        try:
-            self.process.wait(20)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
-        shutil.rmtree(self.home, ignore_errors=True)
 
 
 def run(run):
@@ -59,12 +25,11 @@ def run(run):
         blocks = [(language, name, text) for language, name, text in BLOCK.findall(page.read()) if name != "server"]
     known = {client.name: client for client in run.clients}
     blocks = [block for block in blocks if OWNERS.get(block[1], block[1]) in known]
-    server = Server(run.native.environment["FLOE_BIN"])
+    server = DevCluster(run.native.environment["FLOE_BIN"])
     try:
-        server.await_ready()
         for language, name, text in blocks:
             client: Client = known[OWNERS.get(name, name)]
-            text = text.replace("localhost:9092", server.address)
+            text = text.replace("localhost:9092", server.kafka[0])
             run.attempt(client, "snippet of the documentation", lambda: _execute(run.layout, language, name, text))
     finally:
         server.stop()
