@@ -1,5 +1,7 @@
 //! Generated pages of the documentation: `docs/cli.md` and `docs/configuration.md`.
 
+mod command_sections;
+
 use clap::{Command, Subcommand};
 
 use crate::server::config;
@@ -20,7 +22,7 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated: floe reference cli > docs/cli.md -->
 
-This page lists the `--help` text of every `floe` command.
+This page describes every `floe` command. For examples, run the command with `--help`.
 
 Commands write only data to stdout. With `-o json`, that is exactly one JSON document, or one object
 per line for `produce`, `consume`, `get` and `watch`. All messages go to stderr. An error message states the problem,
@@ -71,32 +73,7 @@ pub(crate) fn run(command: &ReferenceCommand, tree: Command) -> Result<(), Comma
 }
 
 fn cli_page(tree: Command) -> String {
-    let mut root = tree.term_width(100);
-    root.build();
-    let mut page = INTRODUCTION.to_owned();
-    add_command(&mut page, &mut root, "floe");
-    page
-}
-
-fn add_command(page: &mut String, command: &mut Command, path: &str) {
-    let help = command.render_long_help().to_string();
-    page.push_str(&format!("\n## {path}\n\n```text\n"));
-    for line in help.trim_end().lines() {
-        page.push_str(line.trim_end());
-        page.push('\n');
-    }
-    page.push_str("```\n");
-    let names: Vec<_> = command
-        .get_subcommands()
-        .filter(|sub| !sub.is_hide_set() && sub.get_name() != "help")
-        .map(|sub| sub.get_name().to_owned())
-        .collect();
-    for name in names {
-        let sub = command
-            .find_subcommand_mut(&name)
-            .expect("the name is listed");
-        add_command(page, sub, &format!("{path} {name}"));
-    }
+    format!("{INTRODUCTION}{}", command_sections::render(tree))
 }
 
 #[cfg(test)]
