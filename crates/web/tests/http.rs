@@ -9,10 +9,13 @@ use floe_tls::{
 };
 use floe_web::{Answer, Assets, Document, Event, Guards, Handler, Request, Server, StatusCode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 const LIMIT: Duration = Duration::from_secs(20);
 const PAGE: &[u8] = br#"<script type="module" src="/assets/ui.js"></script>"#;
+
+/// Gains a permit for each request that has reached the handler that never answers.
+static UNANSWERED: Semaphore = Semaphore::const_new(0);
 
 struct Site;
 
@@ -21,7 +24,10 @@ impl Handler for Site {
         match request.parts().as_slice() {
             [""] => Answer::Asset("index.html"),
             ["api", "length"] => Document::json(StatusCode::OK, &request.body().len()).into(),
-            ["api", "never"] => std::future::pending().await,
+            ["api", "never"] => {
+                UNANSWERED.add_permits(1);
+                std::future::pending().await
+            }
             ["api", "events"] => {
                 let (sender, events) = mpsc::channel(4);
                 sender.send(Event::json("count", &[1, 2])).await.unwrap();
@@ -175,15 +181,11 @@ async fn requests_beyond_the_limit_are_refused_and_not_queued() {
     for _ in 0..32 {
         waiting.push(send(&server, &env, "GET /api/never HTTP/1.1", b"").await);
     }
-    let refused = async {
-        loop {
-            let (head, _) = ask(&server, &env, "GET /api/length HTTP/1.1", b"").await;
-            if head.starts_with("http/1.1 503") {
-                break;
-            }
-        }
-    };
-    tokio::time::timeout(LIMIT, refused).await.unwrap();
+    // An earlier probe could take the slot of one of these requests.
+    let arrived = tokio::time::timeout(LIMIT, UNANSWERED.acquire_many(32)).await;
+    arrived.unwrap().unwrap().forget();
+    let (head, _) = ask(&server, &env, "GET /api/length HTTP/1.1", b"").await;
+    assert!(head.starts_with("http/1.1 503"), "{head}");
     let (head, _) = ask(&server, &env, "GET / HTTP/1.1", b"").await;
     assert!(head.starts_with("http/1.1 200"), "{head}");
     server.shutdown().await;

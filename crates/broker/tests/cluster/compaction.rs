@@ -531,9 +531,17 @@ async fn a_follower_serves_no_record_that_it_has_yet_to_compact() {
     let mut cluster = Cluster::start_with(3, often).await;
     let key = key_of(&create(&cluster.broker(1), "table", &EAGER).await, 0);
     // After a restart, a new cluster would wait a day before it raises its level.
+    cluster.at_newest_level().await;
     put(&cluster, key, &[("a", Some("0")), ("a", Some("1"))]).await;
     all_hold(&cluster, &[row(1, "a", Some("1"))]).await;
-    let slow = NodeId(cluster.leader(key).await.0.0 % 3 + 1);
+    // The preferred leader would not remain a follower.
+    let state = cluster.broker(1).metadata_state();
+    let preferred = state
+        .partition(&key)
+        .unwrap()
+        .replica_set
+        .preferred_leader();
+    let slow = NodeId(preferred.unwrap().0 % 3 + 1);
     cluster.stop_node(slow).await;
     cluster.tune(|config| config.compaction_bytes_per_s = 1);
     cluster.start_node(slow).await;

@@ -33,6 +33,23 @@ fn small_tail(config: &mut NodeConfig) {
     config.journal.uncommitted_group_bytes = 512 << 10;
 }
 
+/// A tiny limit lets one chunk pass and delays the next one for days. On a busy machine, that chunk may time out or go
+/// to the other follower. Each change of the limit lets one more chunk pass.
+async fn await_first_chunk(leader: &Broker, returned: &Broker) {
+    let has_records = async || {
+        let partitions = returned.status().partitions;
+        partitions.iter().any(|one| one.high_watermark > Offset(0))
+    };
+    for limit in 2..8 {
+        let arrival = eventually("the first chunk", &has_records);
+        if tokio::time::timeout(PATIENCE / 3, arrival).await.is_ok() {
+            return;
+        }
+        throttle(leader, Some(limit)).await;
+    }
+    panic!("recovery has not begun: {:?}", returned.readiness());
+}
+
 /// Restarts a follower of `orders-0` that has missed megabytes and recovers very slowly. Returns the leader, that
 /// follower, and the other one.
 async fn restart_with_backlog(cluster: &mut Cluster) -> [NodeId; 3] {
@@ -49,15 +66,14 @@ async fn restart_with_backlog(cluster: &mut Cluster) -> [NodeId; 3] {
     }
     cluster.start_node(followers[0]).await;
     let returned = cluster.broker(followers[0].0);
+    await_first_chunk(&broker, &returned).await;
     eventually(
-        "recovery has begun and only it keeps the node from being ready",
-        || async {
-            let status = returned.status();
-            status
-                .partitions
-                .iter()
-                .any(|one| one.high_watermark > Offset(0))
-                && matches!(status.not_ready[..], [NotReadyReason::CatchingUp { .. }])
+        "only the recovery keeps the node from being ready",
+        async || {
+            matches!(
+                returned.readiness()[..],
+                [NotReadyReason::CatchingUp { .. }]
+            )
         },
     )
     .await;

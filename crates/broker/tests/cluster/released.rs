@@ -137,6 +137,7 @@ async fn directories_of_format_10_open_whole_and_take_defaults_after_an_upgrade(
         broker.upgrade_cluster(upgrade.clone()).await.is_ok()
     })
     .await;
+    cluster.at_newest_level().await;
     edit(ConfigEdit::Set("5".to_owned())).await.unwrap();
     let config = broker.topic_config(&topic_name("table")).unwrap();
     assert_eq!(

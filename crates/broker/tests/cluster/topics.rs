@@ -267,11 +267,27 @@ async fn a_trim_moves_the_log_start_for_every_reader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_of_many_partitions_are_spread_evenly() {
-    let cluster = Cluster::start(3).await;
-    let broker = &cluster.broker(1);
-    create_topic(broker, "orders", 300).await;
+    // Two threads run 900 replicas. With the default timeouts, a busy machine makes the nodes suspect each other, and
+    // the resulting elections add to the load.
+    let cluster = Cluster::start_with(3, |config| {
+        config.raft.suspect_after *= 5;
+        config.raft.fence_after *= 5;
+    })
+    .await;
+    let (broker, limit) = (&cluster.broker(1), 4 * PATIENCE);
+    let plan = floe_broker::api::TopicPlan {
+        name: topic_name("orders"),
+        partitions: Some(300),
+        replication: None,
+        nodes: None,
+        configs: BTreeMap::new(),
+    };
+    broker
+        .make_topic(plan, Intent::CarryOut { limit })
+        .await
+        .unwrap();
     // Where the machine is slow, another replica may be elected first. It gives the group back.
-    eventually("leaders spread evenly", async || {
+    floe_testkit::eventually_within(limit, "leaders spread evenly", async || {
         let listed = broker.topics(TopicsRequest::default()).await.unwrap();
         let leaders = listed.topics[0].partitions.iter().map(|one| one.leader);
         let leaders: Vec<_> = leaders.flatten().collect();
