@@ -98,7 +98,11 @@ impl Configuration {
         if let Some(idle) = left().find(fits) {
             return vec![idle];
         }
-        let is_wanted = |state: State| left().any(|other| wants(&calls[other], state));
+        let observers: Vec<&Call> = left()
+            .map(|other| &calls[other])
+            .filter(|call| !matches!(call.access, Access::Write { .. }))
+            .collect();
+        let is_wanted = |state: State| observers.iter().any(|call| wants(call, state));
         let matters = |other: &usize| match (&calls[*other].access, calls[*other].completed) {
             _ if *other == place => true,
             (Access::Write { value: to }, _) | (Access::Cas { to, .. }, None) => is_wanted(*to),
