@@ -1,5 +1,9 @@
 //! Tasks, blocking calls and I/O threads.
+//!
+//! Tokio compiles its task machinery again for each type of future or closure, so work is boxed before it reaches
+//! Tokio (ADR 18). The `unboxed` methods save that allocation on the produce and fetch paths.
 
+use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::sync::Arc;
@@ -9,6 +13,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
+use crate::net::BoxFuture;
 use crate::{Gate, IoMachine, IoWake, Rng, SimVfs, Step};
 
 /// Lets the tasks that are ready now run first. Under load, a task that calls this before a disk write or a message
@@ -56,6 +61,9 @@ enum Mode {
         gate: Gate,
     },
 }
+
+/// The result of blocking work of any type.
+struct AnyOutput(Box<dyn Any + Send>);
 
 /// A handle to a running [`IoMachine`]. Join it after telling the machine to stop.
 #[derive(Debug)]
@@ -135,10 +143,27 @@ impl Spawn {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
+        self.boxed_task(Box::pin(future))
+    }
+
+    /// Like [`Self::task`], with one allocation less and much more generated code.
+    pub fn unboxed_task<F>(&self, future: F) -> JoinHandle<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
         match &self.mode {
             Mode::Real => tokio::spawn(future),
-            Mode::Sim { gate, .. } => tokio::spawn(gate.clone().hold(future)),
+            Mode::Sim { .. } => self.task(future),
         }
+    }
+
+    fn boxed_task<T: Send + 'static>(&self, future: BoxFuture<'static, T>) -> JoinHandle<T> {
+        let future: BoxFuture<'static, T> = match &self.mode {
+            Mode::Real => future,
+            Mode::Sim { gate, .. } => Box::pin(gate.clone().hold(future)),
+        };
+        tokio::spawn(future)
     }
 
     /// Runs blocking file work off the async threads.
@@ -146,6 +171,27 @@ impl Spawn {
     /// # Errors
     /// The runtime is shutting down.
     pub async fn blocking<T, F>(&self, work: F) -> io::Result<T>
+    where
+        F: FnOnce() -> T + Send + 'static,
+        T: Send + 'static,
+    {
+        let running = self.boxed_blocking(Box::new(move || AnyOutput(Box::new(work()))));
+        let AnyOutput(output) = running.await?;
+        Ok(*output.downcast().expect("`work` returns this type"))
+    }
+
+    fn boxed_blocking(
+        &self,
+        work: Box<dyn FnOnce() -> AnyOutput + Send>,
+    ) -> BoxFuture<'_, io::Result<AnyOutput>> {
+        Box::pin(self.unboxed_blocking(work))
+    }
+
+    /// Like [`Self::blocking`], with fewer allocations and much more generated code.
+    ///
+    /// # Errors
+    /// The runtime is shutting down.
+    pub async fn unboxed_blocking<T, F>(&self, work: F) -> io::Result<T>
     where
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,

@@ -68,7 +68,11 @@ impl Partition {
         sequencer.parked.insert(id, VecDeque::from([parked]));
         let verify_all = Arc::clone(self).verify_all(call);
         // The join handle is not needed, because the node's task tracker joins the task.
-        drop(self.env.spawn.task(self.tasks.track_future(verify_all)));
+        drop(
+            self.env
+                .spawn
+                .unboxed_task(self.tasks.track_future(verify_all)),
+        );
     }
 
     /// The call that must precede the request, or `None` if the sequencer can accept or refuse it at once.

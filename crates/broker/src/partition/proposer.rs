@@ -57,7 +57,11 @@ impl Partition {
         let propose_all = Arc::clone(self).propose_all();
         // The join handle is not needed, because the node's task tracker joins the task. The task ends once Raft has
         // reported the outcome of its last proposal, and Raft always reports one.
-        drop(self.env.spawn.task(self.tasks.track_future(propose_all)));
+        drop(
+            self.env
+                .spawn
+                .unboxed_task(self.tasks.track_future(propose_all)),
+        );
     }
 
     /// Lets producers add only `bytes` more until the next call, or removes that limit. Further batches stay queued.

@@ -47,7 +47,7 @@ impl ColdReads {
         &self,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        self.threads.blocking(read).await
+        self.threads.unboxed_blocking(read).await
     }
 }
 
