@@ -10,19 +10,23 @@ mod large_frames;
 mod newer_requests;
 mod offsets;
 mod refresh;
+mod request;
 mod transactions;
 
 use std::future::Future;
 use std::time::Duration;
 
 use floe_model::{ErrorCode, GroupName, InvalidName, NodeAddress, TopicName};
-use floe_rpc::{CallError, ClientCalls, Context, Failure, PartitionKey, ProducerIdentity};
+use floe_rpc::{
+    CallError, ClientCalls, ClusterInfo, Context, Failure, PartitionKey, ProducerIdentity,
+};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 
 pub(crate) use self::attempts::{RetryState, is_final};
 pub(crate) use self::newer_requests::NewerRequests;
+use self::request::{Answer, Request};
 pub(crate) use self::transactions::TransactionCoordinator;
 use crate::connection::Connections;
 use crate::error::{Attempt, Cause};
@@ -179,18 +183,17 @@ impl Client {
     pub(crate) fn find_cluster(&self, timeout: Duration) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let mut retry = RetryState::new(self, timeout);
+            let ask = |call: Call| async move { call.api.describe_cluster(call.context).await };
+            let mut request = Request::new(ask);
             loop {
-                let ask = |call: Call| async move { call.api.describe_cluster(call.context).await };
-                let Err(error) =
-                    self.round(&mut retry, ATTEMPT_TIMEOUT, ask)
-                        .await
-                        .map(|cluster| {
-                            self.core
-                                .layouts
-                                .merge_nodes(&cluster.nodes, cluster.metadata_version);
-                        })
-                else {
-                    return Ok(());
+                let error = match self.round(&mut retry, ATTEMPT_TIMEOUT, &mut request).await {
+                    Ok(answer) => {
+                        let cluster: ClusterInfo = answer.into_inner();
+                        let layouts = &self.core.layouts;
+                        layouts.merge_nodes(&cluster.nodes, cluster.metadata_version);
+                        return Ok(());
+                    }
+                    Err(error) => error,
                 };
                 if is_final(&error)
                     || matches!(error.cause(), Cause::Unreachable { attempts }
@@ -203,46 +206,17 @@ impl Client {
         })
     }
 
-    /// Sends a request to one node after another until one of them responds.
-    pub(crate) async fn ask_any<T, F>(
-        &self,
-        timeout: Duration,
-        ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
-        self.rounds(timeout, ATTEMPT_TIMEOUT, SupportedBy::AllReleases, ask)
-            .await
-    }
-
-    /// Like `ask_any`, with a longer attempt timeout for slow operations.
-    pub(crate) async fn ask_any_with_long_timeout<T, F>(
-        &self,
-        timeout: Duration,
-        ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
-        self.rounds(timeout, LONG_ATTEMPT_TIMEOUT, SupportedBy::AllReleases, ask)
-            .await
-    }
-
-    /// Asks the node at `addr`.
-    pub(crate) async fn ask_addr<T, F>(
+    /// Sends a request to the node at `addr`, and repeats it after retriable failures.
+    async fn retry_at(
         &self,
         addr: &str,
         timeout: Duration,
-        mut ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
+        request: &mut Request<'_>,
+    ) -> Result<Answer, Error> {
         let mut retry = RetryState::new(self, timeout);
         loop {
             let outcome = self
-                .attempt(&mut retry, addr, ATTEMPT_TIMEOUT, &mut ask)
+                .attempt(&mut retry, addr, ATTEMPT_TIMEOUT, request)
                 .await;
             match outcome {
                 Err(error) if !is_final(&error) => retry.pause(error).await?,
@@ -252,23 +226,20 @@ impl Client {
     }
 
     /// Sends a request to the leader of a partition, following leader changes.
-    pub(crate) async fn ask_leader<T, F>(
+    async fn follow_leader(
         &self,
         topic: &TopicName,
         key: PartitionKey,
         timeout: Duration,
-        mut ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
+        request: &mut Request<'_>,
+    ) -> Result<Answer, Error> {
         let mut retry = RetryState::new(self, timeout);
         loop {
             let error = match self.core.layouts.leader(key) {
                 None => self.core.layouts.missing_leader(key),
                 Some((_, _, addr)) => {
                     let outcome = self
-                        .attempt(&mut retry, &addr, ATTEMPT_TIMEOUT, &mut ask)
+                        .attempt(&mut retry, &addr, ATTEMPT_TIMEOUT, request)
                         .await;
                     match outcome {
                         Err(error) if !is_final(&error) || is_unreachable(&error) => error,
@@ -285,30 +256,13 @@ impl Client {
         }
     }
 
-    /// Sends a request to the coordinator of a group, following coordinator changes.
-    pub(crate) async fn ask_coordinator<T, F>(
-        &self,
-        coordinator: &Coordinator,
-        timeout: Duration,
-        ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
-        self.follow_coordinator(CoordinatorOf::Group(coordinator), timeout, ask)
-            .await
-    }
-
     /// Sends a request to a coordinator, and looks the coordinator up again after a failure.
-    async fn follow_coordinator<T, F>(
+    async fn follow_coordinator(
         &self,
         coordinator: CoordinatorOf<'_>,
         timeout: Duration,
-        mut ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
+        request: &mut Request<'_>,
+    ) -> Result<Answer, Error> {
         let mut retry = RetryState::new(self, timeout);
         let mut failed: Option<String> = None;
         loop {
@@ -324,7 +278,7 @@ impl Client {
                 }
             };
             match self
-                .attempt(&mut retry, &addr, ATTEMPT_TIMEOUT, &mut ask)
+                .attempt(&mut retry, &addr, ATTEMPT_TIMEOUT, request)
                 .await
             {
                 Err(error) if !is_final(&error) || is_unreachable(&error) => {
@@ -376,19 +330,16 @@ impl Client {
 
     /// Tries the request on every known node (one `round`), and repeats the round with backoff until the request
     /// succeeds, fails permanently or times out.
-    async fn rounds<T, F>(
+    async fn rounds(
         &self,
         timeout: Duration,
         attempt_timeout: Duration,
         supported_by: SupportedBy,
-        mut ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
+        request: &mut Request<'_>,
+    ) -> Result<Answer, Error> {
         let mut retry = RetryState::new(self, timeout);
         loop {
-            let error = match self.round(&mut retry, attempt_timeout, &mut ask).await {
+            let error = match self.round(&mut retry, attempt_timeout, request).await {
                 Err(error) if !is_final(&error) => error,
                 outcome => return outcome,
             };
@@ -403,19 +354,16 @@ impl Client {
     }
 
     /// Tries each node once, until one succeeds or returns a non-retriable error.
-    async fn round<T, F>(
+    async fn round(
         &self,
         retry: &mut RetryState<'_>,
         attempt_timeout: Duration,
-        mut ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
+        request: &mut Request<'_>,
+    ) -> Result<Answer, Error> {
         let mut attempts = Vec::new();
         let mut other = None;
         for addr in self.addrs_to_ask(None) {
-            match self.attempt(retry, &addr, attempt_timeout, &mut ask).await {
+            match self.attempt(retry, &addr, attempt_timeout, request).await {
                 Err(error) if !is_final(&error) || is_unreachable(&error) => match error.cause() {
                     Cause::Unreachable { attempts: one } => attempts.extend(one.iter().cloned()),
                     _ => other = Some(error),
@@ -429,19 +377,16 @@ impl Client {
         Err(other.unwrap_or_else(|| Cause::Unreachable { attempts }.into()))
     }
 
-    async fn attempt<T, F>(
+    async fn attempt(
         &self,
         retry: &mut RetryState<'_>,
         addr: &str,
         attempt_timeout: Duration,
-        ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
+        request: &mut Request<'_>,
+    ) -> Result<Answer, Error> {
         let timeout = attempt_timeout.min(retry.left());
         let control = &self.core.control;
-        let outcome = control.ask(addr, timeout, retry.is_unsure, ask).await;
+        let outcome = request.send(control, addr, timeout, retry.is_unsure).await;
         if let Err(error) = &outcome {
             retry.is_unsure |= error.is_outcome_unknown();
         }

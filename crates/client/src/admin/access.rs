@@ -171,10 +171,11 @@ impl Admin {
     pub(super) async fn ask_first_node<T, F>(
         &self,
         request: &'static str,
-        mut ask: impl FnMut(Call) -> F,
+        mut ask: impl FnMut(Call) -> F + Send,
     ) -> Result<T, Error>
     where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
+        T: Send + 'static,
+        F: Future<Output = Result<Result<T, Failure>, RpcError>> + Send,
     {
         let mut last = None;
         for addr in self.client.addrs_to_ask(None) {

@@ -5,15 +5,13 @@
 //! remembers such a node for a while and does not send it the request again.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_rpc::{ClientConnection, Failure};
+use floe_rpc::ClientConnection;
 use parking_lot::Mutex;
-use tarpc::client::RpcError;
 
-use super::{ATTEMPT_TIMEOUT, Call, SupportedBy, is_unreachable};
+use super::{ATTEMPT_TIMEOUT, Answer, Call, Request, is_unreachable};
 use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
 use crate::{AccessFault, Client, Error};
@@ -46,21 +44,6 @@ impl NewerRequests {
 }
 
 impl Client {
-    /// Like `ask_any`, but for a request that Floe's first release does not support. If every reachable node runs
-    /// the first release, fails with `Incompatible` without waiting for the timeout.
-    pub(crate) async fn ask_any_newer<T, F>(
-        &self,
-        timeout: Duration,
-        attempt_timeout: Duration,
-        ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
-        self.rounds(timeout, attempt_timeout, SupportedBy::NewerReleases, ask)
-            .await
-    }
-
     /// Returns an `OlderBuild` error if no reachable node supports the `node_states` request.
     pub(super) async fn only_older_builds(&self, timeout: Duration) -> Option<Error> {
         let probe = |call: Call| async move { call.api.node_states(call.context).await };
@@ -78,18 +61,14 @@ impl Client {
         older
     }
 
-    /// Sends the request named `method` to the node at `addr`, without the usual retries. Fails
-    /// with `Incompatible` if the node's release does not support it.
-    pub(crate) async fn ask_newer<T, F>(
+    /// Sends the request, and finds out whether a closed connection means that the node does not support it.
+    pub(super) async fn send_newer(
         &self,
         addr: &str,
         method: &'static str,
         timeout: Duration,
-        mut ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
+        request: &mut Request<'_>,
+    ) -> Result<Answer, Error> {
         let NewerRequests {
             connections,
             older_until,
@@ -107,7 +86,7 @@ impl Client {
         // down. Conclude that the release is older only if the node closes the connection twice and serves another
         // request in between.
         for _ in 0..2 {
-            match connections.ask(addr, timeout, false, &mut ask).await {
+            match request.send(connections, addr, timeout, false).await {
                 Err(error) if matches!(error.cause(), Cause::ConnectionLost { .. }) => {}
                 outcome => return outcome,
             }

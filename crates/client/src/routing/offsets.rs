@@ -8,6 +8,7 @@ use floe_rpc::{
     CommittedOffset, FetchOffsets, ListOffsets, ListOffsetsPart, ListedOffset, OffsetAt,
     PartitionKey,
 };
+use futures::future::BoxFuture;
 
 use super::{ATTEMPT_TIMEOUT, Call, Coordinator, RetryState, is_final};
 use crate::consumer::Start;
@@ -38,38 +39,40 @@ impl Client {
     }
 
     /// Looks up one position in each given partition of one topic, and retries until all leaders have responded.
-    pub(crate) async fn look_up_offsets(
-        &self,
-        topic: &TopicName,
+    pub(crate) fn look_up_offsets<'a>(
+        &'a self,
+        topic: &'a TopicName,
         mut wanted: BTreeMap<PartitionKey, OffsetAt>,
         timeout: Duration,
-    ) -> Result<BTreeMap<PartitionKey, Option<Offset>>, Error> {
-        let mut found = BTreeMap::new();
-        let mut retry = RetryState::new(self, timeout);
-        while !wanted.is_empty() {
-            let Err(error) = self
-                .list_once(topic, &mut wanted, &mut found, retry.left())
-                .await
-            else {
-                continue;
-            };
-            if is_final(&error) && error.code() != Some(ErrorCode::UnknownTopicOrPartition) {
-                return Err(error);
-            }
-            retry.pause(error).await?;
-            // Refresh the topic's metadata, and fail if the topic was deleted. Other refresh errors are ignored
-            // here, because they recur in the next attempt.
-            match self.fresh_layout_of(topic, false, retry.left()).await {
-                Err(error) if is_final(&error) => return Err(error),
-                // The topic was recreated, so the wanted partitions no longer exist.
-                Ok(layout) if wanted.keys().any(|key| key.topic_id != layout.topic_id) => {
-                    let gone = Error::code_error(ErrorCode::UnknownTopicOrPartition);
-                    return Err(gone.in_topic(topic));
+    ) -> BoxFuture<'a, Result<BTreeMap<PartitionKey, Option<Offset>>, Error>> {
+        Box::pin(async move {
+            let mut found = BTreeMap::new();
+            let mut retry = RetryState::new(self, timeout);
+            while !wanted.is_empty() {
+                let Err(error) = self
+                    .list_once(topic, &mut wanted, &mut found, retry.left())
+                    .await
+                else {
+                    continue;
+                };
+                if is_final(&error) && error.code() != Some(ErrorCode::UnknownTopicOrPartition) {
+                    return Err(error);
                 }
-                Ok(_) | Err(_) => {}
+                retry.pause(error).await?;
+                // Refresh the topic's metadata, and fail if the topic was deleted. Other refresh errors are ignored
+                // here, because they recur in the next attempt.
+                match self.fresh_layout_of(topic, false, retry.left()).await {
+                    Err(error) if is_final(&error) => return Err(error),
+                    // The topic was recreated, so the wanted partitions no longer exist.
+                    Ok(layout) if wanted.keys().any(|key| key.topic_id != layout.topic_id) => {
+                        let gone = Error::code_error(ErrorCode::UnknownTopicOrPartition);
+                        return Err(gone.in_topic(topic));
+                    }
+                    Ok(_) | Err(_) => {}
+                }
             }
-        }
-        Ok(found)
+            Ok(found)
+        })
     }
 
     /// Returns the offset at which to start reading each given partition of one topic. If a
@@ -148,33 +151,36 @@ impl Client {
     }
 
     /// Sends one lookup request to the node at `addr`, without retries.
-    pub(crate) async fn list_offsets_at(
-        &self,
-        addr: &str,
+    pub(crate) fn list_offsets_at<'a>(
+        &'a self,
+        addr: &'a str,
         mut parts: Vec<ListOffsetsPart>,
         timeout: Duration,
-    ) -> Result<Vec<ListedOffset>, Error> {
-        if parts.iter().any(|part| part.at == OffsetAt::HighWatermark) {
-            let ask = |call: Call| {
-                let request = ListOffsets {
-                    parts: parts.clone(),
+    ) -> BoxFuture<'a, Result<Vec<ListedOffset>, Error>> {
+        Box::pin(async move {
+            if parts.iter().any(|part| part.at == OffsetAt::HighWatermark) {
+                let ask = |call: Call| {
+                    let request = ListOffsets {
+                        parts: parts.clone(),
+                    };
+                    async move { call.api.list_offsets(call.context, request).await }
                 };
-                async move { call.api.list_offsets(call.context, request).await }
-            };
-            match Box::pin(self.ask_newer(addr, "high_watermarks", timeout, ask)).await {
-                Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {}
-                outcome => return outcome,
-            }
-            // An older release has no transactions, so its end offset is the high watermark.
-            for part in &mut parts {
-                if part.at == OffsetAt::HighWatermark {
-                    part.at = OffsetAt::End;
+                match Box::pin(self.ask_newer(addr, "high_watermarks", timeout, ask)).await {
+                    Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {}
+                    outcome => return outcome,
+                }
+                // An older release has no transactions, so its end offset is the high watermark.
+                for part in &mut parts {
+                    if part.at == OffsetAt::HighWatermark {
+                        part.at = OffsetAt::End;
+                    }
                 }
             }
-        }
-        let request = ListOffsets { parts };
-        let ask = |call: Call| async move { call.api.list_offsets(call.context, request).await };
-        self.core.control.ask(addr, timeout, false, ask).await
+            let request = ListOffsets { parts };
+            let ask =
+                |call: Call| async move { call.api.list_offsets(call.context, request).await };
+            self.core.control.ask(addr, timeout, false, ask).await
+        })
     }
 
     /// Returns a group's committed offsets for the given partitions, or for all partitions.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use floe_model::{ErrorCode, TopicName};
 use floe_rpc::{Topics, TopicsRequest};
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 
 use super::{ATTEMPT_TIMEOUT, Call, RetryState};
@@ -22,23 +23,25 @@ const NEWS_DELAY: Duration = Duration::from_millis(500);
 impl Client {
     /// Requests the metadata of `topics` and merges it into the cache. Tries one node after
     /// another, without waiting long for an unresponsive one.
-    pub(crate) async fn refresh(
-        &self,
-        topics: &[TopicName],
+    pub(crate) fn refresh<'a>(
+        &'a self,
+        topics: &'a [TopicName],
         auto_create: bool,
         timeout: Duration,
-    ) -> Result<Topics, Error> {
-        let after = timeout.min(ATTEMPT_TIMEOUT);
-        let asking = self.ask_for_layout(topics, auto_create, after);
-        tokio::time::timeout(after, asking)
-            .await
-            .unwrap_or_else(|_| {
-                Err(Error::from(Cause::DeadlineExceeded {
-                    after,
-                    is_unsure: false,
-                    last: None,
-                }))
-            })
+    ) -> BoxFuture<'a, Result<Topics, Error>> {
+        Box::pin(async move {
+            let after = timeout.min(ATTEMPT_TIMEOUT);
+            let asking = self.ask_for_layout(topics, auto_create, after);
+            tokio::time::timeout(after, asking)
+                .await
+                .unwrap_or_else(|_| {
+                    Err(Error::from(Cause::DeadlineExceeded {
+                        after,
+                        is_unsure: false,
+                        last: None,
+                    }))
+                })
+        })
     }
 
     /// The body of `refresh`, without the overall timeout.
@@ -100,41 +103,43 @@ impl Client {
     }
 
     /// Fetches a topic's current partitions and leaders from the cluster, bypassing the cache.
-    pub(crate) async fn fresh_layout_of(
-        &self,
-        topic: &TopicName,
+    pub(crate) fn fresh_layout_of<'a>(
+        &'a self,
+        topic: &'a TopicName,
         auto_create: bool,
         timeout: Duration,
-    ) -> Result<Arc<Layout>, Error> {
-        let mut retry = RetryState::new(self, timeout);
-        let news_due = self.core.env.clock.now() + NEWS_DELAY.min(timeout / 2);
-        loop {
-            let names = std::slice::from_ref(topic);
-            let error = match self.refresh(names, auto_create, retry.left()).await {
-                Ok(answer) if answer.topics.iter().any(|info| info.name == *topic) => {
-                    if let Some(layout) = self.core.layouts.topic(topic) {
-                        return Ok(layout);
+    ) -> BoxFuture<'a, Result<Arc<Layout>, Error>> {
+        Box::pin(async move {
+            let mut retry = RetryState::new(self, timeout);
+            let news_due = self.core.env.clock.now() + NEWS_DELAY.min(timeout / 2);
+            loop {
+                let names = std::slice::from_ref(topic);
+                let error = match self.refresh(names, auto_create, retry.left()).await {
+                    Ok(answer) if answer.topics.iter().any(|info| info.name == *topic) => {
+                        if let Some(layout) = self.core.layouts.topic(topic) {
+                            return Ok(layout);
+                        }
+                        Error::from(Cause::Answer)
                     }
-                    Error::from(Cause::Answer)
-                }
-                Ok(answer) => {
-                    let missing = Error::code_error(ErrorCode::UnknownTopicOrPartition);
-                    let layouts = &self.core.layouts;
-                    let is_stale = layouts.is_stale(topic, answer.metadata_version);
-                    if !is_stale && self.core.env.clock.now() >= news_due {
-                        layouts.forget(topic, answer.metadata_version);
-                        return Err(missing.in_topic(topic));
+                    Ok(answer) => {
+                        let missing = Error::code_error(ErrorCode::UnknownTopicOrPartition);
+                        let layouts = &self.core.layouts;
+                        let is_stale = layouts.is_stale(topic, answer.metadata_version);
+                        if !is_stale && self.core.env.clock.now() >= news_due {
+                            layouts.forget(topic, answer.metadata_version);
+                            return Err(missing.in_topic(topic));
+                        }
+                        self.core.want_second_opinion();
+                        missing
                     }
-                    self.core.want_second_opinion();
-                    missing
-                }
-                Err(error) if super::is_final(&error) => return Err(error.in_topic(topic)),
-                Err(error) => error,
-            };
-            retry
-                .pause(error)
-                .await
-                .map_err(|error| error.in_topic(topic).at_step("looking up its partitions"))?;
-        }
+                    Err(error) if super::is_final(&error) => return Err(error.in_topic(topic)),
+                    Err(error) => error,
+                };
+                retry
+                    .pause(error)
+                    .await
+                    .map_err(|error| error.in_topic(topic).at_step("looking up its partitions"))?;
+            }
+        })
     }
 }

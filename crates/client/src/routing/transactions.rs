@@ -5,15 +5,13 @@
 //!   cluster's feature level includes transactions.
 //! - A failed commit is reported as definite only if no attempt can have taken effect.
 
-use std::future::Future;
 use std::time::Duration;
 
 use floe_model::ErrorCode;
-use floe_rpc::{EndTransaction, Failure, InitTransactions, ProducerIdentity};
+use floe_rpc::{EndTransaction, InitTransactions, ProducerIdentity};
 use parking_lot::Mutex;
-use tarpc::client::RpcError;
 
-use super::{ATTEMPT_TIMEOUT, Call, CoordinatorOf, RetryState, is_final, is_unreachable};
+use super::{ATTEMPT_TIMEOUT, Call, RetryState, is_final, is_unreachable};
 use crate::error::Cause;
 use crate::{Client, Error};
 
@@ -86,20 +84,6 @@ impl Client {
             true => commit_error(error, attempts),
             false => error,
         })
-    }
-
-    /// Sends a request to the coordinator of a transactional id, following coordinator changes.
-    pub(crate) async fn ask_transaction_coordinator<T, F>(
-        &self,
-        coordinator: &TransactionCoordinator,
-        timeout: Duration,
-        ask: impl FnMut(Call) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
-    {
-        self.follow_coordinator(CoordinatorOf::Transaction(coordinator), timeout, ask)
-            .await
     }
 
     /// Looks up the coordinator's address, and repeats the lookup within the deadline of the request.
