@@ -17,6 +17,8 @@ const VERSION: u8 = 1;
 const EXPANSION_MAX: usize = 16;
 /// The decoder's limit for short inputs. It bounds the allocation that a wrong length field can cause.
 const SHORT_LIMIT: usize = 256 << 20;
+/// The longest input that counts as short.
+const SHORT_BYTES_MAX: usize = SHORT_LIMIT / EXPANSION_MAX;
 /// The decoder's limit for all other inputs, which is more than any node can hold.
 const LONG_LIMIT: usize = usize::MAX >> 24;
 
@@ -76,7 +78,12 @@ pub fn decode<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T
             limit: LIMIT,
         });
     }
-    decode_any_size(bytes)
+    // The condition is a constant, so the decoder for long inputs is compiled only for types that need it.
+    if const { LIMIT <= SHORT_BYTES_MAX } {
+        whole(decode_within::<T, SHORT_LIMIT>(body_of(bytes)?)?)
+    } else {
+        decode_any_size(bytes)
+    }
 }
 
 /// Decodes a snapshot that [`encode`] wrote. There is no size limit, because a node must load whatever it has stored.
@@ -84,10 +91,7 @@ pub fn decode<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T
 /// # Errors
 /// Fails if the bytes have an unknown version or are malformed.
 pub fn decode_any_size<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    match decode_start(bytes)? {
-        (value, []) => Ok(value),
-        (_, rest) => Err(DecodeError::Trailing { excess: rest.len() }),
-    }
+    whole(decode_start(bytes)?)
 }
 
 /// Decodes the value at the start of `bytes`, and also returns the bytes that follow it.
@@ -95,16 +99,35 @@ pub fn decode_any_size<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeErr
 /// # Errors
 /// Fails if the bytes have an unknown version or are malformed.
 pub fn decode_start<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), DecodeError> {
-    let (&found, body) = bytes.split_first().ok_or(DecodeError::Empty)?;
-    if found != VERSION {
-        return Err(DecodeError::Version { found });
+    let body = body_of(bytes)?;
+    match body.len() <= SHORT_BYTES_MAX {
+        true => decode_within::<T, SHORT_LIMIT>(body),
+        false => decode_within::<T, LONG_LIMIT>(body),
     }
-    let config = config::standard();
-    let (value, consumed) = match body.len() <= SHORT_LIMIT / EXPANSION_MAX {
-        true => bincode::serde::decode_from_slice(body, config.with_limit::<SHORT_LIMIT>())?,
-        false => bincode::serde::decode_from_slice(body, config.with_limit::<LONG_LIMIT>())?,
-    };
+}
+
+/// Checks the version byte and returns what follows it.
+fn body_of(bytes: &[u8]) -> Result<&[u8], DecodeError> {
+    match bytes.split_first().ok_or(DecodeError::Empty)? {
+        (&VERSION, body) => Ok(body),
+        (&found, _) => Err(DecodeError::Version { found }),
+    }
+}
+
+fn decode_within<T: DeserializeOwned, const MEMORY: usize>(
+    body: &[u8],
+) -> Result<(T, &[u8]), DecodeError> {
+    let config = config::standard().with_limit::<MEMORY>();
+    let (value, consumed) = bincode::serde::decode_from_slice(body, config)?;
     Ok((value, &body[consumed..]))
+}
+
+/// Rejects a value that is followed by more bytes.
+fn whole<T>((value, rest): (T, &[u8])) -> Result<T, DecodeError> {
+    match rest.len() {
+        0 => Ok(value),
+        excess => Err(DecodeError::Trailing { excess }),
+    }
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, WireError> {
         Some(&found) => return Err(WireError::Version { found }),
         None => return Err(WireError::Empty),
     }
-    decode_frame(&bytes.slice(1..), BYTES_MAX, PinPolicy::Free)
+    decode_large_frame(&bytes.slice(1..), BYTES_MAX, PinPolicy::Free)
 }
 
 /// Appends the encoding of `value` without a version byte, up to `limit_bytes`. After an error,
@@ -105,18 +105,24 @@ pub(crate) fn decode_frame<T: DeserializeOwned>(
     limit_bytes: usize,
     pinning: PinPolicy,
 ) -> Result<T, WireError> {
-    if frame.len() > limit_bytes {
-        return Err(WireError::TooLarge { limit_bytes });
-    }
     // bincode's size limit is a type parameter, so each limit needs its own branch. The limit bounds how much
     // memory a forged length can make the decoder allocate.
     if limit_bytes <= CONTROL_FRAME_BYTES_MAX {
         let config = config::standard().with_limit::<CONTROL_FRAME_BYTES_MAX>();
-        decode_with(frame, pinning, config)
+        decode_with(frame, limit_bytes, pinning, config)
     } else {
-        let config = config::standard().with_limit::<FRAME_BYTES_MAX>();
-        decode_with(frame, pinning, config)
+        decode_large_frame(frame, limit_bytes, pinning)
     }
+}
+
+/// Like [`decode_frame`] for a type that never has the limit of control frames, so only one decoder is compiled.
+pub(crate) fn decode_large_frame<T: DeserializeOwned>(
+    frame: &Bytes,
+    limit_bytes: usize,
+    pinning: PinPolicy,
+) -> Result<T, WireError> {
+    let config = config::standard().with_limit::<FRAME_BYTES_MAX>();
+    decode_with(frame, limit_bytes, pinning, config)
 }
 
 /// Decodes a value at the start of `frame`, and also returns its encoded length.
@@ -127,9 +133,13 @@ pub(crate) fn decode_start<T: DeserializeOwned>(frame: &[u8]) -> Result<(T, usiz
 
 fn decode_with<T: DeserializeOwned>(
     frame: &Bytes,
+    limit_bytes: usize,
     pinning: PinPolicy,
     config: impl Config,
 ) -> Result<T, WireError> {
+    if frame.len() > limit_bytes {
+        return Err(WireError::TooLarge { limit_bytes });
+    }
     let _guard = FrameGuard::set(frame, pinning);
     let (value, used) =
         bincode::serde::borrow_decode_from_slice(frame, config).map_err(WireError::Undecodable)?;

@@ -96,6 +96,11 @@ struct Version {
 /// # Errors
 /// The first line that cannot be read or does not fit the lines before it.
 pub fn read_history(mut input: impl BufRead) -> Result<History, HistoryError> {
+    read_lines(&mut input)
+}
+
+/// This function is not generic, so the large parser of events is compiled only in this crate.
+fn read_lines(mut input: &mut dyn BufRead) -> Result<History, HistoryError> {
     let mut line = 1;
     let first = next_line(&mut input, line)?.ok_or(HistoryError::Empty)?;
     let Version { schema } = parse(&first, line)?;

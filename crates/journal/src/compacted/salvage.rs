@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use floe_env::OpenMode;
 use floe_model::Offset;
+use futures::future::BoxFuture;
 
 use crate::RaftGroupLog;
 use crate::compacted::manifest::Coverage;
@@ -28,62 +29,65 @@ impl RaftGroupLog {
     ///
     /// # Errors
     /// A file cannot be read or written for another reason than damage.
-    pub async fn salvage_compacted(&self) -> Result<Vec<Range<Offset>>, CompactionError> {
-        let group = self.core();
-        let Some(set) = group.stored_set() else {
-            return Ok(Vec::new());
-        };
-        let (start, end) = {
-            let state = group.lock();
-            (state.start, state.tail.end())
-        };
-        let (mut coverage, mut segments) = (set.coverage.clone(), Vec::new());
-        let mut lost = Vec::new();
-        if group.compacted_log().files.lock().manifest == ManifestState::Lost {
-            coverage = Coverage::starting_at(Offset::ZERO);
-            coverage.end = start.next_offset;
-            let appended_ms = end.appended_at_ms..end.appended_at_ms;
-            let mut covered = None;
-            for file in newest_files(group).await? {
-                lost.extend(
-                    covered
-                        .replace(file.offsets.end)
-                        .map(|from| from..file.offsets.start),
-                );
-                coverage.end = coverage.end.max(file.offsets.end);
-                segments.extend(
-                    copy(group, file, appended_ms.clone(), end.next_offset, &mut lost).await?,
-                );
-            }
-            lost.push(covered.unwrap_or_default()..coverage.end);
-        }
-        for segment in &set.segments {
-            let summary = segment.summary;
-            let Some(file) = load(group, summary.id).await? else {
-                lost.push(summary.base_offset..summary.next_offset);
-                continue;
+    pub fn salvage_compacted(&self) -> BoxFuture<'_, Result<Vec<Range<Offset>>, CompactionError>> {
+        Box::pin(async move {
+            let group = self.core();
+            let Some(set) = group.stored_set() else {
+                return Ok(Vec::new());
             };
-            if summary.next_offset <= end.next_offset && is_intact(group, file.clone()).await? {
-                segments.push(segment.clone());
-            } else {
-                let appended_ms = summary.first_appended_at_ms..summary.last_appended_at_ms;
-                segments.extend(copy(group, file, appended_ms, end.next_offset, &mut lost).await?);
+            let (start, end) = {
+                let state = group.lock();
+                (state.start, state.tail.end())
+            };
+            let (mut coverage, mut segments) = (set.coverage.clone(), Vec::new());
+            let mut lost = Vec::new();
+            if group.compacted_log().files.lock().manifest == ManifestState::Lost {
+                coverage = Coverage::starting_at(Offset::ZERO);
+                coverage.end = start.next_offset;
+                let appended_ms = end.appended_at_ms..end.appended_at_ms;
+                let mut covered = None;
+                for file in newest_files(group).await? {
+                    lost.extend(
+                        covered
+                            .replace(file.offsets.end)
+                            .map(|from| from..file.offsets.start),
+                    );
+                    coverage.end = coverage.end.max(file.offsets.end);
+                    segments.extend(
+                        copy(group, file, appended_ms.clone(), end.next_offset, &mut lost).await?,
+                    );
+                }
+                lost.push(covered.unwrap_or_default()..coverage.end);
             }
-        }
-        coverage.end = coverage.end.min(end.next_offset);
-        coverage.first_offset = coverage.first_offset.min(coverage.end);
-        coverage.clean_before = coverage.clean_before.min(coverage.end);
-        coverage
-            .passes
-            .retain(|pass| pass.clean_before <= end.next_offset);
-        lost.retain(|offsets| !offsets.is_empty());
-        if !lost.is_empty() {
-            mark_gaps(group, true).await?;
-        }
-        group
-            .commit_set(&set, SegmentSet { coverage, segments })
-            .await?;
-        Ok(lost)
+            for segment in &set.segments {
+                let summary = segment.summary;
+                let Some(file) = load(group, summary.id).await? else {
+                    lost.push(summary.base_offset..summary.next_offset);
+                    continue;
+                };
+                if summary.next_offset <= end.next_offset && is_intact(group, file.clone()).await? {
+                    segments.push(segment.clone());
+                } else {
+                    let appended_ms = summary.first_appended_at_ms..summary.last_appended_at_ms;
+                    segments
+                        .extend(copy(group, file, appended_ms, end.next_offset, &mut lost).await?);
+                }
+            }
+            coverage.end = coverage.end.min(end.next_offset);
+            coverage.first_offset = coverage.first_offset.min(coverage.end);
+            coverage.clean_before = coverage.clean_before.min(coverage.end);
+            coverage
+                .passes
+                .retain(|pass| pass.clean_before <= end.next_offset);
+            lost.retain(|offsets| !offsets.is_empty());
+            if !lost.is_empty() {
+                mark_gaps(group, true).await?;
+            }
+            group
+                .commit_set(&set, SegmentSet { coverage, segments })
+                .await?;
+            Ok(lost)
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use floe_model::{Level, LogId, LogIndex, Offset, RaftGroupId};
 use floe_record::{Entry, StampedBatch};
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::log::core::RaftGroupCore;
@@ -287,8 +288,12 @@ impl RaftGroupLog {
     /// # Errors
     /// Returns `StateBehind` if a newer state is already saved or `id` is not applied, and `Full`
     /// or `Poisoned` if the write fails.
-    pub async fn save_state(&self, id: LogId, state: Bytes) -> Result<SyncReceipt, StoreError> {
-        self.core.save_state(id, state).await
+    pub fn save_state(
+        &self,
+        id: LogId,
+        state: Bytes,
+    ) -> BoxFuture<'_, Result<SyncReceipt, StoreError>> {
+        Box::pin(self.core.save_state(id, state))
     }
 
     /// Removes the entries up to and including `upto`. Their files are deleted in the background.

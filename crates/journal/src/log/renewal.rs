@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_model::{Incarnation, RaftGroupId};
+use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use crate::background::file_removal::{remove_group, stored_groups};
@@ -49,54 +50,56 @@ impl Journal {
     /// # Errors
     /// Fails if the group never existed, or if its damage has not been recorded by a checkpoint. If the storage
     /// fails during the call, the group accepts no changes until a later call succeeds.
-    pub async fn renew_group(
+    pub fn renew_group(
         &self,
         id: RaftGroupId,
         kind: LogKind,
         meta: Bytes,
-    ) -> Result<RaftGroupLog, StoreError> {
-        let node = self.node();
-        check_meta(node, &meta)?;
-        let _alone = node.renewals.write().await;
-        let (former, was_deleted) = {
-            let groups = node.groups.lock();
-            let was_deleted = groups.deleted.contains(&id);
-            match groups.live.get(&id) {
-                Some(group) => (Some(group.clone()), false),
-                None if was_deleted || groups.lost.contains_key(&id) => (None, was_deleted),
-                None => return Err(StoreError::UnknownGroup(id)),
+    ) -> BoxFuture<'_, Result<RaftGroupLog, StoreError>> {
+        Box::pin(async move {
+            let node = self.node();
+            check_meta(node, &meta)?;
+            let _alone = node.renewals.write().await;
+            let (former, was_deleted) = {
+                let groups = node.groups.lock();
+                let was_deleted = groups.deleted.contains(&id);
+                match groups.live.get(&id) {
+                    Some(group) => (Some(group.clone()), false),
+                    None if was_deleted || groups.lost.contains_key(&id) => (None, was_deleted),
+                    None => return Err(StoreError::UnknownGroup(id)),
+                }
+            };
+            if let Some(former) = former {
+                if former.meta == meta {
+                    return same_group(former, kind, &meta);
+                }
+                if !former.lock().damage_recorded {
+                    return Err(StoreError::NotDamaged(id));
+                }
+                // Stop the old Raft group before queueing the journal record that replaces it (RENEW). `mark_deleted`
+                // takes the group's lock, so no record of the old group can follow the RENEW record.
+                former.mark_deleted().await;
             }
-        };
-        if let Some(former) = former {
-            if former.meta == meta {
-                return same_group(former, kind, &meta);
+            self.set_aside(id, was_deleted).await?;
+            let state = LogState::new(LogPosition::ORIGIN);
+            let made = RaftGroupCore::new(id, kind, meta.clone(), Arc::downgrade(node), state);
+            let made = Arc::new(made);
+            let body = FrameBody::Renew {
+                kind,
+                meta: meta.clone(),
+            };
+            let (table, new_group) = (Arc::downgrade(node), made.clone());
+            let succeed = move || {
+                if let Some(node) = table.upgrade() {
+                    replace_group(&node, new_group);
+                }
+            };
+            durable(node, &made, body, meta.len() + 1, succeed).await?;
+            match self.group(id) {
+                Some(group) => same_group(group.core().clone(), kind, &meta),
+                None => Err(StoreError::Deleted(id)),
             }
-            if !former.lock().damage_recorded {
-                return Err(StoreError::NotDamaged(id));
-            }
-            // Stop the old Raft group before queueing the journal record that replaces it (RENEW). `mark_deleted`
-            // takes the group's lock, so no record of the old group can follow the RENEW record.
-            former.mark_deleted().await;
-        }
-        self.set_aside(id, was_deleted).await?;
-        let state = LogState::new(LogPosition::ORIGIN);
-        let made = RaftGroupCore::new(id, kind, meta.clone(), Arc::downgrade(node), state);
-        let made = Arc::new(made);
-        let body = FrameBody::Renew {
-            kind,
-            meta: meta.clone(),
-        };
-        let (table, new_group) = (Arc::downgrade(node), made.clone());
-        let succeed = move || {
-            if let Some(node) = table.upgrade() {
-                replace_group(&node, new_group);
-            }
-        };
-        durable(node, &made, body, meta.len() + 1, succeed).await?;
-        match self.group(id) {
-            Some(group) => same_group(group.core().clone(), kind, &meta),
-            None => Err(StoreError::Deleted(id)),
-        }
+        })
     }
 
     /// Empties the directories of groups that the store does not know, so that their ids can be

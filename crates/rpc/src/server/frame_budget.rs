@@ -13,12 +13,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use floe_env::timer_deadline;
-use serde::de::DeserializeOwned;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::codec::Decoder;
 
-use crate::transport::codec::{IncomingMessage, RequestReader};
+use crate::transport::codec::{IncomingMessage, Message, RequestReader};
 use crate::transport::frame::FrameError;
 
 /// Frames up to this size need no reservation, so heartbeats and fetches never wait behind produce requests.
@@ -97,7 +96,7 @@ impl<Req> BudgetedReader<Req> {
     }
 }
 
-impl<Req: DeserializeOwned> Decoder for BudgetedReader<Req> {
+impl<Req: Message> Decoder for BudgetedReader<Req> {
     type Item = Arrival<Req>;
     type Error = FrameError;
 
@@ -147,6 +146,10 @@ mod tests {
     use crate::{Payload, wire};
 
     const FRAME_BYTES_MAX: usize = 1 << 20;
+
+    impl Message for Payload {
+        const HAS_CONTROL_FRAMES: bool = true;
+    }
 
     type Requests = FramedRead<Cursor<Vec<u8>>, BudgetedReader<Payload>>;
 

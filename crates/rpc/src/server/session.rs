@@ -19,7 +19,6 @@ use bytes::BytesMut;
 use floe_env::Stream;
 use futures::{FutureExt as _, Sink, StreamExt};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tarpc::{Response, ServerError};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{Mutex, MutexGuard, OwnedSemaphorePermit};
@@ -30,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use crate::limits::BUFFER_BYTES;
 use crate::server::frame_budget::{Arrival, BudgetedReader, FrameBudget, SMALL_BYTES_MAX};
 use crate::server::in_flight::{self, InFlight};
-use crate::transport::codec::{IncomingMessage, ReplyWriter};
+use crate::transport::codec::{IncomingMessage, Message, ReplyWriter};
 use crate::transport::frame::FrameError;
 use crate::{Context, ServerLimits};
 
@@ -81,7 +80,7 @@ pub(crate) struct Session<Req, Resp, H, W> {
 
 impl<Req, Resp, H, F, W, G> Session<Req, Resp, H, W>
 where
-    Req: DeserializeOwned,
+    Req: Message,
     Resp: Serialize + Send + 'static,
     H: Fn(Context, Req) -> F,
     F: Future<Output = Result<Resp, ServerError>> + Send + 'static,

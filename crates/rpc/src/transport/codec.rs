@@ -32,11 +32,48 @@ use crate::payload::PinPolicy;
 use crate::server::in_flight::RequestLoad;
 use crate::transport::frame::{self, FrameError};
 use crate::wire::{self, WireError};
+use crate::{ClientApiRequest, ClientApiResponse, PeerApiRequest, PeerApiResponse};
 
 const REQUEST: u8 = 0;
 const CANCEL: u8 = 1;
 /// The first byte of an `Ok` in bincode.
 const OK: u8 = 0;
+
+/// The request or response type of a service.
+pub(crate) trait Message: DeserializeOwned {
+    /// Whether some connections of the service have the smaller limit of control frames. That limit needs a second
+    /// copy of the type's decoder.
+    const HAS_CONTROL_FRAMES: bool;
+}
+
+impl Message for ClientApiRequest {
+    const HAS_CONTROL_FRAMES: bool = false;
+}
+
+impl Message for ClientApiResponse {
+    const HAS_CONTROL_FRAMES: bool = false;
+}
+
+impl Message for PeerApiRequest {
+    const HAS_CONTROL_FRAMES: bool = true;
+}
+
+impl Message for PeerApiResponse {
+    const HAS_CONTROL_FRAMES: bool = true;
+}
+
+/// Decodes a frame that holds an `M` inside the envelope `T`.
+fn decode_message<M: Message, T: DeserializeOwned>(
+    frame: &Bytes,
+    limit_bytes: usize,
+    pinning: PinPolicy,
+) -> Result<T, WireError> {
+    if M::HAS_CONTROL_FRAMES {
+        wire::decode_frame(frame, limit_bytes, pinning)
+    } else {
+        wire::decode_large_frame(frame, limit_bytes, pinning)
+    }
+}
 
 /// What a server reads.
 #[derive(Debug)]
@@ -60,7 +97,7 @@ impl<Req> RequestReader<Req> {
     }
 }
 
-impl<Req: DeserializeOwned> Decoder for RequestReader<Req> {
+impl<Req: Message> Decoder for RequestReader<Req> {
     type Item = IncomingMessage<Req>;
     type Error = FrameError;
 
@@ -81,7 +118,7 @@ impl<Req: DeserializeOwned> Decoder for RequestReader<Req> {
             return Err(WireError::Version { found: kind }.into());
         }
         let (id, ttl_ms, message): (u64, u32, Req) =
-            wire::decode_frame(&frame, self.limit_bytes, PinPolicy::Bounded)?;
+            decode_message::<Req, _>(&frame, self.limit_bytes, PinPolicy::Bounded)?;
         let admitted = RequestLoad {
             id,
             ttl: Duration::from_millis(u64::from(ttl_ms)).min(TTL_MAX),
@@ -181,7 +218,7 @@ impl<Req: Serialize, Resp> Encoder<ClientMessage<TimedRequest<Req>>> for ClientC
     }
 }
 
-impl<Req, Resp: DeserializeOwned> Decoder for ClientCodec<Req, Resp> {
+impl<Req, Resp: Message> Decoder for ClientCodec<Req, Resp> {
     type Item = Response<Resp>;
     type Error = FrameError;
 
@@ -209,11 +246,12 @@ impl<Req, Resp: DeserializeOwned> Decoder for ClientCodec<Req, Resp> {
     }
 }
 
-fn reply_body<Resp: DeserializeOwned>(
+fn reply_body<Resp: Message>(
     body: &Bytes,
     limit_bytes: usize,
 ) -> Result<Result<Resp, ServerError>, WireError> {
-    let message: Result<Resp, String> = wire::decode_frame(body, limit_bytes, PinPolicy::Free)?;
+    let message: Result<Resp, String> =
+        decode_message::<Resp, _>(body, limit_bytes, PinPolicy::Free)?;
     Ok(message.map_err(|detail| ServerError::new(io::ErrorKind::Other, detail)))
 }
 

@@ -12,14 +12,14 @@ use std::time::Duration;
 use floe_access::Secret;
 use floe_env::{Env, Port, SecuredStream, Stream, TlsError};
 use floe_model::Level;
+use futures::future::BoxFuture;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tarpc::RequestName;
 use tokio_util::codec::Framed;
 
 use crate::call::{CallStub, Pulse};
 use crate::limits::BUFFER_BYTES;
-use crate::transport::codec::ClientCodec;
+use crate::transport::codec::{ClientCodec, Message};
 use crate::transport::handshake::{self, HandshakeError, Hello};
 use crate::transport::{login, tls, token};
 use crate::{ClientLogin, LoginFault, PeerIdentity, Refusal};
@@ -128,26 +128,28 @@ pub(crate) async fn dial_with_token(
 }
 
 /// Makes one connection.
-async fn greet(
-    env: &Env,
+fn greet<'a>(
+    env: &'a Env,
     port: Port,
-    addr: &str,
-    hello: &Hello,
-    beside: HelloExtra<'_>,
-) -> Result<(Stream, PeerIdentity), ConnectError> {
-    let SecuredStream {
-        mut stream, uris, ..
-    } = tls::connect(env, port, addr).await?;
-    let answered = match beside {
-        HelloExtra::Nothing => handshake::dial(&mut stream, hello).await,
-        HelloExtra::Node(me) => handshake::dial_with_fields(&mut stream, hello, me).await,
-        HelloExtra::Login(login) => login::dial(env, &mut stream, hello, login).await,
-    };
-    let server = answered.map_err(|error| explain(env, port, error))?;
-    if let Hello::Peer { .. } = hello {
-        tls::check_node(uris.as_deref(), &server).map_err(ConnectError::Refused)?;
-    }
-    Ok((stream, server))
+    addr: &'a str,
+    hello: &'a Hello,
+    beside: HelloExtra<'a>,
+) -> BoxFuture<'a, Result<(Stream, PeerIdentity), ConnectError>> {
+    Box::pin(async move {
+        let SecuredStream {
+            mut stream, uris, ..
+        } = tls::connect(env, port, addr).await?;
+        let answered = match beside {
+            HelloExtra::Nothing => handshake::dial(&mut stream, hello).await,
+            HelloExtra::Node(me) => handshake::dial_with_fields(&mut stream, hello, me).await,
+            HelloExtra::Login(login) => login::dial(env, &mut stream, hello, login).await,
+        };
+        let server = answered.map_err(|error| explain(env, port, error))?;
+        if let Hello::Peer { .. } = hello {
+            tls::check_node(uris.as_deref(), &server).map_err(ConnectError::Refused)?;
+        }
+        Ok((stream, server))
+    })
 }
 
 fn explain(env: &Env, port: Port, error: HandshakeError) -> ConnectError {
@@ -171,7 +173,7 @@ pub(crate) fn open<Req, Resp>(
 )
 where
     Req: RequestName + Serialize + Send + 'static,
-    Resp: DeserializeOwned + Send + 'static,
+    Resp: Message + Send + 'static,
 {
     let pulse = Pulse::default();
     let codec = ClientCodec::<Req, Resp>::new(frame_bytes_max, pulse.clone());

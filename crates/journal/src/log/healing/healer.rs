@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_model::NodeId;
+use futures::future::BoxFuture;
 
 use crate::log::core::RaftGroupCore;
 use crate::log::healing::protocol::{Peers, Reply, Want};
@@ -56,45 +57,49 @@ pub(crate) struct Healer<'a> {
 
 impl Journal {
     /// Heals the files in which reads, the restart or the scrub have found damage. Runs until it is dropped.
-    pub async fn heal(&self, peers: &dyn Peers) {
-        let (node, mut retries) = (self.node(), BTreeMap::new());
-        let repaired = self.repair_marks();
-        // The restart, or an earlier call, may have left suspect files.
-        let logs = self.groups().into_iter().filter_map(|id| self.group(id));
-        for log in logs.filter(|log| !log.core().lock().suspects.files.is_empty()) {
-            node.healing.report(log.id());
-        }
-        loop {
-            let reported = std::mem::take(&mut *node.healing.reported.lock());
-            let now = node.clock.now();
-            retries.extend(reported.into_iter().map(|id| (id, (now, PAUSE_MIN))));
-            let next = retries.iter().map(|(id, (due, pause))| (*due, *id, *pause));
-            let Some((due, id, pause)) = next.min() else {
-                node.healing.wake.notified().await;
-                continue;
-            };
-            if due > now {
-                let reported = node.healing.wake.notified();
-                if tokio::time::timeout(due - now, reported).await.is_ok() {
-                    continue;
-                }
+    pub fn heal<'a>(&'a self, peers: &'a dyn Peers) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let (node, mut retries) = (self.node(), BTreeMap::new());
+            let repaired = self.repair_marks();
+            // The restart, or an earlier call, may have left suspect files.
+            let logs = self.groups().into_iter().filter_map(|id| self.group(id));
+            for log in logs.filter(|log| !log.core().lock().suspects.files.is_empty()) {
+                node.healing.report(log.id());
             }
-            let group = self.group(id).map(|log| log.core().clone());
-            let unreadable = match group.filter(|group| group.lock().check_writable().is_ok()) {
-                Some(group) => {
-                    Box::pin(attempt(node, group, peers, repaired.contains_key(&id))).await
+            loop {
+                let reported = std::mem::take(&mut *node.healing.reported.lock());
+                let now = node.clock.now();
+                retries.extend(reported.into_iter().map(|id| (id, (now, PAUSE_MIN))));
+                let next = retries.iter().map(|(id, (due, pause))| (*due, *id, *pause));
+                let Some((due, id, pause)) = next.min() else {
+                    node.healing.wake.notified().await;
+                    continue;
+                };
+                if due > now {
+                    let reported = node.healing.wake.notified();
+                    if tokio::time::timeout(due - now, reported).await.is_ok() {
+                        continue;
+                    }
                 }
-                None => None,
-            };
-            match unreadable {
-                Some(_) => retries.insert(id, (node.clock.now() + pause, PAUSE_MAX.min(2 * pause))),
-                None => retries.remove(&id),
-            };
-            match unreadable {
-                Some(count @ 1..) => node.healing.unreadable.lock().insert(id, count),
-                Some(0) | None => node.healing.unreadable.lock().remove(&id),
-            };
-        }
+                let group = self.group(id).map(|log| log.core().clone());
+                let unreadable = match group.filter(|group| group.lock().check_writable().is_ok()) {
+                    Some(group) => {
+                        Box::pin(attempt(node, group, peers, repaired.contains_key(&id))).await
+                    }
+                    None => None,
+                };
+                match unreadable {
+                    Some(_) => {
+                        retries.insert(id, (node.clock.now() + pause, PAUSE_MAX.min(2 * pause)))
+                    }
+                    None => retries.remove(&id),
+                };
+                match unreadable {
+                    Some(count @ 1..) => node.healing.unreadable.lock().insert(id, count),
+                    Some(0) | None => node.healing.unreadable.lock().remove(&id),
+                };
+            }
+        })
     }
 }
 
