@@ -81,6 +81,10 @@ const ARROWS: &[(&str, &[&str])] = &[
             "journal", "record", "access", "env", "model", "tls", "token",
         ],
     ),
+    (
+        "test-cluster",
+        &["broker", "rpc", "record", "env", "model", "testkit"],
+    ),
     ("testkit", &["access", "record", "env", "model"]),
 ];
 

@@ -1,4 +1,4 @@
-//! Test support that several crates share: generators, deterministic data and a polling helper.
+//! Test support that several crates share: generators, deterministic data and polling helpers.
 //!
 //! The generators are proptest strategies, and the data is a pure function of its arguments. The
 //! testkit never starts a cluster. `model`, `env` and `record` may use it only from their `tests/`
@@ -14,4 +14,4 @@ pub use generate::{
 };
 pub use tokens::{UNVERIFIABLE_TOKEN, UnsignedTokens, unsigned_token};
 pub use values::{batch, batch_of, data_entry, partition_key, record, value};
-pub use wait::{eventually, eventually_within};
+pub use wait::{eventually, eventually_blocking, eventually_within, until};

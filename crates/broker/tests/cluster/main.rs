@@ -15,7 +15,6 @@ mod findings;
 mod follower_reads;
 mod groups;
 mod growth;
-mod harness;
 mod health;
 mod latest;
 mod leaders;
@@ -51,6 +50,7 @@ use std::time::Duration;
 use floe_broker::NodeConfig;
 use floe_model::{Acks, ErrorCode, Offset};
 use floe_rpc::FetchPart;
+use floe_test_cluster as harness;
 use harness::{
     Cluster, PATIENCE, batch, code, create_topic, end_of, eventually, fetch, fetch_request, key_of,
     produce, produce_with, read_all,

@@ -20,11 +20,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use floe_broker::api::NodeSetting;
-use floe_broker::{Node, NodeConfig, start_node};
+use floe_broker::{Node, NodeConfig};
 use floe_client::{Client, Record};
 use floe_console::{Console, ConsoleOptions};
 use floe_env::{Env, Stream};
 use floe_model::NodeId;
+use floe_test_cluster::Cluster;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -34,7 +35,7 @@ struct TestServer {
     env: Env,
     node: Node,
     console: Console,
-    _dir: tempfile::TempDir,
+    _cluster: Cluster,
 }
 
 async fn serve() -> TestServer {
@@ -46,11 +47,19 @@ async fn serve_with(records: bool, changes: bool) -> TestServer {
 }
 
 async fn serve_in(env: Env, records: bool, changes: bool) -> TestServer {
-    let dir = tempfile::tempdir().unwrap();
-    let mut config = NodeConfig::single(NodeId(1), dir.path().to_owned());
+    serve_tuned(env, records, changes, &|_| {}).await
+}
+
+async fn serve_tuned(
+    env: Env,
+    records: bool,
+    changes: bool,
+    tune: &(dyn Fn(&mut NodeConfig) + Sync),
+) -> TestServer {
+    let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 1, |_| {});
+    let mut config = cluster.config(NodeId(1));
     config.journal.journal_bytes = 8 << 20;
     config.journal.journal_segment_bytes = 2 << 20;
-    config.journal.prewrite = false;
     config.settings = vec![NodeSetting {
         name: "node.id".to_owned(),
         value: "1".to_owned(),
@@ -58,7 +67,9 @@ async fn serve_in(env: Env, records: bool, changes: bool) -> TestServer {
         source: "default".to_owned(),
         description: "The id.".to_owned(),
     }];
-    let node = start_node(config, env.clone()).await.unwrap();
+    tune(&mut config);
+    cluster.start_node_in(config, env.clone()).await;
+    let node = cluster.take_node(NodeId(1));
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let options = ConsoleOptions {
         client_addr: node.client_addr().to_string(),
@@ -71,7 +82,7 @@ async fn serve_in(env: Env, records: bool, changes: bool) -> TestServer {
         env,
         node,
         console,
-        _dir: dir,
+        _cluster: cluster,
     }
 }
 
@@ -126,12 +137,8 @@ impl TestServer {
     }
 
     async fn become_ready(&self) {
-        let ready = async {
-            while !self.request("GET", "/readyz").await.0.contains("200") {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::time::timeout(LIMIT, ready).await.unwrap();
+        let is_ready = async || self.request("GET", "/readyz").await.0.contains("200");
+        floe_testkit::eventually("a ready node", is_ready).await;
     }
 
     /// A family without a value is not shown.

@@ -27,27 +27,10 @@ fn with_password(user: &UserName) -> Vec<AccessEdit> {
 }
 
 async fn start(allows_plaintext: bool) -> TestServer {
-    let (env, dir) = (Env::real().unwrap(), tempfile::tempdir().unwrap());
-    let mut config = NodeConfig::single(NodeId(1), dir.path().to_owned());
-    config.journal.journal_bytes = 8 << 20;
-    config.journal.journal_segment_bytes = 2 << 20;
-    config.journal.prewrite = false;
-    config.tokens = Some(Arc::new(UnsignedTokens { allows_plaintext }));
-    let node = start_node(config, env.clone()).await.unwrap();
-    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-    let options = ConsoleOptions {
-        client_addr: node.client_addr().to_string(),
-        records: true,
-        changes: true,
-        hosts: Vec::new(),
+    let tune = |config: &mut NodeConfig| {
+        config.tokens = Some(Arc::new(UnsignedTokens { allows_plaintext }));
     };
-    let console = Console::start(listener, node.broker(), options, &env);
-    TestServer {
-        env,
-        node,
-        console,
-        _dir: dir,
-    }
+    serve_tuned(Env::real().unwrap(), true, true, &tune).await
 }
 
 /// A closed cluster with the superuser `admin`. The group `devs` may use the topic `orders`, but not `salaries`.

@@ -3,7 +3,10 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests")]
 
 mod access;
+#[path = "../admin/mod.rs"]
+mod admin;
 mod audit;
+mod cluster;
 mod hostile;
 mod listeners;
 mod login;

@@ -1,10 +1,8 @@
 //! One node with a gateway, and a client that speaks frames.
 
-use std::time::Duration;
-
 use bytes::{Bytes, BytesMut};
+use floe_broker::NodeConfig;
 use floe_broker::api::{CreateTopic, ListenerId, PartitionKey, TopicInfo};
-use floe_broker::{Node, NodeConfig, start_node};
 use floe_env::{Env, Stream};
 use floe_kafka::{Gateway, GatewayLimits};
 use floe_kafka_codec::messages::{
@@ -14,18 +12,44 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{Frame, KafkaError, Request};
 use floe_model::{NodeId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicName};
 use floe_record::{BatchBuilder, Compression, Record};
+use floe_test_cluster::Cluster;
+pub(crate) use floe_test_cluster::PATIENCE;
+use floe_testkit::eventually;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// Nothing here takes longer, however slow the machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+const NODE: NodeId = NodeId(1);
+
+/// Starts a node of `cluster` with a gateway on each of its listeners.
+pub(crate) async fn start_with_gateway(
+    cluster: &mut Cluster,
+    mut config: NodeConfig,
+    env: Env,
+    limits: GatewayLimits,
+) -> Gateway {
+    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
+    config.kafka_advertised = Some(listener.local_addr().to_string());
+    let mut others = Vec::new();
+    for (index, named) in (0..).zip(&mut config.named_listeners) {
+        let port = env.net.listen("127.0.0.1:0").await.unwrap();
+        named.kafka_advertised = Some(port.local_addr().to_string());
+        others.push((ListenerId::Named(index), port));
+    }
+    let broker = cluster.start_node_in(config, env.clone()).await;
+    Gateway::start_on(
+        (ListenerId::Default, listener),
+        others,
+        broker,
+        &env,
+        limits,
+    )
+}
 
 /// A node that serves Kafka clients.
 pub(crate) struct Server {
-    node: Node,
     pub(crate) gateway: Gateway,
-    dir: TempDir,
+    cluster: Cluster,
 }
 
 impl Server {
@@ -44,11 +68,12 @@ impl Server {
     }
 
     /// The same node in its next life, in which its partitions have a later leader epoch.
-    pub(crate) async fn restart(self) -> Self {
+    pub(crate) async fn restart(mut self) -> Self {
         self.gateway.shutdown().await;
-        self.node.shutdown(Duration::from_secs(9)).await.unwrap();
+        self.cluster.stop_node(NODE).await;
         let env = Env::real().unwrap();
-        let server = Self::on(self.dir, GatewayLimits::default(), |_| {}, env).await;
+        let config = self.cluster.config(NODE);
+        let server = Self::launch(self.cluster, config, env, GatewayLimits::default()).await;
         let leads = |topic: &TopicInfo| {
             topic.partitions.iter().all(|one| {
                 let ends = server.broker().log_ends(PartitionKey {
@@ -58,12 +83,10 @@ impl Server {
                 ends.is_some_and(|ends| ends.serving_epoch.is_some())
             })
         };
-        let leading = async {
-            while !server.broker().all_topics().iter().all(leads) {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, leading).await.unwrap();
+        eventually("the leaders", async || {
+            server.broker().all_topics().iter().all(leads)
+        })
+        .await;
         server
     }
 
@@ -73,29 +96,23 @@ impl Server {
         tune: impl Fn(&mut NodeConfig),
         env: Env,
     ) -> Self {
-        let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-        let mut config = NodeConfig::single(NodeId(1), dir.path().join("data"));
-        config.kafka_advertised = Some(listener.local_addr().to_string());
-        config.journal.journal_bytes = 64 << 20;
-        config.journal.journal_segment_bytes = 16 << 20;
-        config.journal.prewrite = false;
+        let cluster = Cluster::stopped_on(dir, 1, |config| {
+            config.journal.journal_segment_bytes = 16 << 20
+        });
+        let mut config = cluster.config(NODE);
         tune(&mut config);
-        let mut others = Vec::new();
-        for (index, named) in (0..).zip(&mut config.named_listeners) {
-            let port = env.net.listen("127.0.0.1:0").await.unwrap();
-            named.kafka_advertised = Some(port.local_addr().to_string());
-            others.push((ListenerId::Named(index), port));
-        }
-        let node = start_node(config, env.clone()).await.unwrap();
-        let first = (ListenerId::Default, listener);
-        let gateway = Gateway::start_on(first, others, node.broker(), &env, limits);
-        let ready = async {
-            while !node.broker().readiness().is_empty() {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, ready).await.unwrap();
-        Self { node, gateway, dir }
+        Self::launch(cluster, config, env, limits).await
+    }
+
+    async fn launch(
+        mut cluster: Cluster,
+        config: NodeConfig,
+        env: Env,
+        limits: GatewayLimits,
+    ) -> Self {
+        let gateway = Box::pin(start_with_gateway(&mut cluster, config, env, limits)).await;
+        cluster.ready().await;
+        Self { gateway, cluster }
     }
 
     /// A topic with these settings.
@@ -117,26 +134,22 @@ impl Server {
             timeout_ms: 30_000,
             topic_id: None,
         };
-        let made = self.node.broker().create_topic(request).await.unwrap();
+        let made = self.broker().create_topic(request).await.unwrap();
         made.topic_id
     }
 
     pub(crate) fn broker(&self) -> floe_broker::Broker {
-        self.node.broker()
+        self.cluster.broker(NODE.0)
     }
 
     pub(crate) async fn connect(&self) -> Client {
-        let stream = TcpStream::connect(self.gateway.local_addr()).await.unwrap();
-        Client {
-            stream: Box::new(stream),
-            correlation_id: 0,
-        }
+        Client::connect(&self.gateway).await
     }
 
     /// Stops the gateway, then the node.
     pub(crate) async fn stop(self) {
         self.gateway.shutdown().await;
-        self.node.shutdown(Duration::from_secs(9)).await.unwrap();
+        self.cluster.stop().await;
     }
 }
 
@@ -147,6 +160,14 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    pub(crate) async fn connect(gateway: &Gateway) -> Self {
+        let stream = TcpStream::connect(gateway.local_addr()).await.unwrap();
+        Self {
+            stream: Box::new(stream),
+            correlation_id: 0,
+        }
+    }
+
     /// Sends a request; the answer is read with [`Client::answer`].
     pub(crate) async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
         self.correlation_id += 1;

@@ -1,8 +1,6 @@
 //! The administrative APIs and groups, by raw frames against nodes in this process.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
 mod acls;
-mod cluster;
 mod consumer_groups;
 mod follower_fetch;
 mod groups;
