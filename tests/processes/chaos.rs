@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use floe_testkit::eventually_blocking;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -12,20 +13,9 @@ use crate::cluster::{Cluster, binary};
 use crate::process::{SMALL, refused};
 use crate::signal;
 
-/// For something that a process does at once on an idle machine.
-const LIMIT: Duration = Duration::from_secs(30);
-
 fn document(output: &Output) -> Value {
     let said = String::from_utf8_lossy(&output.stderr);
     serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {said}"))
-}
-
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LIMIT;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "{what} does not come");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// The child of a supervisor: the node itself.
@@ -131,7 +121,7 @@ fn a_topic_that_is_replaced_behind_its_back_is_an_anomaly_that_it_finds() {
     let output = std::thread::scope(|scope| {
         scope.spawn(|| {
             let length = || fs::metadata(&history).map_or(0, |found| found.len());
-            until("a history of some length", || length() > 40_000);
+            eventually_blocking("a history of some length", || length() > 40_000);
             made(&["topic", "delete", "orders"]);
             made(&create);
         });
@@ -202,16 +192,16 @@ fn a_killed_node_comes_back_under_the_same_supervisor_and_ends_with_it() {
     let supervisor = cluster.pid(1);
     let first = child_of(&supervisor).unwrap();
     signal::send("KILL", &first);
-    until("another node", || {
+    eventually_blocking("another node", || {
         child_of(&supervisor).is_some_and(|child| child != first)
     });
-    until("an answer", || {
+    eventually_blocking("an answer", || {
         cluster.floe(&["cluster", "status"]).status.success()
     });
     let second = child_of(&supervisor).unwrap();
     // Not by the script, which signals the node as well.
     signal::send("KILL", &supervisor);
-    until("the end of the node", || {
+    eventually_blocking("the end of the node", || {
         !Path::new(&format!("/proc/{second}/exe")).exists()
     });
     cluster.start(1);
@@ -257,8 +247,8 @@ fn the_exit_code_of_a_supervised_node_is_that_of_the_command() {
     };
     let mut node = serve();
     let id = node.id().to_string();
-    until("a node", || child_of(&id).is_some());
-    until("its identity", || data.join("node.meta").exists());
+    eventually_blocking("a node", || child_of(&id).is_some());
+    eventually_blocking("its identity", || data.join("node.meta").exists());
     signal::send("TERM", &id);
     assert_eq!(node.wait().unwrap().code(), Some(0));
     // Of another node: refused at the start, and not tried again.
@@ -270,7 +260,7 @@ fn the_exit_code_of_a_supervised_node_is_that_of_the_command() {
     .unwrap();
     let mut foreign = serve();
     let mut status = None;
-    until("its end", || {
+    eventually_blocking("its end", || {
         status = foreign.try_wait().unwrap();
         status.is_some()
     });

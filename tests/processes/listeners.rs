@@ -2,27 +2,14 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
 
 use floe_env::ReservedPort;
+use floe_testkit::eventually_blocking;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, binary, next_base_port};
 use crate::process::{Node, floe, refused, stdout};
-
-const PATIENCE: Duration = Duration::from_secs(30);
-
-fn until<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(began.elapsed() < PATIENCE, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 /// Runs `floe node ARGUMENTS --local DIR`, as a hook in the node's container does.
 fn hook(data_dir: &Path, arguments: &[&str]) -> Output {
@@ -36,20 +23,23 @@ fn hook(data_dir: &Path, arguments: &[&str]) -> Output {
 }
 
 fn until_ready(data_dir: &Path) {
-    until("a ready node", || {
-        hook(data_dir, &["ready"]).status.success().then_some(())
+    eventually_blocking("a ready node", || {
+        hook(data_dir, &["ready"]).status.success()
     });
 }
 
 /// The log entry in which the node reports the addresses of a named listener.
 fn listener(node: &Node, name: &str) -> Value {
-    until("the listener's log entry", || {
+    let mut found = None;
+    eventually_blocking("the listener's log entry", || {
         let log = node.log();
         let mut entries = log
             .lines()
             .filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        entries.find(|entry| entry["listener"] == name)
-    })
+        found = entries.find(|entry| entry["listener"] == name);
+        found.is_some()
+    });
+    found.unwrap()
 }
 
 #[test]

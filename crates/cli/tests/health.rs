@@ -5,14 +5,13 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use floe_env::ReservedPort;
+use floe_testkit::eventually_blocking;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Nothing here takes longer, however slow the machine.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Small enough for a test machine.
 const SMALL: [&str; 4] = [
     "storage.journal_size=64 MiB",
@@ -78,7 +77,7 @@ impl Node {
     }
 
     fn ready(&self) {
-        eventually("the node is ready", || {
+        eventually_blocking("the node is ready", || {
             self.get("/readyz")
                 .is_ok_and(|answer| answer.contains(" 200 "))
         });
@@ -103,14 +102,6 @@ impl Drop for Node {
     }
 }
 
-fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !condition() {
-        assert!(began.elapsed() < PATIENCE, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 #[test]
 fn clients_that_use_up_the_open_files_leave_some_for_health_checks() {
     let node = Node::start(256, &[]);
@@ -129,7 +120,7 @@ fn clients_that_use_up_the_open_files_leave_some_for_health_checks() {
     }
     drop(idle);
     // Who comes when they are gone is served.
-    eventually("a client is served", || {
+    eventually_blocking("a client is served", || {
         node.floe(&["cluster", "nodes"]).status.success()
     });
 }
@@ -153,7 +144,7 @@ fn the_doctor_names_a_partition_without_a_leader_and_the_node_to_start() {
     assert!(made.status.success(), "{made:?}");
     // Two nodes have one vote on metadata between them: a warning.
     let mut said = String::new();
-    eventually("every group has its leader", || {
+    eventually_blocking("every group has its leader", || {
         let well = first.floe(&["doctor"]);
         said = String::from_utf8(well.stdout).unwrap();
         well.status.code() == Some(0)
@@ -171,7 +162,7 @@ fn the_doctor_names_a_partition_without_a_leader_and_the_node_to_start() {
     };
     drop(dead);
     let mut diagnosis = Value::Null;
-    eventually("the partition is found without a leader", || {
+    eventually_blocking("the partition is found without a leader", || {
         diagnosis = survivor.json(&["doctor"]);
         diagnosis["findings"][0]["finding"] == "without_leader"
     });
@@ -219,7 +210,7 @@ fn readiness_doctor_and_status_name_the_seed_that_a_new_cluster_waits_for() {
         4096,
         &["node.id=1", &format!("listeners.peer={own}"), &seeds],
     );
-    eventually("readiness names the seed", || {
+    eventually_blocking("readiness names the seed", || {
         let answer = node.get("/readyz").unwrap_or_default();
         answer.contains("waiting_for_seed") && answer.contains(&missing)
     });
@@ -230,7 +221,7 @@ fn readiness_doctor_and_status_name_the_seed_that_a_new_cluster_waits_for() {
         "{doctor:?}"
     );
     assert_eq!(doctor.status.code(), Some(1));
-    eventually("the error of the status names the seed", || {
+    eventually_blocking("the error of the status names the seed", || {
         let status = node.floe(&["cluster", "status", "--timeout", "1s"]);
         assert_eq!(status.status.code(), Some(4), "{status:?}");
         let said = String::from_utf8_lossy(&status.stderr);
@@ -248,7 +239,7 @@ fn a_node_that_cannot_be_checked_makes_neither_the_doctor_nor_the_status_report_
         &[&format!("listeners.client_advertised={}", nowhere.addr())],
     );
     node.ready();
-    eventually("the doctor reports an unknown state", || {
+    eventually_blocking("the doctor reports an unknown state", || {
         node.floe(&["doctor"]).status.code() == Some(5)
     });
     let status = node.json(&["cluster", "status"]);

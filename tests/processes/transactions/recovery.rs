@@ -1,9 +1,9 @@
 //! After `floe log survive`, `floe doctor` names the command that ends the transactions whose coordinator is lost.
 
 use std::process::Output;
-use std::time::{Duration, Instant};
 
 use floe_client::Record;
+use floe_testkit::eventually_within;
 use serde_json::Value;
 
 use super::{LIMIT, TOPICS, await_committed, producer, written};
@@ -67,18 +67,6 @@ fn advised_command(cluster: &Cluster) -> Option<String> {
     Some(finding["command"].as_str().unwrap().to_owned())
 }
 
-/// Repeats an attempt, because transactions cannot be listed while a coordinator moves to one of the new nodes.
-async fn eventually<T>(what: &str, attempt: impl Fn() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(result) = attempt() {
-            return result;
-        }
-        assert!(begun.elapsed() < LIMIT, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_names_the_command_that_aborts_the_orphans_of_a_disaster_recovery() {
     let cluster = Cluster::up(NODES);
@@ -90,7 +78,13 @@ async fn doctor_names_the_command_that_aborts_the_orphans_of_a_disaster_recovery
         plain.send(Record::new("behind")).await.unwrap();
     }
 
-    let command = eventually("the finding", || advised_command(&cluster)).await;
+    let mut command = None;
+    eventually_within(LIMIT, "the finding", async || {
+        command = advised_command(&cluster);
+        command.is_some()
+    })
+    .await;
+    let command = command.unwrap();
     let words: Vec<&str> = command.split_whitespace().collect();
     assert_eq!(words[..4], ["floe", "transaction", "abort", "--orphaned"]);
     let held_back = cluster.floe(&["consume", TOPICS[0], "--offset", "start", "--until-end"]);
@@ -103,10 +97,10 @@ async fn doctor_names_the_command_that_aborts_the_orphans_of_a_disaster_recovery
     assert!(page.contains("\"held_back\":true"), "{page}");
 
     // The command reports no orphans once it has aborted all of them.
-    eventually("the abort", || {
+    eventually_within(LIMIT, "the abort", async || {
         let output = cluster.floe(&words[1..]);
         let said = String::from_utf8_lossy(&output.stderr);
-        said.contains("no transaction is orphaned").then_some(())
+        said.contains("no transaction is orphaned")
     })
     .await;
     await_committed(&cluster, "behind\n").await;

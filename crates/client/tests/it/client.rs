@@ -287,7 +287,10 @@ async fn offsets_and_trims_follow_the_leader() {
         starts.values().copied().collect::<Vec<_>>(),
         [Some(at(2)), Some(at(0))]
     );
-    eventually("the move was counted", || client.stats().leader_moves > 0).await;
+    eventually("the move was counted", async || {
+        client.stats().leader_moves > 0
+    })
+    .await;
 }
 
 #[tokio::test]

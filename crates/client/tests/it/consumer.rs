@@ -116,7 +116,7 @@ async fn starts_are_kept_to() {
             .build()
             .await
             .unwrap();
-        eventually("the start is known", || {
+        eventually("the start is known", async || {
             reader.position(&place(&orders, 0)).is_some()
         })
         .await;
@@ -247,7 +247,7 @@ async fn removed_records_are_skipped_or_reported_as_asked() {
     reader.seek(&place(&orders, 0), at(3)).unwrap();
     assert_eq!(texts(&mut reader, 1).await, ["3"]);
     let mut reader = read(OutOfRange::End).await.unwrap();
-    eventually("it went to the end", || {
+    eventually("it went to the end", async || {
         reader.position(&place(&orders, 0)) == Some(at(4))
     })
     .await;

@@ -17,7 +17,7 @@ use floe_client::{
 use floe_env::{Connection, Env, Listener};
 use floe_model::{ClusterId, Incarnation, NodeUuid};
 use floe_rpc::{ClientPort, PeerIdentity, ServerLimits, Topics, serve_client};
-use floe_testkit::eventually_within;
+pub(crate) use floe_testkit::eventually;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -245,7 +245,7 @@ impl Cluster {
     /// Waits until no reader asks for more: one with room asks again within milliseconds.
     pub(crate) async fn no_fetches(&self) {
         let mut quiet_since = tokio::time::Instant::now();
-        eventually("no reader asks for more", || {
+        eventually("no reader asks for more", async || {
             if self.shared.state.lock().open_fetches > 0 {
                 quiet_since = tokio::time::Instant::now();
             }
@@ -371,11 +371,6 @@ async fn serve(
         read_gate: None,
     };
     drop(serve_client(connection, port, limits, |_| handler, pending::<()>, cut).await);
-}
-
-/// Waits until `condition` holds; fails the test when it does not within ten seconds.
-pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    eventually_within(Duration::from_secs(10), what, async || condition()).await;
 }
 
 /// Watches for `window` that `condition` holds: for what must not happen, which no event announces.

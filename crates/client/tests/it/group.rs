@@ -79,7 +79,7 @@ async fn only_what_was_processed_is_committed_by_itself() {
     for _ in 0..3 {
         next(&mut consumer).await;
     }
-    eventually("two are committed", || {
+    eventually("two are committed", async || {
         committed(&cluster, 0) == Some(at(2))
     })
     .await;
@@ -90,7 +90,10 @@ async fn only_what_was_processed_is_committed_by_itself() {
     })
     .await;
     next(&mut consumer).await;
-    eventually("the third too", || committed(&cluster, 0) == Some(at(3))).await;
+    eventually("the third too", async || {
+        committed(&cluster, 0) == Some(at(3))
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -231,7 +234,7 @@ async fn a_member_that_starts_at_the_end_misses_nothing_of_a_partition_added_lat
     let client = cluster.client().await;
     let builder = client.consumer("billing").topics(["orders"]);
     let mut consumer = builder.start(Start::End).build().await.unwrap();
-    eventually("it reads", || {
+    eventually("it reads", async || {
         consumer.position(&place(&orders, 0)).is_some()
     })
     .await;
@@ -293,7 +296,10 @@ async fn a_message_in_hand_is_committed_before_its_partition_is_given_up() {
     assert_eq!(text(&next(&mut first).await), "0");
     cluster.shared.state.lock().groups.favours_newest = true;
     let mut second = member(&client, &orders).await;
-    eventually("the first hears of it", || first.assignment().is_empty()).await;
+    eventually("the first hears of it", async || {
+        first.assignment().is_empty()
+    })
+    .await;
     let nothing = tokio::time::timeout(Duration::from_millis(100), second.next()).await;
     assert!(nothing.is_err(), "the first still works on its message");
     let nothing = tokio::time::timeout(Duration::from_millis(100), first.next()).await;
@@ -344,7 +350,10 @@ async fn member_cut_off() -> (Cluster, Consumer) {
     let mut consumer = builder.build().await.unwrap();
     assert_eq!(text(&next(&mut consumer).await), "0");
     cluster.pause(1, true);
-    eventually("it gave everything up", || consumer.assignment().is_empty()).await;
+    eventually("it gave everything up", async || {
+        consumer.assignment().is_empty()
+    })
+    .await;
     (cluster, consumer)
 }
 
@@ -388,7 +397,7 @@ async fn a_dropped_consumer_leaves() {
     let members = || cluster.shared.state.lock().groups.members.len();
     assert_eq!(members(), 1);
     drop(consumer);
-    eventually("it has left", || members() == 0).await;
+    eventually("it has left", async || members() == 0).await;
 }
 
 #[tokio::test]

@@ -65,7 +65,7 @@ async fn records_gather_while_the_node_is_busy() {
         .unwrap();
     cluster.hold_produce(true);
     let first = producer.enqueue(Record::new("0")).await.unwrap();
-    eventually("an idle node gets the first at once", || {
+    eventually("an idle node gets the first at once", async || {
         cluster.seen().len() == 1
     })
     .await;
@@ -97,7 +97,10 @@ async fn partitions_of_one_leader_share_a_request() {
         let record = Record::new("x").partition(partition);
         drop(producer.enqueue(record).await.unwrap());
     }
-    eventually("both nodes have a request", || cluster.seen().len() >= 2).await;
+    eventually("both nodes have a request", async || {
+        cluster.seen().len() >= 2
+    })
+    .await;
     cluster.hold_produce(false);
     producer.close().await.unwrap();
     for partition in 0..100 {
@@ -231,7 +234,7 @@ async fn a_record_whose_response_was_lost_is_appended_once_whichever_node_gets_t
             cluster.fault(2, second);
         }
         let sent = producer.enqueue(Record::new("1")).await.unwrap();
-        eventually("the first attempt is through", || {
+        eventually("the first attempt is through", async || {
             cluster.values(&orders, 0).len() == 2
         })
         .await;
@@ -290,7 +293,7 @@ async fn a_killed_leader_costs_no_more_than_its_election() {
     cluster.kill(1);
     let sent = producer.enqueue(Record::new("1")).await.unwrap();
     let tries = client.stats().retries;
-    eventually("it tries again and again", || {
+    eventually("it tries again and again", async || {
         client.stats().retries >= tries + 3
     })
     .await;
@@ -344,7 +347,7 @@ async fn a_batch_refused_for_good_fails_alone() {
         .unwrap();
     cluster.hold_produce(true);
     let mut deliveries = vec![producer.enqueue(Record::new("0")).await.unwrap()];
-    eventually("the node is busy", || cluster.seen().len() == 1).await;
+    eventually("the node is busy", async || cluster.seen().len() == 1).await;
     for n in 1..4 {
         // The fake refuses batches above 1 MiB.
         let value = if n == 2 {
@@ -441,7 +444,7 @@ async fn after_a_failed_batch_the_next_ones_are_in_sequence() {
     assert_eq!(error.kind(), ErrorKind::TimedOut);
     assert!(error.is_outcome_unknown());
     cluster.hold_produce(false);
-    eventually("the first attempt is through", || {
+    eventually("the first attempt is through", async || {
         cluster.values(&orders, 0).len() == 2
     })
     .await;
@@ -601,7 +604,7 @@ async fn chaos_neither_loses_nor_doubles_nor_reorders() {
     for n in 0..3000_u32 {
         if n > 0 && n % 50 == 0 {
             // Faults and moves meet records on their way, not an idle producer.
-            eventually("more requests arrive", || requests(&cluster) > seen).await;
+            eventually("more requests arrive", async || requests(&cluster) > seen).await;
             seen = requests(&cluster);
             let node = 1 + rng.below(3) as u32;
             match rng.below(5) {

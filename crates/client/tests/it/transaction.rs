@@ -22,7 +22,7 @@ async fn after_one_message(
     let builder = member(&client).start(Start::End);
     let builder = builder.rebalance_timeout(rebalance_timeout);
     let mut consumer = builder.build().await.unwrap();
-    eventually("the end is looked up", || {
+    eventually("the end is looked up", async || {
         consumer.position(&place(&orders, 0)).is_some()
     })
     .await;
@@ -74,7 +74,10 @@ async fn a_rebalance_waits_for_the_transaction() {
     cluster.shared.state.lock().groups.favours_newest = true;
     let client = cluster.client().await;
     let mut second = member(&client).build().await.unwrap();
-    eventually("the partition is revoked", || first.assignment().is_empty()).await;
+    eventually("the partition is revoked", async || {
+        first.assignment().is_empty()
+    })
+    .await;
     assert_silent(&mut second).await;
     transaction.commit_with(&mut first).await.unwrap();
     assert_eq!(text(&next(&mut second).await), "b");

@@ -22,17 +22,13 @@ fn encoded(name: &str) -> String {
 
 /// Asks until `is_so`, since a look may be some seconds old.
 async fn until(served: &TestServer, path: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-    let asking = async {
-        loop {
-            let document = served.get(path).await;
-            if is_so(&document) {
-                return document;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    let asked = tokio::time::timeout(LIMIT, asking).await;
-    asked.unwrap_or_else(|_| panic!("never so: {path}"))
+    let mut document = Value::Null;
+    floe_testkit::eventually(path, async || {
+        document = served.get(path).await;
+        is_so(&document)
+    })
+    .await;
+    document
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,14 +7,13 @@ mod records;
 mod refusals;
 mod rights;
 
-use std::time::Duration;
-
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{FetchPartitionResponse, FetchRequest};
+use floe_testkit::eventually;
 
 pub(crate) use self::producer::Producer;
 use self::producer::{TV1, TV2};
-use crate::server::{Client, PATIENCE, Server, fetch_request};
+use crate::server::{Client, Server, fetch_request};
 
 const NONE: KafkaError = KafkaError::NONE;
 const ID: &str = "billing";
@@ -27,18 +26,12 @@ async fn start() -> (Server, Client) {
     let server = Server::start().await;
     server.topic("t", 1, &[]).await;
     server.topic("u", 1, &[]).await;
-    eventually(async || server.broker().supports_transactions()).await;
+    eventually("the last stable offset", async || {
+        server.broker().supports_transactions()
+    })
+    .await;
     let client = server.connect().await;
     (server, client)
-}
-
-async fn eventually(mut is_done: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !is_done().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap();
 }
 
 fn isolated_fetch(topic: &str, offset: i64, isolation_level: i8) -> FetchRequest {
@@ -62,7 +55,7 @@ async fn fetch(
 
 /// Waits until the markers have made the last stable offset of a topic reach `end`.
 async fn until_stable(client: &mut Client, topic: &str, end: i64) {
-    eventually(async || {
+    eventually("the last stable offset", async || {
         fetch(client, topic, 0, READ_COMMITTED)
             .await
             .last_stable_offset

@@ -182,13 +182,14 @@ async fn an_abandoned_call_is_cancelled_at_the_server() {
         let call = connection.call(PATIENCE, |api, context| async move {
             api.init_producer(context).await
         });
-        let has_started =
-            crate::support::eventually("it starts", || started.load(Ordering::Relaxed) == round);
+        let has_started = crate::support::eventually("it starts", async || {
+            started.load(Ordering::Relaxed) == round
+        });
         tokio::select! {
             _ = call => panic!("it is never answered"),
             () = has_started => {}
         }
-        let dropped = || gone.load(Ordering::Relaxed) == round;
+        let dropped = async || gone.load(Ordering::Relaxed) == round;
         crate::support::eventually("its handler is dropped", dropped).await;
     }
     assert!(stats(&connection).await.is_ok());

@@ -375,5 +375,8 @@ async fn payloads_of_a_reply_end_when_the_client_took_it_and_not_before() {
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(Arc::strong_count(&owner), idle + 1);
     stream.read_exact(&mut reply).await.unwrap();
-    eventually("the records are gone", || Arc::strong_count(&owner) == idle).await;
+    eventually("the records are gone", async || {
+        Arc::strong_count(&owner) == idle
+    })
+    .await;
 }

@@ -132,7 +132,10 @@ async fn a_silent_bulk_connection_is_closed_after_the_control_connection_was_los
     };
     state(&link, is_up).await;
     let outage = async {
-        eventually("the bulk call", || received.load(Ordering::Relaxed) == 1).await;
+        eventually("the bulk call", async || {
+            received.load(Ordering::Relaxed) == 1
+        })
+        .await;
         // A timeout on a silent connection closes it.
         let unanswered = link.control(Duration::from_millis(50), beat).await;
         assert_eq!(unanswered, Err(LinkError::Timeout));
@@ -242,7 +245,7 @@ async fn more_full_calls_are_in_flight_after_quick_replies() {
     let link = link_to(&node.addr.to_string(), 2, limits);
     let append = |index| link.append(append(1, index));
     let _waiting: Vec<_> = (0..300).map(append).collect();
-    let has_grown = || calls.load(Ordering::Relaxed) > ANSWERED_CALLS + 2;
+    let has_grown = async || calls.load(Ordering::Relaxed) > ANSWERED_CALLS + 2;
     eventually("more than two unanswered calls", has_grown).await;
     assert!(calls.load(Ordering::Relaxed) <= ANSWERED_CALLS + 6);
     link.shutdown().await;
@@ -270,7 +273,10 @@ async fn a_slow_link_reports_saturation_and_sends_the_metadata_before_queued_rec
         _ = last => panic!("the metadata waited behind all records"),
         reply = metadata => assert!(reply.is_ok()),
     }
-    eventually("the link is saturated", || link.saturated_at().is_some()).await;
+    eventually("the link is saturated", async || {
+        link.saturated_at().is_some()
+    })
+    .await;
     link.shutdown().await;
     node.stop().await;
 }
@@ -329,7 +335,10 @@ async fn a_slow_append_call_leaves_the_others_alone() {
     let stuck = link.append(append(13, 0));
     tokio::pin!(stuck);
     // Not in the same call, where they would share its fate.
-    eventually("it is stuck", || stuck_calls.load(Ordering::Relaxed) == 1).await;
+    eventually("it is stuck", async || {
+        stuck_calls.load(Ordering::Relaxed) == 1
+    })
+    .await;
     for index in 0.. {
         tokio::select! {
             biased;

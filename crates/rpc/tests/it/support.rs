@@ -11,7 +11,7 @@ use floe_rpc::{
     Context, PeerApiRequest, PeerApiResponse, PeerIdentity, ServerError, ServerLimits,
     serve_client, serve_peer,
 };
-use floe_testkit::eventually_within;
+pub(crate) use floe_testkit::eventually;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -210,9 +210,4 @@ where
             .await
         }
     })
-}
-
-/// Waits until `condition` holds.
-pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    eventually_within(PATIENCE, what, async || condition()).await;
 }

@@ -77,7 +77,10 @@ async fn an_open_transaction_is_listed_and_described_with_its_partitions() {
 
     assert_eq!(producer.end(&mut client, true).await, NONE);
     until_stable(&mut client, "t", 3).await;
-    eventually(async || listed(&mut client, &["CompleteCommit"]).await == [ID]).await;
+    eventually("the completed commit", async || {
+        listed(&mut client, &["CompleteCommit"]).await == [ID]
+    })
+    .await;
     assert_eq!(described(&mut client, ID).await.topics, []);
     let (first_offset, coordinator_epoch) = producer_of_t(&mut client).await;
     assert!(first_offset == -1 && coordinator_epoch > 0);

@@ -88,7 +88,10 @@ async fn a_staged_offset_is_unstable_until_its_transaction_commits_or_aborts() {
                 [(NONE, before)]
             );
             assert_eq!(producer.end(&mut client, is_commit).await, NONE);
-            eventually(async || committed(&mut client, &["t"], true).await != [UNSTABLE]).await;
+            eventually("stable offsets", async || {
+                committed(&mut client, &["t"], true).await != [UNSTABLE]
+            })
+            .await;
             assert_eq!(committed(&mut client, &["t"], true).await, [(NONE, after)]);
         }
         server.stop().await;
