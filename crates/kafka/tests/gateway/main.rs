@@ -1,12 +1,11 @@
-//! The gateway of a whole node in this process, driven by raw frames: rules of versions, hostile
-//! bytes, records in and out.
+//! Sends raw Kafka frames to nodes in this process. The tests share one binary, which shortens the build.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests")]
 
 mod access;
-#[path = "../admin/mod.rs"]
 mod admin;
 mod audit;
 mod cluster;
+mod compatibility_page;
 mod hostile;
 mod listeners;
 mod login;

@@ -1,7 +1,6 @@
 //! The generated parts of `docs/kafka-compatibility.md` are what the broker advertises and checks.
 //!
-//! `FLOE_WRITE_PAGE=1 cargo test -p floe-kafka --test compatibility_page` writes them anew.
-#![allow(clippy::unwrap_used, reason = "tests")]
+//! `FLOE_WRITE_PAGE=1 cargo test -p floe-kafka --test gateway compatibility_page` writes them anew.
 
 use std::path::PathBuf;
 
@@ -44,6 +43,6 @@ fn the_page_says_what_is_served_and_accepted() {
     assert!(
         written == fresh,
         "docs/kafka-compatibility.md is stale; write it with FLOE_WRITE_PAGE=1 cargo test \
-         -p floe-kafka --test compatibility_page"
+         -p floe-kafka --test gateway compatibility_page"
     );
 }
