@@ -26,8 +26,8 @@ use crate::binding::type_config::{Command, CommandBody};
 use crate::node::core::NodeCore;
 use crate::replica::Replica;
 use crate::{
-    AppliedEntry, ChangeError, LocallyDurableEntry, ObservedProposal, Proposal, ProposeError,
-    ReadIndexError, Role, RoleState, Voter,
+    AppliedEntry, ChangeError, LocallyDurableEntry, ObservedProposal, OnFullDisk, Proposal,
+    ProposeError, ReadIndexError, Role, RoleState, Voter,
 };
 
 /// The timeout for a majority to confirm the leader for a linearizable read.
@@ -215,17 +215,16 @@ impl RaftGroup {
         let size_bytes = proposal.size_bytes();
         let limit_bytes = match proposal {
             Proposal::Data(_) => limits::DATA_ENTRY_BYTES_MAX,
-            Proposal::Control(_) => limits::ENTRY_BYTES_MAX,
+            Proposal::Control(..) => limits::ENTRY_BYTES_MAX,
         };
         if size_bytes > limit_bytes {
             return Err(ProposeError::TooLarge { size_bytes });
         }
         let log = &self.replica.log;
         match self.check_store(size_bytes) {
-            // Even on a full disk, accept commands and markers if the journal still has room. A command may free disk
-            // space, and a marker lets consumers and compaction advance.
             Err(ProposeError::DiskFull)
-                if proposal.is_control() && log.has_space_for_replicated(size_bytes as u64) => {}
+                if proposal.on_full_disk() == OnFullDisk::Accept
+                    && log.has_space_for_replicated(size_bytes as u64) => {}
             checked => checked?,
         }
         // Only proposals to partitions count against the node's limit on in-flight bytes, so that produced records
@@ -248,7 +247,7 @@ impl RaftGroup {
             appended_at_ms: self.core.env.clock.wall_ms(),
             body: match proposal {
                 Proposal::Data(batches) => CommandBody::Data(batches),
-                Proposal::Control(command) => CommandBody::Control(command),
+                Proposal::Control(command, _) => CommandBody::Control(command),
             },
             local,
         };

@@ -39,6 +39,6 @@ pub use liveness::{NodeHealth, SlowDisks};
 pub use node::healing::replay_on;
 pub use node::lost_membership::ReportedVoters;
 pub use node::{ClusterHandler, RaftMetrics, RaftNode};
-pub use proposal::{AppliedEntry, LocallyDurableEntry, ObservedProposal, Proposal};
+pub use proposal::{AppliedEntry, LocallyDurableEntry, ObservedProposal, OnFullDisk, Proposal};
 pub use role::{Role, RoleState};
 pub use state_machine::{CorruptState, StateMachine, UnreadableEntry};

@@ -14,7 +14,16 @@ pub enum Proposal {
     /// Record batches, in order. Their offsets are assigned when the entry is appended to the log.
     Data(Vec<StampedBatch>),
     /// A command to the group's state machine.
-    Control(Bytes),
+    Control(Bytes, OnFullDisk),
+}
+
+/// What happens to a proposal while the disk is full but the preallocated journal still has space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnFullDisk {
+    /// It may use the journal's last space, because it frees disk space or keeps the cluster operable.
+    Accept,
+    /// It fails with [`ProposeError::DiskFull`].
+    Refuse,
 }
 
 impl Proposal {
@@ -24,15 +33,17 @@ impl Proposal {
         ENTRY_HEADER_BYTES
             + match self {
                 Self::Data(batches) => batches.iter().map(StampedBatch::size_bytes).sum(),
-                Self::Control(command) => command.len(),
+                Self::Control(command, _) => command.len(),
             }
     }
 
-    /// Whether the proposal is a command or has only control batches, so that it adds no produced records.
-    pub(crate) fn is_control(&self) -> bool {
+    /// Transaction markers are accepted, because they let consumers and compaction advance. Records are not.
+    pub(crate) fn on_full_disk(&self) -> OnFullDisk {
+        let is_marker = |batch: &StampedBatch| batch.header().is_control();
         match self {
-            Self::Data(batches) => batches.iter().all(|batch| batch.header().is_control()),
-            Self::Control(_) => true,
+            Self::Data(batches) if batches.iter().all(is_marker) => OnFullDisk::Accept,
+            Self::Data(_) => OnFullDisk::Refuse,
+            Self::Control(_, on_full_disk) => *on_full_disk,
         }
     }
 }

@@ -16,7 +16,6 @@ pub(crate) mod redirect;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_journal::ReadError;
 use floe_model::{FencingToken, GroupName, LeaderEpoch, Offset};
 use floe_record::StampedBatch;
 use floe_rpc::PartitionKey;
@@ -278,27 +277,6 @@ fn watch_changes(
             Some(()) = changes.next() => {}
             Some(_) = lease_change => {}
             else => std::future::pending::<()>().await,
-        }
-    }
-}
-
-/// Converts a failed read of the log into an error for the client. If the read failed because the replica is damaged,
-/// the replica also gives up its leadership.
-pub(crate) fn read_failure(partition: &Partition, error: &ReadError) -> Error {
-    match error {
-        ReadError::OffsetOutOfRange { .. } | ReadError::Purged { .. } => Error::OffsetRemoved,
-        ReadError::Gap { .. } => Error::OffsetNotAvailable,
-        // The healer logs the damage once, and the client's retry succeeds when it has been healed.
-        ReadError::Unreadable { .. } => Error::StorageFailed,
-        ReadError::Damaged(_) | ReadError::Io { .. } => {
-            let (topic, index) = (&partition.topic, partition.key.partition);
-            tracing::error!(%topic, partition = %index, %error, "failed to read records from the log");
-            let raft = partition.raft();
-            // The other replicas still have these records, and one of them will take over as leader.
-            if raft.withdraw_damaged() && raft.voters().len() > 1 {
-                return Error::NotLeader(None);
-            }
-            Error::StorageFailed
         }
     }
 }

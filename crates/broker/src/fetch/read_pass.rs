@@ -10,10 +10,10 @@ use floe_model::{LeaderEpoch, Offset};
 use floe_record::StampedBatch;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Fetch, FetchPart, Isolation, PartitionRead, Source, follower, read_failure};
+use super::{Fetch, FetchPart, Isolation, PartitionRead, Source, follower};
 use crate::core::{Core, hold};
 use crate::error::{Error, out_of_range};
-use crate::partition::{AbortedList, Partition, replace_gaps};
+use crate::partition::{AbortedList, Partition, read_failure, replace_gaps};
 
 /// The size limit of a fetch response, whatever the client asks for. The response must fit into one network frame.
 const BYTES_MAX: usize = 12 << 20;
@@ -258,7 +258,7 @@ async fn read(
     } else if part.offset >= bounds.end || asked == 0 {
         Ok(Vec::new())
     } else {
-        let read = log.fetch(part.offset, asked, bounds.end).await;
+        let read = partition.read(part.offset, asked, bounds.end).await;
         read.map_err(|error| {
             // Retention may have removed the records in the meantime, so report the current log start offset.
             log_start_offset = partition.log_start_offset();

@@ -8,8 +8,7 @@ use floe_record::{Limits, StampedBatch, records};
 
 use super::FoundOffset;
 use crate::error::Error;
-use crate::fetch::read_failure;
-use crate::partition::Partition;
+use crate::partition::{Partition, read_failure};
 
 /// How many bytes are read at a time when records are scanned.
 const READ_BYTES: usize = 1 << 20;
@@ -79,7 +78,7 @@ pub(crate) async fn first_record(
     // The first batch usually has the record. Larger reads follow only if it does not.
     let mut read_bytes = 1;
     while from < end {
-        let batches = partition.log().fetch(from, read_bytes, end).await;
+        let batches = partition.read(from, read_bytes, end).await;
         let mut batches = batches.map_err(|error| read_failure(partition, &error))?;
         let Some(next_offset) = batches.last().map(StampedBatch::next_offset) else {
             break;
@@ -120,7 +119,7 @@ async fn first_kept_at(
             from = next.base_offset;
             continue;
         }
-        let batches = log.fetch(from, READ_BYTES, log.high_watermark()).await;
+        let batches = partition.read(from, READ_BYTES, log.high_watermark()).await;
         let batches = batches.map_err(|error| read_failure(partition, &error))?;
         let Some(last) = batches.last() else {
             return Ok(None);
@@ -145,7 +144,7 @@ pub(super) async fn largest(partition: &Partition) -> Result<Option<FoundOffset>
     let mut largest = None;
     while let Some(found) = record_at(partition, sought_ms).await? {
         let log = partition.log();
-        let batches = log.fetch(found.offset, 1, log.high_watermark()).await;
+        let batches = partition.read(found.offset, 1, log.high_watermark()).await;
         let batches = batches.map_err(|error| read_failure(partition, &error))?;
         let start = partition.log_start_offset();
         let at_ms = batches.first().map(|batch| latest_in(batch, start));
@@ -177,7 +176,7 @@ async fn latest_written(partition: &Partition) -> Result<i64, Error> {
         }
         let mut from = start.max(segment.base_offset);
         while from < segment.next_offset {
-            let batches = log.fetch(from, READ_BYTES, segment.next_offset).await;
+            let batches = partition.read(from, READ_BYTES, segment.next_offset).await;
             let batches = batches.map_err(|error| read_failure(partition, &error))?;
             let Some(last) = batches.last() else {
                 break;

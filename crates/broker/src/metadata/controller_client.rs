@@ -13,7 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_metadata::{Command, MetadataEffect, MetadataRefusal};
 use floe_model::{LogId, LogIndex, NodeId, RaftGroupId, RequestId};
-use floe_raft::{CallError, Member, Proposal, ProposeError, RaftGroup, RaftNode, ReadIndexError};
+use floe_raft::{
+    CallError, Member, OnFullDisk, Proposal, ProposeError, RaftGroup, RaftNode, ReadIndexError,
+};
 use floe_rpc::{
     ClusterReply, ClusterRequest, LeaderHint, MetadataGroup, MetadataReplica, Payload, WaitTarget,
 };
@@ -193,7 +195,10 @@ impl ControllerClient {
         let role = group.role();
         let epoch = role.serving_epoch().ok_or_else(|| self.not_controller())?;
         let _reserved = self.admission.admit(&self.view.state(), request, decoded)?;
-        match group.propose(epoch, Proposal::Control(command)).await {
+        match group
+            .propose(epoch, Proposal::Control(command, OnFullDisk::Accept))
+            .await
+        {
             Ok(applied) => Ok((applied.log_id.index, applied.outcome)),
             Err(ProposeError::NotLeader { .. }) => Err(self.not_controller()),
             Err(error) => Err(error.into()),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_model::LeaderEpoch;
-use floe_raft::{Proposal, ProposeError, RaftGroup, ReadIndexError, RoleState};
+use floe_raft::{OnFullDisk, Proposal, ProposeError, RaftGroup, ReadIndexError, RoleState};
 use floe_rpc::LeaderHint;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
@@ -106,7 +106,9 @@ impl OffsetsReplica {
         epoch: LeaderEpoch,
         command: Bytes,
     ) -> Result<Bytes, ProposeError> {
-        let proposed = self.raft.propose(epoch, Proposal::Control(command));
+        let proposed = self
+            .raft
+            .propose(epoch, Proposal::Control(command, OnFullDisk::Accept));
         let applied = tokio::time::timeout(METADATA_TIMEOUT, proposed).await;
         Ok(applied.map_err(|_| ProposeError::Unknown)??.outcome)
     }

@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut};
 use floe_group::offsets::OffsetsState;
 use floe_model::versioned::{self, DecodeError};
 use floe_model::{GroupName, MemberId};
 use floe_transaction::Transactions;
 use parking_lot::Mutex;
+
+use crate::partition::snapshot::sections;
 
 const WITH_SECTIONS: u8 = 2;
 
@@ -70,9 +71,7 @@ impl OffsetsPartitionState {
         let mut out = vec![WITH_SECTIONS];
         for (number, body) in sections {
             let Some(body) = body else { continue };
-            out.put_u16_le(number);
-            out.put_u32_le(u32::try_from(body.len()).expect("a section is smaller than 4 GiB"));
-            out.put_slice(&body);
+            sections::write(&mut out, number, &body);
         }
         out
     }
@@ -101,9 +100,7 @@ fn decode_sections(
     let (mut groups, mut staged, mut transactions) = (None, None, Transactions::default());
     let mut silent = SilentMembers::new();
     while !rest.is_empty() {
-        let number = rest.try_get_u16_le().map_err(|_| SnapshotError::Short)?;
-        let length = rest.try_get_u32_le().map_err(|_| SnapshotError::Short)? as usize;
-        let body = rest.split_off(..length).ok_or(SnapshotError::Short)?;
+        let (number, body) = sections::read(&mut rest).ok_or(SnapshotError::Short)?;
         match number {
             GROUPS => groups = Some(OffsetsState::from_snapshot(body)?),
             STAGED_OFFSETS => staged = Some(body),

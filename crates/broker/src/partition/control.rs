@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use floe_model::Offset;
+use floe_raft::OnFullDisk;
 
 const VERSION: u8 = 1;
 const TRIM_BEFORE: u8 = 1;
@@ -57,6 +58,15 @@ pub(crate) enum Control {
 }
 
 impl Control {
+    /// Only a command that frees disk space or memory may use the journal's last space.
+    pub(super) fn on_full_disk(self) -> OnFullDisk {
+        match self {
+            Self::TrimBefore(_) | Self::CleanBefore(_) | Self::ForgetProducers(_) => {
+                OnFullDisk::Accept
+            }
+        }
+    }
+
     pub(crate) fn encode(self) -> Bytes {
         match self {
             Self::TrimBefore(offset) => {

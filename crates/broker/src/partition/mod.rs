@@ -22,6 +22,7 @@ mod produce_memory;
 pub(crate) mod produce_policy;
 mod producer;
 mod proposer;
+mod read;
 mod sequencer;
 pub(crate) mod snapshot;
 mod stable;
@@ -35,8 +36,8 @@ use floe_env::Env;
 use floe_journal::RaftGroupLog;
 use floe_metadata::{State, TopicConfig};
 use floe_model::{
-    LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, RaftGroupId, Sequence,
-    TopicIdPartition, TopicName,
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, RaftGroupId, Sequence, TopicIdPartition,
+    TopicName,
 };
 use floe_raft::{Proposal, RaftGroup, Role, RoleState};
 use parking_lot::Mutex;
@@ -58,8 +59,10 @@ pub(crate) use parking::Verifier;
 pub(crate) use produce_memory::ProduceMemory;
 pub use produce_memory::ProducerAccount;
 pub(crate) use producer::BatchIdentity;
+pub(crate) use read::read_failure;
 use sequencer::Sequencer;
 pub(crate) use sequencer::{NewBatch, Verification};
+pub(crate) use stable::StableView;
 pub use stable::{OpenTransaction, PartitionTransactions};
 pub(crate) use state::PartitionState;
 pub(crate) use transactions::AbortedList;
@@ -249,18 +252,13 @@ impl Partition {
         self.sequencer.lock().release_idle_memory(now);
     }
 
-    /// Notes the time if this replica has just begun to serve as the leader. `is_suspected` tells which nodes may have
-    /// failed.
-    pub(crate) fn note_elected(&self, is_suspected: impl Fn(NodeId) -> bool) {
+    /// Notes the time if this replica has just begun to serve as the leader.
+    pub(crate) fn note_elected(&self) {
         if let Ok(epoch) = self.serving_epoch() {
             let (voters, base) = (self.raft.voters(), self.raft.base_term());
-            let election = missing::Election {
-                has_no_predecessor: voters.len() == 1 || epoch.term().0 == base.0 + 1,
-                begins_history: self.state.lock().begins_history(base, epoch),
-                all_voters_live: !voters.iter().any(|voter| is_suspected(voter.node_id)),
-            };
+            let is_first = voters.len() == 1 || epoch.term().0 == base.0 + 1;
             let now = self.env.clock.now();
-            self.sequencer.lock().leader_term = missing::LeaderTerm::begun(epoch, now, election);
+            self.sequencer.lock().leader_term = missing::LeaderTerm::begun(epoch, now, is_first);
         }
     }
 
@@ -280,7 +278,7 @@ impl Partition {
     /// applied, for example when the partition regains its majority.
     pub(crate) async fn control(&self, control: Control) -> Result<(), Error> {
         let epoch = self.serving_epoch()?;
-        let proposal = Proposal::Control(control.encode());
+        let proposal = Proposal::Control(control.encode(), control.on_full_disk());
         let applied = tokio::time::timeout(CONTROL_LIMIT, self.raft.propose(epoch, proposal));
         match applied.await {
             Ok(Ok(_)) => Ok(()),

@@ -3,11 +3,8 @@
 //! Invariants:
 //! - The high watermark is read before the state. An entry is applied to the state before the high watermark passes
 //!   it, so the state knows every transaction that has a record below that high watermark.
-//! - The aborted list is copied before records are read, and after the bound of the read was determined.
 
-use floe_journal::ReadError;
 use floe_model::{Offset, ProducerEpoch, ProducerId, TopicIdPartition, TopicName};
-use floe_record::StampedBatch;
 
 use super::Partition;
 use super::transactions::AbortedList;
@@ -66,20 +63,6 @@ impl Partition {
             last_stable_offset: state.last_stable_offset(high_watermark),
             aborted: state.transactions.aborted.clone(),
         }
-    }
-
-    /// Reads the log like `RaftGroupLog::fetch`, but replaces aborted batches with control batches without records.
-    /// `upto` must not exceed the last stable offset.
-    pub(crate) async fn read_committed(
-        &self,
-        from: Offset,
-        max_bytes: usize,
-        upto: Offset,
-    ) -> Result<Vec<StampedBatch>, ReadError> {
-        let aborted = self.stable_view().aborted;
-        let mut batches = self.log().fetch(from, max_bytes, upto).await?;
-        aborted.hide_in(&mut batches);
-        Ok(batches)
     }
 
     /// Forgets the aborted transactions that compaction has removed, and that the Raft log no longer holds either.

@@ -15,8 +15,8 @@ use floe_env::{Env, ReservedPort};
 use floe_journal::{Journal, JournalConfig, LogKind};
 use floe_model::{ErrorCode, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 use floe_raft::{
-    AppliedEntry, ClusterHandler, PeerAddr, Proposal, ProposeError, RaftConfig, RaftGroup,
-    RaftGroupSpec, RaftNode, Voter,
+    AppliedEntry, ClusterHandler, OnFullDisk, PeerAddr, Proposal, ProposeError, RaftConfig,
+    RaftGroup, RaftGroupSpec, RaftNode, Voter,
 };
 use floe_rpc::{ClusterReply, ClusterRequest, Failure, PeerIdentity};
 use futures::future::BoxFuture;
@@ -273,7 +273,7 @@ impl TestCluster {
             assert!(begun.elapsed() < DEADLINE, "not committed: {command}");
             let (node, epoch) = self.leader(group).await;
             let command = bytes::Bytes::copy_from_slice(command.as_bytes());
-            let proposal = Proposal::Control(command);
+            let proposal = Proposal::Control(command, OnFullDisk::Accept);
             match self.group(node, group).propose(epoch, proposal).await {
                 Ok(applied) => return applied,
                 Err(ProposeError::NotLeader { .. } | ProposeError::Busy) => {

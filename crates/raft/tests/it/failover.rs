@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use floe_journal::LogKind;
 use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
-use floe_raft::{Proposal, ProposeError, RaftConfig, RoleState};
+use floe_raft::{OnFullDisk, Proposal, ProposeError, RaftConfig, RoleState};
 use tokio::time::Instant;
 
 use crate::cluster::{AppliedLog, TestCluster, until};
@@ -196,7 +196,7 @@ async fn a_leader_whose_disk_keeps_hanging_is_replaced_unless_it_is_the_only_rep
 
     cluster.disks[&hanging].hang();
     let group = cluster.group(hanging, GROUP);
-    let command = Proposal::Control(bytes::Bytes::from_static(b"during"));
+    let command = Proposal::Control(bytes::Bytes::from_static(b"during"), OnFullDisk::Accept);
     let during = tokio::spawn(group.propose(led_in, command));
     until("another node leads", || {
         let mut successors = others(hanging).into_iter();
@@ -221,14 +221,14 @@ async fn a_leader_whose_proposals_hang_in_the_journals_withdraws() {
         cluster.disks[&node].hang();
     }
     let group = cluster.group(leader, GROUP);
-    let command = Proposal::Control(bytes::Bytes::from_static(b"waits"));
+    let command = Proposal::Control(bytes::Bytes::from_static(b"waits"), OnFullDisk::Accept);
     let waiting = tokio::spawn(group.propose(epoch, command));
     let begun = Instant::now();
     let withdrawn = || (group.role().serving_epoch().is_none()).then_some(());
     until("the stuck leader to withdraw", withdrawn).await;
     let elapsed = begun.elapsed();
     assert!(elapsed < Duration::from_secs(5), "{elapsed:?}");
-    let refused = Proposal::Control(bytes::Bytes::from_static(b"refused"));
+    let refused = Proposal::Control(bytes::Bytes::from_static(b"refused"), OnFullDisk::Accept);
     assert!(group.propose(epoch, refused).await.is_err());
     for node in stuck {
         cluster.disks[&node].release();
@@ -276,7 +276,7 @@ async fn a_proposal_whose_leader_stops_has_an_unknown_outcome() {
         cluster.disks[&other].hang();
     }
     let group = cluster.group(leader, GROUP);
-    let command = Proposal::Control(bytes::Bytes::from_static(b"waits"));
+    let command = Proposal::Control(bytes::Bytes::from_static(b"waits"), OnFullDisk::Accept);
     let waiting = tokio::spawn(group.propose(epoch, command));
     let written = || {
         let end = group.log().durable_log_id()?;
@@ -458,7 +458,8 @@ async fn leadership_moves_while_writes_go_on() {
     let writes = tokio::spawn(async move {
         let mut acked = 0;
         loop {
-            let command = Proposal::Control(bytes::Bytes::from_static(b"write"));
+            let command =
+                Proposal::Control(bytes::Bytes::from_static(b"write"), OnFullDisk::Accept);
             match group.propose(epoch, command).await {
                 Ok(_) => acked += 1,
                 Err(_) if group.role().epoch > epoch => return acked,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use floe_journal::LogKind;
 use floe_model::{LeaderEpoch, LogIndex, NodeId, Offset, RaftGroupId};
-use floe_raft::{Proposal, ProposeError, RaftConfig, RaftGroup};
+use floe_raft::{OnFullDisk, Proposal, ProposeError, RaftConfig, RaftGroup};
 use floe_record::{BatchBuilder, Compression, Record, StampedBatch};
 
 use crate::cluster::{TestCluster, until};
@@ -51,7 +51,7 @@ async fn a_proposal_of_another_epoch_is_refused_at_once() {
     cluster.open(GROUP, LogKind::Data).await;
     let (node, epoch) = cluster.leader(GROUP).await;
     let stale = LeaderEpoch(epoch.0 - 1);
-    let command = Proposal::Control(bytes::Bytes::from_static(b"late"));
+    let command = Proposal::Control(bytes::Bytes::from_static(b"late"), OnFullDisk::Accept);
     let refused = cluster.group(node, GROUP).propose(stale, command).await;
     assert!(matches!(refused, Err(ProposeError::NotLeader { .. })));
     cluster.shutdown();
@@ -69,7 +69,7 @@ async fn nothing_is_taken_behind_a_proposal_that_found_the_queue_full() {
     // On the only thread of the node, so that nothing is taken out of the queue meanwhile.
     let proposing = async move {
         let propose = |n| {
-            let command = Proposal::Control(name(n).into_bytes().into());
+            let command = Proposal::Control(name(n).into_bytes().into(), OnFullDisk::Accept);
             group.propose(epoch, command)
         };
         let proposed: Vec<_> = (0..MORE_THAN_THE_QUEUE_HOLDS).map(propose).collect();

@@ -20,8 +20,8 @@ use crate::core::key_indexes::decoding::{
     INLINE_DECOMPRESSED_BYTES_MAX, KeyedRecord, inline_limit_bytes, keyed_records,
 };
 use crate::error::Error;
-use crate::fetch::read_failure;
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
+use crate::partition::read_failure;
 
 /// The size limit of the records that are kept for later keys of the page, because they were in the same batch.
 const READ_AHEAD_BYTES_MAX: usize = Latest::BYTES_MAX;

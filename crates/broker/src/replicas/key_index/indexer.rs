@@ -24,9 +24,8 @@ use super::merger;
 use crate::core::Core;
 use crate::core::key_indexes::IndexedReplica;
 use crate::core::key_indexes::decoding::{KeyedRecord, inline_limit_bytes, keyed_records};
-use crate::fetch::read_failure;
-use crate::partition::Partition;
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
+use crate::partition::{Partition, read_failure};
 
 const READ_BYTES: usize = 1 << 20;
 /// A read up to this size is indexed in the async task. A larger one would delay other tasks.
@@ -160,6 +159,9 @@ impl Indexer<'_> {
             partition, index, ..
         } = &**self.replica;
         let log_start = partition.log_start_offset();
+        if let Ok(mut tail) = self.replica.tail.try_lock() {
+            tail.forget_before(partition.last_stable_offset());
+        }
         if index.is_damaged() {
             self.discard_damaged().await
         } else if index.has_expired(log_start) {

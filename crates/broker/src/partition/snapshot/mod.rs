@@ -12,6 +12,8 @@
 //!
 //! The encoding has no checksum, because the journal adds one to every state file.
 
+pub(crate) mod sections;
+
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -99,9 +101,7 @@ fn encode_with(state: &PartitionState, sections: Vec<(u16, Vec<u8>)>) -> Bytes {
         }
     }
     for (number, body) in sections {
-        out.put_u16_le(number);
-        out.put_u32_le(count(body.len()));
-        out.put_slice(&body);
+        sections::write(&mut out, number, &body);
     }
     out.into()
 }
@@ -134,9 +134,7 @@ fn sections(state: &PartitionState, saved_before: Offset) -> Vec<(u16, Vec<u8>)>
 }
 
 fn read_section(rest: &mut &[u8], state: &mut PartitionState) -> Result<(), SnapshotError> {
-    let number = rest.try_get_u16_le().map_err(|_| SnapshotError::Short)?;
-    let length = read_u32(rest)? as usize;
-    let body = rest.split_off(..length).ok_or(SnapshotError::Short)?;
+    let (number, body) = sections::read(rest).ok_or(SnapshotError::Short)?;
     let unreadable = SnapshotError::Section(number);
     match number {
         COMPACTION => state.compaction = CompactionMarks::decode(body).ok_or(unreadable)?,
