@@ -39,7 +39,8 @@ pub use crate::partition::{
 };
 pub use crate::produce::transactions::ProduceTransaction;
 pub use crate::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
-pub use crate::topics::plan::{Intent, PlannedTopic, TopicPlan};
+pub use crate::topics::creation::{PlannedTopic, TopicPlan};
+pub use crate::topics::plan::Intent;
 pub use crate::topics::reserved_names::OFFSETS_VIEW_ID;
 pub use crate::transactions::inspection::TransactionStats;
 pub use crate::transactions::requests::{INVALID_TRANSACTIONAL_ID, TransactionalProducer};

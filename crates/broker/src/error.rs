@@ -58,6 +58,8 @@ pub enum Error {
         /// The high watermark.
         high_watermark: Offset,
     },
+    /// The newest record of a key cannot be determined yet, because of the transaction that is open at this offset.
+    BehindTransaction(Offset),
     /// A produced batch failed validation.
     InvalidBatch {
         /// The position of the batch among the request's batches for its partition.
@@ -94,6 +96,8 @@ pub enum Error {
     OverBudget(OverBudget),
     /// The request is invalid. The text, if any, is for the user.
     InvalidRequest(Option<String>),
+    /// Records cannot be deleted, because `compact` is the topic's only cleanup policy.
+    CompactedTopic,
     /// The principal is not authorized. The text names the missing permission.
     Denied(String),
     /// The client has exceeded its quota and must retry later.

@@ -53,6 +53,7 @@ pub use lifecycle::memory::MemoryBound;
 pub use lifecycle::node::{Node, start_node};
 pub use metadata::StateLimits;
 pub use native::accept::{BoundPort, accept_all, bind_client_port};
+pub use operations::admin::Admin;
 pub use partition::ProducerAccount;
 pub use produce::ProduceAdmission;
 pub use replicas::key_index::remove_key_files;

@@ -9,7 +9,9 @@ use floe_access::{Credential, Mechanism, Principal, Protocol, UserName, Verified
 use floe_broker::api::{
     AuthenticationMethod, AuthenticationMethods, ClientListener, KnownNode, ListenerId,
 };
-use floe_broker::{AuditedChange, Broker, NodeConfig, OpenSession, WarningLimit};
+use floe_broker::{
+    Admin, AuditedChange, Broker, NodeConfig, OpenSession, ProducerAccount, WarningLimit,
+};
 use floe_env::{Env, Port, UnauthenticatedConnections};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -106,6 +108,7 @@ pub(crate) struct ConnectionMemory {
     pub(crate) session_ended: CancellationToken,
     pub(crate) standalone_commits: StandaloneCommits,
     pub(crate) early_commits: EarlyCommits,
+    pub(crate) producer: Arc<ProducerAccount>,
 }
 
 impl RequestContext {
@@ -158,7 +161,12 @@ impl RequestContext {
         self.session = Some(Arc::new(session));
     }
 
-    /// Starts the audit record of a change that this client is authorized to make.
+    /// Makes the changes that this client has been authorized for.
+    pub(crate) fn admin(&self) -> Admin<'_> {
+        Admin::new(self.broker(), &self.principal)
+    }
+
+    /// Starts the audit record of an authorized change that the gateway refuses itself.
     pub(crate) fn audit(&self, action: &'static str, resource: impl Display) -> AuditedChange {
         AuditedChange::begin(&self.principal, action, resource)
     }

@@ -41,7 +41,7 @@ pub(crate) fn kafka_error(error: &Error, asked: RequestFamily) -> KafkaError {
         Error::UnknownTopicOrPartition => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
         Error::InvalidTopicName(_) => KafkaError::INVALID_TOPIC_EXCEPTION,
         Error::OffsetOutOfRange { .. } | Error::OffsetRemoved => KafkaError::OFFSET_OUT_OF_RANGE,
-        Error::OffsetNotAvailable | Error::KeyIndexBehind { .. } => {
+        Error::OffsetNotAvailable | Error::KeyIndexBehind { .. } | Error::BehindTransaction(_) => {
             KafkaError::OFFSET_NOT_AVAILABLE
         }
         Error::InvalidBatch { fault, .. } => invalid_batch(fault),
@@ -58,6 +58,7 @@ pub(crate) fn kafka_error(error: &Error, asked: RequestFamily) -> KafkaError {
         Error::Metadata(refusal) => of_code(refusal.code(), asked),
         Error::FromPeer(failure) => of_code(failure.code, asked),
         Error::OverBudget(refusal) => over_budget(refusal.kind),
+        Error::CompactedTopic => KafkaError::POLICY_VIOLATION,
         Error::InvalidRequest(_) => invalid_request(asked),
         // The Kafka gateway checks topic and group ACLs itself. A denial from the broker therefore always
         // concerns a change to the access control settings.

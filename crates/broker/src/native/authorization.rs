@@ -26,7 +26,9 @@ use tokio_util::sync::CancellationToken;
 use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
 use crate::native::frame_limit::FrameLimit;
-use crate::{AuditedChange, Authorization, Broker, OpenSession, ProducerAccount, SESSION_ENDED};
+use crate::{
+    Admin, AuditedChange, Authorization, Broker, OpenSession, ProducerAccount, SESSION_ENDED,
+};
 
 /// Handles the requests of one connection of Floe's own (native) protocol, on behalf of the principal that the client
 /// authenticated as.
@@ -104,17 +106,14 @@ impl ClientService {
         Self { unused_tls, ..self }
     }
 
+    /// Makes changes on behalf of this client. `authorized` is the result of the ACL check for the change.
+    pub(super) fn admin<'a>(&'a self, authorized: &'a Broker) -> Admin<'a> {
+        Admin::new(authorized, &self.principal)
+    }
+
     /// Starts the audit record of a change that this client is authorized to make.
     pub(crate) fn audit(&self, action: &'static str, resource: impl Display) -> AuditedChange {
         AuditedChange::begin(&self.principal, action, resource)
-    }
-
-    /// The name under which a topic appears in the audit log.
-    pub(crate) fn topic_resource(&self, id: TopicId) -> String {
-        match self.broker.core.metadata.state().topic(&id) {
-            Some(topic) => Resource::Topic(topic.name.as_str()).to_string(),
-            None => format!("topic id {id}"),
-        }
     }
 
     /// Runs a fetch that may wait for new records. If the client loses the permission to read a topic during the wait,
@@ -274,21 +273,6 @@ impl ClientService {
         let name = self.broker.known_topic_name(&id).await?;
         self.with_one(&[RequiredPermission::DeleteTopic(name.as_str())])
             .await
-    }
-
-    /// Starts the audit records of the topics that this request creates automatically.
-    pub(crate) fn audit_auto_creation(&self, request: &TopicsRequest) -> Vec<AuditedChange> {
-        let core = &self.broker.core;
-        if !request.auto_create || core.config.auto_create_topics != Some(true) {
-            return Vec::new();
-        }
-        let state = core.metadata.state();
-        let names = request.names.iter().flatten();
-        let missing = names.filter(|name| state.topic_named(name).is_none());
-        let missing = missing.map(|name| Resource::Topic(name.as_str()));
-        missing
-            .map(|topic| self.audit("create_topic", topic).with("automatic", true))
-            .collect()
     }
 
     /// Returns the broker if the client may describe the named topics, and may create those that the request

@@ -26,7 +26,9 @@ impl Error {
             Self::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
             Self::InvalidTopicName(_) => ErrorCode::InvalidName,
             Self::OffsetOutOfRange { .. } | Self::OffsetRemoved => ErrorCode::OffsetOutOfRange,
-            Self::OffsetNotAvailable | Self::KeyIndexBehind { .. } => ErrorCode::OffsetNotAvailable,
+            Self::OffsetNotAvailable | Self::KeyIndexBehind { .. } | Self::BehindTransaction(_) => {
+                ErrorCode::OffsetNotAvailable
+            }
             Self::InvalidBatch { fault, .. } => batch_code(fault),
             Self::EntryTooLarge => ErrorCode::BatchTooLarge,
             Self::OutOfOrderSequence => ErrorCode::OutOfOrderSequence,
@@ -38,9 +40,10 @@ impl Error {
             Self::Offsets(refusal) => refusal.code(),
             Self::Transaction(refusal) => refusal.code(),
             Self::Metadata(refusal) => refusal.code(),
-            Self::InvalidRequest(_) | Self::Denied(_) | Self::OverBudget(_) => {
-                ErrorCode::InvalidRequest
-            }
+            Self::InvalidRequest(_)
+            | Self::CompactedTopic
+            | Self::Denied(_)
+            | Self::OverBudget(_) => ErrorCode::InvalidRequest,
             Self::AboveQuota | Self::ProduceBudgetExhausted { .. } | Self::Busy => ErrorCode::Busy,
             Self::DiskFull => ErrorCode::DiskFull,
             Self::StorageFailed => ErrorCode::StorageFailed,
@@ -62,6 +65,9 @@ impl From<Error> for Failure {
             Error::Denied(text) => return Self::denied(text),
             Error::InvalidTopicName(text) => Some(reason(text)),
             Error::InvalidRequest(text) => text.map(reason),
+            Error::CompactedTopic => Some(reason(
+                "records cannot be deleted from a topic with cleanup.policy=compact",
+            )),
             Error::OverBudget(refusal) => Some(reason(refusal.to_string())),
             Error::AboveQuota => Some(reason("this client is above its quota")),
             Error::TokenKeysNotStored => Some(reason(
@@ -73,6 +79,9 @@ impl From<Error> for Failure {
                 high_watermark,
             } => Some(reason(format!(
                 "the key index is being built, and has reached offset {indexed} of {high_watermark}"
+            ))),
+            Error::BehindTransaction(offset) => Some(reason(format!(
+                "the read is waiting for the transaction that is open at offset {offset}"
             ))),
             Error::InvalidBatch { index, fault } => Some(batch_detail(index, *fault)),
             Error::Offsets(refusal) => Some(offsets_detail(&refusal)),

@@ -1,9 +1,9 @@
-//! Implements the native client protocol. Each method authorizes the request, calls the [`Broker`], and writes
-//! the audit record of a change.
+//! Dispatches the requests of the native client protocol.
 //!
-//! The work itself is done in the broker's methods, which the Kafka gateway and the console call too.
+//! A method authorizes its request and calls the broker, or [`Admin`](crate::Admin) for an administrative change. A
+//! request that needs more than that is handled in the file for its subject.
 
-use floe_access::{AclEdit, Operation, RequiredPermission, Resource, UserName};
+use floe_access::{AclEdit, Operation, Resource, UserName};
 use floe_model::{GroupName, NodeAddress, TopicId, TopicName};
 use floe_rpc::{
     AbortInPartition, AccessEdits, AccessQuestion, AccessReport, AclListing, AlterTopic,
@@ -11,20 +11,18 @@ use floe_rpc::{
     CommittedOffset, CompactionBounds, CreateTopic, ElectLeaders, EndTransaction, Failure, Fetch,
     FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat, GroupHeartbeatReply,
     GroupListing, InitOutcome, InitTransactions, JoinGroup, JoinGroupReply, Latest, LatestPage,
-    LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys, MoveOrder, MovePlan,
-    NodeFindings, NodeOrder, NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves,
-    PartitionKey, PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity,
-    RecordTime, RecordTimes, ReplicaSize, SetReplication, StageOffsets, StopVerdict,
-    StricterCleanups, TopicDefault, TopicDefaultEdits, TopicInfo, TopicSetting,
-    TopicSettingsRequest, Topics, TopicsRequest, TrafficSample, TransactionInfo,
-    TransactionalProduce, TransactionsPage, Trim, UnreadQuery, UnreadRecord, UpgradeCluster,
+    LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys, MovePlan, NodeFindings,
+    NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves, PartitionKey, PositionsPage,
+    PositionsRequest, Produce, ProducePartReply, ProducerIdentity, RecordTime, RecordTimes,
+    ReplicaSize, SetReplication, StageOffsets, StopVerdict, StricterCleanups, TopicDefault,
+    TopicDefaultEdits, TopicInfo, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest,
+    TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UnreadQuery,
+    UnreadRecord, UpgradeCluster,
 };
 use tarpc::context::Context;
 
-use crate::Broker;
 use crate::native::authorization::{ClientService, to_change_unless, to_create};
 use crate::native::produce::TO_PRODUCE;
-use crate::native::requests::list_offsets;
 
 const CLUSTER: Resource<'static> = Resource::Cluster;
 
@@ -34,31 +32,12 @@ impl ClientApi for ClientService {
     }
 
     async fn topics(self, _: Context, request: TopicsRequest) -> Result<Topics, Failure> {
-        let broker = self.with_named_topics(&request).await?;
-        let creations = self.audit_auto_creation(&request);
-        let found = broker.topics(request).await;
-        for creation in creations {
-            creation.record_ref(&found);
-        }
-        let mut found = found?;
-        found.topics.retain(|topic| self.sees_topic(&topic.name));
-        let topics = found.topics.into_iter().map(|topic| self.shown(topic));
-        Ok(Topics {
-            topics: topics.collect(),
-            ..found
-        })
+        self.visible_topics(request).await
     }
 
     async fn create_topic(self, _: Context, request: CreateTopic) -> Result<TopicInfo, Failure> {
         let broker = self.with_one(&to_create(&request.name)).await?;
-        let change = self
-            .audit("create_topic", Resource::Topic(request.name.as_str()))
-            .with("partitions", request.partitions)
-            .with_some("replication_factor", request.replication)
-            .with_some("if_not_exists", request.if_not_exists.then_some(true))
-            .with_settings(&request.configs);
-        let made = change.record(broker.create_topic(request.clone()).await)?;
-        Ok(self.shown(made))
+        Ok(self.shown(self.admin(broker).create_topic(request).await?))
     }
 
     async fn alter_topic(self, _: Context, request: AlterTopic) -> Result<TopicInfo, Failure> {
@@ -74,27 +53,17 @@ impl ClientApi for ClientService {
 
     async fn delete_topic(self, _: Context, topic_id: TopicId) -> Result<TopicName, Failure> {
         let broker = self.for_topic_deletion(topic_id).await?;
-        let change = self.audit("delete_topic", self.topic_resource(topic_id));
-        Ok(change.record(broker.delete_topic_with_id(topic_id).await)?)
+        Ok(self.admin(broker).delete_topic_with_id(topic_id).await?)
     }
 
     async fn elect_leaders(self, _: Context, request: ElectLeaders) -> Result<u32, Failure> {
         let broker = self.with(Operation::Alter, CLUSTER).await?;
-        let topic = request.topic.as_ref();
-        let resource = topic.map_or(CLUSTER, |topic| Resource::Topic(topic.as_str()));
-        let change = self
-            .audit("elect_leaders", resource)
-            .with_some("partition", request.partition.map(|index| index.0))
-            .with_some("leader", request.to.map(|node| node.0));
-        Ok(change.record(broker.elect_leaders(request).await)?)
+        Ok(self.admin(broker).elect_leaders(request).await?)
     }
 
     async fn set_replication(self, _: Context, request: SetReplication) -> Result<u32, Failure> {
         let broker = self.with(Operation::Alter, CLUSTER).await?;
-        let change = self
-            .audit("reassign_replicas", Resource::Topic(request.topic.as_str()))
-            .with("replication_factor", request.replication);
-        Ok(change.record(broker.set_replication(request).await)?)
+        Ok(self.admin(broker).set_replication(request).await?)
     }
 
     async fn init_producer(self, _: Context) -> Result<ProducerIdentity, Failure> {
@@ -114,17 +83,7 @@ impl ClientApi for ClientService {
         _: Context,
         request: ListOffsets,
     ) -> Result<Vec<ListedOffset>, Failure> {
-        let list = |broker: &Broker, parts| {
-            let broker = broker.clone();
-            async move { Ok(list_offsets(&broker, parts).await?) }
-        };
-        let refuse = |key, failure| ListedOffset {
-            key,
-            outcome: Err(failure),
-        };
-        let parts = request.parts;
-        self.by_part(Operation::Describe, parts, |part| part.key, list, refuse)
-            .await
+        self.look_up_offsets(request).await
     }
 
     async fn trim(self, _: Context, request: Trim) -> Result<(), Failure> {
@@ -138,15 +97,7 @@ impl ClientApi for ClientService {
     }
 
     async fn join_group(self, _: Context, request: JoinGroup) -> Result<JoinGroupReply, Failure> {
-        let topics = request.topics.iter();
-        let topics = topics.map(|name| (Operation::Describe, Resource::Topic(name.as_str())));
-        let group = (Operation::Read, Resource::Group(request.group.as_str()));
-        let needs = std::iter::once(group).chain(topics);
-        let needs: Vec<_> = needs
-            .map(|(operation, on)| RequiredPermission::On(operation, on))
-            .collect();
-        let broker = self.with_all(&needs).await?;
-        Ok(broker.join_group(request.clone()).await?)
+        self.join(request).await
     }
 
     async fn group_heartbeat(
@@ -166,22 +117,7 @@ impl ClientApi for ClientService {
     }
 
     async fn commit_offsets(self, _: Context, request: CommitOffsets) -> Result<(), Failure> {
-        let group = Resource::Group(request.group.as_str());
-        self.with(Operation::Read, group).await?;
-        let topics = request.offsets.iter().map(|offset| offset.0.key.topic_id);
-        let broker = self.with_topics(Operation::Read, topics).await?;
-        if !request.member_id.is_empty() {
-            return Ok(broker.commit_offsets(request).await?);
-        }
-        let offsets = request.offsets.iter().map(|(offset, _)| offset);
-        let change = offsets.fold(self.audit("reset_offsets", group), |change, offset| {
-            let topic = self.topic_resource(offset.key.topic_id);
-            change.with(
-                &format!("{topic}/{}", offset.key.partition),
-                offset.offset.0,
-            )
-        });
-        Ok(change.record(broker.commit_offsets(request).await)?)
+        self.commit_or_reset(request).await
     }
 
     async fn fetch_offsets(
@@ -189,10 +125,7 @@ impl ClientApi for ClientService {
         _: Context,
         request: FetchOffsets,
     ) -> Result<Vec<CommittedOffset>, Failure> {
-        let group = Resource::Group(request.group.as_str());
-        let broker = self.with(Operation::Describe, group).await?;
-        let offsets = broker.fetch_offsets(request.clone()).await?;
-        Ok(self.shown_offsets(offsets))
+        self.visible_offsets(request).await
     }
 
     async fn list_groups(self, _: Context) -> Result<Vec<GroupListing>, Failure> {
@@ -206,10 +139,7 @@ impl ClientApi for ClientService {
         _: Context,
         group: GroupName,
     ) -> Result<GroupDescription, Failure> {
-        let named = Resource::Group(group.as_str());
-        let broker = self.with(Operation::Describe, named).await?;
-        let description = broker.describe_group(group.clone()).await?;
-        Ok(self.shown_group(description))
+        self.visible_group(group).await
     }
 
     async fn member_hosts(
@@ -217,22 +147,13 @@ impl ClientApi for ClientService {
         _: Context,
         group: GroupName,
     ) -> Result<Vec<(String, String)>, Failure> {
-        let named = Resource::Group(group.as_str());
-        let broker = self.with(Operation::Describe, named).await?;
-        let members = broker.group_description(group.clone()).await?.members;
-        let hosts = members.into_iter().filter_map(|member| {
-            // Hosts are stored in Kafka's format, which begins with a slash.
-            let host = member.client.client_host.strip_prefix('/')?;
-            Some((member.member_id, host.to_owned()))
-        });
-        Ok(hosts.collect())
+        self.hosts_of_members(group).await
     }
 
     async fn delete_group(self, _: Context, group: GroupName) -> Result<(), Failure> {
         let named = Resource::Group(group.as_str());
         let broker = self.with(Operation::Delete, named).await?;
-        let change = self.audit("delete_group", named);
-        Ok(change.record(broker.delete_group(group.clone()).await)?)
+        Ok(self.admin(broker).delete_group(group).await?)
     }
 
     async fn node_stats(self, _: Context) -> Result<NodeStats, Failure> {
@@ -247,12 +168,7 @@ impl ClientApi for ClientService {
     ) -> Result<ClusterLevel, Failure> {
         let operation = to_change_unless(request.is_question);
         let broker = self.with(operation, CLUSTER).await?;
-        let without: Vec<_> = request.without.iter().map(|node| node.0).collect();
-        let change = self
-            .audit("upgrade_cluster", CLUSTER)
-            .with("without_nodes", without)
-            .unless(request.is_question);
-        Ok(change.record(broker.upgrade_cluster(request).await)?)
+        Ok(self.admin(broker).upgrade_cluster(request).await?)
     }
 
     async fn node_states(self, _: Context) -> Result<Vec<NodeState>, Failure> {
@@ -263,41 +179,12 @@ impl ClientApi for ClientService {
     async fn order_moves(self, _: Context, request: OrderMoves) -> Result<MovePlan, Failure> {
         let operation = to_change_unless(request.is_question);
         let broker = self.with(operation, CLUSTER).await?;
-        let change = match request.what {
-            MoveOrder::Node { node, order } => {
-                let action = match order {
-                    NodeOrder::Stay => "keep_node",
-                    NodeOrder::Drain => "drain_node",
-                    NodeOrder::Remove => "remove_node",
-                };
-                self.audit(action, format!("node {node}"))
-            }
-            MoveOrder::Balance { is_on } => {
-                self.audit("balance_cluster", CLUSTER).with("on", is_on)
-            }
-        };
-        let change = change.unless(request.is_question);
-        match broker.order_moves(request).await {
-            Ok(plan) if !plan.is_ordered => {
-                change.failed(format!("{} replicas cannot be moved", plan.stuck_total));
-                Ok(plan)
-            }
-            result => Ok(change.record(result)?),
-        }
+        Ok(self.admin(broker).order_moves(request).await?)
     }
 
     async fn chaos(self, _: Context, request: ChaosRequest) -> Result<ChaosState, Failure> {
         let broker = self.as_superuser()?;
-        let node = format!("node {}", broker.node_id());
-        let change = match &request {
-            ChaosRequest::Describe => return Ok(broker.chaos(request)?),
-            ChaosRequest::Heal => self.audit("heal_faults", node),
-            ChaosRequest::Inject { fault, length_ms } => self
-                .audit("inject_fault", node)
-                .with("fault", fault)
-                .with("length_ms", length_ms),
-        };
-        Ok(change.record(broker.chaos(request))?)
+        Ok(self.admin(broker).chaos(request)?)
     }
 
     async fn group_positions(
@@ -305,16 +192,7 @@ impl ClientApi for ClientService {
         _: Context,
         request: PositionsRequest,
     ) -> Result<PositionsPage, Failure> {
-        let is_shown = |group: &GroupName| self.sees_into_group(group);
-        let page = self.for_all().group_positions(request, is_shown).await?;
-        let groups = page
-            .groups
-            .into_iter()
-            .map(|group| self.shown_positions(group));
-        Ok(PositionsPage {
-            groups: groups.collect(),
-            ..page
-        })
+        self.visible_positions(request).await
     }
 
     async fn record_times(
@@ -322,17 +200,7 @@ impl ClientApi for ClientService {
         _: Context,
         request: RecordTimes,
     ) -> Result<Vec<RecordTime>, Failure> {
-        let serve = |broker: &Broker, places| {
-            let broker = broker.clone();
-            async move { Ok(broker.record_times(RecordTimes { places }).await?) }
-        };
-        let refuse = |key, failure| RecordTime {
-            key,
-            outcome: Err(failure),
-        };
-        let places = request.places;
-        self.by_part(Operation::Describe, places, |(key, _)| *key, serve, refuse)
-            .await
+        self.look_up_times(request).await
     }
 
     async fn findings(self, _: Context) -> Result<NodeFindings, Failure> {

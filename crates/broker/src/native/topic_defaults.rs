@@ -1,4 +1,4 @@
-//! Authorizes and audits the native requests that change the cluster-wide topic defaults.
+//! Authorizes the native requests that change the cluster-wide topic defaults.
 
 use std::collections::BTreeMap;
 
@@ -37,18 +37,16 @@ impl ClientService {
         let broker = self
             .with(Operation::AlterConfigs, Resource::Cluster)
             .await?;
-        let change = self.audit("alter_topic_defaults", Resource::Cluster);
-        let edits = match resolve(edits) {
-            Ok(edits) => edits,
-            Err(error) => return change.record(Err(error)),
-        };
-        let change = edits
-            .iter()
-            .fold(change, |change, (key, edit)| change.with(key, edit));
+        let edits = resolve(edits).inspect_err(|error| {
+            self.audit("alter_topic_defaults", Resource::Cluster)
+                .failed(error);
+        })?;
         let intent = Intent::CarryOut {
             limit: METADATA_TIMEOUT,
         };
-        change.record(broker.edit_topic_defaults(false, edits, intent).await)?;
+        self.admin(broker)
+            .edit_topic_defaults(false, edits, intent)
+            .await?;
         Ok(broker.defaults_in(&broker.metadata_state()))
     }
 }

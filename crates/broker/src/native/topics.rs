@@ -1,15 +1,29 @@
-//! Authorizes and audits the native requests that alter a topic, delete its records, or describe its details.
+//! Authorizes the native requests that describe or alter topics, or delete their records.
 
 use std::collections::BTreeMap;
 
 use floe_access::{Operation, RequiredPermission, Resource};
 use floe_model::TopicId;
-use floe_rpc::{AlterTopic, ReplicaSize, TopicInfo, TopicSetting, TopicSettingsRequest, Trim};
+use floe_rpc::{
+    AlterTopic, Failure, ReplicaSize, TopicInfo, TopicSetting, TopicSettingsRequest, Topics,
+    TopicsRequest, Trim,
+};
 
 use crate::error::Error;
 use crate::native::authorization::ClientService;
 
 impl ClientService {
+    pub(super) async fn visible_topics(&self, request: TopicsRequest) -> Result<Topics, Failure> {
+        let broker = self.with_named_topics(&request).await?;
+        let mut found = self.admin(broker).topics(request).await?;
+        found.topics.retain(|topic| self.sees_topic(&topic.name));
+        let topics = found.topics.into_iter().map(|topic| self.shown(topic));
+        Ok(Topics {
+            topics: topics.collect(),
+            ..found
+        })
+    }
+
     pub(super) async fn change_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
         let topic = Resource::Topic(request.name.as_str());
         let configs = RequiredPermission::On(Operation::AlterConfigs, topic);
@@ -20,31 +34,13 @@ impl ClientService {
             (true, _) => &[partitions],
         };
         let broker = self.with_all(needs).await?;
-        let settings = request.configs.iter();
-        let settings =
-            settings.map(|(name, value)| (name, value.as_deref().unwrap_or("(default)")));
-        let change = self
-            .audit("alter_topic", topic)
-            .with_some("partitions", request.partitions)
-            .with_settings(settings);
-        let altered = change.record(broker.alter_topic(request.clone()).await)?;
-        Ok(self.shown(altered))
+        Ok(self.shown(self.admin(broker).alter_topic(request).await?))
     }
 
     pub(super) async fn delete_records(&self, request: Trim) -> Result<(), Error> {
         let topics = request.parts.iter().map(|(key, _)| key.topic_id);
         let broker = self.with_topics(Operation::Delete, topics).await?;
-        let changes = request.parts.iter().map(|(key, offset)| {
-            self.audit("delete_records", self.topic_resource(key.topic_id))
-                .with("partition", key.partition.0)
-                .with("before_offset", offset.0)
-        });
-        let changes: Vec<_> = changes.collect();
-        let result = broker.trim(request).await;
-        for change in changes {
-            change.record_ref(&result);
-        }
-        result
+        self.admin(broker).trim(request).await
     }
 
     /// The sizes of this node's replicas of one topic or of all topics. Topics that the client may not describe are

@@ -103,8 +103,7 @@ impl ClientService {
     pub(super) async fn abort_as_operator(&self, id: &str) -> Result<bool, Error> {
         let broker = self.with_one(&to_operate(Operation::Write, id)).await;
         let (broker, transactional_id) = (broker?, parse(id)?);
-        let change = self.audit("abort_transaction", Resource::TransactionalId(id));
-        change.record(broker.abort_transaction(transactional_id).await)
+        self.admin(broker).abort_transaction(transactional_id).await
     }
 
     pub(super) fn led_open_transactions(&self) -> Result<Vec<OpenTransaction>, Error> {
@@ -132,18 +131,7 @@ impl ClientService {
         request: AbortInPartition,
     ) -> Result<bool, Error> {
         let broker = self.with(Operation::Alter, Resource::Cluster).await?;
-        let AbortInPartition {
-            key,
-            producer_id,
-            first_offset,
-        } = request;
-        let change = self
-            .audit("abort_transaction", self.topic_resource(key.topic_id))
-            .with("partition", key.partition.0)
-            .with("producer_id", producer_id.0)
-            .with("first_offset", first_offset.0);
-        let aborted = broker.abort_in_partition(key, producer_id, Some(first_offset));
-        change.record(aborted.await)
+        self.admin(broker).abort_in_partition(request).await
     }
 
     /// Returns the broker and the validated id, if the client may run transactions under that id.

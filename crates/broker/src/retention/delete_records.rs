@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use floe_model::{Offset, TopicId};
+use floe_metadata::TopicConfig;
+use floe_model::{Offset, TopicId, TopicName};
 use floe_rpc::{PartitionKey, Trim};
 
 use crate::Broker;
@@ -52,6 +53,18 @@ impl Broker {
         Ok(())
     }
 
+    /// Looks up a topic from which records are to be deleted. Any node can answer, unlike for the deletion itself.
+    ///
+    /// # Errors
+    /// The topic does not exist, or `compact` is its only cleanup policy.
+    pub async fn trimmable_topic(&self, name: &TopicName) -> Result<TopicId, Error> {
+        let topic_id = self.known_topic(name).await?;
+        if let Some(config) = self.topic_config(name) {
+            refuse_compacted(&config)?;
+        }
+        Ok(topic_id)
+    }
+
     async fn check_deletable(&self, topic_id: TopicId) -> Result<(), Error> {
         // The policy may have been changed through another node a moment ago.
         let confirmed = self.core.confirmer.confirm(CONFIRM_LIMIT).await;
@@ -59,11 +72,13 @@ impl Broker {
         let topic = state
             .topic(&topic_id)
             .ok_or(Error::UnknownTopicOrPartition)?;
-        match topic.config.only_compacts() {
-            true => Err(Error::invalid_request(
-                "records cannot be deleted from a topic with cleanup.policy=compact",
-            )),
-            false => Ok(()),
-        }
+        refuse_compacted(&topic.config)
+    }
+}
+
+fn refuse_compacted(config: &TopicConfig) -> Result<(), Error> {
+    match config.only_compacts() {
+        true => Err(Error::CompactedTopic),
+        false => Ok(()),
     }
 }

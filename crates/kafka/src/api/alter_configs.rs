@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use floe_access::Resource;
 use floe_broker::api::ConfigEdit;
 use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
@@ -85,11 +84,8 @@ async fn alter(
     }
     let name = topic_name(name).inspect_err(refused)?;
     let intent = intent(validate_only, TIMEOUT_MS);
-    let change = cx
-        .audit("alter_topic", Resource::Topic(name.as_str()))
-        .with("replace_all", true)
-        .with_settings(&edits)
-        .unless(validate_only);
-    let edited = cx.broker().edit_topic_config(&name, true, edits, intent);
-    Ok(change.record(edited.await)?)
+    Ok(cx
+        .admin()
+        .edit_topic_config(&name, true, edits, intent)
+        .await?)
 }

@@ -77,16 +77,7 @@ async fn reassign(
     if let Some(nodes) = nodes.as_ref().filter(|_| !may_change_count) {
         check_count(cx, &topic, index, nodes.len()).inspect_err(invalid)?;
     }
-    let broker = cx.broker();
-    let replicas = nodes.iter().flatten().map(|node| node.0);
-    let change = cx
-        .audit("reassign_replicas", Resource::Topic(topic.as_str()))
-        .with("partition", index.0);
-    let change = match nodes {
-        Some(_) => change.with("replicas", replicas.collect::<Vec<_>>()),
-        None => change.with("cancel", true),
-    };
-    match change.record(broker.move_replicas(&topic, index, nodes, limit).await) {
+    match cx.admin().move_replicas(&topic, index, nodes, limit).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(AdminError::new(
             KafkaError::NO_REASSIGNMENT_IN_PROGRESS,

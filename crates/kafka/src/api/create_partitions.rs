@@ -55,12 +55,12 @@ async fn add(
     is_duplicate: bool,
     intent: Intent,
 ) -> Result<(), AdminError> {
-    let audit = || {
+    let refused = |error: &AdminError| {
         cx.audit("alter_topic", Resource::Topic(&topic.name))
             .with("partitions", topic.count)
             .unless(matches!(intent, Intent::Check))
+            .failed(&error.message);
     };
-    let refused = |error: &AdminError| audit().failed(&error.message);
     if is_duplicate {
         return Err(AdminError::duplicate("the topic")).inspect_err(refused);
     }
@@ -81,12 +81,8 @@ async fn add(
         }
     };
     let has_assignment = nodes.is_some();
-    let change = audit();
-    let added = cx
-        .broker()
-        .add_partitions(&name, count, nodes, intent)
-        .await;
-    change.record(added).map_err(|failure| {
+    let added = cx.admin().add_partitions(&name, count, nodes, intent).await;
+    added.map_err(|failure| {
         let mut error = AdminError::from(failure);
         if has_assignment && error.code == KafkaError::INVALID_REPLICATION_FACTOR {
             error.code = KafkaError::INVALID_REPLICA_ASSIGNMENT;

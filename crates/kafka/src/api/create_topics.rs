@@ -72,11 +72,7 @@ async fn create(
     };
     let plan = plan.inspect_err(|error| audit().failed(&error.message))?;
     let has_assignment = plan.nodes.is_some();
-    let change = audit()
-        .with_some("partitions", plan.partitions)
-        .with_some("replication_factor", plan.replication)
-        .with_settings(&plan.configs);
-    let made = change.record(cx.broker().make_topic(plan, intent).await);
+    let made = cx.admin().make_topic(plan, intent).await;
     made.map_err(|failure| {
         let mut error = AdminError::from(failure);
         if has_assignment && error.code == KafkaError::INVALID_REPLICATION_FACTOR {

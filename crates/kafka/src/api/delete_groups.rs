@@ -37,7 +37,6 @@ async fn delete(cx: &RequestContext, group_id: &str) -> Result<(), KafkaError> {
     cx.may_use_group(ApiKey::DeleteGroups, group_id).await?;
     let audit = || cx.audit("delete_group", Resource::Group(group_id));
     let group = group_name(group_id).inspect_err(|_| audit().failed("the group id is invalid"))?;
-    let change = audit();
-    let deleted = change.record(cx.broker().delete_group(group).await);
+    let deleted = cx.admin().delete_group(group).await;
     deleted.map_err(|failure| kafka_error(&failure, RequestFamily::Group))
 }

@@ -99,18 +99,7 @@ fn timed_out() -> AdminError {
 /// Looks up the topic, and checks that its cleanup policy allows deleting records.
 async fn prepare(cx: &RequestContext, name: &str) -> Result<TopicId, AdminError> {
     let name = topic_name(name)?;
-    let topic_id = cx.broker().known_topic(&name).await?;
-    let compacts_only = cx
-        .broker()
-        .topic_config(&name)
-        .is_some_and(|config| config.only_compacts());
-    if compacts_only {
-        return Err(AdminError::new(
-            KafkaError::POLICY_VIOLATION,
-            "records cannot be deleted from a topic with cleanup.policy=compact",
-        ));
-    }
-    Ok(topic_id)
+    Ok(cx.broker().trimmable_topic(&name).await?)
 }
 
 async fn delete(
@@ -126,10 +115,6 @@ async fn delete(
         partition: partition_index(wanted.partition_index).inspect_err(refused)?,
     };
     let before = (wanted.offset != HIGH_WATERMARK).then_some(Offset(wanted.offset));
-    let change = cx
-        .audit("delete_records", Resource::Topic(name))
-        .with("partition", wanted.partition_index)
-        .with("before_offset", wanted.offset);
-    let deleted = change.record(cx.broker().delete_records(key, before).await);
+    let deleted = cx.admin().delete_records(key, before).await;
     deleted.map_err(|failure| partition_error(&failure))
 }

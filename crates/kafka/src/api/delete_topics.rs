@@ -144,17 +144,11 @@ async fn delete_named(cx: &RequestContext, name: &str) -> Result<TopicId, AdminE
     let refused =
         |error: &AdminError| cx.audit_refusal("delete_topic", Resource::Topic(name), error);
     let name = topic_name(name).inspect_err(refused)?;
-    let change = cx.audit("delete_topic", Resource::Topic(name.as_str()));
-    Ok(change.record(cx.broker().delete_topic(name).await)?)
+    Ok(cx.admin().delete_topic(name).await?)
 }
 
 async fn delete_with_id(cx: &RequestContext, topic_id: TopicId) -> Result<String, AdminError> {
-    let resource = match cx.broker().known_topic_name(&topic_id).await {
-        Ok(name) => Resource::Topic(name.as_str()).to_string(),
-        Err(_) => format!("topic id {topic_id}"),
-    };
-    let change = cx.audit("delete_topic", resource);
-    match change.record(cx.broker().delete_topic_with_id(topic_id).await) {
+    match cx.admin().delete_topic_with_id(topic_id).await {
         Ok(name) => Ok(name.as_str().to_owned()),
         Err(failure) if is_unknown(&failure) => Err(AdminError::new(
             KafkaError::UNKNOWN_TOPIC_ID,

@@ -138,19 +138,14 @@ async fn check(
 }
 
 async fn elect(cx: &RequestContext, topic: &str, index: i32, kind: i8) -> Result<(), AdminError> {
-    let change = cx
-        .audit("elect_leaders", Resource::Topic(topic))
-        .with("partition", index);
-    let (topic, partition, preferred) = match check(cx, topic, index, kind).await {
-        Ok(checked) => checked,
-        Err(error) => {
-            let is_needless = error.code == KafkaError::ELECTION_NOT_NEEDED;
-            change.unless(is_needless).failed(&error.message);
-            return Err(error);
-        }
+    let refused = |error: &AdminError| {
+        cx.audit("elect_leaders", Resource::Topic(topic))
+            .with("partition", index)
+            .unless(error.code == KafkaError::ELECTION_NOT_NEEDED)
+            .failed(&error.message);
     };
-    let elected = cx.broker().prefer_leader(&topic, partition).await;
-    match change.unless(matches!(elected, Ok(None))).record(elected)? {
+    let (topic, partition, preferred) = check(cx, topic, index, kind).await.inspect_err(refused)?;
+    match cx.admin().prefer_leader(&topic, partition).await? {
         None => Err(AdminError::new(
             KafkaError::ELECTION_NOT_NEEDED,
             format!("node {preferred} is already the leader"),

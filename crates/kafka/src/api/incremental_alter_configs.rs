@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use floe_access::Resource;
 use floe_broker::api::{ConfigEdit, setting_at};
 use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
@@ -102,12 +101,10 @@ async fn alter(
     }
     let name = topic_name(name).inspect_err(refused)?;
     let intent = intent(validate_only, TIMEOUT_MS);
-    let change = cx
-        .audit("alter_topic", Resource::Topic(name.as_str()))
-        .with_settings(&edits)
-        .unless(validate_only);
-    let edited = cx.broker().edit_topic_config(&name, false, edits, intent);
-    Ok(change.record(edited.await)?)
+    Ok(cx
+        .admin()
+        .edit_topic_config(&name, false, edits, intent)
+        .await?)
 }
 
 pub(crate) fn edit(config: &IncrementalAlterableConfig) -> Result<ConfigEdit, AdminError> {

@@ -1,7 +1,6 @@
 //! LeaveGroup: removes members from a classic group. From version 3 on, a request can name several
 //! members, including static members by instance id, and each gets its own result.
 
-use floe_access::Resource;
 use floe_broker::api::{Departure, Error, MemberRefusal};
 use floe_kafka_codec::messages::{
     LeaveGroupMember, LeaveGroupMemberResponse, LeaveGroupRequest, LeaveGroupResponse,
@@ -78,13 +77,7 @@ async fn leave(
             .unwrap_or(&member.member_id)
     });
     let removed: Vec<_> = removed.collect();
-    let change = cx
-        .audit("remove_members", Resource::Group(group_id))
-        .with("members", &removed)
-        .unless(removed.is_empty());
-    let left = cx.broker().leave_kafka_group(group, departures).await;
-    change.record_ref(&left);
-    match left {
+    match cx.admin().remove_members(group, departures, &removed).await {
         Ok(outcomes) => Ok(outcomes
             .into_iter()
             .map(|outcome| outcome.err().map_or(KafkaError::NONE, refusal_error))

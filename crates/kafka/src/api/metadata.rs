@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use floe_access::Resource;
 use floe_broker::api::{Error, PartitionInfo, TopicInfo, TopicsRequest};
 use floe_kafka_codec::messages::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
@@ -243,10 +242,7 @@ async fn by_name(
         // As in Kafka, the response that triggers the creation still reports the topic as missing, and the
         // client retries. Tools that delete a topic rely on this behaviour when they check whether the topic is
         // gone.
-        let change = cx
-            .audit("create_topic", Resource::Topic(name))
-            .with("automatic", true);
-        if let Err(failure) = change.record(cx.broker().create_for_kafka(&topic).await) {
+        if let Err(failure) = cx.admin().create_for_kafka(&topic).await {
             return failed(topic_error(&failure));
         }
     }

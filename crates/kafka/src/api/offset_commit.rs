@@ -8,8 +8,6 @@ pub(crate) mod standalone;
 
 use std::collections::BTreeMap;
 
-use floe_access::Resource;
-use floe_broker::AuditedChange;
 use floe_broker::api::{Claim, Claimant, CommittedOffset};
 use floe_kafka_codec::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -53,11 +51,10 @@ pub(crate) async fn handle(
             let commits = &cx.connection.standalone_commits;
             let is_reset = matches!(claimant, Claimant::Standalone)
                 && commits.is_reset(&group, offsets, cx.env().clock.now());
-            let reset = is_reset.then(|| audit_reset(cx, &request, &refusals));
-            let stored = cx.broker().store_offsets(group, claimant, stored).await;
-            if let Some(reset) = reset {
-                reset.record_ref(&stored);
-            }
+            let stored = match is_reset {
+                true => cx.admin().reset_offsets(group, stored).await,
+                false => cx.broker().store_offsets(group, claimant, stored).await,
+            };
             stored.map_err(|failure| error_for_version(version, group_error(&failure)))
         }
         Ok(_) => Ok(()),
@@ -118,29 +115,6 @@ pub(crate) fn outcomes(
             .collect(),
     });
     topics.collect()
-}
-
-/// Starts the audit record of an offset reset. The record lists each offset in the request that was not
-/// refused.
-fn audit_reset(
-    cx: &RequestContext,
-    request: &OffsetCommitRequest,
-    refusals: &Refusals,
-) -> AuditedChange {
-    let mut change = cx.audit("reset_offsets", Resource::Group(&request.group_id));
-    for (topic_position, topic) in request.topics.iter().enumerate() {
-        for (position, partition) in topic.partitions.iter().enumerate() {
-            if !refusals.contains_key(&(topic_position, position)) {
-                let name = format!(
-                    "{}/{}",
-                    Resource::Topic(&topic.name),
-                    partition.partition_index
-                );
-                change = change.with(&name, partition.committed_offset);
-            }
-        }
-    }
-    change
 }
 
 /// Replaces the error `STALE_MEMBER_EPOCH` with `UNSUPPORTED_VERSION` in request versions that predate member

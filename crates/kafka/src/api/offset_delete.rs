@@ -77,15 +77,11 @@ async fn delete(
             .failed(error);
     }
     if !deleted.is_empty() {
-        let topics: Vec<_> = request.topics.iter().map(|topic| &topic.name).collect();
-        let change = audit()
-            .with("topics", topics)
-            .with("partition_count", deleted.len());
-        let outcome = cx
-            .broker()
-            .delete_offsets(group, &readership, deleted)
-            .await;
-        change.record(outcome).map_err(code)?;
+        let topics: Vec<_> = request.topics.iter().map(|one| one.name.as_str()).collect();
+        cx.admin()
+            .delete_offsets(group, &topics, &readership, deleted)
+            .await
+            .map_err(code)?;
     }
     let partition = |topic_position, (position, one): (usize, OffsetDeleteRequestPartition)| {
         let refused = refusals.get(&(topic_position, position));

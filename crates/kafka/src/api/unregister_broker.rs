@@ -35,6 +35,5 @@ async fn unregister(cx: &RequestContext, broker_id: i32) -> Result<(), AdminErro
     let refused =
         |error: &AdminError| cx.audit_refusal("remove_node", format!("node {broker_id}"), error);
     let node_id = node_id.inspect_err(refused)?;
-    let change = cx.audit("remove_node", format!("node {node_id}"));
-    Ok(change.record(cx.broker().unregister_node(node_id).await)?)
+    Ok(cx.admin().unregister_node(node_id).await?)
 }

@@ -3,7 +3,6 @@
 //! `kafka-reassign-partitions --throttle` sets the throttles on individual nodes, and `--verify` removes the
 //! throttles again.
 
-use floe_broker::AuditedChange;
 use floe_broker::api::MoveRate;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::IncrementalAlterableConfig;
@@ -84,17 +83,16 @@ pub(crate) async fn alter(
     if validate_only || edits.is_empty() {
         return Ok(());
     }
-    let change = edits
+    let settings: Vec<_> = edits
         .iter()
-        .fold(audit(cx, node), |change, (throttle, bytes)| {
-            change.with(throttle.name, bytes)
-        });
+        .map(|(throttle, bytes)| (throttle.name, *bytes))
+        .collect();
     let edit = |rate: &mut MoveRate| {
         for (throttle, bytes) in edits {
             *(throttle.rate)(rate) = bytes;
         }
     };
-    Ok(change.record(cx.broker().edit_copy_rate(node, edit).await)?)
+    Ok(cx.admin().edit_copy_rate(node, &settings, edit).await?)
 }
 
 /// Removes the throttles of the node `name`. The empty name removes the default for all nodes.
@@ -112,14 +110,7 @@ pub(crate) async fn reset(
     if validate_only {
         return Ok(());
     }
-    let edit = |rate: &mut MoveRate| *rate = MoveRate::default();
-    let change = audit(cx, node).with("reset", true);
-    Ok(change.record(cx.broker().edit_copy_rate(node, edit).await)?)
-}
-
-fn audit(cx: &RequestContext, node: Option<NodeId>) -> AuditedChange {
-    let resource = node.map_or_else(|| "the cluster".to_owned(), |node| format!("node {node}"));
-    cx.audit("set_throttle", resource)
+    Ok(cx.admin().reset_copy_rate(node).await?)
 }
 
 pub(super) fn bytes(config: &IncrementalAlterableConfig) -> Result<Option<u64>, AdminError> {

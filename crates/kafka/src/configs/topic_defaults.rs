@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use floe_access::Resource;
 use floe_broker::api::{ConfigEdit, Setting, TopicDefaults};
 use floe_kafka_codec::messages::{AlterableConfig, IncrementalAlterableConfig};
 
@@ -54,19 +53,10 @@ pub(crate) async fn alter(
         audit_refusal(cx, (ConfigResourceKind::Broker, ""), validate_only, error);
     })?;
     if replace || !edits.is_empty() {
-        let change = cx
-            .audit("alter_topic_defaults", Resource::Cluster)
-            .with_some("replace_all", replace.then_some(true))
-            .unless(validate_only);
-        let change = edits
-            .iter()
-            .fold(change, |change, (key, edit)| change.with(key, edit));
         let intent = intent(validate_only, TIMEOUT_MS);
-        change.record(
-            cx.broker()
-                .edit_topic_defaults(replace, edits, intent)
-                .await,
-        )?;
+        cx.admin()
+            .edit_topic_defaults(replace, edits, intent)
+            .await?;
     }
     replication_throttle::alter(cx, "", configs, validate_only).await
 }

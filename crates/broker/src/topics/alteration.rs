@@ -1,0 +1,144 @@
+//! Changes the settings of a topic, adds partitions to it, or deletes it.
+
+use std::collections::BTreeMap;
+
+use floe_metadata::{Command, ConfigEdit, MetadataRefusal};
+use floe_model::{NodeId, TopicId, TopicName};
+use floe_rpc::{AlterTopic, TopicInfo, WaitTarget};
+
+use super::plan::Intent;
+use crate::Broker;
+use crate::core::METADATA_TIMEOUT;
+use crate::error::{Error, timed_out};
+use crate::metadata::ProposalError;
+
+impl Broker {
+    /// Changes settings or adds partitions, and returns once every partition has a leader.
+    ///
+    /// # Errors
+    /// The topic does not exist, the change is invalid, or the request timed out.
+    pub async fn alter_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
+        self.check_serving_metadata()?;
+        self.await_level_of(&request.configs).await;
+        let topic_id = self.current_topic(&request.name).await?;
+        let command = self.topic_alteration(topic_id, request.configs, request.partitions);
+        let controller = &self.core.controller;
+        controller
+            .propose_request(request.request_id, &command, METADATA_TIMEOUT)
+            .await?;
+        let led = tokio::time::timeout(METADATA_TIMEOUT, self.when_led(topic_id)).await;
+        led.unwrap_or_else(|_| Err(timed_out(WaitTarget::Leaders, METADATA_TIMEOUT)))
+    }
+
+    /// Increases the number of partitions to `count`, or validates that change. `nodes` optionally assigns the
+    /// replicas of the new partitions.
+    ///
+    /// # Errors
+    /// The topic does not exist, the change is refused, or the controller did not respond.
+    pub async fn add_partitions(
+        &self,
+        name: &TopicName,
+        count: u32,
+        nodes: Option<Vec<Vec<NodeId>>>,
+        intent: Intent,
+    ) -> Result<(), Error> {
+        self.check_serving_metadata()?;
+        let topic_id = self.current_topic(name).await?;
+        let command = match nodes {
+            Some(nodes) => Command::AddPartitionsAt {
+                topic_id,
+                partitions: count,
+                nodes,
+            },
+            None => self.topic_alteration(topic_id, BTreeMap::new(), Some(count)),
+        };
+        self.carry_out(&command, intent).await?;
+        Ok(())
+    }
+
+    /// Changes the settings of a topic, or validates the change. With `replace`, settings that are not listed are
+    /// reset to their defaults.
+    ///
+    /// # Errors
+    /// The topic does not exist, an edit is refused, or the controller did not respond.
+    pub async fn edit_topic_config(
+        &self,
+        name: &TopicName,
+        replace: bool,
+        edits: BTreeMap<String, ConfigEdit>,
+        intent: Intent,
+    ) -> Result<(), Error> {
+        self.check_serving_metadata()?;
+        self.await_level_of(&edits).await;
+        let topic_id = self.current_topic(name).await?;
+        let command = Command::EditTopicConfig {
+            topic_id,
+            replace,
+            edits,
+        };
+        self.carry_out(&command, intent).await?;
+        Ok(())
+    }
+
+    /// The command that changes settings and the number of partitions of a topic.
+    fn topic_alteration(
+        &self,
+        topic_id: TopicId,
+        configs: BTreeMap<String, Option<String>>,
+        partitions: Option<u32>,
+    ) -> Command {
+        let state = self.core.metadata.state();
+        let placed = state.topic(&topic_id).zip(partitions);
+        let placed = placed.and_then(|(topic, count)| {
+            let present = u32::try_from(topic.partitions.len()).ok()?;
+            let added = count.checked_sub(present)?;
+            let nodes = self.assign_to_reachable_nodes(&state, added, Some(topic.replication))?;
+            Some((count, nodes))
+        });
+        match placed {
+            Some((partitions, nodes)) => Command::AlterTopicAt {
+                topic_id,
+                configs,
+                partitions,
+                nodes,
+            },
+            None => Command::AlterTopic {
+                topic_id,
+                configs,
+                partitions,
+            },
+        }
+    }
+
+    /// Deletes a topic and its records.
+    ///
+    /// # Errors
+    /// The topic does not exist, or the controller did not respond.
+    pub async fn delete_topic(&self, topic: TopicName) -> Result<TopicId, Error> {
+        self.check_serving_metadata()?;
+        let topic_id = self.current_topic(&topic).await?;
+        self.delete_topic_with_id(topic_id).await?;
+        Ok(topic_id)
+    }
+
+    /// Deletes a topic and its records, and returns its name.
+    ///
+    /// # Errors
+    /// The topic does not exist, or the controller did not respond.
+    pub async fn delete_topic_with_id(&self, topic_id: TopicId) -> Result<TopicName, Error> {
+        self.check_serving_metadata()?;
+        let name = self.known_topic_name(&topic_id).await?;
+        let at_ms = self.core.clock.wall_ms();
+        let command = Command::DeleteTopic { topic_id, at_ms };
+        match self
+            .core
+            .controller
+            .propose(&command, METADATA_TIMEOUT)
+            .await
+        {
+            // The topic existed a moment ago, so an earlier attempt or a concurrent request has deleted it.
+            Ok(_) | Err(ProposalError::Refused(MetadataRefusal::UnknownTopic { .. })) => Ok(name),
+            Err(rejected) => Err(rejected.into()),
+        }
+    }
+}
