@@ -2,6 +2,7 @@
 
 pub(crate) mod acl_advice;
 pub(crate) mod connection;
+pub(crate) mod errors;
 pub(crate) mod identity;
 pub(crate) mod offline;
 pub(crate) mod target;

@@ -19,7 +19,8 @@ use regex::bytes::Regex;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connect::acl_advice::NeededAcls;
-use crate::connect::connection::{Connection, status_of, topic_name};
+use crate::connect::connection::{Connection, topic_name};
+use crate::connect::errors::status_of;
 use crate::process::{Signals, real_env};
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::reader_gone;

@@ -24,7 +24,8 @@ use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::acl_advice::NeededAcls;
-use crate::connect::connection::{Connection, status_of, topic_name};
+use crate::connect::connection::{Connection, topic_name};
+use crate::connect::errors::status_of;
 use crate::process::real_env;
 use crate::server::config::value::parse_duration;
 use crate::ui::failure::{CommandError, ExitStatus};

@@ -12,7 +12,7 @@ use floe_client::{Admin, ErrorKind, Offset, TopicPartition};
 
 use super::plan::{Offsets, Plan};
 use super::source::Source;
-use crate::connect::connection::status_of;
+use crate::connect::errors::status_of;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::stderr::say;
 

@@ -7,7 +7,8 @@ use floe_client::{AccessFault, Error, InitOutcome};
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
-use crate::connect::connection::{Connection, not_connected};
+use crate::connect::connection::Connection;
+use crate::connect::errors::not_connected;
 use crate::server::config::value::parse_duration;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;

@@ -9,7 +9,8 @@ use floe_client::{Admin, Error, ErrorKind, NodeId, StopVerdict};
 
 use crate::arguments::ConnectArgs;
 use crate::connect::acl_advice::NeededAcls;
-use crate::connect::connection::{Connection, not_connected};
+use crate::connect::connection::Connection;
+use crate::connect::errors::not_connected;
 use crate::server::config::value::parse_duration;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::stderr::say;
