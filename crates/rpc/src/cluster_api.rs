@@ -179,6 +179,9 @@ pub enum TransactionCall {
     /// Asks the coordinator with this index about a transaction. It replies `Verified` if it has completed the commit,
     /// `Concurrent` if the transaction is unfinished, and `UnknownProducer` otherwise. Requires feature level 10.
     Inquire(u32, floe_model::ProducerId, TransactionNumber),
+    /// Asks the coordinator with this index about a producer's unfinished transaction. It replies `Verified` if that
+    /// is being committed, `Concurrent` if it is not, and `UnknownProducer` if there is none. Requires feature level 11.
+    IsCommitting(u32, floe_model::ProducerId),
 }
 
 /// A participant's question whether it is part of a producer's open transaction.

@@ -159,7 +159,10 @@ impl Core {
             confirmer: Confirmer::new(),
             metadata,
             partitions: Partitions::default(),
-            key_indexes: KeyIndexes::new(config.key_summary_bytes_max),
+            key_indexes: KeyIndexes::new(
+                config.key_summary_bytes_max,
+                config.key_map_bytes_max / 2,
+            ),
             offsets_partitions: OffsetsPartitions::default(),
             coordinators: Coordinators::default(),
             transactions: TransactionsState::default(),

@@ -12,6 +12,7 @@
 
 mod aborted;
 mod encoding;
+mod open;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

@@ -14,12 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::{LeaderEpoch, TransactionError, TransactionNumber, TransactionalId};
-use floe_transaction::{Action, Command, Effect, Outcome, Record};
+use floe_transaction::{Action, Command, Effect, Outcome};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 
-use super::held_commits::{HeldCommits, commits_to_table};
 use super::markers;
 use super::tracker::Tracker;
 use super::waiting_requests::{self, WaitingRequests};
@@ -93,7 +92,6 @@ struct ActiveCoordinator {
     /// The requests for the next log entry.
     queued: VecDeque<TransactionRequest>,
     waiting: WaitingRequests,
-    held: HeldCommits,
     proposals: FuturesUnordered<BoxFuture<'static, ProposedEntry>>,
     /// One future for each transaction whose markers are being written.
     markers: FuturesUnordered<BoxFuture<'static, (TransactionalId, TransactionNumber)>>,
@@ -109,7 +107,6 @@ impl ActiveCoordinator {
             tracker: Tracker::default(),
             queued: VecDeque::new(),
             waiting: WaitingRequests::default(),
-            held: HeldCommits::default(),
             proposals: FuturesUnordered::new(),
             markers: FuturesUnordered::new(),
             sweep_due: Duration::ZERO,
@@ -163,7 +160,6 @@ impl ActiveCoordinator {
 
     fn sweep(&mut self, now: Duration) {
         self.sweep_due = now + SWEEP_INTERVAL;
-        self.held.forget_abandoned();
         let mut ids: BTreeSet<TransactionalId> = self.tracker.ids().cloned().collect();
         let state = self.coordinator.state.transactions.lock();
         ids.extend(state.unfinished().map(|(id, _)| id.clone()));
@@ -205,25 +201,9 @@ impl ActiveCoordinator {
         }
     }
 
-    /// Responds to a request that has ended its transaction, unless the response must wait for the markers.
-    fn answer_end(&mut self, request: TransactionRequest, effect: Effect) {
-        let metadata = self.broker.core.metadata.state();
-        let state = self.coordinator.state.transactions.lock();
-        let record = state
-            .get(&request.id)
-            .filter(|record| commits_to_table(&metadata, record, self.epoch));
-        let number = record.map(Record::number);
-        drop(state);
-        match number.filter(|_| self.tracker.completion(&request.id).is_none()) {
-            Some(number) => self.held.push(number, request, effect),
-            None => request.answer(Ok(effect)),
-        }
-    }
-
     fn finish_markers(&mut self, id: &TransactionalId, number: TransactionNumber) {
         let now = self.now();
         self.tracker.markers_written(id, number, now);
-        self.held.release(id, number);
         for request in self.waiting.take(id) {
             self.admit(request);
         }
@@ -308,7 +288,6 @@ impl ActiveCoordinator {
                         false => waiting_requests::refuse(request),
                     }
                 }
-                Ok(effect @ Effect::Ended(_)) => self.answer_end(request, effect),
                 outcome => request.answer(outcome.map_err(Error::from)),
             }
         }

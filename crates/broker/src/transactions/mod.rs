@@ -11,11 +11,11 @@
 
 pub(crate) mod coordinator;
 pub(crate) mod expiry;
-mod held_commits;
 pub(crate) mod inspection;
 pub(crate) mod lost_markers;
 mod markers;
 pub(crate) mod peers;
+mod pending_commits;
 pub(crate) mod requests;
 mod staged_offsets;
 mod tracker;

@@ -19,7 +19,7 @@ use futures::future::{BoxFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::oneshot;
 
-use super::{lost_markers, markers, verification};
+use super::{lost_markers, markers, pending_commits, verification};
 use crate::Broker;
 use crate::core::{Core, OutgoingCall};
 use crate::error::Error;
@@ -64,6 +64,7 @@ fn reachable_leader(broker: &Broker, call: &TransactionCall) -> Option<NodeId> {
             RaftGroupId::offsets(transaction_partition_of(&asked.transactional_id))
         }
         TransactionCall::WriteMarker(Participant::Offsets(index), _)
+        | TransactionCall::IsCommitting(index, _)
         | TransactionCall::Inquire(index, ..) => RaftGroupId::offsets(*index),
         TransactionCall::WriteMarker(Participant::Partition(key), _) => {
             state.partition(key)?.replica_set.raft_group
@@ -151,6 +152,9 @@ async fn execute(broker: &Broker, call: TransactionCall) -> Result<TransactionRe
         TransactionCall::WriteMarker(participant, marker) => {
             markers::write_here(broker, participant, marker).await?;
             Ok(TransactionReply::Written)
+        }
+        TransactionCall::IsCommitting(index, producer_id) => {
+            pending_commits::answer_here(broker, index, producer_id).await
         }
         TransactionCall::Inquire(index, producer_id, number) => {
             lost_markers::inquire_here(broker, index, producer_id, number).await?;

@@ -103,8 +103,7 @@ impl Broker {
     }
 
     /// Commits or aborts the producer's transaction, and returns once the outcome is durable. The markers are written
-    /// afterwards, unless a commit includes a topic with a key index. With `bumps_epoch`, the producer continues
-    /// with a new epoch (KIP-890).
+    /// afterwards. With `bumps_epoch`, the producer continues with a new epoch (KIP-890).
     ///
     /// Returns the identity for the next transaction, or `None` if this is a retry and a newer instance has replaced
     /// the producer since.

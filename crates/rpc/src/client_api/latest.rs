@@ -28,7 +28,7 @@ pub struct Latest {
     /// The keys.
     pub selection: KeySelection,
     /// If set, only keys whose newest record is at or after this offset are returned. If it is not set, a prefix
-    /// omits deleted keys.
+    /// omits deleted keys. Changes beyond the last stable offset count only for a linearizable request.
     pub from: Option<Offset>,
     /// For pagination: only keys that sort after this one are returned.
     pub after: Option<Payload>,

@@ -5,6 +5,7 @@
 
 pub(crate) mod decoding;
 mod read_index;
+pub(crate) mod tail;
 mod waiters;
 
 use std::collections::BTreeMap;
@@ -14,10 +15,11 @@ use floe_key_index::{KeyIndex, SummaryMemory};
 use floe_model::{Offset, RaftGroupId};
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::read_index::SharedReadIndex;
+use self::tail::TailSummary;
 use self::waiters::Waiters;
 use crate::partition::Partition;
 
@@ -40,10 +42,14 @@ pub(crate) struct KeyIndexes {
     /// How often a damaged key file was discarded.
     pub(crate) rebuilds: Counter,
     pub(crate) summary_memory: SummaryMemory,
+    /// One permit for each byte of all [`TailSummary`] values.
+    pub(crate) tail_memory: Arc<Semaphore>,
+    /// Limits how many requests read beyond a last stable offset at once, and thereby the memory of those reads.
+    pub(crate) tail_reads: Semaphore,
 }
 
 impl KeyIndexes {
-    pub(crate) fn new(summary_bytes_max: usize) -> Self {
+    pub(crate) fn new(summary_bytes_max: usize, tail_bytes_max: usize) -> Self {
         Self {
             open: RwLock::default(),
             opened: Notify::new(),
@@ -53,6 +59,8 @@ impl KeyIndexes {
             rebuilding_awaited: Semaphore::new(2),
             rebuilds: Counter::default(),
             summary_memory: SummaryMemory::new(summary_bytes_max),
+            tail_memory: Arc::new(Semaphore::new(tail_bytes_max)),
+            tail_reads: Semaphore::new(2),
         }
     }
 
@@ -87,6 +95,8 @@ pub(crate) struct IndexedReplica {
     /// Wakes the indexer when `progress` gets a receiver.
     pub(crate) awaited: Notify,
     pub(crate) waiters: Waiters,
+    /// Requests extend it, and the indexer drops what has become stable.
+    pub(crate) tail: Mutex<TailSummary>,
     pub(crate) read_index: SharedReadIndex,
     /// Wakes the indexer after a read has found a damaged key file.
     pub(crate) damaged: Notify,
@@ -127,6 +137,7 @@ impl IndexedReplica {
             progress: watch::Sender::new(progress),
             awaited: Notify::new(),
             waiters: Waiters::default(),
+            tail: Mutex::default(),
             read_index: SharedReadIndex::default(),
             damaged: Notify::new(),
             closed,

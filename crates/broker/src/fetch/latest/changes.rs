@@ -40,6 +40,20 @@ pub(super) struct Found {
     pub(super) end: Offset,
 }
 
+impl Found {
+    /// Replaces the keys with those of two sources. The page ends where the first of the sources has stopped.
+    pub(super) fn with_keys(
+        mut self,
+        mut keys: BTreeMap<Bytes, Offset>,
+        resume_after: Option<Bytes>,
+    ) -> Self {
+        self.resume_after = self.resume_after.into_iter().chain(resume_after).min();
+        keys.retain(|key, _| self.resume_after.as_ref().is_none_or(|last| key <= last));
+        self.keys = keys.into_iter().collect();
+        self
+    }
+}
+
 impl From<ScanPage> for Found {
     fn from(page: ScanPage) -> Self {
         let keys = page.entries.into_iter();

@@ -1,6 +1,6 @@
 //! Tells a client which partitions have records of its keys, so that it need not send a request to each partition.
 //!
-//! Invariant: a key is ruled out only by a serving leader whose index has reached the last stable offset. The
+//! Invariant: a key is ruled out only by a serving leader that has searched up to its high watermark. The
 //! leadership is not confirmed with a majority, because that would cost a round trip for every partition.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use floe_model::PartitionIndex;
 use floe_rpc::{KeySelection, Latest, LocateKeys, PartitionKey, Payload};
 use futures::future::join_all;
 
-use super::{changes, normalize};
+use super::{committed, normalize};
 use crate::Broker;
 use crate::core::Core;
 use crate::error::Error;
@@ -70,7 +70,7 @@ async fn search(
     partition.serving_epoch().ok()?;
     let replica = core.key_indexes.get(partition.group());
     let replica = replica.filter(|replica| Arc::ptr_eq(&replica.partition, &partition))?;
-    let found = changes::find(core, &replica, query).await.ok()?.keys;
+    let found = committed::find_locally(core, &replica, query).await?.keys;
     let is_found = |key: &Payload| found.binary_search_by(|(one, _)| one.cmp(&key.0)).is_ok();
     let positions = (0..).zip(keys).filter(|(_, key)| is_found(key));
     Some(positions.map(|(position, _)| position).collect())

@@ -1,15 +1,17 @@
 //! Serves the `latest` request, on which get, list and watch are built.
 //!
 //! Invariants:
-//! - A response reflects every record that this leader had committed when the request arrived, up to the last
-//!   stable offset and except aborted ones. For a linearizable request, a majority first confirms the leadership.
+//! - A returned record is the newest of its key that this leader had committed when the request arrived, or a later one.
+//!   Open and aborted transactions do not count. For a linearizable request, a majority first confirms the leadership.
 //! - `next_offset` never passes a record that was not looked at.
 //! - If a tombstone at or after `from` may have been removed, the response says so instead of omitting the deletion.
 
 mod changes;
+mod committed;
 mod locate;
 mod page;
 mod records;
+mod tail;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -42,13 +44,7 @@ impl Broker {
         let is_beyond_log = || request.from > Some(partition.log().high_watermark());
         // Only a confirmed leader can tell that an offset does not exist.
         if request.is_linearizable || is_beyond_log() {
-            let round = async { partition.raft().read_index().await.is_ok() };
-            if !replica.read_index.confirm(round).await {
-                return Err(partition
-                    .serving_epoch()
-                    .err()
-                    .unwrap_or(Error::NotLeader(None)));
-            }
+            confirm_leadership(&replica).await?;
             if is_beyond_log() {
                 return Ok(expired());
             }
@@ -57,7 +53,7 @@ impl Broker {
         let mut waited = pin!(tokio::time::sleep(wait));
         let mut may_wait = !wait.is_zero() && request.from.is_some() && request.after.is_none();
         loop {
-            let page = Box::pin(page::read(&self.core, &replica, &request)).await?;
+            let page = Box::pin(page::read(self, &replica, &request)).await?;
             let is_empty = page.records.is_empty() && page.resume_after.is_none();
             if !may_wait || !is_empty || page.is_expired {
                 return Ok(page);
@@ -170,6 +166,15 @@ impl Broker {
             () = self.core.draining.cancelled() => return Err(Error::ShuttingDown),
         }
         replica.partition.serving_epoch().map(drop)
+    }
+}
+
+async fn confirm_leadership(replica: &IndexedReplica) -> Result<(), Error> {
+    let partition = &replica.partition;
+    let round = async { partition.raft().read_index().await.is_ok() };
+    match replica.read_index.confirm(round).await {
+        true => Ok(()),
+        false => partition.serving_epoch().and(Err(Error::NotLeader(None))),
     }
 }
 

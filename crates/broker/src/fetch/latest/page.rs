@@ -13,7 +13,8 @@ use floe_rpc::{Latest, LatestPage, LatestRecord, OversizedRecord, Payload};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::records::RecordReader;
-use super::{changes, expired};
+use super::{committed, expired};
+use crate::Broker;
 use crate::core::Core;
 use crate::core::key_indexes::IndexedReplica;
 use crate::error::Error;
@@ -26,17 +27,23 @@ const UNRESERVED_BYTES_MAX: usize = 16 << 10;
 const RECORD_BYTES_MAX: usize = LEGACY_FRAME_BYTES_MAX - (64 << 10);
 
 pub(super) async fn read(
-    core: &Core,
+    broker: &Broker,
     replica: &Arc<IndexedReplica>,
     request: &Latest,
 ) -> Result<LatestPage, Error> {
-    let mut found = changes::find(core, replica, request).await?;
+    let core = &broker.core;
+    let mut found = committed::find(broker, replica, request).await?;
     let mut reader = RecordReader::new(core, replica, request, &mut found);
     let mut page = PageBuilder::new(core, request);
     let (mut resume_after, mut last_key) = (found.resume_after, None);
     for (key, offset) in found.keys {
         let record = reader.newest(&key, offset).await?;
-        if !page.push(record, last_key.is_none())? {
+        let pushed = page.push(record, last_key.is_none());
+        // A client fetches an oversized record as a consumer would, which it can do only once the record is stable.
+        if offset >= found.end && pushed.as_ref().is_err_and(|error| *error != Error::Busy) {
+            return Err(Error::BehindTransaction(found.end));
+        }
+        if !pushed? {
             resume_after = last_key;
             break;
         }

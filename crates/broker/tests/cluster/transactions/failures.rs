@@ -2,12 +2,11 @@
 //! lost.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use floe_broker::api::{CreateTopic, Error, TransactionPhase};
 use floe_model::TransactionOutcome::{Abort, Commit};
 use floe_model::{NodeId, TransactionError};
-use floe_rpc::{KeySelection, Latest, NodeOrder, PartitionKey};
+use floe_rpc::{NodeOrder, PartitionKey};
 
 use super::producer::{
     Producer, Version, committed_values, coordinator_of, describe, reaches, refused,
@@ -268,31 +267,5 @@ async fn a_commit_and_an_abort_are_replicated_although_every_disk_is_full() {
     assert_eq!(values, ["committed"]);
     nothing_is_unfinished(&cluster).await;
     assert_eq!(stored(&cluster).await[0].1.offset.0, 1);
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_get_reflects_a_returned_commit_although_its_marker_is_slow() {
-    let cluster = Cluster::start(3).await;
-    let indexed = [("key.index.enable", "true")];
-    let topic = crate::retention::create(&cluster.broker(1), "table", &indexed).await;
-    let key = key_of(&topic, 0);
-    for version in [Version::One, Version::Two] {
-        let mut producer = Producer::start(&cluster, "t", version).await;
-        producer.write(&cluster, key, "a").await.unwrap();
-        let (_, leader) = cluster.leader(key).await;
-        let written = leader.log_ends(key).unwrap().high_watermark;
-        cluster.slow_disks(Duration::from_millis(100));
-        producer.end(&cluster, Commit).await.unwrap();
-        let get = |broker: floe_broker::Broker| async move {
-            let mut request = Latest::new(key, KeySelection::Keys(Vec::new()));
-            // Confirming the leadership would give the marker time to arrive.
-            request.is_linearizable = false;
-            broker.latest(request).await
-        };
-        let page = crate::members::somewhere(&cluster, get).await.unwrap();
-        assert!(page.next_offset >= written, "{page:?}");
-        cluster.heal();
-    }
     cluster.stop().await;
 }

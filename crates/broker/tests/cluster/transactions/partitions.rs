@@ -3,6 +3,7 @@
 mod aborts;
 mod moves;
 mod storage;
+mod tables;
 mod writer;
 
 use floe_broker::api::{Error, Isolation, ListOffset, OffsetSought};

@@ -91,8 +91,8 @@ async fn the_key_index_has_only_committed_records_also_after_a_restart() {
     let first = writer.write(&cluster, &["a=aborted", "b=aborted"]).await;
     cluster.produce(key, &keyed(&["c=1"]).build()).await;
     for _before_and_after_the_restart in 0..2 {
-        assert_eq!(table(&cluster, key, None).await, ["a=1"]);
-        assert!(table(&cluster, key, Some(first)).await.is_empty());
+        assert_eq!(table(&cluster, key, None).await, ["a=1", "c=1"]);
+        assert_eq!(table(&cluster, key, Some(first)).await, ["c=1"]);
         cluster.stop_node(NodeId(1)).await;
         start(&mut cluster).await;
     }

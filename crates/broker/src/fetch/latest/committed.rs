@@ -1,0 +1,155 @@
+//! Finds the newest committed record of each key, by combining the key index with the log beyond it.
+//!
+//! Invariants:
+//! - The log is searched before the index, so a record that becomes stable meanwhile is found in one of them.
+//! - The end of a result is that of the index. A watch therefore never passes a transaction that may still commit.
+//! - A read waits for the marker of a committed transaction, but not for a transaction that is still running.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use floe_model::{Level, Offset, ProducerId};
+use floe_rpc::{KeySelection, Latest, Payload};
+use futures::future::try_join_all;
+
+use super::changes::{self, Found};
+use super::tail::{TailKeys, TailSearch};
+use super::{CATCH_UP_LIMIT, confirm_leadership};
+use crate::Broker;
+use crate::core::Core;
+use crate::core::key_indexes::IndexedReplica;
+use crate::error::Error;
+
+/// How many open transactions one request asks about at a time.
+const CONCURRENT_QUESTIONS: usize = 64;
+
+fn has_tail(replica: &IndexedReplica) -> bool {
+    let view = replica.partition.stable_view();
+    view.last_stable_offset < view.high_watermark
+}
+
+/// Finds the keys of one page.
+pub(super) async fn find(
+    broker: &Broker,
+    replica: &Arc<IndexedReplica>,
+    request: &Latest,
+) -> Result<Found, Error> {
+    let core = &broker.core;
+    if !has_tail(replica) {
+        changes::find(core, replica, request).await
+    } else if request.from.is_some() && !request.is_linearizable {
+        Box::pin(find_stable_changes(core, replica, request)).await
+    } else {
+        Box::pin(find_after_commits(broker, replica, request)).await
+    }
+}
+
+/// Like [`find`] for named keys, but returns `None` if it would have to ask a coordinator.
+pub(super) async fn find_locally(
+    core: &Core,
+    replica: &Arc<IndexedReplica>,
+    request: &Latest,
+) -> Option<Found> {
+    if !has_tail(replica) {
+        return changes::find(core, replica, request).await.ok();
+    }
+    let search = Box::pin(TailSearch::plan(core, replica, request))
+        .await
+        .ok()?;
+    match search.open_writers().is_empty() {
+        true => Box::pin(combine(core, replica, request, search)).await.ok(),
+        false => None,
+    }
+}
+
+async fn find_after_commits(
+    broker: &Broker,
+    replica: &Arc<IndexedReplica>,
+    request: &Latest,
+) -> Result<Found, Error> {
+    let core = &broker.core;
+    let mut search = TailSearch::plan(core, replica, request).await?;
+    let writers = search.open_writers();
+    if !writers.is_empty() && broker.feature_level() >= Level::COMPATIBILITY {
+        for chunk in writers.chunks(CONCURRENT_QUESTIONS) {
+            let mut waits = Vec::with_capacity(chunk.len());
+            for &(id, first) in chunk {
+                waits.push(await_commit(broker, replica, id, first));
+            }
+            try_join_all(waits).await?;
+        }
+        // A coordinator may have delivered its marker to a newer leader.
+        if request.is_linearizable {
+            confirm_leadership(replica).await?;
+        }
+        search = TailSearch::plan(core, replica, request).await?;
+    }
+    combine(core, replica, request, search).await
+}
+
+/// Waits for the marker of the transaction that begins at `first`, if its coordinator has committed it.
+async fn await_commit(
+    broker: &Broker,
+    replica: &IndexedReplica,
+    id: ProducerId,
+    first: Offset,
+) -> Result<(), Error> {
+    let partition = &replica.partition;
+    let mut high_watermark = partition.log().watch_high_watermark();
+    let waiting = async {
+        let is_committing = broker.is_committing(id).await?;
+        while is_committing && partition.open_since(id) == Some(first) {
+            high_watermark.changed().await.ok()?;
+        }
+        Some(())
+    };
+    let waited = tokio::time::timeout(CATCH_UP_LIMIT, waiting).await;
+    waited.ok().flatten().ok_or(Error::BehindTransaction(first))
+}
+
+/// Finds the keys that have changed below the last stable offset. Each has its newest committed record, because the
+/// watch may have received that record when it began, and must not go back to an older one.
+async fn find_stable_changes(
+    core: &Core,
+    replica: &Arc<IndexedReplica>,
+    request: &Latest,
+) -> Result<Found, Error> {
+    let mut found = changes::find(core, replica, request).await?;
+    if found.keys.is_empty() {
+        return Ok(found);
+    }
+    let keys = found.keys.iter().map(|(key, _)| Payload(key.clone()));
+    let query = Latest {
+        from: Some(found.end),
+        ..Latest::new(request.key, KeySelection::Keys(keys.collect()))
+    };
+    let search = TailSearch::plan(core, replica, &query).await?;
+    let newer = combine(core, replica, &query, search).await?;
+    let keys: BTreeMap<_, _> = found.keys.drain(..).chain(newer.keys).collect();
+    Ok(found.with_keys(keys, newer.resume_after))
+}
+
+async fn combine(
+    core: &Core,
+    replica: &Arc<IndexedReplica>,
+    request: &Latest,
+    search: TailSearch<'_>,
+) -> Result<Found, Error> {
+    let TailKeys {
+        keys: newer,
+        resume_after,
+        ..
+    } = search.finish().await?;
+    let mut found = changes::find(core, replica, request).await?;
+    let omits_deleted =
+        request.from.is_none() && matches!(request.selection, KeySelection::Prefix(_));
+    let mut keys: BTreeMap<_, _> = found.keys.drain(..).collect();
+    // Below its end, the index is at least as recent as the search.
+    for (key, position) in newer.into_iter().filter(|(_, at)| at.offset >= found.end) {
+        match position.is_tombstone && omits_deleted {
+            true => keys.remove(&key),
+            false => keys.insert(key, position.offset),
+        };
+    }
+    Ok(found.with_keys(keys, resume_after))
+}

@@ -1,0 +1,245 @@
+//! Searches the log beyond the last stable offset for the records that belong to no open or aborted transaction.
+//!
+//! Invariants:
+//! - A search sees the open and the aborted transactions of one moment.
+//! - A search is complete, or fails with a retriable error at its deadline. A retry keeps what was summarized.
+//! - A search holds one read of the log and the keys of one page.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use floe_journal::ReadError;
+use floe_key_index::Position;
+use floe_model::{Offset, ProducerId};
+use floe_record::StampedBatch;
+use floe_rpc::{KeySelection, Latest};
+use tokio::sync::SemaphorePermit;
+
+use super::{CATCH_UP_LIMIT, records};
+use crate::core::Core;
+use crate::core::key_indexes::IndexedReplica;
+use crate::core::key_indexes::decoding::KeyedRecord;
+use crate::core::key_indexes::tail::{Run, TailSummary, WINDOW_BYTES, hash_of};
+use crate::error::Error;
+use crate::partition::{StableView, read_failure};
+
+/// The newest committed record of the first selected keys.
+#[derive(Default)]
+pub(super) struct TailKeys {
+    pub(super) keys: BTreeMap<Bytes, Position>,
+    /// The last key, if later ones were left out.
+    pub(super) resume_after: Option<Bytes>,
+    key_bytes: usize,
+}
+
+impl TailKeys {
+    fn insert(&mut self, record: &KeyedRecord) {
+        let position = Position {
+            offset: record.offset,
+            is_tombstone: record.is_tombstone(),
+        };
+        if let Some(known) = self.keys.get_mut(&record.key) {
+            *known = std::cmp::max_by_key(*known, position, |one| one.offset);
+        } else if self
+            .resume_after
+            .as_ref()
+            .is_none_or(|last| record.key < *last)
+        {
+            self.key_bytes += record.key.len();
+            self.keys
+                .insert(Bytes::copy_from_slice(&record.key), position);
+        }
+        while self.keys.len() > Latest::KEYS_MAX
+            || (self.keys.len() > 1 && self.key_bytes > Latest::BYTES_MAX)
+        {
+            self.key_bytes -= self.keys.pop_last().map_or(0, |(key, _)| key.len());
+            self.resume_after = self.keys.last_key_value().map(|(key, _)| key.clone());
+        }
+    }
+}
+
+pub(super) struct TailSearch<'a> {
+    core: &'a Core,
+    replica: &'a IndexedReplica,
+    request: Arc<Latest>,
+    deadline: Duration,
+    view: StableView,
+    /// The first offset of each open transaction.
+    open: BTreeMap<ProducerId, Offset>,
+    /// The hashes of the named keys.
+    hashes: Vec<u32>,
+    /// The runs that may have a selected key.
+    runs: Vec<Run>,
+    /// The offsets for which the summary had no memory.
+    rest: Range<Offset>,
+}
+
+impl<'a> TailSearch<'a> {
+    /// Brings the summary up to the high watermark, and selects what must be read. Named keys must be sorted.
+    pub(super) async fn plan(
+        core: &'a Core,
+        replica: &'a IndexedReplica,
+        request: &Latest,
+    ) -> Result<Self, Error> {
+        let deadline = core.env.clock.now() + CATCH_UP_LIMIT;
+        let mut summary = replica.tail.lock().await;
+        let (view, open) = replica.partition.view_with_open();
+        summary.forget_before(view.last_stable_offset);
+        let (hashes, is_prefix) = match &request.selection {
+            KeySelection::Keys(keys) => (keys.iter().map(|key| hash_of(key)).collect(), false),
+            KeySelection::Prefix(_) => (Vec::new(), true),
+        };
+        let mut search = Self {
+            core,
+            replica,
+            request: Arc::new(request.clone()),
+            deadline,
+            rest: summary.end()..view.high_watermark,
+            view,
+            open,
+            hashes,
+            runs: Vec::new(),
+        };
+        search.summarize(&mut summary).await?;
+        search.rest.start = summary.end();
+        let may_match = |run: &&Run| is_prefix || search.hashes.iter().any(|hash| run.has(*hash));
+        search.runs = summary.runs().filter(may_match).cloned().collect();
+        Ok(search)
+    }
+
+    /// The open transactions that may have written a selected key, with their first offsets.
+    pub(super) fn open_writers(&self) -> Vec<(ProducerId, Offset)> {
+        let open_runs = self
+            .runs
+            .iter()
+            .filter(|run| self.is_open(run.producer, Offset(run.offsets.end.0 - 1)));
+        let writers: BTreeSet<_> = open_runs.filter_map(|run| run.producer).collect();
+        let open = self.open.iter().map(|(id, first)| (*id, *first));
+        open.filter(|(id, _)| !self.rest.is_empty() || writers.contains(id))
+            .collect()
+    }
+
+    /// Reads the selected runs, newest first, and skips those whose keys have a later record.
+    pub(super) async fn finish(mut self) -> Result<TailKeys, Error> {
+        let mut found = TailKeys::default();
+        self.scan(self.rest.clone(), &mut found).await?;
+        self.runs.sort_by_key(|run| Reverse(run.offsets.end));
+        // The runs of different producers overlap, and a scan covers all producers.
+        let mut scanned_from = self.rest.start;
+        for run in &self.runs {
+            if !self.is_open(run.producer, run.offsets.start) && self.may_be_newer(run, &found) {
+                self.scan(
+                    run.offsets.start..run.offsets.end.min(scanned_from),
+                    &mut found,
+                )
+                .await?;
+                scanned_from = scanned_from.min(run.offsets.start);
+            }
+        }
+        Ok(found)
+    }
+
+    fn may_be_newer(&self, run: &Run, found: &TailKeys) -> bool {
+        let KeySelection::Keys(keys) = &self.request.selection else {
+            return true;
+        };
+        keys.iter().zip(&self.hashes).any(|(key, hash)| {
+            run.has(*hash)
+                && found
+                    .keys
+                    .get(&key.0)
+                    .is_none_or(|known| known.offset < run.offsets.end)
+        })
+    }
+
+    fn is_open(&self, producer: Option<ProducerId>, offset: Offset) -> bool {
+        producer
+            .and_then(|id| self.open.get(&id))
+            .is_some_and(|first| *first <= offset)
+    }
+
+    async fn summarize(&self, summary: &mut TailSummary) -> Result<(), Error> {
+        while summary.end() < self.view.high_watermark {
+            let (mut batches, _turn) = self.read(summary.end()).await?;
+            for aborted in self.view.aborted.listed_for(&batches) {
+                summary.forget_aborted(
+                    aborted.producer_id,
+                    &(aborted.first_offset..aborted.marker_offset),
+                );
+            }
+            self.view.aborted.hide_in(&mut batches);
+            for batch in batches {
+                let (producer, size_bytes) = (producer_of(&batch), batch.size_bytes());
+                let offsets = batch.base_offset()..batch.next_offset();
+                let records =
+                    records::decode(self.core, batch, offsets.clone(), |_, _| true).await?;
+                let hashes = records.iter().map(|record| hash_of(&record.key)).collect();
+                let memory = &self.core.key_indexes.tail_memory;
+                if !summary.push(Run::new(producer, offsets, hashes), size_bytes, memory) {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn scan(&self, offsets: Range<Offset>, found: &mut TailKeys) -> Result<(), Error> {
+        let from = self.request.from.unwrap_or_default();
+        let mut next = offsets.start.max(self.view.last_stable_offset).max(from);
+        while next < offsets.end {
+            let (mut batches, _turn) = self.read(next).await?;
+            self.view.aborted.hide_in(&mut batches);
+            for batch in batches {
+                let wanted = next..offsets.end;
+                next = batch.next_offset();
+                if wanted.is_empty() || self.is_open(producer_of(&batch), batch.base_offset()) {
+                    continue;
+                }
+                let request = Arc::clone(&self.request);
+                let is_selected = move |_, key: &[u8]| selects(&request, key);
+                for record in records::decode(self.core, batch, wanted, is_selected).await? {
+                    found.insert(&record);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads at least one batch. The caller holds the permit while it decodes the batches.
+    async fn read(&self, from: Offset) -> Result<(Vec<StampedBatch>, SemaphorePermit<'a>), Error> {
+        let (partition, unfinished) = (
+            &self.replica.partition,
+            Error::BehindTransaction(self.view.last_stable_offset),
+        );
+        floe_env::yield_to_ready_tasks().await;
+        let turn = self.core.key_indexes.tail_reads.acquire().await;
+        let turn = turn.map_err(|_| Error::ShuttingDown)?;
+        if self.core.env.clock.now() > self.deadline {
+            return Err(unfinished);
+        }
+        match Box::pin(partition.read(from, WINDOW_BYTES, self.view.high_watermark)).await {
+            Ok(batches) if !batches.is_empty() => Ok((batches, turn)),
+            // Retention or compaction has overtaken the search.
+            Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => Err(unfinished),
+            Err(error) => Err(read_failure(partition, &error)),
+        }
+    }
+}
+
+fn producer_of(batch: &StampedBatch) -> Option<ProducerId> {
+    let header = batch.header();
+    header.is_transactional().then_some(header.producer_id)
+}
+
+fn selects(request: &Latest, key: &[u8]) -> bool {
+    match &request.selection {
+        KeySelection::Keys(keys) => keys.binary_search_by(|one| one[..].cmp(key)).is_ok(),
+        KeySelection::Prefix(prefix) => {
+            key.starts_with(prefix) && Some(key) > request.after.as_deref()
+        }
+    }
+}
