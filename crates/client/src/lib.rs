@@ -76,7 +76,8 @@ pub use piece::{Piece, PieceReader};
 pub use producer::{Ack, Delivery, Producer, ProducerBuilder, Undelivered, UndeliveredRecord};
 pub use record::Record;
 pub use table::{
-    Change, InvalidCursor, ListBuilder, Listing, Table, Watch, WatchBuilder, WatchCursor,
+    Change, InvalidCursor, ListBuilder, ListCursor, Listing, Lookup, Table, Watch, WatchBuilder,
+    WatchCursor,
 };
 pub use transaction::{Transaction, TransactionalProducer, TransactionalProducerBuilder};
 

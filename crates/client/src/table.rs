@@ -3,30 +3,34 @@
 mod calls;
 mod cursor;
 mod duplicates;
+mod get;
 mod list;
+mod list_cursor;
 mod locate;
 mod oversized;
 mod resolver;
 mod tracker;
 mod watch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_model::{PartitionIndex, TopicId, TopicName};
+use floe_model::{ErrorCode, PartitionIndex, TopicId, TopicName};
 use floe_record::Header;
 use floe_rpc::{KeySelection, Latest, LatestRecord, PartitionKey, Payload};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 pub(crate) use self::calls::TableConnections;
 pub use self::cursor::{InvalidCursor, WatchCursor};
+pub use self::get::Lookup;
 pub use self::list::{ListBuilder, Listing};
+pub use self::list_cursor::ListCursor;
 pub use self::watch::{Change, Watch, WatchBuilder};
 use crate::error::Cause;
 use crate::routing::topic_name;
-use crate::{Client, Error, Message, partition_for_key};
+use crate::{Client, Error, Message};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// How many partitions one `get` asks at the same time.
@@ -83,8 +87,8 @@ impl Table {
         self
     }
 
-    /// Looks for a key only in the partition that [`partition_for_key`] selects, as this client's producer and
-    /// Kafka's Java client do. By default, all partitions are searched, so all of them must be available.
+    /// Looks for a key only in the partition that [`crate::partition_for_key`] selects, as this client's producer and
+    /// Kafka's Java client do. By default, all partitions are searched.
     #[must_use]
     pub fn assume_default_partitioner(mut self) -> Self {
         self.has_default_partitioner = true;
@@ -101,12 +105,15 @@ impl Table {
     /// Returns the newest record of `key`, or `None` if the key has no record or was deleted. The read is
     /// linearizable: it reflects every write of the key that was acknowledged before the call.
     ///
+    /// If the key is in its default partition and another partition stays unavailable, the record is returned and a
+    /// warning is logged. Use [`get_checked`](Self::get_checked) if producers can disagree about a key's partition.
+    ///
     /// # Errors
     /// `InvalidInput` if the topic has no key index or access is denied. `NotFound` if the topic was deleted.
     /// `Unavailable` or `TimedOut` if a partition has no leader or its index is still being built.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Message>, Error> {
         let key = Bytes::copy_from_slice(key.as_ref());
-        Ok(self.get_keys(vec![key]).await?.pop().flatten())
+        Ok(self.get_or_warn(vec![key]).await?.pop().flatten())
     }
 
     /// Like [`get`](Self::get) for up to [`KEYS_MAX`](Self::KEYS_MAX) keys. The results are in the order of `keys`.
@@ -118,7 +125,7 @@ impl Table {
         &self,
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<Option<Message>>, Error> {
-        self.get_keys(copied(keys)).await
+        self.get_or_warn(copied(keys)).await
     }
 
     /// Returns a builder for a listing of the keys that currently have a value.
@@ -131,65 +138,59 @@ impl Table {
         WatchBuilder::new(self.clone())
     }
 
-    async fn get_keys(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Message>>, Error> {
-        if !keys.is_empty() {
-            check_key_count(keys.len())?;
-        }
-        let mut by_partition: BTreeMap<u32, Vec<Payload>> = BTreeMap::new();
-        for key in &keys {
-            let partition = partition_for_key(key, self.partition_count);
-            by_partition
-                .entry(partition)
-                .or_default()
-                .push(key.clone().into());
-        }
-        let count = self.partition_count;
-        let placed = keys
-            .iter()
-            .map(|key| (partition_for_key(key, count), key.clone()));
-        let placed: Vec<_> = placed.collect();
-        let mut newest = BTreeMap::new();
-        let usual = Box::pin(self.look_up(by_partition.into_iter(), &mut newest));
-        let ((), elsewhere) =
-            futures::future::try_join(usual, Box::pin(self.newest_elsewhere(&placed))).await?;
-        for message in elsewhere.into_values() {
-            keep_newest(&mut newest, message);
-        }
-        // The other partitions were ruled out by leaders that have not confirmed their leadership.
-        let missing = keys.iter().filter(|key| !newest.contains_key(*key));
-        let missing: Vec<_> = missing.map(|key| Payload(key.clone())).collect();
-        if !missing.is_empty() && self.is_linearizable && self.searches_partitions() {
-            let others = (0..count).map(move |partition| {
-                let mut keys = missing.clone();
-                keys.retain(|key| partition_for_key(key, count) != partition);
-                (partition, keys)
-            });
-            self.look_up(others, &mut newest).await?;
-        }
-        let live = |key| newest.get(key).filter(|message| message.value.is_some());
-        Ok(keys.iter().map(|key| live(key).cloned()).collect())
-    }
-
     /// Whether a key can be in more than one partition.
     fn searches_partitions(&self) -> bool {
         self.partition_count > 1 && !self.has_default_partitioner
     }
 
     /// Asks partitions for keys. If several partitions have a key, keeps the record with the latest timestamp.
+    /// If `skipped` is given, an unavailable partition is added to it instead of causing an error.
     async fn look_up(
         &self,
         questions: impl Iterator<Item = (u32, Vec<Payload>)> + Send,
         newest: &mut BTreeMap<Bytes, Message>,
+        mut skipped: Option<&mut BTreeSet<u32>>,
     ) -> Result<(), Error> {
-        let asked =
-            stream::iter(questions).map(|(partition, keys)| self.all_pages(partition, keys));
+        let may_skip = skipped.is_some();
+        let asked = stream::iter(questions)
+            .map(|(partition, keys)| self.read_or_skip(partition, keys, may_skip));
         let mut answers = asked.buffer_unordered(CONCURRENT_PARTITIONS).boxed();
-        while let Some(messages) = answers.try_next().await? {
-            for message in messages {
+        while let Some((partition, messages)) = answers.try_next().await? {
+            if let (None, Some(skipped)) = (&messages, &mut skipped) {
+                skipped.insert(partition);
+            }
+            for message in messages.unwrap_or_default() {
                 keep_newest(newest, message);
             }
         }
         Ok(())
+    }
+
+    async fn read_or_skip(
+        &self,
+        partition: u32,
+        keys: Vec<Payload>,
+        may_skip: bool,
+    ) -> Result<(u32, Option<Vec<Message>>), Error> {
+        if !may_skip || keys.is_empty() {
+            return Ok((partition, Some(self.all_pages(partition, keys).await?)));
+        }
+        let table = self.clone().timeout(self.outage_after());
+        let messages = match table.all_pages(partition, keys.clone()).await {
+            // The partition has a leader, which needs more time.
+            Err(error)
+                if matches!(
+                    error.code(),
+                    Some(ErrorCode::Busy | ErrorCode::OffsetNotAvailable)
+                ) =>
+            {
+                let rest = self.clone().timeout(self.timeout - table.timeout);
+                Some(Box::pin(rest.all_pages(partition, keys)).await?)
+            }
+            Err(error) if error.is_retriable() => None,
+            read => Some(read?),
+        };
+        Ok((partition, messages))
     }
 
     async fn all_pages(&self, partition: u32, keys: Vec<Payload>) -> Result<Vec<Message>, Error> {

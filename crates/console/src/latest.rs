@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_access::Principal;
 use floe_client::{Error, ErrorKind, PartitionIndex, Table};
+use floe_model::Level;
 use floe_web::{Answer, Document, Request, StatusCode};
+use serde::Serialize;
 use serde_json::json;
 
 pub(crate) use self::stream::Watches;
@@ -109,10 +111,22 @@ impl Api {
         let table = open(&self.poller, topic).await?;
         let document = match selection {
             Selection::Keys(keys) => get(&table, topic, &keys).await?,
-            Selection::Prefix(prefix) => list(&table, &prefix, request).await?,
+            Selection::Prefix(prefix) => {
+                list(&table, &prefix, request, self.poller.broker.feature_level()).await?
+            }
         };
         Ok(document.into())
     }
+}
+
+/// The response to a get.
+#[derive(Serialize)]
+struct FoundRecord<'a> {
+    #[serde(flatten)]
+    record: RecordRow<'a>,
+    /// The partitions that could not be searched for a newer record.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unavailable_partitions: Vec<PartitionIndex>,
 }
 
 async fn get(table: &Table, topic: &TableTopic, keys: &[Bytes]) -> Result<Document, ApiError> {
@@ -121,24 +135,46 @@ async fn get(table: &Table, topic: &TableTopic, keys: &[Bytes]) -> Result<Docume
             "specify one key; only an event stream accepts several",
         ));
     };
-    let message = table.get(key).await.map_err(|error| topic.explain(error))?;
-    let missing = || ApiError::new(StatusCode::NOT_FOUND, "no_value", "the key has no value");
-    let message = message.ok_or_else(missing)?;
-    Ok(Document::json(StatusCode::OK, &RecordRow::new(&message)))
+    let lookup = table.get_checked([key.clone()]).await;
+    let mut lookup = lookup.map_err(|error| topic.explain(error))?;
+    let unavailable_partitions = lookup.unavailable_partitions;
+    let Some(message) = lookup.records.pop().flatten() else {
+        let reason = match unavailable_partitions.is_empty() {
+            true => "the key has no value",
+            false => {
+                "the key was deleted, but unavailable partitions were not searched for a newer record"
+            }
+        };
+        return Err(ApiError::new(StatusCode::NOT_FOUND, "no_value", reason));
+    };
+    let found = FoundRecord {
+        record: RecordRow::new(&message),
+        unavailable_partitions,
+    };
+    Ok(Document::json(StatusCode::OK, &found))
 }
 
-async fn list(table: &Table, prefix: &str, request: &Request) -> Result<Document, ApiError> {
+async fn list(
+    table: &Table,
+    prefix: &str,
+    request: &Request,
+    level: Level,
+) -> Result<Document, ApiError> {
     let limit = number(request, "limit")?.unwrap_or(RECORDS);
     let limit = limit.clamp(1, RECORDS_MAX);
     // Ask for one more record, to learn whether there is another page.
     let mut builder = table.list().prefix(prefix).limit(limit + 1);
+    // The next request may reach a node of an older release, which would refuse the longer cursor.
+    if level >= Level::COMPATIBILITY {
+        builder = builder.include_moved_keys();
+    }
     if let Some(after) = request.parameter("after") {
-        let (partition, key) = parse_cursor(&after).ok_or_else(|| {
+        let cursor = after.parse().map_err(|_| {
             ApiError::invalid(
                 "invalid cursor; pass the 'next' value of the previous response unchanged",
             )
         })?;
-        builder = builder.after(partition, key);
+        builder = builder.resume(cursor);
     }
     let mut listing = builder.start();
     let (mut records, mut cursor, mut next) = (Vec::new(), None, None);
@@ -149,15 +185,9 @@ async fn list(table: &Table, prefix: &str, request: &Request) -> Result<Document
             break;
         }
         records.push(shown(&message));
-        cursor = Some((message.partition, message.key.unwrap_or_default()));
+        cursor = Some(listing.cursor().clone());
     }
-    let next = next.map(|(partition, key)| format!("{partition}:{}", floe_model::to_hex(&key)));
+    let next = next.map(|cursor| cursor.to_string());
     let page = json!({ "records": records, "next": next });
     Ok(Document::json(StatusCode::OK, &page))
-}
-
-/// Parses the cursor of a list: the partition and, in hexadecimal, the key of the last record.
-fn parse_cursor(text: &str) -> Option<(PartitionIndex, Bytes)> {
-    let (partition, key) = text.split_once(':')?;
-    Some((PartitionIndex(partition.parse().ok()?), from_hex(key)?))
 }

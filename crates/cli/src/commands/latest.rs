@@ -163,8 +163,15 @@ impl<'a> Session<'a> {
     }
 
     async fn get(&mut self, limit: usize) -> Result<(), CommandError> {
-        let found = self.table.get_many(&self.keys).await;
+        let found = self.table.get_checked(&self.keys).await;
         let found = found.map_err(|error| self.explain(&error))?;
+        for partition in found.unavailable_partitions {
+            say(format_args!(
+                "warning: partition {partition} is unavailable and was not searched; \
+                 it may have a newer record if producers use different partitioners"
+            ));
+        }
+        let found = found.records;
         for message in found.iter().flatten().take(limit) {
             self.print(message)?;
         }
@@ -181,7 +188,8 @@ impl<'a> Session<'a> {
 
     async fn list(&mut self, prefix: &[u8], limit: usize) -> Result<(), CommandError> {
         self.out = Stdout::stream();
-        let mut listing = self.table.list().prefix(prefix).limit(limit).start();
+        let builder = self.table.list().prefix(prefix).limit(limit);
+        let mut listing = builder.include_moved_keys().start();
         while let Some(message) = listing.next().await {
             let message = message.map_err(|error| self.explain(&error))?;
             self.print(&message)?;

@@ -18,10 +18,10 @@ pub struct WatchCursor {
     pub(super) histories: BTreeMap<u32, u32>,
 }
 
-/// The error for text that is not a [`WatchCursor`].
+/// The error for text that is not a [`WatchCursor`] or a [`ListCursor`](super::ListCursor).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid cursor; pass the cursor of a watch unchanged")]
-pub struct InvalidCursor(());
+#[error("invalid cursor; pass the cursor of a watch or a list unchanged")]
+pub struct InvalidCursor(pub(super) ());
 
 /// The topic id in hexadecimal, followed by `-PARTITION:OFFSET` for each partition, and `.HISTORY` if it has one.
 impl fmt::Display for WatchCursor {

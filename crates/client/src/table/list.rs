@@ -1,14 +1,18 @@
 //! Lists the keys of a table that have a value, one page at a time.
+//!
+//! A key that moves to a partition that was already read would be missed. A second pass therefore reads what has changed
+//! since the listing began, and returns the current record of each changed key that is in several partitions.
 
 use std::fmt;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use floe_model::PartitionIndex;
+use floe_model::{Offset, PartitionIndex};
 use floe_rpc::{KeySelection, Latest, Payload};
 use futures::stream::{self, BoxStream, Stream, StreamExt as _, TryStreamExt as _};
 
-use super::{Table, key_of, rank};
+use super::resolver::find_winners;
+use super::{CONCURRENT_PARTITIONS, ListCursor, Table, key_of, rank};
 use crate::{Error, Message};
 
 /// Selects what a [`Listing`] returns. Returned by [`Table::list`].
@@ -17,8 +21,8 @@ use crate::{Error, Message};
 pub struct ListBuilder {
     table: Table,
     prefix: Payload,
-    partition: u32,
-    after: Option<Payload>,
+    cursor: ListCursor,
+    includes_moved: bool,
     remaining: usize,
     /// Whether a key was found in several partitions.
     has_hidden: bool,
@@ -29,8 +33,8 @@ impl ListBuilder {
         Self {
             table,
             prefix: Payload::default(),
-            partition: 0,
-            after: None,
+            cursor: ListCursor::default(),
+            includes_moved: false,
             has_hidden: false,
             remaining: usize::MAX,
         }
@@ -42,10 +46,24 @@ impl ListBuilder {
         self
     }
 
-    /// Continues an earlier listing whose last record had this partition and key.
+    /// Continues an earlier listing whose last record had this partition and key. Unlike [`resume`](Self::resume), it
+    /// misses a key that has moved to an earlier partition since.
     pub fn after(mut self, partition: PartitionIndex, key: impl AsRef<[u8]>) -> Self {
-        self.partition = partition.0;
-        self.after = Some(key.as_ref().to_vec().into());
+        self.cursor.step = partition.0;
+        self.cursor.after = Some(key.as_ref().to_vec().into());
+        self
+    }
+
+    /// Continues an earlier listing of the same prefix from its [`cursor`](Listing::cursor).
+    pub fn resume(mut self, cursor: ListCursor) -> Self {
+        self.cursor = cursor;
+        self
+    }
+
+    /// Ends with the keys that have moved between partitions, as a listing without a limit always does. Continue such
+    /// a listing with [`resume`](Self::resume), because those keys are out of order.
+    pub fn include_moved_keys(mut self) -> Self {
+        self.includes_moved = true;
         self
     }
 
@@ -56,19 +74,86 @@ impl ListBuilder {
     }
 
     /// Returns the stream of records. Nothing is read until the stream is polled.
-    pub fn start(self) -> Listing {
+    pub fn start(mut self) -> Listing {
+        self.includes_moved |= self.remaining == usize::MAX;
+        let cursor = self.cursor.clone();
         let pages = stream::try_unfold(self, Self::next_page);
         let messages = pages.map_ok(|page| stream::iter(page.into_iter().map(Ok::<_, Error>)));
-        Listing(messages.try_flatten().fuse().boxed())
+        Listing {
+            records: messages.try_flatten().fuse().boxed(),
+            cursor,
+        }
     }
 
-    async fn next_page(mut self) -> Result<Option<(Vec<Message>, Self)>, Error> {
-        let (table, partition) = (&self.table, self.partition);
-        if self.remaining == 0 || partition >= table.partition_count {
+    async fn next_page(mut self) -> Result<Option<(Vec<(Message, ListCursor)>, Self)>, Error> {
+        if self.remaining == 0 {
             return Ok(None);
         }
+        if self.includes_moved && self.cursor.starts.is_empty() && self.table.searches_partitions()
+        {
+            self.cursor.starts = self.table.ends().await?.into();
+        }
+        let (step, count) = (self.cursor.step, self.table.partition_count);
+        let partition = step % count;
+        let (mut messages, resume_after) = match (step / count, self.cursor.start_of(partition)) {
+            (0, _) => Box::pin(self.current_keys(partition)).await?,
+            (1, Some(start)) => Box::pin(self.moved_keys(partition, start)).await?,
+            _ => return Ok(None),
+        };
+        messages.truncate(self.remaining);
+        self.remaining -= messages.len();
+        let with_cursor = |message: Message| {
+            let after = Some(Payload(key_of(&message)));
+            (
+                message,
+                ListCursor {
+                    after,
+                    ..self.cursor.clone()
+                },
+            )
+        };
+        let page = messages.into_iter().map(with_cursor).collect();
+        self.cursor.step += u32::from(resume_after.is_none());
+        self.cursor.after = resume_after;
+        Ok(Some((page, self)))
+    }
+
+    /// One page of the keys that have changed in this partition since `start`, and that are in another one too.
+    async fn moved_keys(
+        &self,
+        partition: u32,
+        start: Offset,
+    ) -> Result<(Vec<Message>, Option<Payload>), Error> {
+        let table = &self.table;
+        let mut request = Latest {
+            from: Some(start),
+            after: self.cursor.after.clone(),
+            is_linearizable: true,
+            ..table.request(partition, KeySelection::Prefix(self.prefix.clone()))
+        };
+        let mut page = table.ask(&request).await?;
+        if page.is_expired {
+            request.from = None;
+            page = table.ask(&request).await?;
+        }
+        page.records.retain(|one| one.offset >= start);
+        let changed = page
+            .records
+            .into_iter()
+            .map(|one| (partition, one.key.0))
+            .collect();
+        let winners = find_winners(table.clone(), changed).await?;
+        Ok((winners.into_values().flatten().collect(), page.resume_after))
+    }
+
+    /// One page of the keys whose newest record is in this partition.
+    async fn current_keys(
+        &mut self,
+        partition: u32,
+    ) -> Result<(Vec<Message>, Option<Payload>), Error> {
+        let table = &self.table;
         let request = Latest {
-            after: self.after.take(),
+            after: self.cursor.after.clone(),
             records_max: match self.has_hidden {
                 true => Latest::KEYS_MAX as u32,
                 false => self.remaining.min(Latest::KEYS_MAX) as u32,
@@ -87,26 +172,50 @@ impl ListBuilder {
         });
         // A page can have more records than are wanted, so that a run of hidden ones does not take a request each.
         self.has_hidden |= !rivals.is_empty();
-        messages.truncate(self.remaining);
-        self.remaining = self.remaining.saturating_sub(messages.len());
-        self.after = page.resume_after;
-        self.partition += u32::from(self.after.is_none());
-        Ok(Some((messages, self)))
+        Ok((messages, page.resume_after))
+    }
+}
+
+impl Table {
+    /// For each partition, an offset that no later change lies below.
+    async fn ends(&self) -> Result<Vec<Offset>, Error> {
+        let ends = stream::iter(0..self.partition_count).map(|partition| self.end_of(partition));
+        ends.buffered(CONCURRENT_PARTITIONS)
+            .boxed()
+            .try_collect()
+            .await
+    }
+
+    async fn end_of(&self, partition: u32) -> Result<Offset, Error> {
+        let request = Latest {
+            is_linearizable: false,
+            ..self.request(partition, KeySelection::Keys(Vec::new()))
+        };
+        Ok(self.ask(&request).await?.next_offset)
     }
 }
 
 /// The newest record of each key that has a value, ordered by partition and then by key. The stream ends after an
-/// error.
+/// error. A key that is in several partitions and changes during the listing follows at the end, and can be repeated.
 ///
 /// Each page of up to 1,000 records is linearizable, but the whole listing is not a snapshot. Use a
 /// [`Watch`](super::Watch) to get the current records and then all changes.
 #[must_use = "streams do nothing unless polled"]
-pub struct Listing(BoxStream<'static, Result<Message, Error>>);
+pub struct Listing {
+    records: BoxStream<'static, Result<(Message, ListCursor), Error>>,
+    cursor: ListCursor,
+}
 
 impl Listing {
     /// Returns the next record, or `None` at the end. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Message, Error>> {
-        self.0.next().await
+        std::future::poll_fn(|context| self.poll_next_unpin(context)).await
+    }
+
+    /// The position after the records that were returned so far, for [`ListBuilder::resume`].
+    #[must_use]
+    pub fn cursor(&self) -> &ListCursor {
+        &self.cursor
     }
 }
 
@@ -114,7 +223,11 @@ impl Stream for Listing {
     type Item = Result<Message, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(context)
+        let Some((message, cursor)) = ready!(self.records.poll_next_unpin(context)?) else {
+            return Poll::Ready(None);
+        };
+        self.cursor = cursor;
+        Poll::Ready(Some(Ok(message)))
     }
 }
 

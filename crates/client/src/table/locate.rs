@@ -4,7 +4,7 @@
 //!
 //! Invariant: that request only saves work. If it fails, or the node is too old for it, its partitions are read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use floe_model::PartitionIndex;
@@ -23,6 +23,15 @@ impl Table {
     pub(super) async fn newest_elsewhere(
         &self,
         placed: &[PlacedKey],
+    ) -> Result<BTreeMap<Bytes, Message>, Error> {
+        self.search_elsewhere(placed, None).await
+    }
+
+    /// Like [`Table::newest_elsewhere`]. If `skipped` is given, it receives the unavailable partitions.
+    pub(super) async fn search_elsewhere(
+        &self,
+        placed: &[PlacedKey],
+        mut skipped: Option<&mut BTreeSet<u32>>,
     ) -> Result<BTreeMap<Bytes, Message>, Error> {
         let mut newest = BTreeMap::new();
         if !self.searches_partitions() {
@@ -46,7 +55,8 @@ impl Table {
                     unread.map(|(_, key)| Payload(key.clone())).collect(),
                 )
             });
-            self.look_up(questions, &mut newest).await?;
+            self.look_up(questions, &mut newest, skipped.as_deref_mut())
+                .await?;
         }
         Ok(newest)
     }

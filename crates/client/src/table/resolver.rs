@@ -36,7 +36,7 @@ pub(super) async fn find_winners(
     let mut winners = Winners::new();
     for chunk in request_chunks(&changed) {
         let keys: Vec<_> = chunk.into_iter().map(|(_, key)| key).collect();
-        let found = table.get_keys(keys.clone()).await?;
+        let found = table.get_keys(keys.clone(), false).await?.records;
         winners.extend(keys.into_iter().zip(found));
     }
     Ok(winners)

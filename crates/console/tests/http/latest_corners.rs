@@ -11,7 +11,7 @@ use floe_client::{
 use floe_console::documents::Diagnosis;
 use futures::TryStreamExt as _;
 
-use super::latest::{create_table, listen};
+use super::latest::{PATH, create_table, listen};
 use super::records::hear;
 use super::*;
 
@@ -249,4 +249,99 @@ async fn a_trim_is_refused_beyond_the_end_and_for_a_topic_that_only_compacts() {
     trim(1).await.unwrap();
     assert_eq!(listed(&table).await, []);
     served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_has_the_keys_that_move_to_a_partition_that_it_has_passed() {
+    let served = serve().await;
+    let producer = create_table(&served, &[]).await;
+    floe_test_cluster::eventually("the newest feature level", async || {
+        served.node.broker().feature_level() >= floe_model::Level::COMPATIBILITY
+    })
+    .await;
+    let now_ms = served.env.clock.wall_ms();
+    let put = async |record: Record, partition, later_ms: i64| {
+        let record = record.partition(partition).timestamp_ms(now_ms + later_ms);
+        producer.send(record).await.unwrap();
+    };
+    for (key, partition) in [("a", 1), ("b", 2), ("c", 2)] {
+        put(Record::new("old").key(key), partition, 0).await;
+    }
+    let table = served.client().await.table("couriers").await.unwrap();
+    let mut listing = table.list().start();
+    assert_eq!(pair(listing.next().await.unwrap().unwrap()).0, "a");
+    let mut page = served.get(&format!("{PATH}?limit=1")).await;
+    put(Record::new("new").key("a"), 1, 2).await;
+    put(Record::new("new").key("b"), 0, 2).await;
+    put(Record::new("new").key("c"), 0, 2).await;
+    put(Record::tombstone("c"), 2, 1).await;
+
+    let expected = View::from(["b", "c"].map(|key| (key.into(), "new".into())));
+    let rest: View = listing.map_ok(pair).try_collect().await.unwrap();
+    assert_eq!(rest, expected);
+    let mut rest = View::new();
+    while let Some(next) = page["next"].as_str() {
+        page = served.get(&format!("{PATH}?limit=1&after={next}")).await;
+        let text =
+            |field: &str| Bytes::from(page["records"][0][field].as_str().unwrap().to_owned());
+        rest.insert(text("key"), text("value"));
+    }
+    assert_eq!(rest, expected);
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_get_names_an_unavailable_partition_or_fails_if_the_key_may_be_there() {
+    let mut cluster = floe_test_cluster::Cluster::start(3).await;
+    cluster.at_newest_level().await;
+    let seeds: Vec<_> = cluster
+        .ids()
+        .into_iter()
+        .map(|id| cluster.client_addr(id))
+        .collect();
+    let client = Client::builder().connect(&seeds.join(",")).await.unwrap();
+    let topic = client
+        .admin()
+        .create_topic("t")
+        .partitions(3)
+        .replication(1);
+    topic
+        .config("key.index.enable", "true")
+        .send()
+        .await
+        .unwrap();
+    let topic_id = client.admin().describe_topic("t").await.unwrap().topic_id;
+    let mut keys = (0..1000)
+        .map(|n| n.to_string())
+        .filter(|key| floe_client::partition_for_key(key.as_bytes(), 3) == 0);
+    let [usual, scattered, absent] = [(); 3].map(|()| keys.next().unwrap());
+    let producer = client.producer("t").build().await.unwrap();
+    for (key, partition) in [(&usual, 0), (&scattered, 0), (&scattered, 1)] {
+        let record = Record::new("v").key(key.clone()).partition(partition);
+        producer.send(record).await.unwrap();
+    }
+    let table = client.table("t").await.unwrap();
+    let complete = table.get_checked([&usual]).await.unwrap();
+    assert!(complete.records[0].is_some() && complete.unavailable_partitions.is_empty());
+
+    let partition = PartitionIndex(2);
+    let host = cluster
+        .leader(PartitionKey {
+            topic_id,
+            partition,
+        })
+        .await
+        .0;
+    cluster.kill_node(host).await;
+    let hasty = table.clone().timeout(Duration::from_secs(3));
+    let (checked, plain, scattered, absent) = tokio::join!(
+        table.get_checked([&usual]),
+        table.get(&usual),
+        hasty.get(&scattered),
+        hasty.get(&absent)
+    );
+    assert_eq!(checked.unwrap().unavailable_partitions, [partition]);
+    assert_eq!(plain.unwrap(), complete.records[0]);
+    assert!(scattered.unwrap_err().is_retriable() && absent.unwrap_err().is_retriable());
+    cluster.stop().await;
 }
