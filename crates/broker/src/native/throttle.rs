@@ -36,6 +36,7 @@ pub(crate) async fn answer(
     let clock = &broker.core.env.clock;
     let mut answer_at = clock.now();
     let is_transactional = matches!(request, ClientApiRequest::ProduceInTransaction { .. });
+    let mut refusal = None;
     match &mut request {
         ClientApiRequest::Produce { request }
         | ClientApiRequest::ProduceInTransaction {
@@ -72,23 +73,26 @@ pub(crate) async fn answer(
         | ClientApiRequest::LatestInHistory { request: asked, .. } => {
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
             hold(wait).await;
-            if wait > HOLD_MAX {
-                return Ok(latest_above_quota(&request));
-            }
             asked.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, asked.bytes_max);
+            if wait > HOLD_MAX {
+                if asked.from.is_some() {
+                    return Ok(latest_above_quota(&request));
+                }
+                // An empty page is still served. A client needs it from the other partitions before it can deliver
+                // the record that has used up its quota.
+                asked.records_max = 1;
+                refusal = Some(latest_above_quota(&request));
+            }
         }
         _ => {}
     }
     let answering = Box::pin(service.clone().serve().serve(context, request));
     let (answer, busy) = broker.timed(answering).await;
-    if let Ok(ClientApiResponse::Fetch(Ok(parts))) = &answer {
-        let _of_the_next = charge(QuotaKey::ConsumerByteRate, read_bytes(parts) as f64);
-    }
-    if let Ok(
-        ClientApiResponse::Latest(Ok(page)) | ClientApiResponse::LatestInHistory(Ok((page, _))),
-    ) = &answer
-    {
-        let _of_the_next = charge(QuotaKey::ConsumerByteRate, page.size_bytes() as f64);
+    if let bytes @ 1.. = answer.as_ref().map_or(0, consumed_bytes) {
+        if let Some(refusal) = refusal {
+            return Ok(refusal);
+        }
+        let _of_the_next = charge(QuotaKey::ConsumerByteRate, bytes as f64);
     }
     let wait = charge(QuotaKey::RequestPercentage, busy.as_secs_f64() * 100.0);
     hold(wait.max(answer_at.saturating_sub(clock.now()))).await;
@@ -107,6 +111,16 @@ fn latest_above_quota(request: &ClientApiRequest) -> ClientApiResponse {
 async fn hold(wait: Duration) {
     if !wait.is_zero() {
         tokio::time::sleep(wait.min(HOLD_MAX)).await;
+    }
+}
+
+fn consumed_bytes(response: &ClientApiResponse) -> usize {
+    match response {
+        ClientApiResponse::Fetch(Ok(parts)) => read_bytes(parts),
+        ClientApiResponse::Latest(Ok(page)) | ClientApiResponse::LatestInHistory(Ok((page, _))) => {
+            page.size_bytes()
+        }
+        _ => 0,
     }
 }
 

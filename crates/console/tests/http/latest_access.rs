@@ -187,6 +187,11 @@ async fn gets_and_watches_count_against_the_consumer_quota() {
             "ann" => assert!(table.get("large").await.unwrap().is_some()),
             _ => drop(hear(&mut secured.listen(name, "key=large").await, "vvv").await),
         }
+        // Partitions without the key still respond. Otherwise this would last until the quota is available again.
+        assert_eq!(
+            table.clone().timeout(LIMIT).get("absent").await.unwrap(),
+            None
+        );
         let refusal = table.get("a").await.unwrap_err();
         assert!(refusal.is_retriable(), "{refusal}");
         assert!(refusal.to_string().contains("quota"), "{name}: {refusal}");
