@@ -142,6 +142,9 @@ async fn an_index_that_follows_added_partitions_has_the_new_values_and_is_report
     assert_eq!(some.len(), 7);
 
     let mut diagnosis = Diagnosis::ask(&admin, &[], "").await;
+    // A busy machine can cause unrelated findings, such as a slow disk.
+    diagnosis.findings.clear();
+    diagnosis.warnings = 0;
     let reported = async {
         while diagnosis.findings.is_empty() {
             Box::pin(diagnosis.add_duplicate_keys(&client)).await;

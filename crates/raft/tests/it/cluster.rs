@@ -19,6 +19,7 @@ use floe_raft::{
     RaftGroup, RaftGroupSpec, RaftNode, Voter,
 };
 use floe_rpc::{ClusterReply, ClusterRequest, Failure, PeerIdentity};
+pub(crate) use floe_testkit::until;
 use futures::future::BoxFuture;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -322,16 +323,4 @@ fn copy_all(from: &Path, to: &Path) {
 
 pub(crate) fn replica_of(group: RaftGroupId, node: NodeId) -> ReplicaId {
     ReplicaId(group.0 * 100 + u64::from(node.0))
-}
-
-/// Waits until `ready` gives something.
-pub(crate) async fn until<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(value) = ready() {
-            return value;
-        }
-        assert!(begun.elapsed() < DEADLINE, "waited in vain for {what}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
 }
