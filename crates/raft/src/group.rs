@@ -225,6 +225,7 @@ impl RaftGroup {
             Err(ProposeError::DiskFull)
                 if proposal.on_full_disk() == OnFullDisk::Accept
                     && log.has_space_for_replicated(size_bytes as u64) => {}
+            Err(ProposeError::Busy) if self.overtakes_records(&proposal) => {}
             checked => checked?,
         }
         // Only proposals to partitions count against the node's limit on in-flight bytes, so that produced records
@@ -298,6 +299,17 @@ impl RaftGroup {
     /// node slows down the copying of records to lagging replicas.
     pub fn note_commit_latency(&self, latency: Duration) {
         self.core.recovery.throttle.committed(latency);
+    }
+
+    /// Whether the proposal is a partition's command that fits the journal's reserve. Such commands shrink the
+    /// partition, so they must not lose the race for space against its producers.
+    fn overtakes_records(&self, proposal: &Proposal) -> bool {
+        let (log, size_bytes) = (&self.replica.log, proposal.size_bytes() as u64);
+        self.replica.spec.kind == LogKind::Data
+            && matches!(proposal, Proposal::Control(..))
+            && log
+                .last_log_id()
+                .is_some_and(|last| log.accepts_after(last, size_bytes))
     }
 
     fn check_store(&self, size_bytes: usize) -> Result<(), ProposeError> {

@@ -49,7 +49,7 @@ struct Job {
 
 impl CleanerQueue {
     /// Queues a pass. If the partition is queued already, it keeps its place and gets the new request.
-    /// Producers may add `allowance_bytes` while the pass waits.
+    /// Producers may add `allowance_bytes` while the pass waits, however often its request is extended.
     pub(super) fn push(
         &self,
         core: &Core,
@@ -62,7 +62,7 @@ impl CleanerQueue {
         let same = waiting
             .jobs
             .get(&group)
-            .filter(|job| job.request.before == request.before);
+            .filter(|job| job.request.before == request.before || !core.cleaner.is_cleaning(group));
         let job = Job {
             request,
             applied_bytes: same.map_or(now_bytes, |job| job.applied_bytes),
@@ -82,6 +82,13 @@ impl CleanerQueue {
         let mut waiting = self.waiting.lock();
         let group = waiting.order.pop_front()?;
         waiting.jobs.remove_entry(&group)
+    }
+
+    fn remove(&self, group: RaftGroupId) {
+        let mut waiting = self.waiting.lock();
+        if waiting.jobs.remove(&group).is_some() {
+            waiting.order.retain(|queued| *queued != group);
+        }
     }
 
     /// Whether the partition is queued for more than its last pass has done. It is also queued during that pass.
@@ -111,6 +118,7 @@ pub(super) async fn run(core: &Core, queue: &CleanerQueue) {
         core.cleaner.report(group, CleanerState::KeepingUp);
         let cleaned = clean(core, &partition, job).await;
         if cleaned.is_err() || !queue.has_work_for(partition.log()) {
+            queue.remove(group);
             core.cleaner.end_waiting(group);
         }
         core.cleaner.report(group, CleanerState::Idle);

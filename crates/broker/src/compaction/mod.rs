@@ -25,6 +25,7 @@ use std::time::Duration;
 use floe_journal::CleanerRequest;
 use floe_metadata::{State, Topic};
 use floe_model::RaftGroupId;
+use futures::future::join_all;
 
 use self::back_pressure::BackPressure;
 pub(crate) use self::back_pressure::budget;
@@ -32,9 +33,12 @@ use self::cleaner::CleanerQueue;
 use self::plan::{Backlog, Plan, Rules};
 use crate::core::{Core, Moment};
 use crate::partition::{CompactionMarks, Control, Partition};
+use crate::retention::segments::exceeds_share;
 
 /// The minimum time between two rounds of checks.
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
+/// How many partitions are checked together, because a check may wait for a commit.
+const CHECKS_AT_ONCE: usize = 16;
 /// The delay before a partition is checked again while it waits for a segment to be written or synced.
 const DISK_POLL: Duration = Duration::from_millis(250);
 /// The longest delay before work that has failed or was held back is tried again.
@@ -84,9 +88,13 @@ async fn schedule(core: &Core, queue: &CleanerQueue, back_pressure: &BackPressur
         }
         let moment = timer.tick().await;
         now_ms = moment.now_ms;
-        for group in core.due.take_compactions(now_ms) {
-            let next_ms = check(core, queue, back_pressure, group, moment).await;
-            core.due.postpone_compaction(group, next_ms);
+        for groups in core.due.take_compactions(now_ms).chunks(CHECKS_AT_ONCE) {
+            let checks = groups
+                .iter()
+                .map(|group| check(core, queue, back_pressure, *group, moment));
+            for (group, next_ms) in groups.iter().zip(join_all(checks).await) {
+                core.due.postpone_compaction(*group, next_ms);
+            }
         }
     }
 }
@@ -114,17 +122,15 @@ async fn check(
     limit_segment_age(&state, topic, &partition, &rules);
     let mut backlog = Backlog::of(&partition);
     let is_held_back = backlog.hold_back_unstable(partition.last_stable_offset());
+    let (merged_bytes, merge_span_ms) = merge_limits(core, topic, &partition);
     let request = CleanerRequest {
         before: marks.before,
         tombstones_before: marks
             .tombstones_before
             .min(backlog.expired_before(&rules, moment)),
         log_start_offset: partition.log_start_offset(),
-        segment_bytes: segment_bytes(core, topic).min(compacted_segment_bytes_max(core)),
-        merge_span_ms: topic
-            .config
-            .retention_ms()
-            .map_or(i64::MAX, |_| segment_ms(core, topic)),
+        segment_bytes: merged_bytes,
+        merge_span_ms,
         key_map_bytes: core.config.compaction_memory_bytes,
     };
     let mut delay = purge::run(core, &partition, segment_bytes(core, topic)).await;
@@ -139,6 +145,14 @@ async fn check(
         queue.push(core, log, request, allowance_bytes);
         back_pressure.watch(core, &partition);
         recheck_after(retry_pause(core));
+        // A pass that waits for its turn is extended, or it would leave behind all that was written during the wait.
+        if state.compacts(topic)
+            && backlog.has_closed_segments()
+            && !core.cleaner.is_cleaning(group)
+            && let Plan::Propose(marks) = backlog.plan(&rules, moment)
+        {
+            propose(&partition, marks).await;
+        }
     } else if state.compacts(topic) {
         match backlog.plan(&rules, moment) {
             Plan::WaitUntil(at_ms) => {
@@ -211,6 +225,19 @@ fn segment_bytes(core: &Core, topic: &Topic) -> u64 {
         .config
         .segment_bytes()
         .unwrap_or(core.config.journal.partition_segment_bytes)
+}
+
+/// The largest size and time span of a compacted segment.
+fn merge_limits(core: &Core, topic: &Topic, partition: &Partition) -> (u64, i64) {
+    let (mut size_bytes, mut span_ms) = (segment_bytes(core, topic), segment_ms(core, topic));
+    if exceeds_share(core, partition) {
+        size_bytes = size_bytes.max(core.config.journal.partition_segment_bytes);
+        span_ms = span_ms.max(core.config.journal.partition_segment_ms);
+    }
+    (
+        size_bytes.min(compacted_segment_bytes_max(core)),
+        topic.config.retention_ms().map_or(i64::MAX, |_| span_ms),
+    )
 }
 
 /// A pass needs free space for one compacted segment, which must fit into the disk reserve whatever `segment.bytes` is.

@@ -47,6 +47,12 @@ impl CleanerActivity {
         self.waiting.lock().remove(&group);
     }
 
+    pub(crate) fn is_cleaning(&self, group: RaftGroupId) -> bool {
+        self.current
+            .lock()
+            .is_some_and(|(cleaned, _)| cleaned == group)
+    }
+
     pub(crate) fn state_of(&self, group: RaftGroupId) -> CleanerState {
         let current = self.current.lock().filter(|(cleaned, _)| *cleaned == group);
         if let Some((_, state)) = current {

@@ -39,7 +39,7 @@ use floe_model::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, RaftGroupId, Sequence, TopicIdPartition,
     TopicName,
 };
-use floe_raft::{Proposal, RaftGroup, Role, RoleState};
+use floe_raft::{Proposal, ProposeError, RaftGroup, Role, RoleState};
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::Notify;
@@ -70,6 +70,8 @@ pub use transactions::AbortedTransaction;
 
 /// How long to wait until a control entry is applied.
 const CONTROL_LIMIT: Duration = Duration::from_secs(10);
+/// The pause before a control entry is proposed again to an overloaded node.
+const CONTROL_RETRY: Duration = Duration::from_millis(10);
 
 /// An idempotent producer that has written to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -279,7 +281,14 @@ impl Partition {
     pub(crate) async fn control(&self, control: Control) -> Result<(), Error> {
         let epoch = self.serving_epoch()?;
         let proposal = Proposal::Control(control.encode(), control.on_full_disk());
-        let applied = tokio::time::timeout(CONTROL_LIMIT, self.raft.propose(epoch, proposal));
+        let applied = tokio::time::timeout(CONTROL_LIMIT, async {
+            loop {
+                match self.raft.propose(epoch, proposal.clone()).await {
+                    Err(ProposeError::Busy) => tokio::time::sleep(CONTROL_RETRY).await,
+                    outcome => return outcome,
+                }
+            }
+        });
         match applied.await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(error.into()),

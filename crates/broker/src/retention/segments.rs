@@ -5,13 +5,14 @@
 //!
 //! Invariants:
 //! - Retention keeps deleting a limited replica's old segments, so the replica returns to its topic's settings.
-//! - A compacted topic is never limited, because compaction waits for closed segments, and merges them.
+//! - Compacted segments count too, and the cleaner merges those of a limited replica up to the same defaults.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::core::Core;
+use crate::partition::Partition;
 
 /// The interval at which the segments are counted.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -20,19 +21,34 @@ const SHARE_MIN: usize = 2;
 
 /// Counts the segments and limits the replicas. Runs until the future is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
-    let limit = core.config.state_limits.segments as usize;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let (partitions, state) = (core.partitions.all(), core.metadata.state());
-        let count: usize = partitions.iter().map(|one| one.log().segment_count()).sum();
-        let share = (limit / partitions.len().max(1)).max(SHARE_MIN);
-        let is_compacted = |id| state.topic(id).is_some_and(|topic| state.compacts(topic));
+        let partitions = core.partitions.all();
+        let count = partitions.iter().map(|one| count_of(one) as u64).sum();
+        let share = share_at(&core, count);
         for partition in &partitions {
-            let is_limited = count >= limit && !is_compacted(&partition.key.topic_id);
-            partition
-                .log()
-                .limit_short_segments(is_limited.then_some(share));
+            partition.log().limit_short_segments(share);
         }
-        core.health.segments.store(count as u64, Ordering::Relaxed);
+        core.health.segments.store(count, Ordering::Relaxed);
+    }
+}
+
+/// Whether the node is at its budget, and the replica has more than an even share of it.
+pub(crate) fn exceeds_share(core: &Core, partition: &Partition) -> bool {
+    let share = share_at(core, core.health.segments.load(Ordering::Relaxed));
+    share.is_some_and(|share| count_of(partition) > share)
+}
+
+/// The share of each replica, if `count` segments reach the node's budget.
+fn share_at(core: &Core, count: u64) -> Option<usize> {
+    let limit = core.config.state_limits.segments;
+    (count >= limit).then(|| (limit as usize / core.partitions.count().max(1)).max(SHARE_MIN))
+}
+
+fn count_of(partition: &Partition) -> usize {
+    let log = partition.log();
+    match log.has_compacted_segments() {
+        true => log.segment_count().max(log.segments().len()),
+        false => log.segment_count(),
     }
 }

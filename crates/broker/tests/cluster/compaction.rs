@@ -17,6 +17,8 @@ use crate::harness::{
 use crate::retention::{create, lead, now_ms, often};
 use crate::survival::{back_up, recover, restore, start};
 
+mod overload;
+
 /// Compacts every record within a moment, and removes its tombstones a moment later.
 const EAGER: [(&str, &str); 3] = [
     ("cleanup.policy", "compact"),
@@ -428,42 +430,6 @@ async fn a_full_disk_on_one_replica_overrides_the_dirty_ratio() {
     })
     .await;
     cluster.heal();
-    drop(broker);
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partition_that_outgrows_its_wait_for_the_cleaner_is_slowed_down_and_reported() {
-    let cluster = Cluster::start_with(1, |config| {
-        small_segments(config);
-        // The cleaner pauses for good after its first step.
-        config.compaction_bytes_per_s = 1;
-    })
-    .await;
-    let (broker, large) = (cluster.broker(1), "x".repeat(512 << 10));
-    let first = key_of(&create(&broker, "first", &EAGER).await, 0);
-    let second = key_of(&create(&broker, "second", &EAGER).await, 0);
-    put(&cluster, first, &[("a", Some(&large))]).await;
-    eventually("the cleaner to begin", || async {
-        let metrics = broker.metrics_text();
-        !metrics.contains("compaction_read_bytes_total 0\n")
-    })
-    .await;
-    eventually("a warning about the waiting partition", || async {
-        put(&cluster, second, &[("a", Some(&large))]).await;
-        let findings = broker.findings().findings;
-        findings
-            .iter()
-            .any(|one| one.what.contains("waits for compaction"))
-    })
-    .await;
-    eventually("the producers to be slowed down", || async {
-        put(&cluster, second, &[("a", Some(&large))]).await;
-        broker
-            .metrics_text()
-            .contains("compaction_throttled_partitions 1\n")
-    })
-    .await;
     drop(broker);
     cluster.stop().await;
 }
