@@ -47,6 +47,11 @@ pub trait ClusterHandler: Send + Sync + 'static {
         from: PeerIdentity,
         request: ClusterRequest,
     ) -> BoxFuture<'static, Result<ClusterReply, Failure>>;
+
+    /// Whether metadata that is newer than the start of this process shows that a peer is not in the cluster.
+    fn is_outside_cluster(&self, _node: NodeId) -> bool {
+        false
+    }
 }
 
 /// A handle to the Raft layer of a node. Clones refer to the same node.

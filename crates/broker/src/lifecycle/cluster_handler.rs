@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use floe_metadata::{Command, NodeRegistration};
-use floe_model::RaftGroupId;
+use floe_model::{NodeId, RaftGroupId};
 use floe_raft::{ClusterHandler, Voter};
 use floe_rpc::{
     ClusterReply, ClusterRequest, Failure, Founder, FoundingRecord, Payload, PeerIdentity,
@@ -40,6 +40,15 @@ impl PeerRequestHandler {
 }
 
 impl ClusterHandler for PeerRequestHandler {
+    fn is_outside_cluster(&self, node: NodeId) -> bool {
+        self.core.get().and_then(Weak::upgrade).is_some_and(|core| {
+            let state = core.metadata.state();
+            let own = state.node(core.config.node_id);
+            own.is_some_and(|own| own.registration == core.lifecycle.registration)
+                && state.node(node).is_none()
+        })
+    }
+
     #[expect(clippy::too_many_lines, reason = "a table: one arm per request")]
     fn handle(
         &self,

@@ -8,6 +8,7 @@
 //! - A repaired replica is *held*, and neither votes nor accepts entries, until every member has answered or the intact
 //!   ones among them must have every committed entry. It has then also fetched what they have of its gaps.
 //! - If the end of the log may be lost on all members, it may have named new members, so every node must answer.
+//!   Only current metadata can excuse a peer, such as a removed seed, because its id may have joined again.
 //! - Until its log has caught up with the longest log that was reported, it votes only for logs that have.
 //! - Before it votes, its term is above every reported term. If committed entries may be lost on all replicas, the term
 //!   is [`TERMS_AFTER_LOSS`] higher, from which every state machine learns of the loss.
@@ -195,7 +196,8 @@ async fn step(
     let reported = restraint.reported.lock().clone();
     let reported = reported.and_then(|reported| reported.replacing(&membership));
     let members = reported.as_ref().unwrap_or(membership.membership());
-    let peers: Vec<_> = core.links.addresses().into_keys().collect();
+    let mut peers: Vec<_> = core.links.addresses().into_keys().collect();
+    peers.retain(|node| group == RaftGroupId::METADATA || !core.cluster.is_outside_cluster(*node));
     match judge(members, (me, end), mark, answers, &peers) {
         Verdict::Wait(nodes) if is_reminder_due && restraint.is_held() => {
             tracing::warn!(%group, ?nodes, "a repaired replica waits for these nodes, which may have what it has lost; \

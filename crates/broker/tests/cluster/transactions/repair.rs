@@ -328,7 +328,11 @@ async fn cut_before_abort(cluster: &Cluster, node: NodeId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_end_of_all_replicas_exposes_nothing_and_reuses_no_offset() {
-    let mut cluster = started(3).await;
+    // The repaired replicas must not wait for a seed that has left the cluster.
+    let (mut cluster, removed) = (started(4).await, NodeId(4));
+    crate::nodes::ordered(&cluster.broker(1), removed, floe_rpc::NodeOrder::Remove).await;
+    cluster.failed(removed.0).await;
+    cluster.kill_node(removed).await;
     let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
     let mut producer = Producer::start(&cluster, "t", Version::Two).await;
     transact(&cluster, &mut producer, key, "aborted").await;
