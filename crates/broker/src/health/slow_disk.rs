@@ -121,22 +121,33 @@ impl Core {
 
     /// Whether a node's journal writes take so long that an election needs more time than usual.
     pub(crate) fn delays_elections(&self, node: NodeId) -> bool {
-        self.disk_speed(node).write_latency >= Some(ELECTION_DELAYING_WRITE)
+        election_delay(&self.disk_speed(node)).is_some()
     }
 
     /// Passes the latest measurements to the Raft layer, which adapts its timeouts and its order of candidates.
     pub(crate) fn share_slow_disks(&self) {
-        let mut disks = SlowDisks::default();
-        for node in self.peers().into_iter().chain([self.config.node_id]) {
-            let speed = self.disk_speed(node);
-            let latency = speed
-                .write_latency
-                .filter(|&it| it >= ELECTION_DELAYING_WRITE);
-            disks.latencies.extend(latency.map(|it| (node, it)));
-            disks.avoided.extend(speed.is_slow.then_some(node));
-        }
-        self.raft.set_slow_disks(disks);
+        let nodes = self.peers().into_iter().chain([self.config.node_id]);
+        let speeds = nodes.map(|node| (node, self.disk_speed(node)));
+        self.raft.set_slow_disks(slow_disks(speeds));
     }
+}
+
+/// The latency of a journal write, if it is high enough to delay elections.
+fn election_delay(speed: &DiskSpeed) -> Option<Duration> {
+    speed
+        .write_latency
+        .filter(|&it| it >= ELECTION_DELAYING_WRITE)
+}
+
+fn slow_disks(speeds: impl Iterator<Item = (NodeId, DiskSpeed)>) -> SlowDisks {
+    let mut disks = SlowDisks::default();
+    for (node, speed) in speeds {
+        disks
+            .latencies
+            .extend(election_delay(&speed).map(|it| (node, it)));
+        disks.avoided.extend(speed.is_slow.then_some(node));
+    }
+    disks
 }
 
 /// Converts the journal's cumulative counters to the current speed.
@@ -280,6 +291,24 @@ mod tests {
 
     fn verdict() -> Verdict {
         Verdict::new(Duration::from_secs(16))
+    }
+
+    #[test]
+    fn writes_of_50_ms_extend_elections_but_cost_no_leadership() {
+        let behind = DiskSpeed {
+            is_slow: true,
+            ..writes(5)
+        };
+        let speeds = [writes(49), writes(50), DiskSpeed::default(), behind];
+        let expected = SlowDisks {
+            latencies: [(NodeId(2), Duration::from_millis(50))].into(),
+            avoided: [NodeId(4)].into(),
+        };
+        assert_eq!(slow_disks((1..).map(NodeId).zip(speeds)), expected);
+        assert_eq!(
+            changes_after(&mut verdict(), writes(50), &[writes(1)]),
+            None
+        );
     }
 
     #[test]
