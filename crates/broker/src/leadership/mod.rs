@@ -112,7 +112,7 @@ fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
     if is_leader {
         core.metrics.leader_changes.inc();
         if let Some(partition) = core.partitions.by_group(group) {
-            partition.note_elected(|node| core.raft.suspects(node));
+            partition.note_elected();
         }
     } else if let Some(partition) = core.partitions.by_group(group) {
         partition.fail_pending();

@@ -37,6 +37,8 @@ impl ClientService {
             }),
         };
         let (broker, size_bytes) = (self.for_all(), produced_bytes(&parts));
+        // A native producer has one request in flight for each partition.
+        self.producer.set_resends_in_order(true);
         let admitting = broker.admit_produce(&self.producer, size_bytes, timeout_ms, || usize::MAX);
         let admission = admitting.await;
         let produce = |broker: &Broker, parts| {

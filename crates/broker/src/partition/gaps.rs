@@ -121,18 +121,6 @@ impl PartitionState {
                 .is_none_or(|(written, _)| history_of(written.term()) < history)
     }
 
-    /// Whether a repair or a disaster recovery lies between `epoch` and the last earlier epoch that has records.
-    pub(super) fn begins_history(&self, base: Term, epoch: LeaderEpoch) -> bool {
-        let mut earlier = self.epochs.iter().filter(|(one, _)| *one < epoch);
-        let written = match earlier.rfind(|(_, first)| *first < self.next_offset) {
-            Some((written, _)) => written.term().max(base),
-            None if self.log_start_offset == Offset::ZERO => base,
-            // The epochs of deleted records are unknown.
-            None => return false,
-        };
-        history_of(written) < history_of(epoch.term())
-    }
-
     fn last_epoch_with_records(&self) -> LeaderEpoch {
         let mut epochs = self.epochs.iter().rev();
         let last = epochs.find(|(_, first)| *first < self.next_offset);

@@ -7,7 +7,7 @@
 //!
 //! The leader therefore tells the producer to retry until the missing batch arrives or a time limit passes.
 //! After that, a leader that does not know the producer accepts the earliest batch it has seen, as it does for
-//! an expired producer.
+//! an expired producer. It need not wait for a client that resends only its oldest outstanding batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,22 +29,11 @@ pub(super) const RETRY_WAIT: Duration = Duration::from_secs(65);
 /// They then arrive within the client's retry interval. Transactional batches always wait this long, because a
 /// transaction would time out before [`RETRY_WAIT`]. If an earlier batch does arrive later, its sequence error aborts
 /// the transaction.
-const SHORT_RETRY_WAIT: Duration = Duration::from_secs(3);
+const SHORT_RETRY_WAIT: Duration = Duration::from_secs(2);
 /// The epoch of a partition's first leader, if the first election had a winner and the topic's name is new.
 const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(1);
 /// A producer that has not been seen for this long is dropped from the table.
 const EVICT_AFTER: Duration = RETRY_WAIT.saturating_mul(3);
-
-/// What a new leader knows about the requests that may still wait at a former leader.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Election {
-    /// The leader is the partition's first one, or its only replica.
-    pub(super) has_no_predecessor: bool,
-    /// Nothing was written since a repair or a disaster recovery, for which the nodes were stopped.
-    pub(super) begins_history: bool,
-    /// No voter is suspected of having failed, so a former leader can still answer its requests.
-    pub(super) all_voters_live: bool,
-}
 
 /// How long this replica has served as the leader.
 #[derive(Default)]
@@ -55,24 +44,17 @@ pub(crate) struct LeaderTerm {
     first_commit_ms: Option<i64>,
     /// Whether it is known without the monotonic clock that no client still waits for a former leader.
     is_settled: bool,
-    all_voters_live: bool,
 }
 
 impl LeaderTerm {
-    pub(super) fn begun(epoch: LeaderEpoch, now: Duration, election: Election) -> Self {
+    /// `has_no_predecessor` says that the leader is the partition's first one, or its only replica.
+    pub(super) fn begun(epoch: LeaderEpoch, now: Duration, has_no_predecessor: bool) -> Self {
         Self {
             epoch,
             since: now,
             first_commit_ms: None,
-            is_settled: election.has_no_predecessor
-                || (election.begins_history && election.all_voters_live),
-            all_voters_live: election.all_voters_live,
+            is_settled: has_no_predecessor,
         }
-    }
-
-    /// Like [`LeaderTerm::is_settled`], for a producer that has not written since a repair or a disaster recovery.
-    pub(super) fn is_settled_after_loss(&self, epoch: LeaderEpoch, now: Duration) -> bool {
-        (epoch == self.epoch && self.all_voters_live) || self.is_settled(epoch, now)
     }
 
     /// Notes a committed entry. Its time also covers a suspended machine, whose monotonic clock stands still.
@@ -219,6 +201,12 @@ impl MissingBatches {
         })
     }
 
+    /// Whether `batch` was refused before, and is the earliest such batch of its producer.
+    pub(super) fn is_resent(&self, batch: &BatchIdentity) -> bool {
+        let known = self.of_same_epoch(batch);
+        known.is_some_and(|one| one.batch.base_sequence == batch.base_sequence)
+    }
+
     fn of_same_epoch(&self, batch: &BatchIdentity) -> Option<&MissingBatch> {
         let known = self.by_producer.get(&batch.producer_id);
         known.filter(|one| one.batch.producer_epoch == batch.producer_epoch)
@@ -329,12 +317,8 @@ mod tests {
     #[test]
     fn the_long_wait_counts_from_the_election() {
         assert!(LeaderTerm::default().is_settled(FIRST_EPOCH, START));
-        let first = Election {
-            has_no_predecessor: true,
-            ..Election::default()
-        };
-        assert!(LeaderTerm::begun(LATER, START, first).is_settled(LATER, START));
-        let mut leader_term = LeaderTerm::begun(LATER, START, Election::default());
+        assert!(LeaderTerm::begun(LATER, START, true).is_settled(LATER, START));
+        let mut leader_term = LeaderTerm::begun(LATER, START, false);
         assert!(!leader_term.is_settled(LATER, START + RETRY_WAIT));
         assert!(leader_term.is_settled(LATER, START + RETRY_WAIT + SECOND));
         assert!(!leader_term.is_settled(LeaderEpoch(3), START + RETRY_WAIT + SECOND));

@@ -8,23 +8,24 @@
 //!   partition cannot take all of the memory, and others are not held up.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 /// The produce requests of one connection that are in the node's memory.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct ProducerAccount {
     held_bytes: AtomicUsize,
     released: Notify,
+    resends_in_order: AtomicBool,
 }
 
 /// The memory that one produce request has reserved from the node's budget. Dropping this value releases the memory.
 pub(crate) struct ProduceMemory {
-    // This field must be dropped before `_charge`. Dropping `_charge` wakes the connection, which must then find the
+    // This field must be dropped before `charge`. Dropping `charge` wakes the connection, which must then find the
     // memory already released.
     _permit: OwnedSemaphorePermit,
-    _charge: Charge,
+    charge: Charge,
 }
 
 struct Charge {
@@ -42,7 +43,19 @@ impl Drop for Charge {
     }
 }
 
+impl ProduceMemory {
+    /// See [`ProducerAccount::set_resends_in_order`].
+    pub(super) fn client_resends_in_order(&self) -> bool {
+        self.charge.account.resends_in_order.load(Ordering::Relaxed)
+    }
+}
+
 impl ProducerAccount {
+    /// Declares whether the client never resends a batch while an earlier one is outstanding elsewhere (ADR 11).
+    pub fn set_resends_in_order(&self, in_order: bool) {
+        self.resends_in_order.store(in_order, Ordering::Relaxed);
+    }
+
     /// Waits until the produce requests of this connection hold at most as much memory as is still free for other
     /// connections.
     pub(crate) async fn wait_for_own_requests(&self, free_bytes: impl Fn() -> usize) {
@@ -60,7 +73,7 @@ impl ProducerAccount {
         self.held_bytes.fetch_add(size_bytes, Ordering::AcqRel);
         ProduceMemory {
             _permit: permit,
-            _charge: Charge {
+            charge: Charge {
                 account: Arc::clone(self),
                 size_bytes,
             },

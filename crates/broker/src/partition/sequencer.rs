@@ -201,7 +201,7 @@ impl Sequencer {
                 Verdict::UnknownProducer if producers.forgotten.is_continued_by(identity) => {
                     self.missing.forget(identity);
                 }
-                Verdict::UnknownProducer => self.wait_for_predecessor(identity, now)?,
+                Verdict::UnknownProducer => self.wait_for_predecessor(identity, &new, now)?,
                 Verdict::Applied(base_offset) => {
                     self.missing.appended(identity);
                     return Ok(SequencedBatch::Duplicate(BatchPosition {
@@ -250,14 +250,17 @@ impl Sequencer {
         self.queue.shrink_to_fit();
     }
 
-    /// Handles a batch that comes from an unknown producer and has a first sequence number other than 0. The batch is
-    /// refused until the leader has waited long enough for the producer's earlier batches.
+    /// Handles a batch whose predecessor the partition may have forgotten or lost. The batch is refused until its resend
+    /// or the passing of time shows that no earlier batch is outstanding.
     fn wait_for_predecessor(
         &mut self,
         identity: &BatchIdentity,
+        new: &NewBatch,
         now: Duration,
     ) -> Result<(), Error> {
-        self.wait_for_retries(identity, self.leader_term.is_settled(self.epoch, now), now)?;
+        if !(new.admitted.client_resends_in_order() && self.missing.is_resent(identity)) {
+            self.wait_for_retries(identity, self.leader_term.is_settled(self.epoch, now), now)?;
+        }
         self.missing.forget(identity);
         Ok(())
     }

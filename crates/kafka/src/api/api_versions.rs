@@ -4,6 +4,7 @@
 use floe_kafka_codec::messages::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use floe_kafka_codec::{ApiKey, KafkaError};
 
+use crate::api::produce::resend_order::resends_in_order;
 use crate::configs::features;
 use crate::context::RequestContext;
 use crate::dispatch::SERVED;
@@ -28,6 +29,9 @@ pub(crate) async fn handle(
             };
         }
         cx.connection.early_commits.note_software(name);
+        cx.connection
+            .producer
+            .set_resends_in_order(resends_in_order(name));
         let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref().unwrap_or(""));
         tracing::debug!(%peer_addr, client_id, software = %name, %version, "Kafka client");
     }

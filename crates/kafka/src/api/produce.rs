@@ -10,17 +10,16 @@
 //! With `acks=0` there is no response. If a batch is rejected, the connection is closed instead,
 //! which makes the client refresh its metadata.
 
+pub(crate) mod resend_order;
 pub(crate) mod validation;
-
-use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_access::QuotaKey;
+use floe_broker::ProduceAdmission;
 use floe_broker::api::{
     BatchFault, Error, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt,
     ProduceTransaction,
 };
-use floe_broker::{ProduceAdmission, ProducerAccount};
 use floe_kafka_codec::messages::{
     ProducePartition, ProducePartitionResponse, ProduceRecordError, ProduceRequest,
     ProduceResponse, ProduceTopic, ProduceTopicResponse,
@@ -78,16 +77,14 @@ struct BegunRequest {
     denied_id: Option<String>,
 }
 
-/// The memory that one connection's produce requests hold.
+/// Admits one connection's produce requests to the node's memory.
 pub(crate) struct Producer {
-    account: Arc<ProducerAccount>,
     budget: RequestBudget,
 }
 
 impl Producer {
     pub(crate) fn new(budget: RequestBudget) -> Self {
-        let account = Arc::default();
-        Self { account, budget }
+        Self { budget }
     }
 
     /// Waits until the node has memory for the request, or the request times out.
@@ -100,7 +97,7 @@ impl Producer {
         let free_bytes = || self.budget.free_bytes();
         let broker = cx.broker();
         broker
-            .admit_produce(&self.account, size_bytes, timeout_ms, free_bytes)
+            .admit_produce(&cx.connection.producer, size_bytes, timeout_ms, free_bytes)
             .await
     }
 }

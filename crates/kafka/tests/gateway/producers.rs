@@ -107,3 +107,29 @@ async fn the_second_batch_of_a_new_producer_never_overtakes_the_first() {
     assert_eq!(client.produce("t", one(me, 1)).await, (KafkaError::NONE, 1));
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_forgotten_java_producer_continues_with_its_first_resend() {
+    let server = Server::start().await;
+    server.topic("t", 1, &[]).await;
+    let mut client = server.connect().await;
+    let hello = floe_kafka_codec::messages::ApiVersionsRequest {
+        client_software_name: "apache-kafka-java".to_owned(),
+        client_software_version: "4.1.0".to_owned(),
+    };
+    client.call(3, &hello).await;
+    let me = identity(&mut client).await;
+    for sequence in [70, 71] {
+        let refused = client.produce("t", one(me, sequence)).await;
+        assert_eq!(refused.0, KafkaError::NOT_LEADER_OR_FOLLOWER);
+    }
+    assert_eq!(
+        client.produce("t", one(me, 70)).await,
+        (KafkaError::NONE, 0)
+    );
+    assert_eq!(
+        client.produce("t", one(me, 71)).await,
+        (KafkaError::NONE, 1)
+    );
+    server.stop().await;
+}

@@ -77,9 +77,7 @@ impl Sequencer {
                 && !self.unapplied.contains_key(&identity.producer_id)
             {
                 // The producer cannot resend an acknowledged batch, and a sequence error is fatal for some clients.
-                let is_settled = self.leader_term.is_settled_after_loss(self.epoch, now);
-                self.wait_for_retries(identity, is_settled, now)?;
-                self.missing.forget(identity);
+                self.wait_for_predecessor(identity, &new, now)?;
                 return Ok(SequencedBatch::Pending(self.accept(new)));
             }
         }

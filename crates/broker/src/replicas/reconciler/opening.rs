@@ -79,7 +79,7 @@ pub(super) async fn open(
             let was_compacted = partition.compaction_marks() != CompactionMarks::default();
             core.partitions.insert(Arc::clone(&partition));
             // An election that ended before the insertion was not noted.
-            partition.note_elected(|node| core.raft.suspects(node));
+            partition.note_elected();
             if was_compacted || topic.config.requires_keys() {
                 core.due.watch_compaction(group);
             }

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use super::Verification::{self, Failed, Impossible, Skipped};
 use crate::error::Error;
-use crate::partition::missing::{Election, LeaderTerm};
+use crate::partition::missing::LeaderTerm;
 use crate::partition::sequencer::{Answer, NewBatch, SequencedBatch, Sequencer};
 use crate::partition::transactions::tests::{apply, batch, marker};
 use crate::partition::{BatchIdentity, PartitionState, ProducerAccount, snapshot};
@@ -41,6 +41,7 @@ struct Leader {
     state: PartitionState,
     log: Vec<StampedBatch>,
     now: Duration,
+    client: Arc<ProducerAccount>,
 }
 
 impl Leader {
@@ -60,7 +61,7 @@ impl Leader {
             identity: BatchIdentity::of(&batch.header()),
             batch,
             acks: Acks::Quorum,
-            admitted: Arc::new(Arc::<ProducerAccount>::default().charge(permit, 1)),
+            admitted: Arc::new(self.client.charge(permit, 1)),
         };
         self.sequencer
             .append_checked(new, verification, &self.state, self.now)
@@ -288,25 +289,51 @@ fn after_an_idle_week_and_a_restart_only_the_next_batch_is_accepted_at_once() {
 }
 
 #[test]
-fn a_producer_whose_batch_a_repair_has_lost_waits_only_seconds_at_a_new_leader() {
-    let (mut leader, repaired) = (Leader::new(), LeaderEpoch(100_004));
+fn a_resend_in_order_ends_the_wait_for_a_batch_that_a_repair_has_lost() {
     let write = |sequence| batch(ID, 0, sequence, false);
-    leader.send(write(0), Impossible).unwrap();
-    leader.commit();
-    assert!(!leader.state.begins_history(Term(0), LeaderEpoch(4)));
-    assert!(!leader.state.begins_history(Term(100_000), repaired));
-    assert!(leader.state.begins_history(Term(0), repaired));
-    leader.sequencer.enter(repaired, leader.now).unwrap();
-    let handover = Election {
-        all_voters_live: true,
-        ..Election::default()
-    };
-    leader.sequencer.leader_term = LeaderTerm::begun(repaired, leader.now, handover);
-    assert_eq!(leader.refusal(write(2), Impossible), Error::NotLeader(None));
-    leader.now += Duration::from_secs(4);
-    assert_eq!(leader.refusal(write(3), Impossible), Error::NotLeader(None));
-    leader.send(write(2), Impossible).unwrap();
-    leader.send(write(3), Impossible).unwrap();
+    // After a week, the partition has only an outdated entry in its list of forgotten producers.
+    for idle_hours in [0, 7 * 24] {
+        let mut leader = Leader::new();
+        leader.client.set_resends_in_order(true);
+        leader.send(write(0), Impossible).unwrap();
+        leader.commit();
+        for hour in 1..=idle_hours {
+            apply(&mut leader.state, hour * 3_600_000, EntryBody::Blank);
+        }
+        let saved = snapshot::encode_with_forgotten(&leader.state, Offset::ZERO);
+        leader.state = snapshot::decode(&saved).unwrap();
+        leader
+            .sequencer
+            .enter(LeaderEpoch(100_004), leader.now)
+            .unwrap();
+        for sequence in [3, 2, 3] {
+            assert_eq!(
+                leader.refusal(write(sequence), Impossible),
+                Error::NotLeader(None)
+            );
+        }
+        leader.send(write(2), Impossible).unwrap();
+        leader.send(write(3), Impossible).unwrap();
+    }
+}
+
+#[test]
+fn only_a_repair_after_the_base_term_lets_a_producer_skip_sequence_numbers() {
+    let write = |sequence| batch(ID, 0, sequence, false);
+    for (epoch, may_skip) in [(1_000_021, false), (1_100_021, true)] {
+        let mut leader = Leader::new();
+        leader.client.set_resends_in_order(true);
+        leader.send(write(0), Impossible).unwrap();
+        leader.commit();
+        leader.sequencer = Sequencer::default().above(Term(1_000_019));
+        leader
+            .sequencer
+            .enter(LeaderEpoch(epoch), leader.now)
+            .unwrap();
+        let refusal = leader.refusal(write(2), Impossible);
+        assert_eq!(refusal != Error::OutOfOrderSequence, may_skip);
+        assert_eq!(leader.send(write(2), Impossible).is_ok(), may_skip);
+    }
 }
 
 #[test]
@@ -320,11 +347,7 @@ fn after_a_repair_no_batch_overtakes_one_that_waits_at_a_failed_leader() {
             leader.commit();
         }
         leader.sequencer.enter(later, leader.now).unwrap();
-        let failover = Election {
-            begins_history: true,
-            ..Election::default()
-        };
-        leader.sequencer.leader_term = LeaderTerm::begun(later, leader.now, failover);
+        leader.sequencer.leader_term = LeaderTerm::begun(later, leader.now, false);
         for _ in 0..3 {
             let refusal = leader.refusal(write(hanging + 1), Impossible);
             assert_eq!(refusal, Error::NotLeader(None));
