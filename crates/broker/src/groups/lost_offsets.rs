@@ -1,4 +1,4 @@
-//! Stops consumers from committing offsets of records that a disaster recovery has lost, or whose topic was deleted.
+//! Stops consumers from committing offsets of records that a disaster recovery has lost.
 //!
 //! The recovery removes all group members, so the group's fence refuses most such commits. This file covers
 //! the two cases that the fence misses: a consumer that is not a member, and a member of a group that is
@@ -11,22 +11,6 @@ use floe_rpc::CommitOffsets;
 
 use crate::core::Core;
 use crate::error::Error;
-
-/// Replaces a position in a deleted topic with the start of the topic that now has its name. Kafka clients commit by
-/// name, and librdkafka resumes at a committed offset without checking its epoch.
-pub(crate) fn rewind_if_recreated(
-    core: &Core,
-    key: &TopicIdPartition,
-    committed: &mut CommittedOffset,
-) {
-    // No leader has epoch 0, which some clients send instead of none.
-    if let Some(epoch) = committed.leader_epoch.filter(|epoch| epoch.0 > 0)
-        && epoch.term() <= core.metadata.state().base_term(&key.topic_id)
-    {
-        committed.offset = committed.offset.min(Offset::ZERO);
-        committed.leader_epoch = None;
-    }
-}
 
 /// Lowers an offset that a consumer commits to the end of the offset's leader epoch, if a disaster recovery (a restart
 /// of the cluster from one surviving disk) lost the records after that end. The check is possible only if the commit

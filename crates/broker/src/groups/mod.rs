@@ -11,6 +11,7 @@ pub(crate) mod lost_offsets;
 pub(crate) mod members;
 pub(crate) mod offsets;
 pub(crate) mod offsets_view;
+pub(crate) mod recreated_topics;
 
 use floe_group::classic::assigned_partitions;
 use floe_group::offsets::{Command as OffsetsCommand, OffsetsEffect};

@@ -20,8 +20,9 @@ use crate::Broker;
 use crate::core::{Coordinator, Core, Readership};
 use crate::error::Error;
 use crate::groups::check_known;
-use crate::groups::lost_offsets::{check_token_holder, limit_to_log, rewind_if_recreated};
+use crate::groups::lost_offsets::{check_token_holder, limit_to_log};
 use crate::groups::members::{ask, unexpected};
+use crate::groups::recreated_topics::rewind_old_positions;
 
 /// The value that Floe's own (native) protocol uses for an unknown leader epoch.
 const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
@@ -81,11 +82,13 @@ impl Broker {
         &self,
         group: GroupName,
         claimant: Claimant,
-        offsets: Vec<(TopicIdPartition, CommittedOffset)>,
+        mut offsets: Vec<(TopicIdPartition, CommittedOffset)>,
     ) -> Result<(), Error> {
         self.check_serving()?;
         let (coordinator, epoch) = self.core.coordinators.of(&group)?;
-        let offsets = kafka_commits(&self.core, &group, Some(&claimant), offsets);
+        let may_be_tool = matches!(claimant, Claimant::Standalone);
+        rewind_old_positions(&self.core, &coordinator, &group, may_be_tool, &mut offsets).await?;
+        let offsets = kafka_commits(&self.core, &group, offsets);
         let mut command = offsets::Command::Commit {
             committer: committer(&coordinator, &group, &claimant, &offsets).await?,
             group,
@@ -247,14 +250,9 @@ pub(crate) fn native_commits(
 pub(crate) fn kafka_commits(
     core: &Core,
     group: &GroupName,
-    claimant: Option<&Claimant>,
     offsets: Vec<(TopicIdPartition, CommittedOffset)>,
 ) -> Vec<OffsetCommit> {
     let commit = |(partition, mut committed)| {
-        // Other committers may be tools that copy offsets with the epochs of another cluster.
-        if matches!(claimant, Some(Claimant::Member(_))) {
-            rewind_if_recreated(core, &partition, &mut committed);
-        }
         limit_to_log(core, group, &partition, &mut committed);
         OffsetCommit {
             partition,

@@ -22,6 +22,7 @@ use crate::groups::lost_offsets::check_token_holder;
 use crate::groups::offsets::{
     COMMIT_TRIES, Claimant, committer, is_stale, kafka_commits, native_commits,
 };
+use crate::groups::recreated_topics::rewind_old_positions;
 
 impl Broker {
     /// Stages offsets of a classic or KIP-848 group in the producer's transaction. With `adds_group`, the group joins
@@ -36,15 +37,16 @@ impl Broker {
         adds_group: bool,
         group: GroupName,
         member: Option<Claimant>,
-        offsets: Vec<(TopicIdPartition, CommittedOffset)>,
+        mut offsets: Vec<(TopicIdPartition, CommittedOffset)>,
     ) -> Result<(), Error> {
         self.check_serving()?;
         let (coordinator, epoch) = self.core.coordinators.of(&group)?;
         let producer_id = producer.identity.producer_id;
+        rewind_old_positions(&self.core, &coordinator, &group, false, &mut offsets).await?;
         let number = self
             .verify_group(producer, &coordinator, adds_group)
             .await?;
-        let offsets = kafka_commits(&self.core, &group, member.as_ref(), offsets);
+        let offsets = kafka_commits(&self.core, &group, offsets);
         let mut tries_left = COMMIT_TRIES;
         loop {
             let committer = match &member {

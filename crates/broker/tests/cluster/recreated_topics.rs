@@ -77,11 +77,19 @@ async fn a_member_cannot_commit_its_old_position_in_the_new_topic() {
     synced(&cluster, claim("a", generation), &[("a", 1)])
         .await
         .unwrap();
-    for (epoch, expected) in [(old_epoch, 0), (new_epoch, 3), (LeaderEpoch(0), 3)] {
+    cluster.produce(new, &batch(&["a", "b"], None)).await;
+    for (leader_epoch, offset, expected) in [
+        (None, 3, 0),
+        (Some(LeaderEpoch(0)), 3, 0),
+        (None, 2, 2),
+        (Some(old_epoch), 1, 0),
+        (Some(new_epoch), 3, 3),
+        (Some(LeaderEpoch(0)), 3, 3),
+    ] {
         let commit = |broker: floe_broker::Broker| async move {
             let committed = CommittedOffset {
-                offset: Offset(3),
-                leader_epoch: Some(epoch),
+                offset: Offset(offset),
+                leader_epoch,
                 metadata: String::new(),
             };
             let member = Claimant::Member(claim("a", generation));
