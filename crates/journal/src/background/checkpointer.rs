@@ -297,9 +297,11 @@ pub(crate) fn awaits_writes(node: &Node) -> bool {
 
 /// Appends the unapplied entries of the oldest journal segment to the journal again, so that the
 /// segment can be freed. Returns whether any frames are queued.
-pub(crate) fn reappend_oldest(node: &Node) -> bool {
-    // On a full disk the previous attempt may still be queued, and every retry would add another copy.
-    if node.health.is_disk_full() && node.queue.bytes() > 0 {
+///
+/// A clone of `in_flight` exists until the copies are durable.
+pub(crate) fn reappend_oldest(node: &Node, in_flight: &Arc<()>) -> bool {
+    // On a slow or full disk the previous attempt may still be queued, and every retry would add another copy.
+    if Arc::strong_count(in_flight) > 1 {
         return true;
     }
     let Some((seg_seq, entries)) = node.space.sealed().into_iter().next() else {
@@ -311,7 +313,7 @@ pub(crate) fn reappend_oldest(node: &Node) -> bool {
         if let Some(group) = group
             && group.lock().pins(seg_seq, *highest)
         {
-            frames += group.reappend(node, seg_seq);
+            frames += group.reappend(node, seg_seq, in_flight);
         }
     }
     Counters::add(&node.counters.frames_reappended, frames);

@@ -48,6 +48,8 @@ pub(crate) struct BackgroundWorker {
     checkpointer: Checkpointer,
     reclaimer: Reclaimer,
     direct: DirectWriter,
+    /// See [`reappend_oldest`].
+    copies_in_flight: Arc<()>,
     linger: Duration,
     /// The time at which the oldest data that is not in a synced segment appeared.
     unsynced_since: Option<Duration>,
@@ -78,6 +80,7 @@ impl BackgroundWorker {
             checkpointer,
             reclaimer: Reclaimer::default(),
             direct: DirectWriter::default(),
+            copies_in_flight: Arc::default(),
             linger: LINGER.min(interval / 2),
             unsynced_since: None,
             write_up_to: None,
@@ -266,7 +269,7 @@ impl BackgroundWorker {
                 let usage = self.node.space.usage();
                 let pressed = usage.used * 4 >= usage.max && usage.sealed > 0;
                 if pressed && !pending.closing {
-                    let queued = reappend_oldest(&self.node);
+                    let queued = reappend_oldest(&self.node, &self.copies_in_flight);
                     if queued || self.checkpointer.is_dirty() || usage.is_full {
                         self.journal_space_at = Some(now + PRESSED_PAUSE);
                     }

@@ -141,14 +141,11 @@ impl RaftGroupCore {
     }
 
     fn has_capacity(&self, node: &Node, bytes: u64) -> bool {
-        let journal_use_over = || {
-            let usage = node.space.usage();
-            usage.used > usage.max
-        };
         // Apply back pressure only to data partitions, so that a backlog of records cannot block
         // replication of metadata and committed offsets.
         let is_pressed = self.kind == LogKind::Data
-            && (node.budget.is_writer_far_behind(bytes) || journal_use_over());
+            && (node.budget.is_writer_far_behind(bytes)
+                || node.space.is_overfull(unapplied_segments(node)));
         !is_pressed && node.queue.has_capacity(bytes)
     }
 
@@ -195,8 +192,13 @@ impl RaftGroupCore {
     }
 
     pub(crate) fn has_space_for_replicated(&self, bytes: u64) -> bool {
-        self.node()
-            .is_ok_and(|node| !node.health.is_journal_full() && !node.budget.is_full(bytes))
+        let Ok(node) = self.node() else { return false };
+        if node.health.is_disk_full() {
+            return !node.health.is_journal_full() && !node.budget.is_full(bytes);
+        }
+        !node.space.is_full_without(unapplied_segments(&node))
+            && !node.budget.is_writer_behind(bytes)
+            && self.has_memory_for_replicated(false)
     }
 
     pub(crate) fn has_memory_for_replicated(&self, is_recovery: bool) -> bool {
@@ -417,7 +419,12 @@ impl RaftGroupCore {
 
     /// Appends the unapplied entries held by journal segments up to `seg_seq` to the journal again,
     /// so that those segments can be freed. Returns the number of frames queued.
-    pub(crate) fn reappend(self: &Arc<Self>, node: &Node, seg_seq: u64) -> u64 {
+    pub(crate) fn reappend(
+        self: &Arc<Self>,
+        node: &Node,
+        seg_seq: u64,
+        in_flight: &Arc<()>,
+    ) -> u64 {
         let state = self.state.lock();
         if state.deleted {
             // This deleted Raft group may have been replaced by a new group with the same id. No entry of the old
@@ -429,7 +436,7 @@ impl RaftGroupCore {
             let old = |seq| seq <= seg_seq;
             slot.journal_seq.is_some_and(old)
         });
-        let frames: Vec<QueuedFrame> = stuck
+        let mut frames: Vec<QueuedFrame> = stuck
             .map(|slot| QueuedFrame {
                 group: self.clone(),
                 size_bytes: frame_bytes(slot.entry.encoded_len()),
@@ -442,6 +449,10 @@ impl RaftGroupCore {
                 done: None,
             })
             .collect();
+        if let Some(last) = frames.last_mut() {
+            let in_flight = Arc::clone(in_flight);
+            last.done = Some(Box::new(move |_| drop(in_flight)));
+        }
         let count = frames.len() as u64;
         let refused = node.queue.push(frames);
         drop(state);
@@ -505,4 +516,13 @@ pub(crate) fn refuse(node: &Node, frames: Vec<QueuedFrame>) {
     for done in frames.into_iter().filter_map(|frame| frame.done) {
         done(Err(node.stopped()));
     }
+}
+
+/// How many journal segments the unapplied entries can occupy, given that large entries leave a segment half empty.
+///
+/// These segments must not hold up replication, which alone can free them. Nodes whose journals are full of their own
+/// proposals would otherwise wait for each other forever.
+fn unapplied_segments(node: &Node) -> usize {
+    let count = 2 * node.budget.uncommitted_bytes() / node.config.journal_segment_bytes;
+    usize::try_from(count).unwrap_or(usize::MAX)
 }

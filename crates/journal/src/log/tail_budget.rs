@@ -66,6 +66,10 @@ impl TailBudget {
         self.tail_bytes.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn uncommitted_bytes(&self) -> u64 {
+        self.uncommitted_bytes.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn unwritten_bytes(&self) -> u64 {
         self.unwritten_bytes.load(Ordering::Relaxed)
     }

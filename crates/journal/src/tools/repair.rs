@@ -269,7 +269,7 @@ async fn reappend_all(journal: &Journal) -> Result<(), StoreError> {
     let groups: Vec<_> = node.groups.lock().live.values().cloned().collect();
     let mut last = None;
     for group in &groups {
-        group.reappend(&node, u64::MAX);
+        group.reappend(&node, u64::MAX, &Arc::default());
         let (done, finished) = on_durable();
         group.push_frame(&node, crate::wal::queue::FrameBody::Nothing, 0, Some(done));
         last = Some(finished);

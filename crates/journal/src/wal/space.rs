@@ -130,6 +130,16 @@ impl JournalSpace {
         }
     }
 
+    /// Whether only the reserve is left, if `exempt` used segments are not counted.
+    pub(crate) fn is_full_without(&self, exempt: usize) -> bool {
+        self.usage().used.saturating_sub(exempt) + self.reserve > self.segments_max
+    }
+
+    /// Whether the journal exceeds its size by more than `exempt` segments.
+    pub(crate) fn is_overfull(&self, exempt: usize) -> bool {
+        self.usage().used.saturating_sub(exempt) > self.segments_max
+    }
+
     /// Takes a free journal file for the writer. If no file is free, returns `Err` with the slot (file number)
     /// under which the writer must create a new file.
     pub(crate) fn take(&self) -> Result<FreeSegment, u32> {

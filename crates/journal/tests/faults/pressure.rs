@@ -667,3 +667,29 @@ fn a_log_that_begins_anew_keeps_its_settings() {
         until(|| log.segments().len() >= 4).await;
     });
 }
+
+/// The peers may be in the same state, and need this node to commit their entries.
+#[test]
+fn a_journal_full_of_uncommitted_entries_still_replicates_and_then_shrinks() {
+    life(&disk(), async |env| {
+        let smallest = JournalConfig {
+            journal_bytes: 4 * (32 << 10),
+            ..config()
+        };
+        let journal = Journal::open(smallest, NodeId(1), env).await.unwrap();
+        let mut logs = Vec::new();
+        for nth in 0..30 {
+            logs.push(create(&journal, RaftGroupId(GROUP.0 + nth)).await);
+        }
+        for log in &logs {
+            until(|| log.has_space_for_replicated(7000)).await;
+            assert!(crate::replicate(log, 0, 7000).await);
+        }
+        assert!(matches!(logs[0].admit(10), Err(AppendError::Full)));
+        for log in &logs {
+            applied(log, 0);
+        }
+        until(|| logs[0].admit(10).is_ok()).await;
+        assert!(journal.metrics().used_journal_segments <= 4);
+    });
+}
