@@ -112,3 +112,29 @@ impl StateMachine for OffsetsMachine {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use floe_model::{GroupName, MemberId};
+
+    use super::*;
+
+    #[test]
+    fn silence_survives_a_restore_but_not_a_repair_that_lost_entries() {
+        let metadata = crate::metadata::publisher().1;
+        let mut machine = OffsetsMachine::new(OffsetsPartitionState::default(), metadata);
+        let member = (GroupName::new("g").unwrap(), MemberId::new("m").unwrap());
+        let silent = SilentMembers::from([(member, 9_000)]);
+        let before = machine.snapshot();
+        machine.apply_command(&silence_entry(&silent), 0).unwrap();
+        let after = machine.snapshot();
+        machine.restore(Some(&before[..])).unwrap();
+        assert!(machine.state.silent.lock().is_empty());
+        machine.restore(Some(&after[..])).unwrap();
+        assert_eq!(*machine.state.silent.lock(), silent);
+        machine.reconcile_after_loss();
+        assert!(machine.state.silent.lock().is_empty());
+    }
+}
