@@ -95,12 +95,20 @@ impl DiskReader {
         self.window.slice(start..start + len_bytes)
     }
 
+    /// Moves the window to a range of whole blocks that starts before it or ends after it.
     fn load(&mut self, position: u64, len_bytes: usize) {
         let mut buffer = vec![0; len_bytes + BLOCK_BYTES];
         let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
-        let aligned = &mut buffer[start..start + len_bytes];
-        if position < self.len_bytes && self.read_at(aligned, position).is_err() {
-            let positions = (position..self.len_bytes).step_by(BLOCK_BYTES);
+        // An entry that crosses the window's end would otherwise be read from the disk twice.
+        let kept = position
+            .checked_sub(self.window_at)
+            .and_then(|skipped| self.window.get(usize::try_from(skipped).ok()?..))
+            .unwrap_or_default();
+        let (front, aligned) = buffer[start..start + len_bytes].split_at_mut(kept.len());
+        front.copy_from_slice(kept);
+        let from = position + kept.len() as u64;
+        if from < self.len_bytes && self.read_at(aligned, from).is_err() {
+            let positions = (from..self.len_bytes).step_by(BLOCK_BYTES);
             for (block, at) in aligned.chunks_mut(BLOCK_BYTES).zip(positions) {
                 if (0..ATTEMPTS).all(|_| self.read_at(block, at).is_err()) {
                     block.fill(0);
@@ -129,5 +137,30 @@ impl DiskReader {
         let read = file.read_at(buffer, position);
         file.evict_from_cache(range);
         read
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use floe_env::{Rng, SimVfs};
+
+    use super::*;
+
+    #[test]
+    fn entries_that_cross_the_window_are_read_from_the_disk_once() {
+        const ENTRY_BYTES: usize = WINDOW_BYTES / 3 * 2;
+        let (vfs, path) = (SimVfs::new(Rng::from_seed(1), u64::MAX), Path::new("/d/f"));
+        let bytes: Vec<u8> = (0..251).cycle().take(10 * ENTRY_BYTES).collect();
+        vfs.create_dir_all(Path::new("/d")).unwrap();
+        let file = vfs.open(path, OpenMode::CREATE).unwrap();
+        file.write_at(&bytes, 0).unwrap();
+        let mut reader = DiskReader::open(&vfs, path).unwrap();
+        for (entry, at) in bytes.chunks(ENTRY_BYTES).zip((0..).step_by(ENTRY_BYTES)) {
+            assert_eq!(reader.read(at, 8), entry[..8]);
+            assert_eq!(reader.read(at, ENTRY_BYTES), entry);
+        }
+        assert!(vfs.bytes_read() <= (bytes.len() + BLOCK_BYTES) as u64);
+        assert_eq!(reader.read(3, 8), bytes[3..11]);
     }
 }
