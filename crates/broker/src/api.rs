@@ -21,18 +21,17 @@ pub use floe_rpc::{
 
 pub use crate::cluster::hosted::HostedReplica;
 pub use crate::cluster::lookup::{KnownNode, LogEnds};
+pub use crate::config::listeners::{
+    AuthenticationMethod, AuthenticationMethods, ListenerId, NamedListener,
+};
 pub use crate::core::{ListedGroup, Readership};
-pub use crate::error::{BatchFault, Error, RecordFault};
+pub use crate::error::{BatchFault, Error, OverBudget, RecordFault, StateKind};
 pub use crate::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
 pub use crate::groups::members::JoinOutcome;
 pub use crate::groups::offsets::{Claimant, StableOffsets};
 pub use crate::groups::offsets_view::{OffsetsPage, OffsetsRecord};
-pub use crate::lifecycle::config::listeners::{
-    AuthenticationMethod, AuthenticationMethods, ListenerId, NamedListener,
-};
 pub use crate::list_offsets::epochs::EpochEnd;
 pub use crate::list_offsets::{FoundOffset, ListOffset, OffsetSought};
-pub use crate::metadata::{OverBudget, StateKind};
 pub use crate::operations::reassignment::PartitionMove;
 pub use crate::partition::{
     AbortedTransaction, ActiveProducer, OpenTransaction, PartitionTransactions,

@@ -12,14 +12,14 @@ use floe_raft::RaftGroup;
 use floe_rpc::{PartitionKey, StoreHealth};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::api::ListenerId;
-use crate::core::{Core, METADATA_TIMEOUT, ResponseKind};
+use crate::config::listeners::ListenerId;
+use crate::core::{Core, ResponseKind};
 use crate::error::{Error, not_leader};
 use crate::lifecycle::seeds;
-use crate::metadata::ProposalError;
+use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 use crate::partition::Partition;
 use crate::replicas::reconfiguration;
-use crate::{NodeStatus, NotReadyReason, PartitionStatus};
+use crate::report::status::{NodeStatus, NotReadyReason, PartitionStatus};
 
 /// A handle to a running node. Clones are cheap and refer to the same node. Once the node is stopping,
 /// requests fail with `ShuttingDown`.

@@ -13,8 +13,10 @@ pub mod api;
 mod broker;
 mod cluster;
 mod compaction;
+mod config;
 mod controller;
 mod core;
+mod disaster_recovery;
 mod error;
 mod fetch;
 mod groups;
@@ -29,35 +31,37 @@ mod operations;
 mod partition;
 mod produce;
 mod replicas;
+mod report;
 mod retention;
 mod security;
 mod topics;
 mod transactions;
 
-pub use crate::core::{
-    GatewayBudget, GatewayMetrics, LetThroughRequest, ResponseKind, WITHOUT_TLS, WarningLimit,
-};
-pub use broker::Broker;
 pub use floe_group::classic::Limits as ClassicGroupLimits;
 pub use floe_group::consumer::Limits as ConsumerGroupLimits;
 pub use floe_rpc::PeerGuard;
-pub use health::inspection::ReplicatedState;
-pub use health::status::{NodeStatus, NotReadyReason, PartitionStatus};
-pub use lifecycle::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};
-pub use lifecycle::disaster_recovery::{
+
+pub use self::broker::Broker;
+pub use self::config::limits::StateLimits;
+pub use self::config::memory::MemoryBound;
+pub use self::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};
+pub use self::core::{
+    GatewayBudget, GatewayMetrics, LetThroughRequest, ResponseKind, WITHOUT_TLS, WarningLimit,
+};
+pub use self::disaster_recovery::{
     HiddenTransaction, KeptPartition, Repair, RepairError, RepairedGroup, ResetOffset, Survival,
     SurvivalError, repair, survive,
 };
-pub use lifecycle::failure::{NodeFailure, ShutdownError, StartError};
-pub use lifecycle::memory::MemoryBound;
-pub use lifecycle::node::{Node, start_node};
-pub use metadata::StateLimits;
-pub use native::accept::{BoundPort, accept_all, bind_client_port};
-pub use operations::admin::Admin;
-pub use partition::ProducerAccount;
-pub use produce::ProduceAdmission;
-pub use replicas::key_index::remove_key_files;
-pub use security::audit::AuditedChange;
-pub use security::authentication::LoginRefusal;
-pub use security::authorization::{Authorization, Denial};
-pub use security::sessions::{OpenSession, SESSION_END_GRACE, SESSION_ENDED};
+pub use self::error::{NodeFailure, ShutdownError, StartError};
+pub use self::health::inspection::ReplicatedState;
+pub use self::lifecycle::node::{Node, start_node};
+pub use self::native::accept::{BoundPort, accept_all, bind_client_port};
+pub use self::operations::admin::Admin;
+pub use self::partition::ProducerAccount;
+pub use self::produce::ProduceAdmission;
+pub use self::replicas::key_index::remove_key_files;
+pub use self::report::status::{NodeStatus, NotReadyReason, PartitionStatus};
+pub use self::security::audit::AuditedChange;
+pub use self::security::authentication::LoginRefusal;
+pub use self::security::authorization::{Authorization, Denial};
+pub use self::security::sessions::{OpenSession, SESSION_END_GRACE, SESSION_ENDED};

@@ -3,7 +3,7 @@
 use floe_model::{PartitionIndex, TopicId, TopicName};
 use floe_rpc::{PartitionKey, ReplicaSize};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 use crate::partition::ActiveProducer;
 

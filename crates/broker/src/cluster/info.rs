@@ -6,15 +6,14 @@ use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 use floe_raft::{Member, RaftGroup, Role, RoleState};
 use floe_rpc::{ClusterInfo, MetadataGroup, NodeInfo, NodeStats, StoreHealth};
-use futures::StreamExt as _;
-use futures::stream;
+use futures::{StreamExt as _, stream};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::cluster::availability::is_voter;
 use crate::core::Core;
 use crate::error::Error;
-use crate::health::process_usage::{cpu_us, rss_bytes};
 use crate::replicas::reconfiguration::is_caught_up;
+use crate::report::process_usage::{cpu_us, rss_bytes};
 
 /// How many leadership transfers run concurrently.
 const TRANSFERS: usize = 64;

@@ -10,8 +10,9 @@ use std::time::Duration;
 use floe_metadata::{ClientListener, Command, State};
 use floe_model::{Level, NodeId};
 
-use crate::api::ListenerId;
-use crate::core::{Core, METADATA_TIMEOUT};
+use crate::config::listeners::ListenerId;
+use crate::core::Core;
+use crate::metadata::METADATA_TIMEOUT;
 
 /// The interval between attempts to register the listeners.
 const RETRY: Duration = Duration::from_millis(200);

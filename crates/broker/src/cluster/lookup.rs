@@ -7,8 +7,8 @@ use floe_metadata::{ClientListener, NodeRecord, Partition, Topic};
 use floe_model::{ClusterId, LeaderEpoch, NodeId, Offset, TopicId, TopicName};
 use floe_rpc::{PartitionKey, TopicInfo};
 
-use crate::Broker;
-use crate::api::ListenerId;
+use crate::broker::Broker;
+use crate::config::listeners::ListenerId;
 
 /// The offset range of a local partition replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::core::Core;
-use crate::health::budgets::{Budget, BudgetUsage};
 use crate::partition::Partition;
+use crate::report::budget::{Budget, BudgetUsage};
 
 /// The rate that the partitions of this leader share while a cleaner is behind them.
 const FLOOR_BYTES_PER_S: f64 = 8.0 * 1024.0 * 1024.0;

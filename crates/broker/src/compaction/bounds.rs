@@ -2,7 +2,7 @@
 
 use floe_rpc::{CompactionBounds, PartitionKey};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 
 impl Broker {

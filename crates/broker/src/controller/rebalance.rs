@@ -12,8 +12,8 @@ use floe_model::Level;
 
 use super::STEP_MAX;
 use crate::cluster::inventory;
-use crate::core::{Core, METADATA_TIMEOUT};
-use crate::metadata::ProposalError;
+use crate::core::Core;
+use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 
 /// Starts the reassignments and node removals that are possible now.
 pub(crate) async fn step(core: &Core) {

@@ -3,7 +3,8 @@
 use floe_metadata::{Command, DesiredNodeState, State, voters};
 use floe_model::Level;
 
-use crate::core::{Core, METADATA_TIMEOUT};
+use crate::core::Core;
+use crate::metadata::METADATA_TIMEOUT;
 use crate::replicas::reconfiguration::is_metadata_settled;
 
 pub(super) async fn step(core: &Core, state: &State) {

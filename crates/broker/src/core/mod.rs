@@ -81,11 +81,11 @@ pub(crate) use self::security::audit_log::{AuditLine, Origin, Rejection};
 use self::transactions::TransactionsState;
 pub(crate) use self::transactions::{OutgoingCall, TransactionCoordinator, TransactionRequest};
 pub use self::warning_limit::WarningLimit;
-pub(crate) use crate::metadata::METADATA_TIMEOUT;
-use crate::metadata::{Admission, Budget, Confirmer, ControllerClient, MetadataWatch, StateKind};
+use crate::config::NodeConfig;
+use crate::error::{NodeFailure, StateKind};
+use crate::metadata::{Admission, Budget, Confirmer, ControllerClient, MetadataWatch};
 use crate::offsets_partition::OffsetsPartitions;
 use crate::partition::DueQueue;
-use crate::{NodeConfig, NodeFailure};
 
 /// How long a cluster counts as newly formed.
 const FOUNDING_LASTS: Duration = Duration::from_secs(60);

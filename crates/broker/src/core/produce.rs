@@ -8,7 +8,7 @@ use floe_rpc::{FrameBudget, ReadGate};
 use parking_lot::Mutex;
 
 use super::byte_budget::ByteBudget;
-use crate::NodeConfig;
+use crate::config::NodeConfig;
 use crate::partition::budget::StateBudgets;
 
 pub(crate) struct ProduceState {

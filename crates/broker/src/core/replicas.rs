@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicUsize;
 
 use tokio::sync::{Notify, Semaphore, watch};
 
-use crate::NodeConfig;
+use crate::config::NodeConfig;
 
 /// The memory of one read and its decoded entries, while a replica restores its state.
 const REPLAY_BYTES: usize = 4 << 20;

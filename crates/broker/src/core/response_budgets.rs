@@ -4,7 +4,7 @@
 //! administration tool therefore delays the lookups that producers and consumers depend on.
 
 use super::FetchBudget;
-use crate::NodeConfig;
+use crate::config::NodeConfig;
 
 /// The size of each budget on a node without a memory bound.
 const BYTES_MAX: usize = 64 << 20;

@@ -24,11 +24,11 @@ use futures::future::{Either, OptionFuture};
 use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 
-use crate::Broker;
+use self::read_pass::ReadPass;
+use crate::broker::Broker;
 use crate::core::Core;
 use crate::error::Error;
 use crate::partition::{AbortedTransaction, Partition};
-use read_pass::ReadPass;
 
 /// The upper limit on a request's `wait_ms_max`.
 const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -8,7 +8,7 @@ use floe_model::{Level, LogIndex, NodeId, Offset, RaftGroupId};
 use floe_raft::Member;
 use floe_rpc::{PartitionKey, ReadLease};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::{Core, LeaderProgress, READ_LEASE};
 use crate::partition::Partition;
 

@@ -32,9 +32,9 @@ use tokio::sync::mpsc;
 use self::loaded_groups::LoadedGroups;
 use self::members::Occupancy;
 use self::silence::Silence;
-use crate::core::{Coordinator, CoordinatorRequest, Core, METADATA_TIMEOUT, MemberReply, Reply};
-use crate::error::Error;
-use crate::metadata::{Budget, ProposalError, StateKind};
+use crate::core::{Coordinator, CoordinatorRequest, Core, MemberReply, Reply};
+use crate::error::{Error, StateKind};
+use crate::metadata::{Budget, METADATA_TIMEOUT, ProposalError};
 use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
 
 /// Starts the group coordinator task for this node's replica of an offsets partition. The task runs until the node

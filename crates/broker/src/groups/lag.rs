@@ -7,7 +7,7 @@
 use floe_model::GroupName;
 use floe_rpc::{Failure, GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 use crate::groups::offsets::committed;
 use crate::groups::wire_phase;

@@ -15,7 +15,7 @@ use floe_rpc::{
     LeaveGroup,
 };
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::{Coordinator, CoordinatorRequest};
 use crate::error::Error;
 

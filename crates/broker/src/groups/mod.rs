@@ -24,10 +24,11 @@ use floe_rpc::{
     Assignor, GroupDescription, GroupListing, GroupMember, GroupPhase, LeaderHint, PartitionKey,
 };
 
-use crate::Broker;
-use crate::core::{Coordinator, Core, ListedGroup, METADATA_TIMEOUT};
+use self::offsets::committed;
+use crate::broker::Broker;
+use crate::core::{Coordinator, Core, ListedGroup};
 use crate::error::Error;
-use crate::groups::offsets::committed;
+use crate::metadata::METADATA_TIMEOUT;
 
 /// Deletes a consumer group that has no members, first from the metadata and then from the log of committed offsets.
 /// Deleting the group from the metadata yields a generation number, from which `command` builds the command for the

@@ -16,7 +16,7 @@ use floe_model::{
 };
 use floe_rpc::{CommitOffsets, FetchOffsets};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::{Coordinator, Core, Readership};
 use crate::error::Error;
 use crate::groups::check_known;

@@ -18,7 +18,7 @@ use floe_model::{GroupName, LeaderEpoch, Offset, PartitionIndex, RaftGroupId, To
 use floe_rpc::PartitionInfo;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::Coordinator;
 use crate::error::Error;
 use crate::list_offsets::{FoundOffset, OffsetSought};

@@ -11,53 +11,7 @@ mod replicated;
 use floe_metadata::State;
 
 use crate::core::Core;
-
-/// A budget is reported from this usage on.
-const USED_PERCENT_REPORTED: u128 = 80;
-
-/// One kind of state that has a limit.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Budget {
-    /// The value of the metrics' label `kind`, which must never change. It ends in its unit unless it is a count.
-    pub(crate) kind: &'static str,
-    /// What is limited, as it follows "its budget for".
-    pub(crate) what: &'static str,
-    /// Whether all nodes have the same state, so that the finding concerns the cluster and not one node.
-    pub(crate) is_cluster_wide: bool,
-    /// What happens at the limit, as it follows "at the limit,".
-    pub(crate) at_limit: &'static str,
-    /// What the operator can do.
-    pub(crate) advice: &'static str,
-}
-
-/// How much of a budget is in use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BudgetUsage {
-    pub(crate) budget: &'static Budget,
-    pub(crate) used: u64,
-    pub(crate) limit: u64,
-}
-
-impl Budget {
-    pub(crate) fn usage(&'static self, used: u64, limit: u64) -> BudgetUsage {
-        BudgetUsage {
-            budget: self,
-            used,
-            limit,
-        }
-    }
-}
-
-impl BudgetUsage {
-    pub(crate) fn used_percent(self) -> u128 {
-        u128::from(self.used) * 100 / u128::from(self.limit.max(1))
-    }
-
-    /// Whether `floe doctor` warns about this budget.
-    pub(crate) fn is_filling(self) -> bool {
-        self.used_percent() >= USED_PERCENT_REPORTED
-    }
-}
+use crate::report::budget::{Budget, BudgetUsage};
 
 const KAFKA_CONNECTIONS: Budget = Budget {
     kind: "kafka_connections",

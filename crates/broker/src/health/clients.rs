@@ -14,7 +14,7 @@ use floe_rpc::{
     PartitionKey, UnreadQuery, UnreadRecord,
 };
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::clients::{REBALANCES, WeakWrite, shortened};
 use crate::core::{Coordinator, CoordinatorRequest};
 use crate::error::Error;

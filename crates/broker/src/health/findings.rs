@@ -20,11 +20,11 @@ use floe_metadata::State;
 use floe_rpc::{FindingReport, NodeFindings};
 
 pub(crate) use self::finding::{Finding, MetadataVotes};
-use self::messages::Message;
 pub(crate) use self::replicas::Survey;
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::Core;
 use crate::health::{budgets, open_transactions};
+use crate::report::message::Message;
 
 impl Finding {
     fn report(&self) -> FindingReport {

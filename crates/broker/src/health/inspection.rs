@@ -9,7 +9,7 @@ use floe_metadata::State;
 use floe_model::{LogIndex, RaftGroupId, ReplicaId};
 use floe_raft::RaftGroup;
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::partition::snapshot;
 
 /// The state machine of one replica.

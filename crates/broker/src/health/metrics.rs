@@ -11,7 +11,6 @@ mod budgets;
 mod compaction;
 mod consumers;
 mod findings;
-mod gauges;
 mod key_indexes;
 mod partitions;
 mod replication;
@@ -29,10 +28,10 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use self::gauges::{family, seconds, value};
 use crate::core::Core;
 use crate::health::findings::Survey;
-use crate::health::process_usage::{cpu_us, rss_bytes};
+use crate::report::gauges::{family, seconds, value};
+use crate::report::process_usage::{cpu_us, rss_bytes};
 
 /// The kind of series that were omitted because of a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -16,14 +16,12 @@ mod clients;
 mod committed_offsets;
 pub(crate) mod findings;
 pub(crate) mod inspection;
-mod log_positions;
+pub(crate) mod log_positions;
 pub(crate) mod metrics;
 mod open_transactions;
 mod peer_names;
-pub(crate) mod process_usage;
 mod replica_lag;
 mod slow_disk;
-pub(crate) mod status;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};

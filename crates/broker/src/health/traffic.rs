@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use floe_rpc::TrafficSample;
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::Core;
 
 const INTERVAL_MS: u64 = 10_000;

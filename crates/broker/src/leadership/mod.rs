@@ -18,8 +18,9 @@ use floe_raft::RoleState;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
-use crate::NodeFailure;
-use crate::core::{Core, METADATA_TIMEOUT};
+use crate::core::Core;
+use crate::error::NodeFailure;
+use crate::metadata::METADATA_TIMEOUT;
 use crate::replicas::reconciler;
 
 /// The maximum number of Raft groups in one report.

@@ -3,7 +3,7 @@
 use floe_model::{NodeId, PartitionIndex, TopicName};
 use floe_rpc::PartitionKey;
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 
 impl Broker {

@@ -8,21 +8,16 @@ use floe_metadata::{Command, MetadataRefusal, NodeRegistration};
 use floe_model::{Incarnation, NodeId, RaftGroupId};
 use floe_raft::OpenRaftGroupError;
 
-use crate::NodeFailure;
 use crate::cluster::{listeners, node_facts};
-use crate::controller;
-use crate::core::{Core, METADATA_TIMEOUT};
-use crate::error::Error;
-use crate::leadership;
+use crate::core::Core;
+use crate::error::{Error, NodeFailure};
 use crate::leadership::transfer;
 use crate::lifecycle::formation::{ask_for_replica, form_or_join, unfinished, watch_for_seekers};
-use crate::lifecycle::removal;
-use crate::lifecycle::restore::{self, witness};
-use crate::lifecycle::seeds;
-use crate::metadata::{MetadataMachine, MetadataPublisher, ProposalError};
-use crate::replicas::healing;
-use crate::replicas::reconciler;
-use crate::replicas::reconfiguration;
+use crate::lifecycle::restore::witness;
+use crate::lifecycle::{removal, restore, seeds};
+use crate::metadata::{METADATA_TIMEOUT, MetadataMachine, MetadataPublisher, ProposalError};
+use crate::replicas::{healing, reconciler, reconfiguration};
+use crate::{controller, leadership};
 
 /// The interval between attempts to write the creation of a new cluster to the metadata log.
 const RETRY: Duration = Duration::from_millis(10);

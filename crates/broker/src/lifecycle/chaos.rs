@@ -11,7 +11,7 @@ use floe_env::{DiskFault, Faults, SupervisorRequest};
 use floe_model::NodeId;
 use floe_rpc::{ChaosFault, ChaosHits, ChaosRequest, ChaosState};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 
 /// The delay before the process is killed or paused, so that the response is sent first.

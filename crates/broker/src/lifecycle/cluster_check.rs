@@ -12,7 +12,8 @@ use floe_model::ClusterId;
 use floe_rpc::{ConnectError, Refusal, connect_client_at};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
-use crate::{NodeConfig, Seed, StartError};
+use crate::config::{NodeConfig, Seed};
+use crate::error::StartError;
 
 /// How long the start of a node waits for unreachable seeds.
 const ANSWER_LIMIT: Duration = Duration::from_millis(300);

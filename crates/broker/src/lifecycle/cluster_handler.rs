@@ -12,15 +12,14 @@ use floe_rpc::{
 };
 use futures::future::BoxFuture;
 
-use crate::cluster::inventory;
-use crate::cluster::node_facts;
+use crate::cluster::{inventory, node_facts};
 use crate::core::Core;
-use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
 use crate::fetch::redirect;
 use crate::health;
 use crate::lifecycle::formation::init;
 use crate::lifecycle::restore::witness;
+use crate::metadata::METADATA_TIMEOUT;
 use crate::operations::upgrade;
 use crate::transactions::peers;
 

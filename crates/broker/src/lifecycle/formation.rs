@@ -19,9 +19,10 @@ use floe_raft::{CallError, RaftGroupSpec, Voter};
 use floe_rpc::{ClusterReply, ClusterRequest, Founder, FoundingRecord, Payload, SeedState};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
+use crate::config::Bootstrap;
 use crate::core::{Core, Evidence};
+use crate::error::NodeFailure;
 use crate::lifecycle::{cluster_check, seeds};
-use crate::{Bootstrap, NodeFailure};
 
 /// The maximum number of voters in the metadata quorum. If there are fewer seed nodes than this, the number of voters
 /// is the largest odd number that the seeds can provide.

@@ -13,29 +13,22 @@ use floe_raft::{RaftConfig, RaftNode};
 use floe_rpc::{Levels, PeerIdentity};
 use futures::future::BoxFuture;
 
-use crate::api::ListenerId;
+use crate::broker::Broker;
 use crate::cluster::node_facts;
-use crate::compaction;
+use crate::config::NodeConfig;
+use crate::config::listeners::ListenerId;
 use crate::core::{ClusterClock, Core};
+use crate::error::{NodeFailure, ShutdownError, StartError};
 use crate::fetch::leases;
 use crate::groups::expiry;
-use crate::health;
-use crate::lifecycle::bootstrap;
-use crate::lifecycle::cluster_check;
 use crate::lifecycle::cluster_handler::PeerRequestHandler;
-use crate::metadata;
+use crate::lifecycle::{bootstrap, cluster_check};
+use crate::native::accept::{BoundPort, bind_client_port};
 use crate::native::listener;
 use crate::operations::upgrade;
-use crate::replicas::healing;
-use crate::replicas::key_index;
-use crate::retention;
-use crate::security::audit;
-use crate::security::enforcement;
-use crate::security::token_keys;
-use crate::transactions;
-use crate::{
-    BoundPort, Broker, NodeConfig, NodeFailure, ShutdownError, StartError, bind_client_port,
-};
+use crate::replicas::{healing, key_index};
+use crate::security::{audit, enforcement, token_keys};
+use crate::{compaction, health, metadata, retention, transactions};
 
 /// The minimum time that Raft groups get to close, however short the shutdown deadline is.
 const CLOSE_LIMIT_MIN: Duration = Duration::from_secs(1);

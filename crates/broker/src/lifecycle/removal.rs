@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use floe_metadata::{DesiredNodeState, State};
 
-use crate::NodeFailure;
-use crate::core::{Core, METADATA_TIMEOUT};
+use crate::core::Core;
+use crate::error::NodeFailure;
 use crate::lifecycle::formation::ask_for_replica;
+use crate::metadata::METADATA_TIMEOUT;
 
 /// How often a node checks for its removal while it is being decommissioned.
 const DECOMMISSIONED_INTERVAL: Duration = Duration::from_secs(1);

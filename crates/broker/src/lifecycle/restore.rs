@@ -22,8 +22,8 @@ use floe_journal::StartHistory;
 use floe_metadata::{ReplicaSet, State};
 use floe_model::{RaftGroupId, ReplicaId};
 
-use crate::NodeFailure;
 use crate::core::{Core, Evidence};
+use crate::error::NodeFailure;
 use crate::metadata::MetadataPublisher;
 
 /// The interval at which a held node examines whether it may continue.

@@ -11,8 +11,10 @@ use floe_raft::CallError;
 use floe_rpc::{ClusterReply, ClusterRequest, Refusal, SeedState};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
+use crate::config::Bootstrap;
 use crate::core::{Core, Evidence, MissingSeed, Objection};
-use crate::{Bootstrap, NodeFailure, NotReadyReason};
+use crate::error::NodeFailure;
+use crate::report::status::NotReadyReason;
 
 /// The timeout of a probe.
 const ANSWER: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ use floe_model::{LeaderEpoch, Offset};
 use floe_raft::RoleState;
 use floe_rpc::PartitionKey;
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::{Error, out_of_range};
 
 /// Where a leader epoch ended.

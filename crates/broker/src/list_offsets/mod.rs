@@ -9,7 +9,7 @@ pub(crate) mod search;
 use floe_model::{LeaderEpoch, Offset};
 use floe_rpc::PartitionKey;
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 use crate::fetch::Isolation;
 

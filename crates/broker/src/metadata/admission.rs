@@ -12,9 +12,9 @@ use floe_env::Clock;
 use floe_metadata::{Command, State};
 use floe_model::RequestId;
 
-use super::StateLimits;
-use super::budget::{Budget, Grower, Reservation, StateKind};
-use crate::error::Error;
+use super::budget::{Budget, Grower, Reservation};
+use crate::config::limits::StateLimits;
+use crate::error::{Error, StateKind};
 
 /// A change of a topic's settings that adds at most this much may use the reserve, so that retention can be shortened.
 const SMALL_CHANGE_BYTES: u64 = 1 << 10;

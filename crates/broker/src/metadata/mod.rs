@@ -5,23 +5,21 @@ mod admission;
 mod budget;
 mod confirmer;
 mod controller_client;
-mod limits;
 mod machine;
 pub(crate) mod reported_voters;
 mod sessions;
+pub(crate) mod terms;
 mod view;
 
 use std::time::Duration;
 
-pub(crate) use admission::Admission;
-pub(crate) use budget::{Budget, Grower, Reservation};
-pub use budget::{OverBudget, StateKind};
-pub(crate) use confirmer::Confirmer;
-pub(crate) use controller_client::{ControllerClient, ProposalError};
-pub use limits::StateLimits;
-pub(crate) use machine::{MetadataMachine, skip_or_stop};
-pub(crate) use sessions::TrackedSession;
-pub(crate) use view::{MetadataPublisher, MetadataView, MetadataWatch, publisher};
+pub(crate) use self::admission::Admission;
+pub(crate) use self::budget::{Budget, Grower, Reservation};
+pub(crate) use self::confirmer::Confirmer;
+pub(crate) use self::controller_client::{ControllerClient, ProposalError};
+pub(crate) use self::machine::{MetadataMachine, skip_or_stop};
+pub(crate) use self::sessions::TrackedSession;
+pub(crate) use self::view::{MetadataPublisher, MetadataView, MetadataWatch, publisher};
 
 /// The timeout of a metadata change that the node proposes on its own behalf.
 pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_secs(10);

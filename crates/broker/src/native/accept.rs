@@ -5,7 +5,7 @@ use std::io;
 use floe_env::{Connection, Env, Listener, SocketBudget};
 use futures::stream::{self, BoxStream, StreamExt as _};
 
-use crate::api::ListenerId;
+use crate::config::listeners::ListenerId;
 
 /// A bound port, with the listener that it belongs to.
 pub type BoundPort = (ListenerId, Box<dyn Listener>);

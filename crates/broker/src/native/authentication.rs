@@ -18,8 +18,8 @@ use floe_rpc::{
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use crate::Broker;
-use crate::api::{AuthenticationMethod, ListenerId};
+use crate::broker::Broker;
+use crate::config::listeners::{AuthenticationMethod, ListenerId};
 use crate::native::authorization::ClientService;
 use crate::security::authentication::found;
 

@@ -23,12 +23,15 @@ use floe_rpc::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::core::METADATA_TIMEOUT;
+use crate::broker::Broker;
 use crate::error::Error;
+use crate::metadata::METADATA_TIMEOUT;
 use crate::native::frame_limit::FrameLimit;
-use crate::{
-    Admin, AuditedChange, Authorization, Broker, OpenSession, ProducerAccount, SESSION_ENDED,
-};
+use crate::operations::admin::Admin;
+use crate::partition::ProducerAccount;
+use crate::security::audit::AuditedChange;
+use crate::security::authorization::Authorization;
+use crate::security::sessions::{OpenSession, SESSION_ENDED};
 
 /// Handles the requests of one connection of Floe's own (native) protocol, on behalf of the principal that the client
 /// authenticated as.

@@ -8,7 +8,7 @@ use floe_access::Operation;
 use floe_model::{LeaderEpoch, Offset};
 use floe_rpc::{Failure, Fetch, FetchPartReply};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::native::authorization::ClientService;
 
 impl ClientService {

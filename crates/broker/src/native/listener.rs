@@ -18,11 +18,13 @@ use tarpc::RequestName as _;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use crate::broker::Broker;
 use crate::core::Core;
+use crate::native::accept::{BoundPort, accept_all};
 use crate::native::authentication::ConnectionGate;
 use crate::native::authorization::ClientService;
 use crate::native::throttle;
-use crate::{BoundPort, Broker, SESSION_END_GRACE, accept_all};
+use crate::security::sessions::SESSION_END_GRACE;
 
 /// The limit on connections that have not finished their handshake.
 const UNAUTHENTICATED_MAX: usize = 1024;

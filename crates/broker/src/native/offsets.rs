@@ -3,7 +3,7 @@
 use floe_access::Operation;
 use floe_rpc::{Failure, ListOffsets, ListedOffset, RecordTime, RecordTimes};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::native::authorization::ClientService;
 use crate::native::requests::list_offsets;
 

@@ -3,10 +3,11 @@
 use floe_access::{Operation, RequiredPermission, Resource, ResourceKind};
 use floe_rpc::{Failure, Produce, ProducePartReply};
 
-use crate::Broker;
-use crate::api::{self, ProduceTransaction};
+use crate::api;
+use crate::broker::Broker;
 use crate::native::authorization::ClientService;
 use crate::native::requests::produced_bytes;
+use crate::produce::transactions::ProduceTransaction;
 
 /// The permissions that allow requesting a producer id. Any one of them is enough. If the client has none, the error
 /// names the first permission in this list.

@@ -6,12 +6,12 @@
 //! Invariant: native clients read committed records only. Their reads end at the last stable offset, and the
 //! leader replaces aborted batches with empty control batches, which every released client skips.
 
-use floe_rpc::{self as wire, Failure, OffsetAt, WireBatch};
+use ::floe_rpc as wire;
+use floe_rpc::{Failure, OffsetAt, WireBatch};
 
-use crate::Broker;
-use crate::api::Isolation;
+use crate::broker::Broker;
 use crate::error::Error;
-use crate::fetch::{Fetch, FetchPart, Ownership, PartitionRead};
+use crate::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
 use crate::list_offsets::{ListOffset, OffsetSought};
 use crate::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
 

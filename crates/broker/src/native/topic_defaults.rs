@@ -6,10 +6,10 @@ use floe_access::{Operation, Resource};
 use floe_metadata::{ConfigEdit, TopicDefaults};
 use floe_rpc::{StricterCleanups, TopicDefault, TopicDefaultEdits};
 
-use crate::api::Intent;
-use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
+use crate::metadata::METADATA_TIMEOUT;
 use crate::native::authorization::ClientService;
+use crate::topics::plan::Intent;
 
 /// The number of topics that a preview names at most.
 const LISTED_MAX: usize = 10_000;

@@ -10,10 +10,10 @@ use floe_rpc::{
     ProducerIdentity, StageOffsets, TransactionInfo, TransactionsPage,
 };
 
-use crate::Broker;
-use crate::api::{INVALID_TRANSACTIONAL_ID, TransactionalProducer};
+use crate::broker::Broker;
 use crate::error::Error;
 use crate::native::authorization::ClientService;
+use crate::transactions::requests::{INVALID_TRANSACTIONAL_ID, TransactionalProducer};
 
 impl ClientService {
     pub(super) async fn transaction_coordinator(&self, id: &str) -> Result<NodeAddress, Error> {

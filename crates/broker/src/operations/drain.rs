@@ -13,11 +13,10 @@ use floe_rpc::{
     CopyOf, Excerpt, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
 };
 
-use crate::Broker;
-use crate::cluster::inventory;
-use crate::cluster::node_facts;
-use crate::core::METADATA_TIMEOUT;
+use crate::broker::Broker;
+use crate::cluster::{inventory, node_facts};
 use crate::error::Error;
+use crate::metadata::METADATA_TIMEOUT;
 
 /// The maximum number of planned reassignments in one response.
 const MOVES_NAMED: usize = 10_000;

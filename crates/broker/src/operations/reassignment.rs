@@ -6,7 +6,7 @@ use std::time::Duration;
 use floe_metadata::{Command, MetadataRefusal, Partition, Topic};
 use floe_model::{NodeId, PartitionIndex, TopicIdPartition, TopicName};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 use crate::metadata::ProposalError;
 use crate::topics::plan::{LIMIT_MAX, LIMIT_MIN};

@@ -14,7 +14,7 @@ use floe_raft::{Member, RaftGroup};
 use floe_rpc::{ClusterReply, ClusterRequest, PeerIdentity, StopVerdict};
 use futures::future::join_all;
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::{Core, Turn};
 use crate::error::Error;
 

@@ -18,9 +18,10 @@ use floe_metadata::{Command, State};
 use floe_model::{Level, NodeId};
 use floe_rpc::{ClusterLevel, ClusterReply, ClusterRequest, NodeLevel, UpgradeCluster};
 
-use crate::core::{Core, METADATA_TIMEOUT};
-use crate::error::Error;
-use crate::{Broker, NodeFailure};
+use crate::broker::Broker;
+use crate::core::Core;
+use crate::error::{Error, NodeFailure};
+use crate::metadata::METADATA_TIMEOUT;
 
 /// How long a node may take to record a new feature level in its data directory.
 const SEAL_LIMIT: Duration = Duration::from_secs(10);

@@ -1,8 +1,8 @@
 //! Reports the budgets of the partition state that producers grow, for the metrics and `floe doctor`.
 
 use crate::core::Core;
-use crate::health::budgets::{Budget, BudgetUsage};
 use crate::partition::budget::{ABORT_BYTES, PRODUCER_BYTES};
+use crate::report::budget::{Budget, BudgetUsage};
 
 const PRODUCER_STATE: Budget = Budget {
     kind: "producer_state_bytes",

@@ -22,14 +22,13 @@ use floe_record::BatchHeader;
 use floe_rpc::{PartitionKey, WaitTarget};
 use futures::FutureExt as _;
 
-use crate::Broker;
-use crate::broker::Location;
+use self::transactions::ProduceTransaction;
+use self::validation::BatchValidator;
+use crate::broker::{Broker, Location};
 use crate::error::{Error, timed_out};
 use crate::partition::{
     BatchIdentity, NewBatch, Partition, PendingAppend, ProduceMemory, ProducerAccount, Verifier,
 };
-use crate::produce::transactions::ProduceTransaction;
-use crate::produce::validation::BatchValidator;
 
 /// The upper limit on a request's timeout.
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);

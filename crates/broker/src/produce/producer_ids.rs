@@ -10,7 +10,7 @@ use floe_metadata::{Command, MetadataEffect};
 use floe_model::{ProducerEpoch, ProducerId};
 use floe_rpc::ProducerIdentity;
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 
 /// How many ids are reserved at a time. Ids that are left when the node stops are never used.

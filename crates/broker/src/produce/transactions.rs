@@ -9,9 +9,10 @@ use floe_model::{
 use floe_rpc::{PartitionKey, Verification};
 use futures::FutureExt as _;
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
-use crate::partition::{self, PartitionTransactions, Verifier};
+use crate::partition;
+use crate::partition::{PartitionTransactions, Verifier};
 
 /// The transaction that a produce request writes to.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use floe_record::{
     TimestampType, records, validate,
 };
 
-use crate::MemoryBound;
+use crate::config::memory::MemoryBound;
 use crate::error::{BatchFault, Error, RecordFault};
 use crate::partition::BatchIdentity;
 use crate::partition::produce_policy::ProducePolicy;

@@ -16,11 +16,11 @@ use floe_model::{NodeId, RaftGroupId, ReplicaId};
 use floe_raft::{OpenRaftGroupError, PeerAddr};
 use futures::stream::{self, StreamExt as _};
 
-use self::opening::{AssignedReplica, open, roll_of};
-use crate::core::{Core, METADATA_TIMEOUT};
-use crate::replicas::throttle;
-
 pub(crate) use self::opening::reopen;
+use self::opening::{AssignedReplica, open, roll_of};
+use crate::core::Core;
+use crate::metadata::METADATA_TIMEOUT;
+use crate::replicas::throttle;
 
 /// How many replicas are opened or deleted concurrently. Concurrent operations share writes to the journal.
 const CONCURRENT: usize = 128;

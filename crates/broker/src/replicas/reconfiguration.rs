@@ -20,7 +20,8 @@ use floe_model::{LeaderEpoch, LogIndex, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::{ChangeError, Member, RaftGroup, Voter};
 use futures::stream::{self, StreamExt as _};
 
-use crate::core::{Core, METADATA_TIMEOUT};
+use crate::core::Core;
+use crate::metadata::METADATA_TIMEOUT;
 
 /// How many Raft groups are reconfigured concurrently.
 const CONCURRENT: usize = 32;

@@ -5,9 +5,9 @@
 use floe_metadata::{Command, MoveRate, State};
 use floe_model::NodeId;
 
-use crate::Broker;
-use crate::core::METADATA_TIMEOUT;
+use crate::broker::Broker;
 use crate::error::Error;
+use crate::metadata::METADATA_TIMEOUT;
 
 impl Broker {
     /// The lowest throttle that applies to any node, in bytes per second.

@@ -6,7 +6,7 @@ use floe_metadata::TopicConfig;
 use floe_model::{Offset, TopicId, TopicName};
 use floe_rpc::{PartitionKey, Trim};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::{Error, out_of_range};
 use crate::partition::Control;
 

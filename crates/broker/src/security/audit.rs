@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use floe_access::{Principal, Protocol};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::{AuditLine, Core, Origin, Rejection};
 use crate::error::Error;
 

@@ -17,7 +17,7 @@ use floe_access::{
 use floe_env::Tls;
 use floe_model::to_hex;
 
-use crate::Broker;
+use crate::broker::Broker;
 
 /// The minimum delay before a wrong password is rejected. A random delay of up to the same length is added.
 const PAUSE: Duration = Duration::from_millis(100);

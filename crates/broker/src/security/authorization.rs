@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use floe_access::{Access, Operation, Phase, Principal, RequiredPermission, Resource};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::LetThroughRequest;
 use crate::error::Error;
 

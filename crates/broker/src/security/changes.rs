@@ -13,11 +13,13 @@ use floe_access::{
 use floe_metadata::Command;
 use floe_model::Level;
 
-use crate::core::METADATA_TIMEOUT;
+use crate::broker::Broker;
 use crate::error::Error;
+use crate::metadata::METADATA_TIMEOUT;
+use crate::security::audit::AuditedChange;
 use crate::security::authorization::CONFIRM_LIMIT;
 use crate::security::enforcement::refused;
-use crate::{AuditedChange, Broker, SESSION_ENDED};
+use crate::security::sessions::SESSION_ENDED;
 
 /// A cluster younger than this may still be raising its initial feature level.
 const NEW_CLUSTER_MS: i64 = 60_000;

@@ -18,9 +18,10 @@ use floe_rpc::{
     AccessQuestion, AccessReport, AclListing, LetThroughInfo, PeerGuard, QuotaInfo, UserInfo,
 };
 
+use crate::broker::Broker;
 use crate::core::Core;
-use crate::error::Error;
-use crate::{AuditedChange, Broker, NodeFailure};
+use crate::error::{Error, NodeFailure};
+use crate::security::audit::AuditedChange;
 
 /// How long a starting node waits for the controller to confirm its metadata, if that metadata has no users. After this
 /// time the node trusts its local metadata.

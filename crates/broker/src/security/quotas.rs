@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use floe_access::{QuotaKey, QuotaRate, QuotaShare};
 
-use crate::Broker;
+use crate::broker::Broker;
 
 impl Broker {
     /// Whether any quota is set.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use floe_access::{Credential, Mechanism, Principal, Session, VerifiedToken};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::metadata::{MetadataWatch, TrackedSession};
 
 /// The error message for requests of a session that has ended.

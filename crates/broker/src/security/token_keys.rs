@@ -21,10 +21,12 @@ use floe_model::{Level, NodeId};
 use floe_rpc::TokenFacts;
 
 use self::tracker::{Step, Tracker};
+use crate::broker::Broker;
 use crate::cluster::node_facts;
-use crate::core::{Core, METADATA_TIMEOUT};
+use crate::core::Core;
 use crate::error::Error;
-use crate::{Broker, NotReadyReason};
+use crate::metadata::METADATA_TIMEOUT;
+use crate::report::status::NotReadyReason;
 
 /// The interval at which the downloaded keys are compared with the stored ones.
 const INTERVAL: Duration = Duration::from_millis(200);

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use floe_access::{Principal, Secret, TokenError, UserName, VerifiedToken};
 
-use crate::Broker;
+use crate::broker::Broker;
 
 /// The longest session with one token. It bounds how long a token whose key was withdrawn stays in use, and keeps the
 /// lifetime within the range that clients can compute with.

@@ -7,10 +7,9 @@ use floe_model::{NodeId, TopicId, TopicName};
 use floe_rpc::{AlterTopic, TopicInfo, WaitTarget};
 
 use super::plan::Intent;
-use crate::Broker;
-use crate::core::METADATA_TIMEOUT;
+use crate::broker::Broker;
 use crate::error::{Error, timed_out};
-use crate::metadata::ProposalError;
+use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 
 impl Broker {
     /// Changes settings or adds partitions, and returns once every partition has a leader.

@@ -12,9 +12,9 @@ use floe_rpc::{CreateTopic, TopicInfo, WaitTarget};
 
 use super::plan::{Intent, LIMIT_MAX};
 use super::reserved_names::{OFFSETS_VIEW_ID, is_reserved, refuse_reserved};
-use crate::Broker;
-use crate::core::METADATA_TIMEOUT;
+use crate::broker::Broker;
 use crate::error::{Error, timed_out};
+use crate::metadata::METADATA_TIMEOUT;
 
 /// A topic to create.
 #[derive(Clone, Debug)]

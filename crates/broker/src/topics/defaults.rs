@@ -9,10 +9,10 @@ use floe_metadata::{Command, ConfigEdit, Effect, Setting, State, Topic, TopicDef
 use floe_model::Level;
 use floe_rpc::{StricterCleanup, TopicDefault};
 
-use crate::Broker;
-use crate::api::Intent;
+use crate::broker::Broker;
 use crate::error::Error;
 use crate::metadata::ProposalError;
+use crate::topics::plan::Intent;
 
 impl Broker {
     /// The defaults of topic settings, sorted by name.

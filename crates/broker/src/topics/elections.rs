@@ -7,7 +7,7 @@ use floe_metadata::Topic;
 use floe_model::{Level, NodeId, RaftGroupId};
 use floe_rpc::{ClusterReply, ClusterRequest, ElectLeaders};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 
 /// The timeout for one node to transfer its leaderships.

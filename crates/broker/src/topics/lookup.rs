@@ -3,9 +3,10 @@
 use floe_metadata::TopicConfig;
 use floe_model::{TopicId, TopicName};
 
-use crate::core::METADATA_TIMEOUT;
+use crate::broker::Broker;
+use crate::config::NodeConfig;
 use crate::error::Error;
-use crate::{Broker, NodeConfig};
+use crate::metadata::METADATA_TIMEOUT;
 
 impl Broker {
     /// The configuration of this node.

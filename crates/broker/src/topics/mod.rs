@@ -14,7 +14,7 @@ use floe_metadata::{State, Topic};
 use floe_model::{NodeId, RaftGroupId, TopicId};
 use floe_rpc::{PartitionInfo, TopicInfo, Topics, TopicsRequest};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::cluster::availability::Availability;
 use crate::cluster::lookup::has_been_led;
 use crate::error::Error;

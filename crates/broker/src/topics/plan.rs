@@ -10,10 +10,9 @@ use std::time::Duration;
 use floe_metadata::{Command, MetadataEffect, State, apply, place_on_live_nodes, setting};
 use floe_model::{Level, NodeId, TopicId};
 
-use crate::Broker;
-use crate::core::METADATA_TIMEOUT;
+use crate::broker::Broker;
 use crate::error::Error;
-use crate::metadata::ProposalError;
+use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 
 /// The lower and upper limits on the timeout of a metadata change, whatever the client requests.
 pub(crate) const LIMIT_MIN: Duration = Duration::from_secs(2);

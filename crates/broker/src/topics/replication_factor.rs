@@ -4,9 +4,9 @@ use floe_metadata::{Command, MetadataRefusal, State, apply, replication};
 use floe_model::TopicIdPartition;
 use floe_rpc::SetReplication;
 
-use crate::Broker;
-use crate::core::METADATA_TIMEOUT;
+use crate::broker::Broker;
 use crate::error::Error;
+use crate::metadata::METADATA_TIMEOUT;
 
 impl Broker {
     /// Sets the replication factor by starting a reassignment for each partition that needs one. Returns the number

@@ -6,7 +6,7 @@ use floe_metadata::{Effect, SETTINGS, Setting, TopicConfig};
 use floe_model::Level;
 use floe_rpc::{TopicSetting, TopicSettingsRequest};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 
 /// The defaults of topic settings that come from the node's configuration.

@@ -19,13 +19,12 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 
-use super::markers;
 use super::tracker::Tracker;
-use super::waiting_requests::{self, WaitingRequests};
-use crate::Broker;
+use super::waiting_requests::WaitingRequests;
+use super::{markers, waiting_requests};
+use crate::broker::Broker;
 use crate::core::{Core, TransactionCoordinator, TransactionRequest};
-use crate::error::Error;
-use crate::metadata::StateKind;
+use crate::error::{Error, StateKind};
 use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
 
 /// How many log entries may be in flight. Requests that arrive meanwhile share the next entry.

@@ -10,7 +10,7 @@ use floe_raft::RoleState;
 use floe_rpc::{ListTransactions, TransactionInfo, TransactionPhase, TransactionsPage};
 use floe_transaction::{Phase, Record};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::{Core, TransactionCoordinator};
 use crate::error::Error;
 

@@ -18,7 +18,7 @@ use floe_raft::survivor::is_after_loss;
 use floe_rpc::{TransactionCall, TransactionReply};
 
 use super::{markers, peers};
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::Core;
 use crate::error::Error;
 

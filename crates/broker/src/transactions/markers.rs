@@ -14,7 +14,7 @@ use floe_rpc::{TransactionCall, TransactionReply};
 use futures::future::join_all;
 
 use super::peers;
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 use crate::offsets_partition::OffsetsReplica;
 

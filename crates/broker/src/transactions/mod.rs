@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use floe_model::{Level, TransactionError};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 
 /// How long a request waits for a new cluster to raise its level. The native client must get the refusal before its

@@ -20,7 +20,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::oneshot;
 
 use super::{lost_markers, markers, pending_commits, verification};
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::{Core, OutgoingCall};
 use crate::error::Error;
 

@@ -11,7 +11,7 @@ use floe_rpc::{TransactionCall, TransactionReply};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use super::peers;
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::TransactionCoordinator;
 use crate::error::Error;
 

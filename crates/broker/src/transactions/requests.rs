@@ -13,7 +13,7 @@ use floe_model::{
 };
 use floe_transaction::{Action, Effect, Record};
 
-use crate::Broker;
+use crate::broker::Broker;
 use crate::error::Error;
 
 /// How long a request waits for the markers of the previous transaction. Waiting here is faster than the back-off with

@@ -15,7 +15,7 @@ use floe_model::{GroupName, Participant, TopicIdPartition, TransactionError, Tra
 use floe_rpc::{CommitOffsets, Verification};
 
 use super::requests::TransactionalProducer;
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::Coordinator;
 use crate::error::Error;
 use crate::groups::lost_offsets::check_token_holder;

@@ -14,7 +14,7 @@ use floe_transaction::{Action, Effect};
 
 use super::peers;
 use super::requests::{MARKERS_WAIT, unexpected};
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::TransactionCoordinator;
 use crate::error::Error;
 

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use self::relocations::Relocations;
 use self::restore::RestoreState;
 use super::Objections;
-use crate::NodeConfig;
+use crate::config::NodeConfig;
 
 pub(crate) struct LifecycleState {
     /// The identity of this process at its start. The cluster id may be assigned later.

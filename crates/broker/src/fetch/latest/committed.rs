@@ -12,10 +12,10 @@ use floe_model::{Level, Offset, ProducerId};
 use floe_rpc::{KeySelection, Latest, Payload};
 use futures::future::try_join_all;
 
-use super::changes::{self, Found};
+use super::changes::Found;
 use super::tail::{TailKeys, TailSearch};
-use super::{CATCH_UP_LIMIT, confirm_leadership};
-use crate::Broker;
+use super::{CATCH_UP_LIMIT, changes, confirm_leadership};
+use crate::broker::Broker;
 use crate::core::Core;
 use crate::core::key_indexes::IndexedReplica;
 use crate::error::Error;

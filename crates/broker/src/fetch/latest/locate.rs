@@ -11,7 +11,7 @@ use floe_rpc::{KeySelection, Latest, LocateKeys, PartitionKey, Payload};
 use futures::future::join_all;
 
 use super::{committed, normalize};
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::Core;
 use crate::error::Error;
 

@@ -21,10 +21,10 @@ use floe_model::Offset;
 use floe_rpc::{KeySelection, Latest, LatestPage};
 
 use super::WAIT_MAX;
-use crate::Broker;
-use crate::core::METADATA_TIMEOUT;
+use crate::broker::Broker;
 use crate::core::key_indexes::IndexedReplica;
 use crate::error::Error;
+use crate::metadata::METADATA_TIMEOUT;
 use crate::partition::Partition;
 
 /// How long a request waits for the index to catch up with the log. It is below a client's timeout, so that the

@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::records::RecordReader;
 use super::{committed, expired};
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::Core;
 use crate::core::key_indexes::IndexedReplica;
 use crate::error::Error;

@@ -11,8 +11,8 @@ use floe_metadata::{Command, MetadataEffect, MetadataRefusal, Rebalance, State};
 use floe_model::{GroupName, LeaderEpoch};
 use floe_raft::ProposeError;
 
-use crate::core::{Coordinator, Core, METADATA_TIMEOUT};
-use crate::metadata::ProposalError;
+use crate::core::{Coordinator, Core};
+use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 
 /// Proposes a change of a consumer group to the metadata log: a new generation, new assignments, or the replacement of
 /// a member.

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use super::{Budget, BudgetUsage};
-use crate::Broker;
+use crate::broker::Broker;
 use crate::core::{Core, GatewayBudget, ResponseKind};
-use crate::health::process_usage::rss_bytes;
+use crate::report::process_usage::rss_bytes;
 
 const MEMORY: Budget = Budget {
     kind: "resident_bytes",

@@ -7,7 +7,7 @@ use floe_metadata::State;
 
 use super::{Budget, BudgetUsage};
 use crate::core::Core;
-use crate::metadata::StateKind;
+use crate::error::StateKind;
 
 const REPLICAS: Budget = Budget {
     kind: "replicas",

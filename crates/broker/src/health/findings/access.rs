@@ -6,9 +6,10 @@ use floe_access::{Access, Acl, Operation, TokenSettings, TokenVerifier, UserName
 use floe_metadata::State;
 use floe_model::NodeId;
 
-use super::finding::{Finding, choose, listed};
-use super::messages::{Message, nodes};
+use super::finding::Finding;
 use crate::core::{Core, IneffectiveAcls};
+use crate::report::message::Message;
+use crate::report::wording::{choose, listed, nodes};
 use crate::security::changes::pattern;
 
 /// How many ACLs a finding names. The remaining ones are only counted.

@@ -7,8 +7,9 @@ use floe_metadata::{DesiredNodeState, State};
 use floe_model::NodeId;
 use floe_raft::RaftGroup;
 
-use super::finding::{Finding, MetadataVotes, Names};
+use super::finding::{Finding, MetadataVotes};
 use crate::core::Core;
+use crate::report::wording::Names;
 
 /// The replication factor that a partition needs in order to tolerate a failure.
 const REPLICAS_SAFE: u32 = 3;

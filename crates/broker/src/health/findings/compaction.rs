@@ -3,7 +3,8 @@
 use floe_metadata::State;
 use floe_model::Level;
 
-use super::finding::{Finding, Names};
+use super::finding::Finding;
+use crate::report::wording::Names;
 
 /// The operator decides topic by topic, and no other command lists them.
 const TOPICS_SHOWN: usize = 100;

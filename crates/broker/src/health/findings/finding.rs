@@ -1,7 +1,5 @@
 //! The kinds of findings, with their severities and their stable names.
 
-use std::fmt;
-
 use floe_model::{Level, NodeId};
 use floe_rpc::{DiskSpeed, Severity};
 
@@ -9,8 +7,9 @@ use super::access::TokenMismatch;
 use super::listeners::ListenerGap;
 use super::restore::RestoreStage;
 use crate::core::{ClockDifference, IneffectiveAcls, UnresolvedName};
-use crate::health::budgets::BudgetUsage;
 use crate::lifecycle::seeds::AwaitedSeed;
+use crate::report::budget::BudgetUsage;
+use crate::report::wording::Names;
 
 /// A problem of a node or of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -444,93 +443,5 @@ impl Reason {
     /// How many more replicas must be in sync for a majority.
     pub(crate) fn needed(&self) -> usize {
         (self.replicas / 2 + 1).saturating_sub(self.replicas - self.missing())
-    }
-}
-
-/// How many names a message lists. The remaining ones are only counted.
-const NAMES_MAX: usize = 3;
-
-/// A list of names that keeps the first few and counts the rest.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Names {
-    first: Vec<String>,
-    count: usize,
-    /// The offsets partitions in the list. They are reported apart, so that the number of topic partitions is the
-    /// same as in the cluster's status.
-    coordinators: Vec<usize>,
-}
-
-impl Names {
-    pub(crate) fn add_coordinator(&mut self, index: usize) {
-        self.coordinators.push(index);
-    }
-
-    pub(crate) fn add(&mut self, name: impl FnOnce() -> String) {
-        self.add_up_to(NAMES_MAX, name);
-    }
-
-    /// Like [`add`](Self::add), for a list that shows up to `shown` names.
-    pub(super) fn add_up_to(&mut self, shown: usize, name: impl FnOnce() -> String) {
-        if self.first.len() < shown {
-            self.first.push(name());
-        }
-        self.count += 1;
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.count == 0 && self.coordinators.is_empty()
-    }
-
-    /// Returns the only name in the list if the list has exactly one. Otherwise returns the placeholder `any`.
-    pub(super) fn or<'a>(&'a self, any: &'a str) -> &'a str {
-        match &self.first[..] {
-            [only] => only,
-            _ => any,
-        }
-    }
-
-    /// Formats the list as topic names: `topic 'a'`, or `topics 'a' and 'b'`.
-    pub(super) fn as_topics(&self) -> String {
-        let quoted = Self {
-            first: self.first.iter().map(|name| format!("'{name}'")).collect(),
-            ..self.clone()
-        };
-        format!("{} {quoted}", self.choose("topic", "topics"))
-    }
-
-    /// `one` for a single name, else `many`.
-    pub(super) fn choose<'a>(&self, one: &'a str, many: &'a str) -> &'a str {
-        choose(self.count + self.coordinators.len(), one, many)
-    }
-}
-
-impl fmt::Display for Names {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut parts = self.first.clone();
-        if self.count > parts.len() {
-            parts.push(format!("{} more", self.count - parts.len()));
-        }
-        match &self.coordinators[..] {
-            [] => {}
-            [index] => parts.push(format!("group coordinator {index}")),
-            many => parts.push(format!("{} group coordinators", many.len())),
-        }
-        f.write_str(&listed(&parts))
-    }
-}
-
-pub(super) fn choose<'a>(count: usize, one: &'a str, many: &'a str) -> &'a str {
-    match count {
-        1 => one,
-        _ => many,
-    }
-}
-
-/// Joins `parts` into an English list: `a`, `a and b`, or `a, b and c`.
-pub(super) fn listed(parts: &[String]) -> String {
-    match parts.split_last() {
-        Some((last, [])) => last.clone(),
-        Some((last, others)) => format!("{} and {last}", others.join(", ")),
-        None => String::new(),
     }
 }

@@ -7,8 +7,9 @@ use floe_metadata::{ClientListener, State};
 use floe_model::{Level, NodeId};
 
 use super::finding::Finding;
-use super::messages::{Message, nodes};
 use crate::core::Core;
+use crate::report::message::Message;
+use crate::report::wording::nodes;
 
 /// Why the clients of a named listener cannot reach some nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,11 +9,11 @@ use floe_journal::StoreStatus;
 use floe_metadata::State;
 use floe_model::{NodeId, RaftGroupId};
 
-use super::finding::{Finding, Names};
-use super::replicas::name_of;
+use super::finding::Finding;
 use crate::cluster::availability::voter_count;
 use crate::core::Core;
 use crate::lifecycle::seeds;
+use crate::report::wording::{Names, name_of};
 
 /// The disk usage, in percent, at or above which the disk is reported as a problem.
 const USED_PERCENT_MAX: u64 = 80;

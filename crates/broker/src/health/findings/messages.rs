@@ -14,40 +14,14 @@ use self::storage::{
     data_in_memory, disk_filling, disk_full, disk_hangs, journal_full, records_lost,
     replicas_damaged, store_failed,
 };
-use super::finding::{Finding, MetadataVotes, Names, Reason, Shortage, choose, listed};
+use super::finding::{Finding, MetadataVotes, Reason, Shortage};
 use crate::core::{ClockDifference, UnresolvedName};
 use crate::lifecycle::seeds::AwaitedSeed;
+use crate::report::message::Message;
+use crate::report::wording::{Names, choose, nodes, span};
 
 /// The advice that introduces the command `floe cluster nodes`.
 const LIST_NODES: &str = "to list the nodes and their addresses";
-
-/// The text of a finding.
-pub(super) struct Message {
-    /// What is wrong.
-    pub(super) what: String,
-    /// The advice to the operator. If the message has a suggested command, the command is printed after this text and a
-    /// colon.
-    pub(super) advice: String,
-    /// The command that helps or shows more.
-    pub(super) command: Option<String>,
-}
-
-impl Message {
-    pub(super) fn new(what: String, advice: impl Into<String>) -> Self {
-        Self {
-            what,
-            advice: advice.into(),
-            command: None,
-        }
-    }
-
-    pub(super) fn command(self, command: impl Into<String>) -> Self {
-        Self {
-            command: Some(command.into()),
-            ..self
-        }
-    }
-}
 
 /// Returns the text of a finding.
 #[expect(clippy::too_many_lines, reason = "one arm for each kind of finding")]
@@ -462,20 +436,6 @@ fn old_builds(older: &[NodeId], level: Level) -> Message {
     .command("floe cluster upgrade --dry-run")
 }
 
-/// Formats a duration in the largest unit that fits.
-fn span(ms: u64) -> String {
-    let units = [
-        ("days", 86_400_000),
-        ("hours", 3_600_000),
-        ("minutes", 60_000),
-    ];
-    let unit = units.iter().find(|(_, unit_ms)| ms >= 2 * unit_ms);
-    match unit {
-        Some((name, unit_ms)) => format!("{} {name}", ms / unit_ms),
-        None => format!("{} s", ms / 1000),
-    }
-}
-
 fn dated_ahead(topics: &Names) -> Message {
     let have = topics.choose("has", "have");
     Message::new(
@@ -498,10 +458,4 @@ fn not_compacted(topics: &Names) -> Message {
         "a topic from before feature level 7 is compacted only after an opt-in, which permanently removes superseded records",
     )
     .command(format!("floe topic alter {} --set compaction.opt.in=true", topics.or("TOPIC")))
-}
-
-pub(super) fn nodes(ids: &[NodeId]) -> String {
-    let numbers: Vec<_> = ids.iter().map(NodeId::to_string).collect();
-    let word = choose(ids.len(), "node", "nodes");
-    format!("{word} {}", listed(&numbers))
 }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use floe_metadata::State;
 use floe_model::{NodeId, RaftGroupId};
 
-use super::finding::{Finding, MetadataVotes, Names};
-use super::replicas::name_of;
+use super::finding::{Finding, MetadataVotes};
 use crate::core::Core;
+use crate::report::wording::{Names, name_of};
 
 /// The rack check covers only Raft groups with at least this many replicas. Smaller groups tolerate no failure
 /// regardless of placement, and are reported as `few_replicas` instead.

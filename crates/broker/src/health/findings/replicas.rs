@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_metadata::{RaftGroupOwner, ReplicaSet, State};
-use floe_model::{NodeId, RaftGroupId};
+use floe_metadata::{ReplicaSet, State};
+use floe_model::NodeId;
 
-use super::finding::{Finding, Names, Reason, Shortage};
+use super::finding::{Finding, Reason, Shortage};
 use crate::core::Core;
+use crate::report::wording::Names;
 
 impl Reason {
     fn of(core: &Core, set: &ReplicaSet, leader: Option<NodeId>) -> Self {
@@ -126,21 +127,4 @@ impl Survey {
             }
         })
     }
-}
-
-/// The name of a Raft group in messages.
-pub(super) fn name_of(state: &State, group: RaftGroupId) -> String {
-    match state.owner_of(group) {
-        Some(RaftGroupOwner::Metadata) => "the metadata".to_owned(),
-        Some(RaftGroupOwner::Offsets(index)) => coordinator(index as usize),
-        Some(RaftGroupOwner::Partition(id)) => {
-            let topic = state.topic(&id.topic_id).map(|topic| topic.name.as_str());
-            format!("{}-{}", topic.unwrap_or("?"), id.partition)
-        }
-        None => format!("group {group}"),
-    }
-}
-
-fn coordinator(index: usize) -> String {
-    format!("group coordinator {index}")
 }

@@ -6,10 +6,10 @@ use floe_metadata::State;
 use floe_model::NodeId;
 use floe_rpc::Severity;
 
-use super::finding::{Finding, Names, choose};
-use super::messages::Message;
-use super::replicas::name_of;
+use super::finding::Finding;
 use crate::core::Core;
+use crate::report::message::Message;
+use crate::report::wording::{Names, choose, name_of};
 
 /// How long the loss of an only replica's newest records is reported.
 const REWOUND_REPORTED_FOR: Duration = Duration::from_secs(86_400);

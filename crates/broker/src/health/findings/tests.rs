@@ -2,8 +2,9 @@
 
 use floe_model::NodeId;
 
-use super::finding::{Names, Reason, Shortage};
+use super::finding::{Reason, Shortage};
 use super::*;
+use crate::report::wording::Names;
 
 fn shortage(groups: &[&str], replicas: usize, unreachable: &[u32], incomplete: &[u32]) -> Shortage {
     let mut names = Names::default();

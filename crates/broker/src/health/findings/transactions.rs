@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use floe_model::NodeId;
 
-use super::finding::{Finding, Names};
+use super::finding::Finding;
 use crate::health::open_transactions::HeldBack;
+use crate::report::wording::Names;
 
 /// The age at which an open transaction is reported. Stream processors keep one open between two checkpoints.
 const OPEN_FOR_MAX: Duration = Duration::from_secs(5 * 60);

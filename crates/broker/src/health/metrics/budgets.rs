@@ -4,9 +4,10 @@ use floe_metadata::State;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::registry::Registry;
 
-use super::gauges::family;
 use crate::core::Core;
-use crate::health::budgets::{self, BudgetUsage};
+use crate::health::budgets;
+use crate::report::budget::BudgetUsage;
+use crate::report::gauges::family;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct KindLabel {

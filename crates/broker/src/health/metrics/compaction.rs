@@ -5,8 +5,8 @@ use std::time::Duration;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::gauges::seconds;
 use crate::core::Core;
+use crate::report::gauges::seconds;
 
 pub(super) fn add(core: &Core, to: &mut Registry) {
     add_backlog(core, to);

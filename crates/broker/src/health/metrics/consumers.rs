@@ -11,8 +11,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::gauges::value;
 use crate::core::{Coordinator, Core};
+use crate::report::gauges::value;
 
 /// The maximum number of consumer groups that get their own metric series.
 const GROUPS_MAX: usize = 2_000;

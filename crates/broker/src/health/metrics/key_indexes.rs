@@ -4,8 +4,8 @@ use floe_key_index::Usage;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::gauges::value;
 use crate::core::Core;
+use crate::report::gauges::value;
 
 pub(super) fn add(core: &Core, to: &mut Registry) {
     let replicas = core.key_indexes.all();

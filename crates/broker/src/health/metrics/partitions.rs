@@ -5,9 +5,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
-use super::gauges::{family, value};
 use crate::core::Core;
 use crate::health::findings::Survey;
+use crate::report::gauges::{family, value};
 
 /// The maximum number of partitions that get their own metric series. The metrics that sum over partitions always
 /// include all partitions.

@@ -7,8 +7,8 @@ use floe_raft::RaftGroup;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::gauges::family;
 use crate::core::Core;
+use crate::report::gauges::family;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct PeerLabel {

@@ -9,8 +9,8 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::gauges::seconds;
 use crate::core::Core;
+use crate::report::gauges::seconds;
 
 pub(super) fn add(core: &Core, to: &mut Registry) {
     let journal = core.journal.metrics();

@@ -5,9 +5,9 @@ use std::time::Duration;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::gauges::{seconds, value};
 use crate::core::Core;
 use crate::health::open_transactions;
+use crate::report::gauges::{seconds, value};
 use crate::transactions::inspection::stats;
 
 pub(super) fn add(core: &Core, to: &mut Registry) {

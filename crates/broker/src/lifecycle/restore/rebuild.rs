@@ -16,11 +16,11 @@ use floe_rpc::{ClusterReply, ClusterRequest, Payload};
 use futures::stream::{self, StreamExt as _};
 
 use super::{RETRY, record, witness};
-use crate::NodeFailure;
-use crate::core::{Core, Evidence, METADATA_TIMEOUT};
-use crate::lifecycle::disaster_recovery::newest_term;
+use crate::core::{Core, Evidence};
+use crate::error::NodeFailure;
 use crate::lifecycle::seeds;
-use crate::metadata::{MetadataMachine, MetadataPublisher};
+use crate::metadata::terms::newest_term;
+use crate::metadata::{METADATA_TIMEOUT, MetadataMachine, MetadataPublisher};
 
 /// The timeout of a request to one peer.
 const ANSWER: Duration = Duration::from_secs(2);

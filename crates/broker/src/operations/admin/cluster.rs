@@ -11,8 +11,8 @@ use floe_rpc::{
 };
 
 use super::Admin;
-use crate::AuditedChange;
-use crate::api::Error;
+use crate::error::Error;
+use crate::security::audit::AuditedChange;
 
 impl Admin<'_> {
     pub(crate) async fn elect_leaders(self, request: ElectLeaders) -> Result<u32, Error> {

@@ -3,12 +3,16 @@
 use std::collections::BTreeSet;
 
 use floe_access::Resource;
+use floe_group::offsets::CommittedOffset;
+use floe_group::{Departure, MemberRefusal};
 use floe_model::{GroupName, Offset};
 use floe_rpc::{CommitOffsets, PartitionKey};
 
 use super::Admin;
-use crate::AuditedChange;
-use crate::api::{Claimant, CommittedOffset, Departure, Error, MemberRefusal, Readership};
+use crate::core::Readership;
+use crate::error::Error;
+use crate::groups::offsets::Claimant;
+use crate::security::audit::AuditedChange;
 
 impl Admin<'_> {
     /// Deletes a group without members, and its offsets.

@@ -18,7 +18,8 @@ use std::fmt::Display;
 use floe_access::{Principal, Resource};
 use floe_model::TopicId;
 
-use crate::{AuditedChange, Broker};
+use crate::broker::Broker;
+use crate::security::audit::AuditedChange;
 
 /// Makes and audits changes on behalf of a principal. Each method fails like the [`Broker`] method that it calls.
 #[derive(Clone, Copy)]

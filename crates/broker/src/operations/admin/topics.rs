@@ -8,8 +8,10 @@ use floe_model::{NodeId, Offset, TopicId, TopicName};
 use floe_rpc::{AlterTopic, CreateTopic, PartitionKey, TopicInfo, Topics, TopicsRequest, Trim};
 
 use super::Admin;
-use crate::AuditedChange;
-use crate::api::{Error, Intent, PlannedTopic, TopicPlan};
+use crate::error::Error;
+use crate::security::audit::AuditedChange;
+use crate::topics::creation::{PlannedTopic, TopicPlan};
+use crate::topics::plan::Intent;
 
 impl Admin<'_> {
     /// Creates a topic, or validates its creation.

@@ -5,7 +5,7 @@ use floe_model::TransactionalId;
 use floe_rpc::AbortInPartition;
 
 use super::Admin;
-use crate::api::Error;
+use crate::error::Error;
 
 impl Admin<'_> {
     pub(crate) async fn abort_transaction(self, id: TransactionalId) -> Result<bool, Error> {

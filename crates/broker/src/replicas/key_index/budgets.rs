@@ -2,7 +2,7 @@
 
 use crate::core::Core;
 use crate::core::key_indexes::WAITING_MAX;
-use crate::health::budgets::{Budget, BudgetUsage};
+use crate::report::budget::{Budget, BudgetUsage};
 
 const SUMMARIES: Budget = Budget {
     kind: "key_summaries_bytes",

@@ -8,7 +8,7 @@
 //! - A directory is removed only if metadata that the controller has confirmed no longer needs it. The local
 //!   metadata of a restarted node can be older than the directory.
 
-mod budgets;
+pub(crate) mod budgets;
 mod indexer;
 mod merger;
 mod scrub;
@@ -26,7 +26,8 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::budgets::budgets;
 pub(crate) use self::scrub::check_key_files;
-use crate::core::{Core, METADATA_TIMEOUT};
+use crate::core::Core;
+use crate::metadata::METADATA_TIMEOUT;
 use crate::partition::Partition;
 
 /// The folder of the data directory that holds all key indexes.

@@ -11,7 +11,7 @@ use floe_model::RaftGroupId;
 use futures::stream::{self, StreamExt as _};
 
 use super::{CONCURRENT, Reconciler};
-use crate::core::METADATA_TIMEOUT;
+use crate::metadata::METADATA_TIMEOUT;
 
 impl Reconciler {
     /// Deletes the replicas that were removed from their Raft groups, even if the topic has since been deleted.

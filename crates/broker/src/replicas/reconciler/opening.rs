@@ -10,8 +10,9 @@ use floe_raft::{OpenRaftGroupError, RaftGroup, RaftGroupSpec, StateMachine, Vote
 use parking_lot::Mutex;
 
 use super::Roll;
-use crate::core::{Core, METADATA_TIMEOUT};
+use crate::core::Core;
 use crate::groups::coordinator;
+use crate::metadata::METADATA_TIMEOUT;
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
 use crate::partition::{CompactionMarks, Partition, PartitionMachine};
 use crate::transactions;

@@ -3,7 +3,7 @@
 use floe_model::NodeId;
 
 use super::Message;
-use crate::health::budgets::BudgetUsage;
+use crate::report::budget::BudgetUsage;
 
 pub(super) fn budget_filling(node: Option<NodeId>, usage: BudgetUsage) -> Message {
     let owner = node.map_or("the cluster".to_owned(), |node| format!("node {node}"));

@@ -2,7 +2,9 @@
 //!
 //! These types are plain data. The CLI fills them from files, flags and environment variables.
 
+pub(crate) mod limits;
 pub(crate) mod listeners;
+pub(crate) mod memory;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,9 +17,9 @@ use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
 use floe_rpc::{NodeSetting, PeerGuard};
 
+use self::limits::StateLimits;
 use self::listeners::{AuthenticationMethods, NamedListener};
-use crate::MemoryBound;
-use crate::metadata::StateLimits;
+use self::memory::MemoryBound;
 
 /// Configuration of one node.
 #[derive(Clone, Debug)]

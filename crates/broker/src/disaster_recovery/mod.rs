@@ -11,7 +11,7 @@
 mod compacted;
 mod gaps;
 mod offsets;
-mod repair;
+pub(crate) mod repair;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use std::path::Path;
 use floe_env::Env;
 use floe_journal::repair::open_stopped;
 use floe_journal::{Journal, LogKind, OpenError, RaftGroupLog, StoreError};
-use floe_metadata::{RaftGroupOwner, State};
+use floe_metadata::State;
 use floe_model::{
     Generation, GroupName, NodeId, Offset, PartitionIndex, RaftGroupId, Term, TopicName,
 };
@@ -29,6 +29,7 @@ use floe_raft::survivor;
 
 pub use self::gaps::HiddenTransaction;
 pub use self::repair::{Repair, RepairError, RepairedGroup, repair};
+use crate::metadata::terms::newest_term;
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
 
@@ -269,22 +270,6 @@ async fn take_over(
         }
         None => survivor::make_only_member(journal, &log, known).await,
     }
-}
-
-/// The newest term of a Raft group that was reported to the metadata, and at least the group's base term.
-pub(super) fn newest_term(state: &State, group: RaftGroupId) -> Term {
-    let set = state.replica_set(group);
-    let led = set.and_then(|set| set.leader).map(|report| report.epoch);
-    let changed = set.and_then(|set| set.membership.as_ref());
-    let (coordinated, base) = match state.owner_of(group) {
-        Some(RaftGroupOwner::Offsets(index)) => (state.offsets_partition(index), Term(0)),
-        Some(RaftGroupOwner::Partition(key)) => (None, state.base_term(&key.topic_id)),
-        Some(RaftGroupOwner::Metadata) | None => (None, Term(0)),
-    };
-    let newest = led
-        .max(changed.map(|report| report.epoch))
-        .max(coordinated.map(|partition| partition.coordinator_epoch));
-    Term(newest.map_or(0, |epoch| epoch.0.unsigned_abs().into())).max(base)
 }
 
 /// Replays the metadata log on the disk, and returns the resulting state.

@@ -8,6 +8,9 @@
 //! - Both mappings are exhaustive, so a new variant does not compile until both protocols can express it.
 //! - Code decides by variant, never by the text of an error.
 
+mod failure;
+mod over_budget;
+
 use std::fmt;
 use std::time::Duration;
 
@@ -17,7 +20,8 @@ use floe_raft::ProposeError;
 use floe_record::BatchError;
 use floe_rpc::{Failure, LeaderHint, WaitTarget};
 
-use crate::metadata::OverBudget;
+pub use self::failure::{NodeFailure, ShutdownError, StartError};
+pub use self::over_budget::{OverBudget, StateKind};
 
 /// Why a request to the broker, or one partition of a request, failed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,19 +12,21 @@ use std::path::Path;
 use std::sync::Arc;
 
 use floe_env::Env;
-use floe_journal::repair::{self as storage, GapPolicy, GivenUp, Inspection, LogPlan, StartState};
-use floe_journal::{Damage, Journal, OpenError};
+use floe_journal::repair::{GapPolicy, GivenUp, Inspection, LogPlan, StartState};
+use floe_journal::{Damage, Journal, OpenError, repair as storage};
 use floe_metadata::{Replica, ReplicaSet, State};
 use floe_model::{Level, LogIndex, NodeId, Offset, PartitionIndex, RaftGroupId, TopicName};
 use floe_raft::{Voter, survivor};
 
-use super::gaps::{self, HiddenTransaction};
+use super::gaps::HiddenTransaction;
 use super::{
-    ResetOffset, SurvivalError, in_group, readable, reopen_with_recorded_damage, survive_in,
+    ResetOffset, SurvivalError, gaps, in_group, readable, reopen_with_recorded_damage, survive_in,
 };
+use crate::metadata::terms::newest_term;
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
 use crate::partition::{PartitionState, snapshot};
+use crate::replicas::key_index::remove_key_files;
 
 /// What a repair has given up.
 #[derive(Clone, Debug, Default)]
@@ -109,7 +111,7 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
     let (vfs, path) = (env.vfs.clone(), dir.to_owned());
     let removed = env
         .spawn
-        .blocking(move || crate::remove_key_files(&*vfs, &path))
+        .blocking(move || remove_key_files(&*vfs, &path))
         .await;
     removed
         .and_then(|removed| removed)
@@ -251,8 +253,7 @@ async fn restate_only_members(
             && let ([only], None) = (&set.replicas[..], &set.moving)
             && survivor::replica_of(&log).is_ok_and(|stored| stored == only.replica_id)
         {
-            let restated =
-                survivor::make_only_member(journal, &log, super::newest_term(state, group));
+            let restated = survivor::make_only_member(journal, &log, newest_term(state, group));
             restated.await.map_err(in_group(group))?;
         }
     }

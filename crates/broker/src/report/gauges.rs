@@ -6,7 +6,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 
 /// A gauge with a value for each label.
-pub(super) fn family<L: Clone + Eq + std::hash::Hash>(
+pub(crate) fn family<L: Clone + Eq + std::hash::Hash>(
     values: impl IntoIterator<Item = (L, i64)>,
 ) -> Family<L, Gauge> {
     let family = Family::<L, Gauge>::default();
@@ -17,10 +17,10 @@ pub(super) fn family<L: Clone + Eq + std::hash::Hash>(
 }
 
 /// Converts a count to the integer type that labeled gauges use.
-pub(super) fn value(count: usize) -> i64 {
+pub(crate) fn value(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-pub(super) fn seconds(time: Duration) -> ConstGauge<f64> {
+pub(crate) fn seconds(time: Duration) -> ConstGauge<f64> {
     ConstGauge::new(time.as_secs_f64())
 }

@@ -12,7 +12,7 @@ use floe_env::SocketBudget;
 use floe_model::limits::{BATCH_BYTES_MAX, FRAME_BYTES_MAX, LEGACY_BATCH_BYTES_MAX};
 use floe_rpc::LinkLimits;
 
-use crate::NodeConfig;
+use crate::config::NodeConfig;
 
 const MIB: u64 = 1 << 20;
 /// The part of the bound that a node needs without replicas and connections.

@@ -21,8 +21,8 @@ use floe_model::{
 use floe_raft::survivor;
 use floe_record::marker_batch;
 
-use super::gaps::{self, HiddenTransaction};
-use super::{SurvivalError, in_group, readable};
+use super::gaps::HiddenTransaction;
+use super::{SurvivalError, gaps, in_group, readable};
 use crate::metadata::MetadataWatch;
 use crate::offsets_partition::OffsetsPartitionState;
 

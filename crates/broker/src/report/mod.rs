@@ -1,0 +1,8 @@
+//! The types in which features report their metrics, budgets, findings and readiness.
+
+pub(crate) mod budget;
+pub(crate) mod gauges;
+pub(crate) mod message;
+pub(crate) mod process_usage;
+pub(crate) mod status;
+pub(crate) mod wording;
