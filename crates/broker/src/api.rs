@@ -26,12 +26,12 @@ pub use crate::config::listeners::{
 };
 pub use crate::core::{ListedGroup, Readership};
 pub use crate::error::{BatchFault, Error, OverBudget, RecordFault, StateKind};
-pub use crate::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
+pub use crate::features::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
+pub use crate::features::list_offsets::epochs::EpochEnd;
+pub use crate::features::list_offsets::{FoundOffset, ListOffset, OffsetSought};
 pub use crate::groups::members::JoinOutcome;
 pub use crate::groups::offsets::{Claimant, StableOffsets};
 pub use crate::groups::offsets_view::{OffsetsPage, OffsetsRecord};
-pub use crate::list_offsets::epochs::EpochEnd;
-pub use crate::list_offsets::{FoundOffset, ListOffset, OffsetSought};
 pub use crate::operations::reassignment::PartitionMove;
 pub use crate::partition::{
     AbortedTransaction, ActiveProducer, OpenTransaction, PartitionTransactions,

@@ -18,12 +18,11 @@ mod controller;
 mod core;
 mod disaster_recovery;
 mod error;
-mod fetch;
+mod features;
 mod groups;
 mod health;
 mod leadership;
 mod lifecycle;
-mod list_offsets;
 mod metadata;
 mod native;
 mod offsets_partition;
@@ -53,13 +52,13 @@ pub use self::disaster_recovery::{
     SurvivalError, repair, survive,
 };
 pub use self::error::{NodeFailure, ShutdownError, StartError};
+pub use self::features::tables::indexing::remove_key_files;
 pub use self::health::inspection::ReplicatedState;
 pub use self::lifecycle::node::{Node, start_node};
 pub use self::native::accept::{BoundPort, accept_all, bind_client_port};
 pub use self::operations::admin::Admin;
 pub use self::partition::ProducerAccount;
 pub use self::produce::ProduceAdmission;
-pub use self::replicas::key_index::remove_key_files;
 pub use self::report::status::{NodeStatus, NotReadyReason, PartitionStatus};
 pub use self::security::audit::AuditedChange;
 pub use self::security::authentication::LoginRefusal;

@@ -22,11 +22,11 @@ use super::gaps::HiddenTransaction;
 use super::{
     ResetOffset, SurvivalError, gaps, in_group, readable, reopen_with_recorded_damage, survive_in,
 };
+use crate::features::tables::indexing::remove_key_files;
 use crate::metadata::terms::newest_term;
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
 use crate::partition::{PartitionState, snapshot};
-use crate::replicas::key_index::remove_key_files;
 
 /// What a repair has given up.
 #[derive(Clone, Debug, Default)]

@@ -9,9 +9,9 @@ use floe_rpc::{Failure, GroupPositions, PositionsPage, PositionsRequest, RecordT
 
 use crate::broker::Broker;
 use crate::error::Error;
+use crate::features::list_offsets::search::time_of;
 use crate::groups::offsets::committed;
 use crate::groups::wire_phase;
-use crate::list_offsets::search::time_of;
 
 /// The number of committed offsets at which a page of results is full. The page ends after the consumer group that
 /// reaches this number, so that the response fits into one network frame.

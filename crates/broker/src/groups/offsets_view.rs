@@ -21,7 +21,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::broker::Broker;
 use crate::core::Coordinator;
 use crate::error::Error;
-use crate::list_offsets::{FoundOffset, OffsetSought};
+use crate::features::list_offsets::{FoundOffset, OffsetSought};
 
 /// The offsets of one leader epoch. They last for more than a year at 100,000 changes per second.
 const EPOCH_OFFSETS: i64 = 1 << 42;

@@ -33,7 +33,7 @@ pub(crate) fn all(core: &Core, state: &State) -> Vec<BudgetUsage> {
     all.extend(replicated::all(core, state));
     all.extend(connections(core));
     all.extend(local::all(core));
-    all.extend(crate::replicas::key_index::budgets(core));
+    all.extend(crate::features::tables::budgets::budgets(core));
     all.push(crate::compaction::budget(core));
     all.extend(crate::produce::budgets::all(core));
     all

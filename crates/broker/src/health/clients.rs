@@ -18,7 +18,7 @@ use crate::broker::Broker;
 use crate::core::clients::{REBALANCES, WeakWrite, shortened};
 use crate::core::{Coordinator, CoordinatorRequest};
 use crate::error::Error;
-use crate::list_offsets::search::first_record;
+use crate::features::list_offsets::search::first_record;
 use crate::produce::Produce;
 use crate::retention::forecast::is_expiring;
 

@@ -11,7 +11,6 @@ mod budgets;
 mod compaction;
 mod consumers;
 mod findings;
-mod key_indexes;
 mod partitions;
 mod replication;
 mod scrub;
@@ -72,7 +71,7 @@ pub(crate) fn render(core: &Core) -> String {
     storage::add(core, own);
     scrub::add(core, own);
     compaction::add(core, own);
-    key_indexes::add(core, own);
+    crate::features::tables::metrics::add(core, own);
     transactions::add(core, own);
     authentication::add(core, own);
     add_limits(core, own);

@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use crate::cluster::{inventory, node_facts};
 use crate::core::Core;
 use crate::error::Error;
-use crate::fetch::redirect;
+use crate::features::fetch::redirect;
 use crate::health;
 use crate::lifecycle::formation::init;
 use crate::lifecycle::restore::witness;

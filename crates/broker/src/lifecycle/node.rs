@@ -19,14 +19,15 @@ use crate::config::NodeConfig;
 use crate::config::listeners::ListenerId;
 use crate::core::{ClusterClock, Core};
 use crate::error::{NodeFailure, ShutdownError, StartError};
-use crate::fetch::leases;
+use crate::features::fetch::leases;
+use crate::features::tables::indexing;
 use crate::groups::expiry;
 use crate::lifecycle::cluster_handler::PeerRequestHandler;
 use crate::lifecycle::{bootstrap, cluster_check};
 use crate::native::accept::{BoundPort, bind_client_port};
 use crate::native::listener;
 use crate::operations::upgrade;
-use crate::replicas::{healing, key_index};
+use crate::replicas::healing;
 use crate::security::{audit, enforcement, token_keys};
 use crate::{compaction, health, metadata, retention, transactions};
 
@@ -134,7 +135,7 @@ fn start_background_tasks(core: &Arc<Core>) {
     core.spawn_until_stop(retention::segments::run(Arc::clone(core)));
     core.spawn_until_stop(compaction::run(Arc::clone(core)));
     core.spawn_until_stop(healing::run(Arc::clone(core)));
-    core.spawn(key_index::run(Arc::clone(core)));
+    core.spawn(indexing::run(Arc::clone(core)));
     core.spawn_until_stop(expiry::run(Arc::clone(core)));
     core.spawn_until_stop(transactions::expiry::run(Arc::clone(core)));
     core.spawn_until_stop(transactions::lost_markers::run(Arc::clone(core)));

@@ -11,8 +11,8 @@ use floe_rpc::{Failure, OffsetAt, WireBatch};
 
 use crate::broker::Broker;
 use crate::error::Error;
-use crate::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
-use crate::list_offsets::{ListOffset, OffsetSought};
+use crate::features::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
+use crate::features::list_offsets::{ListOffset, OffsetSought};
 use crate::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
 
 /// The size of all record batches in a produce request.

@@ -13,9 +13,10 @@ use floe_model::{NodeId, RaftGroupId};
 use floe_raft::{PeerAddr, StateMachine};
 use futures::future::BoxFuture;
 
-use super::key_index::check_key_files;
 use crate::core::Core;
-use crate::metadata::{self, MetadataMachine};
+use crate::features::tables::indexing::check_key_files;
+use crate::metadata;
+use crate::metadata::MetadataMachine;
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
 use crate::partition::{DueQueue, PartitionMachine};
 

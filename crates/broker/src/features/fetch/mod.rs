@@ -8,8 +8,8 @@
 //!   still shows it as the partition's owner.
 
 mod follower;
-mod latest;
 pub(crate) mod leases;
+pub(crate) mod read_leases;
 mod read_pass;
 pub(crate) mod redirect;
 
@@ -31,7 +31,7 @@ use crate::error::Error;
 use crate::partition::{AbortedTransaction, Partition};
 
 /// The upper limit on a request's `wait_ms_max`.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long to wait for the controller to confirm that a member owns a partition.
 const CONFIRM: Duration = Duration::from_secs(1);
 

@@ -16,8 +16,8 @@ use super::records::RecordReader;
 use super::{committed, expired};
 use crate::broker::Broker;
 use crate::core::Core;
-use crate::core::key_indexes::IndexedReplica;
 use crate::error::Error;
+use crate::features::tables::IndexedReplica;
 
 /// A page ends after its records were read for this long, because each of them can need a disk read.
 const READ_LIMIT: Duration = Duration::from_millis(500);

@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::merger;
 use crate::core::Core;
-use crate::core::key_indexes::IndexedReplica;
-use crate::core::key_indexes::decoding::{KeyedRecord, inline_limit_bytes, keyed_records};
+use crate::features::tables::IndexedReplica;
+use crate::features::tables::decoding::{KeyedRecord, inline_limit_bytes, keyed_records};
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 use crate::partition::{Partition, read_failure};
 

@@ -20,10 +20,10 @@ use std::time::Duration;
 use floe_model::Offset;
 use floe_rpc::{KeySelection, Latest, LatestPage};
 
-use super::WAIT_MAX;
 use crate::broker::Broker;
-use crate::core::key_indexes::IndexedReplica;
 use crate::error::Error;
+use crate::features::fetch::WAIT_MAX;
+use crate::features::tables::IndexedReplica;
 use crate::metadata::METADATA_TIMEOUT;
 use crate::partition::Partition;
 

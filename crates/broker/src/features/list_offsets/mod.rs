@@ -11,7 +11,7 @@ use floe_rpc::PartitionKey;
 
 use crate::broker::Broker;
 use crate::error::Error;
-use crate::fetch::Isolation;
+use crate::features::fetch::Isolation;
 
 /// A request for one offset of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -21,10 +21,10 @@ use tokio::sync::SemaphorePermit;
 
 use super::{CATCH_UP_LIMIT, records};
 use crate::core::Core;
-use crate::core::key_indexes::IndexedReplica;
-use crate::core::key_indexes::decoding::KeyedRecord;
-use crate::core::key_indexes::tail::{Run, TailSummary, WINDOW_BYTES, hash_of};
 use crate::error::Error;
+use crate::features::tables::IndexedReplica;
+use crate::features::tables::decoding::KeyedRecord;
+use crate::features::tables::tail::{Run, TailSummary, WINDOW_BYTES, hash_of};
 use crate::partition::{StableView, read_failure};
 
 /// The newest committed record of the first selected keys.

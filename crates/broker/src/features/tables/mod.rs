@@ -3,7 +3,11 @@
 //!
 //! Only the replicas of topics with `key.index.enable=true` have an entry here.
 
+pub(crate) mod budgets;
 pub(crate) mod decoding;
+pub(crate) mod indexing;
+mod latest;
+pub(crate) mod metrics;
 mod read_index;
 pub(crate) mod tail;
 mod waiters;

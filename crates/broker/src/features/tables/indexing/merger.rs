@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use super::indexer::{IndexerError, Retry};
 use crate::core::Core;
-use crate::core::key_indexes::IndexedReplica;
+use crate::features::tables::IndexedReplica;
 
 /// Runs until the index is closed. `flushed` signals a new key file.
 pub(super) async fn run(core: &Core, replica: &Arc<IndexedReplica>, flushed: &Notify) {

@@ -15,7 +15,8 @@ use futures::future::join_all;
 use super::follower::leader_of;
 use super::redirect::{GROUPS_MAX, supports_leases};
 use crate::cluster::node_facts;
-use crate::core::{Core, HighWatermarks, READ_LEASE};
+use crate::core::Core;
+use crate::features::fetch::read_leases::{HighWatermarks, READ_LEASE};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader may take to respond.

@@ -8,7 +8,6 @@
 //! - A directory is removed only if metadata that the controller has confirmed no longer needs it. The local
 //!   metadata of a restarted node can be older than the directory.
 
-pub(crate) mod budgets;
 mod indexer;
 mod merger;
 mod scrub;
@@ -24,7 +23,6 @@ use floe_metadata::{LayoutChanges, LayoutCursor, State, Topic};
 use floe_model::{RaftGroupId, ReplicaId, TopicId};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::budgets::budgets;
 pub(crate) use self::scrub::check_key_files;
 use crate::core::Core;
 use crate::metadata::METADATA_TIMEOUT;

@@ -7,7 +7,7 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::core::Core;
 use crate::report::gauges::value;
 
-pub(super) fn add(core: &Core, to: &mut Registry) {
+pub(crate) fn add(core: &Core, to: &mut Registry) {
     let replicas = core.key_indexes.all();
     let usages: Vec<Usage> = replicas.iter().map(|one| one.index.usage()).collect();
     let disk_bytes: u64 = usages.iter().map(|usage| usage.disk_bytes).sum();

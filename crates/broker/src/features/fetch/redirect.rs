@@ -9,7 +9,8 @@ use floe_raft::Member;
 use floe_rpc::{PartitionKey, ReadLease};
 
 use crate::broker::Broker;
-use crate::core::{Core, LeaderProgress, READ_LEASE};
+use crate::core::Core;
+use crate::features::fetch::read_leases::{LeaderProgress, READ_LEASE};
 use crate::partition::Partition;
 
 /// The maximum number of partitions in one request for leases, so that the response fits in a control message.

@@ -17,8 +17,8 @@ use super::tail::{TailKeys, TailSearch};
 use super::{CATCH_UP_LIMIT, changes, confirm_leadership};
 use crate::broker::Broker;
 use crate::core::Core;
-use crate::core::key_indexes::IndexedReplica;
 use crate::error::Error;
+use crate::features::tables::IndexedReplica;
 
 /// How many open transactions one request asks about at a time.
 const CONCURRENT_QUESTIONS: usize = 64;

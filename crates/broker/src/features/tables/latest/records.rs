@@ -13,13 +13,14 @@ use floe_model::Offset;
 use floe_record::{Compression, StampedBatch};
 use floe_rpc::{KeySelection, Latest, LatestRecord};
 
-use super::changes::{self, Found};
+use super::changes;
+use super::changes::Found;
 use crate::core::Core;
-use crate::core::key_indexes::IndexedReplica;
-use crate::core::key_indexes::decoding::{
+use crate::error::Error;
+use crate::features::tables::IndexedReplica;
+use crate::features::tables::decoding::{
     INLINE_DECOMPRESSED_BYTES_MAX, KeyedRecord, inline_limit_bytes, keyed_records,
 };
-use crate::error::Error;
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 use crate::partition::read_failure;
 

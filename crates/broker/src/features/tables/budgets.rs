@@ -1,7 +1,7 @@
 //! The budgets of the key indexes on this node.
 
 use crate::core::Core;
-use crate::core::key_indexes::WAITING_MAX;
+use crate::features::tables::WAITING_MAX;
 use crate::report::budget::{Budget, BudgetUsage};
 
 const SUMMARIES: Budget = Budget {
