@@ -24,22 +24,24 @@ pub use crate::cluster::lookup::{KnownNode, LogEnds};
 pub use crate::config::listeners::{
     AuthenticationMethod, AuthenticationMethods, ListenerId, NamedListener,
 };
-pub use crate::core::{ListedGroup, Readership};
 pub use crate::error::{BatchFault, Error, OverBudget, RecordFault, StateKind};
 pub use crate::features::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
+pub use crate::features::groups::members::JoinOutcome;
+pub use crate::features::groups::offsets::{Claimant, StableOffsets};
+pub use crate::features::groups::offsets_view::{OffsetsPage, OffsetsRecord};
+pub use crate::features::groups::request::{ListedGroup, Readership};
 pub use crate::features::list_offsets::epochs::EpochEnd;
 pub use crate::features::list_offsets::{FoundOffset, ListOffset, OffsetSought};
-pub use crate::groups::members::JoinOutcome;
-pub use crate::groups::offsets::{Claimant, StableOffsets};
-pub use crate::groups::offsets_view::{OffsetsPage, OffsetsRecord};
+pub use crate::features::produce::transactions::ProduceTransaction;
+pub use crate::features::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
+pub use crate::features::transactions::inspection::TransactionStats;
+pub use crate::features::transactions::requests::{
+    INVALID_TRANSACTIONAL_ID, TransactionalProducer,
+};
 pub use crate::operations::reassignment::PartitionMove;
 pub use crate::partition::{
     AbortedTransaction, ActiveProducer, OpenTransaction, PartitionTransactions,
 };
-pub use crate::produce::transactions::ProduceTransaction;
-pub use crate::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
 pub use crate::topics::creation::{PlannedTopic, TopicPlan};
 pub use crate::topics::plan::Intent;
 pub use crate::topics::reserved_names::OFFSETS_VIEW_ID;
-pub use crate::transactions::inspection::TransactionStats;
-pub use crate::transactions::requests::{INVALID_TRANSACTIONAL_ID, TransactionalProducer};

@@ -19,7 +19,6 @@ mod core;
 mod disaster_recovery;
 mod error;
 mod features;
-mod groups;
 mod health;
 mod leadership;
 mod lifecycle;
@@ -28,13 +27,11 @@ mod native;
 mod offsets_partition;
 mod operations;
 mod partition;
-mod produce;
 mod replicas;
 mod report;
 mod retention;
 mod security;
 mod topics;
-mod transactions;
 
 pub use floe_group::classic::Limits as ClassicGroupLimits;
 pub use floe_group::consumer::Limits as ConsumerGroupLimits;
@@ -52,13 +49,13 @@ pub use self::disaster_recovery::{
     SurvivalError, repair, survive,
 };
 pub use self::error::{NodeFailure, ShutdownError, StartError};
+pub use self::features::produce::ProduceAdmission;
 pub use self::features::tables::indexing::remove_key_files;
 pub use self::health::inspection::ReplicatedState;
 pub use self::lifecycle::node::{Node, start_node};
 pub use self::native::accept::{BoundPort, accept_all, bind_client_port};
 pub use self::operations::admin::Admin;
 pub use self::partition::ProducerAccount;
-pub use self::produce::ProduceAdmission;
 pub use self::report::status::{NodeStatus, NotReadyReason, PartitionStatus};
 pub use self::security::audit::AuditedChange;
 pub use self::security::authentication::LoginRefusal;

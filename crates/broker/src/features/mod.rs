@@ -1,5 +1,9 @@
 //! The features of a node.
 
 pub(crate) mod fetch;
+pub(crate) mod groups;
 pub(crate) mod list_offsets;
+pub(crate) mod produce;
+mod producer_ids;
 pub(crate) mod tables;
+pub(crate) mod transactions;

@@ -16,10 +16,11 @@ use floe_rpc::{
 
 use crate::broker::Broker;
 use crate::core::clients::{REBALANCES, WeakWrite, shortened};
-use crate::core::{Coordinator, CoordinatorRequest};
 use crate::error::Error;
+use crate::features::groups::handle::Coordinator;
+use crate::features::groups::request::CoordinatorRequest;
 use crate::features::list_offsets::search::first_record;
-use crate::produce::Produce;
+use crate::features::produce::Produce;
 use crate::retention::forecast::is_expiring;
 
 /// The maximum number of positions in a report, so that it fits into one frame.

@@ -7,14 +7,13 @@
 mod access;
 mod cluster;
 mod compaction;
-mod finding;
+pub(crate) mod finding;
 mod listeners;
 mod local;
 mod messages;
 mod placement;
 mod replicas;
 mod restore;
-mod transactions;
 
 use floe_metadata::State;
 use floe_rpc::{FindingReport, NodeFindings};
@@ -23,7 +22,8 @@ pub(crate) use self::finding::{Finding, MetadataVotes};
 pub(crate) use self::replicas::Survey;
 use crate::broker::Broker;
 use crate::core::Core;
-use crate::health::{budgets, open_transactions};
+use crate::features::transactions::held_back;
+use crate::health::budgets;
 use crate::report::message::Message;
 
 impl Finding {
@@ -71,8 +71,11 @@ impl Core {
         findings.extend(compaction::check(state));
         findings.extend(local::check(self, state));
         findings.extend(restore::check(self, state));
-        let held_back = open_transactions::led_here(self);
-        findings.extend(transactions::check(self.config.node_id, &held_back));
+        let held_back = held_back::led_here(self);
+        findings.extend(crate::features::transactions::findings::check(
+            self.config.node_id,
+            &held_back,
+        ));
         let usages = budgets::all(self, state).into_iter();
         findings.extend(usages.filter(|usage| usage.is_filling()).map(|usage| {
             let node = (!usage.budget.is_cluster_wide).then_some(self.config.node_id);

@@ -46,7 +46,7 @@ pub(super) fn is_supported_by(core: &Core, node: NodeId) -> bool {
 
 /// Asks `node` for the commit index and high watermark of each given Raft group that it leads. Returns `None` if the
 /// node does not respond.
-pub(super) async fn ask(
+pub(crate) async fn ask(
     core: &Core,
     node: NodeId,
     groups: &[RaftGroupId],

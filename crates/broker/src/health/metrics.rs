@@ -9,13 +9,11 @@
 mod authentication;
 mod budgets;
 mod compaction;
-mod consumers;
 mod findings;
 mod partitions;
 mod replication;
 mod scrub;
 mod storage;
-mod transactions;
 
 use std::time::Duration;
 
@@ -63,7 +61,10 @@ pub(crate) fn render(core: &Core) -> String {
     let survey = Survey::of(core, &state);
     let omitted = [
         ("partitions", partitions::add(core, &survey, own)),
-        ("groups", consumers::add(core, &state, own)),
+        (
+            "groups",
+            crate::features::groups::metrics::add(core, &state, own),
+        ),
     ];
     findings::add(core, &state, &survey, own);
     budgets::add(core, &state, own);
@@ -72,7 +73,7 @@ pub(crate) fn render(core: &Core) -> String {
     scrub::add(core, own);
     compaction::add(core, own);
     crate::features::tables::metrics::add(core, own);
-    transactions::add(core, own);
+    crate::features::transactions::metrics::add(core, own);
     authentication::add(core, own);
     add_limits(core, own);
     own.register(

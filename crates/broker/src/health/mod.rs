@@ -13,12 +13,10 @@ mod back_pressure;
 pub(crate) mod budgets;
 mod catch_up;
 mod clients;
-mod committed_offsets;
 pub(crate) mod findings;
 pub(crate) mod inspection;
 pub(crate) mod log_positions;
 pub(crate) mod metrics;
-mod open_transactions;
 mod peer_names;
 mod replica_lag;
 mod slow_disk;
@@ -53,7 +51,7 @@ pub(crate) fn start(core: &Arc<Core>) {
     core.spawn_until_stop(slow_disk::run(Arc::clone(core)));
     core.spawn_until_stop(peer_names::run(Arc::clone(core)));
     core.spawn_until_stop(catch_up::run(Arc::clone(core)));
-    core.spawn_until_stop(committed_offsets::run(Arc::clone(core)));
+    core.spawn_until_stop(crate::features::groups::beyond_end::run(Arc::clone(core)));
 }
 
 /// Keeps this node's own report current. Runs until it is dropped.

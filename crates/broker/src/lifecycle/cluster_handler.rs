@@ -16,12 +16,12 @@ use crate::cluster::{inventory, node_facts};
 use crate::core::Core;
 use crate::error::Error;
 use crate::features::fetch::redirect;
+use crate::features::transactions::peers;
 use crate::health;
 use crate::lifecycle::formation::init;
 use crate::lifecycle::restore::witness;
 use crate::metadata::METADATA_TIMEOUT;
 use crate::operations::upgrade;
-use crate::transactions::peers;
 
 /// Handles the requests from other nodes that are not Raft messages, which the Raft layer passes on. The requests are
 /// refused while the node is starting and after it has stopped. The handler holds only a weak reference to the node,

@@ -20,8 +20,9 @@ use crate::config::listeners::ListenerId;
 use crate::core::{ClusterClock, Core};
 use crate::error::{NodeFailure, ShutdownError, StartError};
 use crate::features::fetch::leases;
+use crate::features::groups::expiry;
 use crate::features::tables::indexing;
-use crate::groups::expiry;
+use crate::features::transactions;
 use crate::lifecycle::cluster_handler::PeerRequestHandler;
 use crate::lifecycle::{bootstrap, cluster_check};
 use crate::native::accept::{BoundPort, bind_client_port};
@@ -29,7 +30,7 @@ use crate::native::listener;
 use crate::operations::upgrade;
 use crate::replicas::healing;
 use crate::security::{audit, enforcement, token_keys};
-use crate::{compaction, health, metadata, retention, transactions};
+use crate::{compaction, health, metadata, retention};
 
 /// The minimum time that Raft groups get to close, however short the shutdown deadline is.
 const CLOSE_LIMIT_MIN: Duration = Duration::from_secs(1);

@@ -5,9 +5,9 @@ use floe_rpc::{Failure, Produce, ProducePartReply};
 
 use crate::api;
 use crate::broker::Broker;
+use crate::features::produce::transactions::ProduceTransaction;
 use crate::native::authorization::ClientService;
 use crate::native::requests::produced_bytes;
-use crate::produce::transactions::ProduceTransaction;
 
 /// The permissions that allow requesting a producer id. Any one of them is enough. If the client has none, the error
 /// names the first permission in this list.

@@ -13,7 +13,7 @@ use crate::broker::Broker;
 use crate::error::Error;
 use crate::features::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
 use crate::features::list_offsets::{ListOffset, OffsetSought};
-use crate::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
+use crate::features::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
 
 /// The size of all record batches in a produce request.
 pub(super) fn produced_bytes(parts: &[wire::ProducePart]) -> usize {

@@ -12,8 +12,8 @@ use floe_rpc::{
 
 use crate::broker::Broker;
 use crate::error::Error;
+use crate::features::transactions::requests::{INVALID_TRANSACTIONAL_ID, TransactionalProducer};
 use crate::native::authorization::ClientService;
-use crate::transactions::requests::{INVALID_TRANSACTIONAL_ID, TransactionalProducer};
 
 impl ClientService {
     pub(super) async fn transaction_coordinator(&self, id: &str) -> Result<NodeAddress, Error> {

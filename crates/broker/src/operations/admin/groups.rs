@@ -9,9 +9,9 @@ use floe_model::{GroupName, Offset};
 use floe_rpc::{CommitOffsets, PartitionKey};
 
 use super::Admin;
-use crate::core::Readership;
 use crate::error::Error;
-use crate::groups::offsets::Claimant;
+use crate::features::groups::offsets::Claimant;
+use crate::features::groups::request::Readership;
 use crate::security::audit::AuditedChange;
 
 impl Admin<'_> {

@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 
 use super::Roll;
 use crate::core::Core;
-use crate::groups::coordinator;
+use crate::features::groups::coordinator;
+use crate::features::transactions;
 use crate::metadata::METADATA_TIMEOUT;
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
 use crate::partition::{CompactionMarks, Partition, PartitionMachine};
-use crate::transactions;
 
 /// The delay before a replica that stopped because of an error is reopened.
 const REOPEN: Duration = Duration::from_secs(5);

@@ -1,0 +1,449 @@
+//! The task of a group coordinator, which runs the membership protocols of the groups in one offsets
+//! partition.
+//!
+//! The coordinator is active while its replica leads the offsets partition. It keeps membership in memory and
+//! stores each generation in the metadata, from which the next coordinator restores the groups.
+//!
+//! Invariants:
+//! - A coordinator commits its epoch to the metadata before it loads any group. From then on the metadata
+//!   refuses changes from earlier coordinators.
+//! - A group's fence is in the offsets log before its members receive a response.
+
+mod admission;
+mod loaded_groups;
+mod members;
+mod proposal;
+mod report;
+mod silence;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_group::{Action, Event, StandaloneCommits, Ticket, TopicShape, Topics, offsets};
+use floe_metadata::{
+    Command, LayoutChanges, LayoutCursor, MetadataRefusal, State, offsets_partition_of,
+};
+use floe_model::{GroupName, LeaderEpoch, MembershipKind, TopicId, TopicName};
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::mpsc;
+
+use self::loaded_groups::LoadedGroups;
+use self::members::Occupancy;
+use self::silence::Silence;
+use crate::core::Core;
+use crate::error::{Error, StateKind};
+use crate::features::groups::handle::Coordinator;
+use crate::features::groups::request::{CoordinatorRequest, MemberReply, Reply};
+use crate::metadata::{Budget, METADATA_TIMEOUT, ProposalError};
+use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
+
+/// Starts the group coordinator task for this node's replica of an offsets partition. The task runs until the node
+/// stops or the replica is reopened.
+pub(crate) fn start(core: &Arc<Core>, replica: Arc<OffsetsReplica>, state: &OffsetsPartitionState) {
+    let replaced = replica.replaced.clone();
+    let budget = core.budget(StateKind::Offsets);
+    let (coordinator, requests) = core.coordinators.insert(replica, state, budget);
+    let running = run(Arc::clone(core), coordinator, requests);
+    core.spawn_until_stop(async move {
+        let _replaced = replaced.run_until_cancelled(running).await;
+    });
+}
+
+/// Acts as the group coordinator while the local replica leads its offsets partition, and refuses requests at all other
+/// times.
+async fn run(
+    core: Arc<Core>,
+    coordinator: Arc<Coordinator>,
+    mut requests: mpsc::Receiver<CoordinatorRequest>,
+) {
+    let replica = &coordinator.replica;
+    while let Some(epoch) = refuse_until(replica.leadership_begins(), &mut requests).await {
+        let end = tokio::select! {
+            () = replica.leadership_ends(epoch) => continue,
+            end = serve(&core, &coordinator, epoch, &mut requests) => end,
+        };
+        match end {
+            // A newer coordinator exists, but the local replica has not learned yet that it has lost the leadership.
+            End::Fenced => refuse_until(replica.leadership_ends(epoch), &mut requests).await,
+            End::Again => {}
+            End::Closed => return,
+        }
+    }
+}
+
+async fn refuse_until<T>(
+    event: impl Future<Output = T>,
+    requests: &mut mpsc::Receiver<CoordinatorRequest>,
+) -> T {
+    tokio::pin!(event);
+    loop {
+        tokio::select! {
+            biased;
+            outcome = &mut event => return outcome,
+            Some(request) = requests.recv() => request.refuse(Error::NotCoordinator(None)),
+        }
+    }
+}
+
+/// Why the group coordinator stopped serving although the local replica still leads the offsets partition.
+enum End {
+    /// The metadata contains a newer coordinator epoch, so another coordinator has taken over.
+    Fenced,
+    /// One of this coordinator's proposals was refused as outdated. The coordinator must commit its epoch to the
+    /// metadata again, to find out whether another coordinator has replaced it.
+    Again,
+    /// The mailbox is closed.
+    Closed,
+}
+
+/// Commits this coordinator's epoch, then coordinates until it learns that another node may have taken over.
+async fn serve(
+    core: &Arc<Core>,
+    coordinator: &Arc<Coordinator>,
+    epoch: LeaderEpoch,
+    requests: &mut mpsc::Receiver<CoordinatorRequest>,
+) -> End {
+    if !commit_epoch(core, coordinator.replica.index, epoch, requests).await {
+        return End::Fenced;
+    }
+    let mut active = ActiveCoordinator::begin(core, coordinator, epoch).await;
+    let mut metadata = core.metadata.clone();
+    loop {
+        active.publish_usage();
+        let deadline = active.groups.next_deadline_ms();
+        let silence_due_ms = active.silence.due_ms();
+        tokio::select! {
+            biased;
+            Some((group, event)) = active.proposals.next() => active.dispatch(&group, event),
+            Some(written) = active.silence.writing.next() => active.silence_written(written),
+            () = sleep_until(core, silence_due_ms) => active.write_silence(),
+            request = requests.recv() => match request {
+                Some(request) => active.handle(request),
+                None => return End::Closed,
+            },
+            state = metadata.changed() => active.metadata_changed(&state),
+            () = sleep_until(core, deadline) => active.tick(),
+        }
+        if active.is_over {
+            return End::Again;
+        }
+    }
+}
+
+/// Commits the coordinator's epoch to metadata, and returns whether metadata accepted it.
+async fn commit_epoch(
+    core: &Core,
+    offsets_partition: u32,
+    epoch: LeaderEpoch,
+    requests: &mut mpsc::Receiver<CoordinatorRequest>,
+) -> bool {
+    let command = Command::CoordinatorEpoch {
+        offsets_partition,
+        epoch,
+    };
+    loop {
+        let proposed = core.controller.propose(&command, METADATA_TIMEOUT);
+        tokio::pin!(proposed);
+        let outcome = loop {
+            tokio::select! {
+                outcome = &mut proposed => break outcome,
+                Some(request) = requests.recv() => request.refuse(Error::CoordinatorLoading),
+            }
+        };
+        match outcome {
+            Ok(_) => return true,
+            Err(ProposalError::Refused(MetadataRefusal::CoordinatorFenced { .. })) => return false,
+            Err(error) => {
+                tracing::warn!(offsets_partition, %error, "failed to commit the coordinator's epoch; retrying");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+}
+
+async fn sleep_until(core: &Core, deadline_ms: Option<u64>) {
+    match deadline_ms {
+        Some(deadline_ms) => {
+            let left_ms = deadline_ms.saturating_sub(now_ms(core));
+            tokio::time::sleep(Duration::from_millis(left_ms)).await;
+        }
+        None => std::future::pending().await,
+    }
+}
+
+fn now_ms(core: &Core) -> u64 {
+    u64::try_from(core.env.clock.now().as_millis()).unwrap_or(u64::MAX)
+}
+
+struct ActiveCoordinator {
+    core: Arc<Core>,
+    coordinator: Arc<Coordinator>,
+    epoch: LeaderEpoch,
+    groups: LoadedGroups,
+    budget: Budget,
+    layout: LayoutCursor,
+    /// The pending proposals to the metadata log and to the log of committed offsets. Each future returns the name of a
+    /// consumer group and the event to pass to that group.
+    proposals: FuturesUnordered<BoxFuture<'static, (GroupName, Event)>>,
+    /// Offset commits from clients that are not group members. Each commit waits until the coordinator is certain that
+    /// the consumer group has no members.
+    standalone: BTreeMap<GroupName, Vec<Reply<()>>>,
+    /// The requests of members that are waiting for a response.
+    waiting: BTreeMap<Ticket, MemberReply>,
+    next_ticket: u64,
+    silence: Silence,
+    is_over: bool,
+}
+
+impl ActiveCoordinator {
+    /// Takes over the groups of the previous coordinator. Groups with members are loaded at once, so that the
+    /// sessions of failed members time out. Other groups are loaded on first use.
+    async fn begin(core: &Arc<Core>, coordinator: &Arc<Coordinator>, epoch: LeaderEpoch) -> Self {
+        let state = core.metadata.state();
+        let mut active = Self {
+            core: Arc::clone(core),
+            coordinator: Arc::clone(coordinator),
+            epoch,
+            groups: LoadedGroups::default(),
+            budget: core.budget(StateKind::Groups),
+            layout: LayoutCursor::default(),
+            proposals: FuturesUnordered::new(),
+            standalone: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            next_ticket: 0,
+            silence: Silence::default(),
+            is_over: false,
+        };
+        active.follow_topics(&state);
+        let mine = |name: &GroupName| offsets_partition_of(name) == coordinator.replica.index;
+        let mut occupied = Vec::new();
+        for (name, record) in state.groups() {
+            if mine(name) && !record.members.is_empty() {
+                occupied.push((name.clone(), record.kind));
+            }
+        }
+        for (name, kind) in occupied {
+            active.load(&name, kind, &state);
+            // Loading many groups at once would delay the node's heartbeats.
+            tokio::task::yield_now().await;
+        }
+        active.begin_silence(&state);
+        active.forget_topics(coordinator.topics_gone_from(&state));
+        active
+    }
+
+    /// Deletes the committed offsets of deleted topics. A topic is created before anyone commits offsets for
+    /// it, so a topic with offsets that is missing from the metadata has really been deleted.
+    fn forget_topics(&self, topic_ids: BTreeSet<TopicId>) {
+        if topic_ids.is_empty() {
+            return;
+        }
+        let (coordinator, epoch) = (Arc::clone(&self.coordinator), self.epoch);
+        self.core.spawn_until_stop(async move {
+            let command = offsets::Command::ForgetTopics { topic_ids };
+            if let Err(failure) = coordinator.command(epoch, &command).await {
+                // The next coordinator tries again.
+                tracing::debug!(%failure, "failed to delete the offsets of deleted topics");
+            }
+        });
+    }
+
+    fn tick(&mut self) {
+        for name in self.groups.due(now_ms(&self.core)) {
+            self.dispatch(&name, Event::Tick);
+            self.unload_if_unused(&name);
+        }
+    }
+
+    /// Passes an event to a group and executes the resulting actions. Does nothing if the group has been
+    /// unloaded.
+    fn dispatch(&mut self, name: &GroupName, event: Event) {
+        let (now_ms, room_bytes) = (now_ms(&self.core), self.room_bytes());
+        let Some(actions) = self.groups.on_event(name, now_ms, room_bytes, event) else {
+            return;
+        };
+        self.act(name, actions);
+        self.answer_standalone(name);
+    }
+
+    fn act(&mut self, name: &GroupName, actions: Vec<Action>) {
+        for action in actions {
+            let (core, coordinator) = (Arc::clone(&self.core), Arc::clone(&self.coordinator));
+            let (name, epoch) = (name.clone(), self.epoch);
+            match action {
+                Action::Answer(ticket, answer) => {
+                    if let Some(answer) = self.silence.unless_held(ticket, answer)
+                        && let Some(reply) = self.waiting.remove(&ticket)
+                    {
+                        // The member may have stopped waiting.
+                        drop(reply.send(answer.map_err(Error::Group)));
+                    }
+                }
+                Action::Propose(proposed) => self.proposals.push(Box::pin(async move {
+                    let event = proposal::propose(&core, name.clone(), epoch, proposed).await;
+                    (name, event)
+                })),
+                Action::Fence(fence) => self.proposals.push(Box::pin(async move {
+                    (name, proposal::fence(&coordinator, epoch, fence).await)
+                })),
+                Action::ReadRecord => self.proposals.push(Box::pin(async move {
+                    let event = proposal::read(&core, &name).await;
+                    (name, event)
+                })),
+                Action::Close => self.is_over = true,
+            }
+        }
+    }
+
+    fn metadata_changed(&mut self, state: &State) {
+        let index = self.coordinator.replica.index;
+        let newest = state
+            .offsets_partition(index)
+            .map(|one| one.coordinator_epoch);
+        if newest.is_some_and(|newest| newest > self.epoch) {
+            self.is_over = true;
+            return;
+        }
+        if !self.layout.is_at(state) {
+            self.follow_topics(state);
+        }
+    }
+
+    /// Informs the consumer groups about the topics that were created, deleted or given more partitions since the last
+    /// call.
+    fn follow_topics(&mut self, state: &State) {
+        let mut topics = Topics::clone(self.groups.topics());
+        let mut names: Vec<TopicName> = match self.layout.advance(state) {
+            LayoutChanges::Unknown => {
+                let present = state.topics().map(|topic| &topic.name);
+                topics.keys().chain(present).cloned().collect()
+            }
+            LayoutChanges::Only { topics, .. } => topics.into_values().collect(),
+        };
+        self.core.count_examined(names.len());
+        let mut deleted = BTreeSet::new();
+        names.retain(|name| {
+            let (former, shape) = (topics.get(name).copied(), shape_of(state, name));
+            let former_id = former.map(|former| former.topic_id);
+            deleted.extend(former_id.filter(|id| state.topic(id).is_none()));
+            if let Some(shape) = shape {
+                topics.insert_mut(name.clone(), shape);
+            } else {
+                topics.remove_mut(name);
+            }
+            former != shape
+        });
+        self.forget_topics(deleted);
+        if names.is_empty() {
+            return;
+        }
+        let affected = self.groups.set_topics(topics, &names);
+        self.core.count_examined(affected.len());
+        for name in affected {
+            self.dispatch(&name, Event::Tick);
+        }
+    }
+
+    fn handle(&mut self, request: CoordinatorRequest) {
+        match request {
+            CoordinatorRequest::Member {
+                group,
+                request,
+                reply,
+            } => self.handle_member_request(&group, *request, reply),
+            CoordinatorRequest::Standalone { group, reply } => self.standalone(&group, reply),
+            CoordinatorRequest::Describe { group, reply } => {
+                drop(reply.send(self.describe(&group)))
+            }
+            CoordinatorRequest::Readership {
+                group,
+                topics,
+                reply,
+            } => drop(reply.send(self.readership(&group, &topics))),
+            CoordinatorRequest::List { reply } => drop(reply.send(Ok(self.list()))),
+            CoordinatorRequest::Forget { group } => {
+                // Unload the deleted group, unless a member has joined since the deletion. If the group stays loaded,
+                // the controller refuses the group's next proposal, and the group then reads its new generation from
+                // the metadata.
+                if self.is_vacant(&group) {
+                    self.groups.remove(&group);
+                }
+            }
+        }
+    }
+
+    fn is_vacant(&self, name: &GroupName) -> bool {
+        let group = self.groups.get(name);
+        group.is_some_and(|group| group.is_vacant())
+    }
+
+    /// Removes a consumer group from memory if the group is empty and has no stored state, so that a refused join
+    /// leaves nothing behind.
+    fn unload_if_unused(&mut self, name: &GroupName) {
+        if self.is_vacant(name) && !self.standalone.contains_key(name) && !self.is_recorded(name) {
+            self.groups.remove(name);
+        }
+    }
+
+    /// Whether the consumer group is in memory, in the metadata, or in the log of committed offsets.
+    fn is_known(&self, name: &GroupName) -> bool {
+        self.groups.contains(name) || self.is_recorded(name)
+    }
+
+    fn is_recorded(&self, name: &GroupName) -> bool {
+        self.core.metadata.state().group(name).is_some()
+            || self.coordinator.state.lock().fenced(name).is_some()
+    }
+
+    /// Loads a consumer group into memory with the membership protocol that the group used last. Does nothing if the
+    /// group is already loaded.
+    fn load_as_recorded(&mut self, name: &GroupName) -> Result<(), Error> {
+        if self.groups.contains(name) {
+            return Ok(());
+        }
+        let state = self.core.metadata.state();
+        // Kafka treats a group that only stores offsets as a classic group with an empty protocol type.
+        let kind = state
+            .group(name)
+            .map_or(MembershipKind::Classic, |record| record.kind);
+        self.find(name, kind).map_err(|occupancy| match occupancy {
+            Occupancy::Members => Error::InvalidRequest(None),
+            Occupancy::Settling => Error::CoordinatorLoading,
+        })
+    }
+
+    fn standalone(&mut self, name: &GroupName, reply: Reply<()>) {
+        // An interrupted deletion can leave a group in memory although its fence has been deleted. Unload such a group
+        // first.
+        self.unload_if_unused(name);
+        let admitted = self.admit_standalone(name);
+        if let Err(failure) = admitted.and_then(|()| self.load_as_recorded(name)) {
+            return drop(reply.send(Err(failure)));
+        }
+        self.standalone.entry(name.clone()).or_default().push(reply);
+        self.dispatch(name, Event::PrepareStandalone);
+    }
+
+    fn answer_standalone(&mut self, name: &GroupName) {
+        let Some(group) = self.groups.get(name) else {
+            return;
+        };
+        let outcome = match group.standalone_commits() {
+            StandaloneCommits::Pending => return,
+            StandaloneCommits::Ready => Ok(()),
+            StandaloneCommits::HasMembers => Err(Error::GroupNotEmpty),
+        };
+        for reply in self.standalone.remove(name).into_iter().flatten() {
+            drop(reply.send(outcome.clone()));
+        }
+    }
+}
+
+fn shape_of(state: &State, name: &TopicName) -> Option<TopicShape> {
+    state.topic_named(name).map(|topic| TopicShape {
+        topic_id: topic.topic_id,
+        partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
+    })
+}

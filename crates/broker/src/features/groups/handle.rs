@@ -1,0 +1,215 @@
+//! The handles through which requests reach the group coordinators on this node.
+//!
+//! Each replica of an offsets partition has one coordinator. Its task owns the membership of the groups (see
+//! `groups/coordinator.rs`) and receives requests through a bounded mailbox. Committed offsets are replicated
+//! state, so callers read them directly and change them by proposing a command.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use floe_group::Description;
+use floe_group::offsets::{self, OffsetCommit, OffsetsState};
+use floe_metadata::{State, offsets_partition_of};
+use floe_model::{GroupName, LeaderEpoch, TopicId};
+use floe_raft::ProposeError;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{mpsc, oneshot};
+
+use super::request::{CoordinatorRequest, ListedGroup, Readership};
+use crate::error::Error;
+use crate::metadata::{Budget, Grower, METADATA_TIMEOUT, Reservation};
+use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica, SilentMembers};
+
+/// How many requests can wait for one coordinator. Further requests fail with `Busy`.
+const MAILBOX: usize = 4096;
+
+/// The coordinator of the consumer groups that hash to one offsets partition.
+pub(crate) struct Coordinator {
+    pub(crate) replica: Arc<OffsetsReplica>,
+    /// The committed offsets of each consumer group, and each group's fence. Only the Raft state machine changes this
+    /// value.
+    pub(crate) state: Arc<Mutex<OffsetsState>>,
+    /// The replicated list of silent members.
+    pub(crate) silent: Arc<Mutex<SilentMembers>>,
+    /// The estimated memory of the groups, as the coordinator's task last measured it while it was active.
+    pub(crate) groups_bytes: AtomicU64,
+    offsets_budget: Budget,
+    mailbox: mpsc::Sender<CoordinatorRequest>,
+}
+
+/// The group coordinators on this node, by the index of their offsets partition.
+#[derive(Default)]
+pub(crate) struct Coordinators {
+    open: RwLock<BTreeMap<u32, Arc<Coordinator>>>,
+}
+
+impl Coordinators {
+    /// Registers the coordinator of a replica, and returns it with the receiving end of its mailbox.
+    pub(crate) fn insert(
+        &self,
+        replica: Arc<OffsetsReplica>,
+        state: &OffsetsPartitionState,
+        offsets_budget: Budget,
+    ) -> (Arc<Coordinator>, mpsc::Receiver<CoordinatorRequest>) {
+        let (mailbox, requests) = mpsc::channel(MAILBOX);
+        let index = replica.index;
+        let coordinator = Arc::new(Coordinator {
+            replica,
+            state: Arc::clone(&state.groups),
+            silent: Arc::clone(&state.silent),
+            groups_bytes: AtomicU64::new(0),
+            offsets_budget,
+            mailbox,
+        });
+        self.open.write().insert(index, Arc::clone(&coordinator));
+        (coordinator, requests)
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Coordinator>> {
+        self.open.read().values().cloned().collect()
+    }
+
+    pub(crate) fn clear(&self) {
+        self.open.write().clear();
+    }
+
+    /// The coordinator of `group` and its epoch, if this node leads the group's offsets partition.
+    pub(crate) fn of(&self, group: &GroupName) -> Result<(Arc<Coordinator>, LeaderEpoch), Error> {
+        self.at(offsets_partition_of(group))
+    }
+
+    /// The coordinator of an offsets partition and its epoch, if this node leads the partition.
+    pub(crate) fn at(&self, index: u32) -> Result<(Arc<Coordinator>, LeaderEpoch), Error> {
+        let coordinator = self.open.read().get(&index).cloned();
+        let coordinator = coordinator.ok_or(Error::NotCoordinator(None))?;
+        let epoch = coordinator.replica.serving_epoch()?;
+        Ok((coordinator, epoch))
+    }
+}
+
+impl Coordinator {
+    /// Sends a request to the coordinator's task and waits for the response.
+    pub(crate) async fn ask<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> CoordinatorRequest,
+    ) -> Result<T, Error> {
+        let (reply, response) = oneshot::channel();
+        self.mailbox
+            .try_send(request(reply))
+            .map_err(|_| Error::Busy)?;
+        // The channel closes when the coordinator ends before it has answered.
+        response
+            .await
+            .unwrap_or_else(|_| Err(Error::NotCoordinator(None)))
+    }
+
+    /// Waits until the group is certainly empty, so that a client that is not a member may commit offsets.
+    pub(crate) async fn standalone(&self, group: GroupName) -> Result<(), Error> {
+        let asked = self.ask(|reply| CoordinatorRequest::Standalone { group, reply });
+        let timed_out = |_| Err(Error::CoordinatorLoading);
+        tokio::time::timeout(METADATA_TIMEOUT, asked)
+            .await
+            .unwrap_or_else(timed_out)
+    }
+
+    /// Describes a group. The result includes everything that was committed before this call.
+    pub(crate) async fn describe(&self, group: GroupName) -> Result<Description, Error> {
+        self.replica.read_index().await?;
+        self.ask(|reply| CoordinatorRequest::Describe { group, reply })
+            .await
+    }
+
+    /// The groups of this coordinator.
+    pub(crate) async fn list(&self) -> Result<Vec<ListedGroup>, Error> {
+        self.ask(|reply| CoordinatorRequest::List { reply }).await
+    }
+
+    /// Which of `topics` the members of a group subscribe to.
+    pub(crate) async fn readership(
+        &self,
+        group: GroupName,
+        topics: Vec<String>,
+    ) -> Result<Readership, Error> {
+        let request = |reply| CoordinatorRequest::Readership {
+            group,
+            topics,
+            reply,
+        };
+        self.ask(request).await
+    }
+
+    /// Topics that have committed or staged offsets but are missing from metadata.
+    pub(crate) fn topics_gone_from(&self, state: &State) -> BTreeSet<TopicId> {
+        let stored = self.state.lock();
+        let ids = stored.groups().flat_map(|group| stored.committed_by(group));
+        let staged = stored.groups().flat_map(|group| stored.staged_by(group));
+        let ids = ids.map(|(partition, _)| *partition).chain(staged);
+        let ids = ids.map(|partition| partition.topic_id);
+        ids.filter(|id| state.topic(id).is_none()).collect()
+    }
+
+    /// Tells the coordinator that a group was deleted.
+    pub(crate) async fn forget(&self, group: GroupName) {
+        // If the coordinator's task has ended, its in-memory state is gone already.
+        drop(
+            self.mailbox
+                .send(CoordinatorRequest::Forget { group })
+                .await,
+        );
+    }
+
+    /// Proposes a command as the coordinator of `epoch`, and converts any failure into an error for the
+    /// client.
+    pub(crate) async fn command(
+        &self,
+        epoch: LeaderEpoch,
+        command: &offsets::Command,
+    ) -> Result<offsets::OffsetsEffect, Error> {
+        let _reserved = self.admit(command)?;
+        match self.propose(epoch, command).await {
+            Ok(Ok(applied)) => Ok(applied),
+            Ok(Err(refused)) => Err(refused.into()),
+            Err(ProposeError::NotLeader { .. }) => Err(Error::NotCoordinator(None)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Reserves the memory for the offsets that a command would add.
+    fn admit(&self, command: &offsets::Command) -> Result<Option<Reservation<'_>>, Error> {
+        let (group, offsets) = match command {
+            offsets::Command::Commit { group, offsets, .. } => (group, offsets),
+            offsets::Command::Stage(stage) => (&stage.group, &stage.offsets),
+            _ => return Ok(None),
+        };
+        let (budget, state) = (&self.offsets_budget, self.state.lock());
+        let (used, staged) = (state.offsets_bytes() as u64, state.staged_bytes() as u64);
+        let growth = state.growth_bytes(group, offsets) as u64;
+        let grower = match state.committed_by(group).next() {
+            Some(_) => Grower::Existing,
+            None => Grower::New,
+        };
+        if matches!(command, offsets::Command::Commit { .. }) {
+            return budget.reserve(used, growth, grower).map(Some);
+        }
+        // Staged offsets take memory beside the committed ones at first, and then replace them.
+        budget.check(used, 0, growth, grower)?;
+        let bytes: usize = offsets.iter().map(OffsetCommit::size_bytes).sum();
+        budget
+            .reserve_temporary(used, staged, bytes as u64)
+            .map(Some)
+    }
+
+    pub(crate) async fn propose(
+        &self,
+        epoch: LeaderEpoch,
+        command: &offsets::Command,
+    ) -> Result<offsets::Outcome, ProposeError> {
+        let bytes = offsets::encode(command).into();
+        let outcome = self.replica.propose(epoch, bytes).await?;
+        offsets::decode_outcome(&outcome).map_err(|error| {
+            tracing::error!(%error, "unreadable outcome of an offsets command");
+            ProposeError::Unknown
+        })
+    }
+}

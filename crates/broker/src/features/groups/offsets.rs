@@ -1,0 +1,338 @@
+//! Commits, reads and deletes the offsets of consumer groups.
+//!
+//! All kinds of groups store their offsets in the same way, as commands in the log of an offsets partition.
+//!
+//! Invariants:
+//! - The state machine checks each commit against the group's fence, which lists who may commit. A member that
+//!   lost a partition cannot overwrite the offset of the new owner.
+//! - Reads of committed offsets are linearizable.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use floe_group::offsets::{self, CommittedOffset, Committer, OffsetCommit, OffsetsState};
+use floe_group::{Answer, Claim, MemberRefusal, MemberRequest};
+use floe_model::{
+    FencingToken, GroupName, LeaderEpoch, Offset, TopicIdPartition, TransactionError,
+};
+use floe_rpc::{CommitOffsets, FetchOffsets};
+
+use crate::broker::Broker;
+use crate::core::Core;
+use crate::error::Error;
+use crate::features::groups::check_known;
+use crate::features::groups::handle::Coordinator;
+use crate::features::groups::lost_offsets::{check_token_holder, limit_to_log};
+use crate::features::groups::members::{ask, unexpected};
+use crate::features::groups::recreated_topics::rewind_old_positions;
+use crate::features::groups::request::Readership;
+
+/// The value that Floe's own (native) protocol uses for an unknown leader epoch.
+const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
+/// How many times a commit is tried while its group is rebalancing.
+pub(crate) const COMMIT_TRIES: u32 = 3;
+
+/// The sender of an offset commit to a classic or KIP-848 group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Claimant {
+    /// A committer that is not a member; allowed only while the group is empty.
+    Standalone,
+    /// A member.
+    Member(Claim),
+}
+
+/// The offsets of a group for a consumer that must not start from an offset that a transaction is about to replace.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StableOffsets {
+    /// The committed offsets.
+    pub committed: BTreeMap<TopicIdPartition, CommittedOffset>,
+    /// The partitions for which an unfinished transaction has staged an offset. The consumer must ask for them again.
+    pub staged: BTreeSet<TopicIdPartition>,
+}
+
+impl Broker {
+    /// Atomically commits offsets for a consumer group that uses Floe's own protocol. If the sender's fencing token is
+    /// outdated for any one partition, the whole commit fails.
+    ///
+    /// # Errors
+    /// The sender may not commit, this node is not the group's coordinator, or the request timed out.
+    pub async fn commit_offsets(&self, request: CommitOffsets) -> Result<(), Error> {
+        self.check_serving()?;
+        let (coordinator, epoch) = self.core.coordinators.of(&request.group)?;
+        let committer = if request.member_id.is_empty() {
+            coordinator.standalone(request.group.clone()).await?;
+            Committer::Standalone
+        } else {
+            check_token_holder(&coordinator.state.lock(), &request)?;
+            let number = request.number;
+            Committer::Owner { number }
+        };
+        let command = offsets::Command::Commit {
+            group: request.group,
+            committer,
+            at_ms: self.core.clock.wall_ms(),
+            offsets: native_commits(request.offsets),
+        };
+        let offsets::OffsetsEffect::Done = coordinator.command(epoch, &command).await?;
+        Ok(())
+    }
+
+    /// Commits offsets for a classic or KIP-848 group, atomically.
+    ///
+    /// # Errors
+    /// The sender may not commit, this node is not the group's coordinator, or the request timed out.
+    pub async fn store_offsets(
+        &self,
+        group: GroupName,
+        claimant: Claimant,
+        mut offsets: Vec<(TopicIdPartition, CommittedOffset)>,
+    ) -> Result<(), Error> {
+        self.check_serving()?;
+        let (coordinator, epoch) = self.core.coordinators.of(&group)?;
+        let may_be_tool = matches!(claimant, Claimant::Standalone);
+        rewind_old_positions(&self.core, &coordinator, &group, may_be_tool, &mut offsets).await?;
+        let offsets = kafka_commits(&self.core, &group, offsets);
+        let mut command = offsets::Command::Commit {
+            committer: committer(&coordinator, &group, &claimant, &offsets).await?,
+            group,
+            at_ms: self.core.clock.wall_ms(),
+            offsets,
+        };
+        let mut tries_left = COMMIT_TRIES;
+        loop {
+            let Err(failure) = coordinator.command(epoch, &command).await else {
+                return Ok(());
+            };
+            let offsets::Command::Commit {
+                group,
+                committer: right @ Committer::Consumer { .. },
+                offsets,
+                ..
+            } = &mut command
+            else {
+                return Err(failure);
+            };
+            tries_left -= 1;
+            if !is_stale(&failure) || tries_left == 0 {
+                return Err(consumer_refusal(failure));
+            }
+            // The group rebalanced after the coordinator had checked the commit. Ask again, because only the
+            // coordinator knows whether the member still owns these partitions.
+            *right = committer(&coordinator, group, &claimant, offsets).await?;
+        }
+    }
+
+    /// Reads committed offsets for a client of Floe's own protocol. The read is linearizable.
+    ///
+    /// # Errors
+    /// This node is not the group's coordinator, or an unfinished transaction has staged an offset for a partition that
+    /// the request names. A request for all partitions ignores staged offsets.
+    pub async fn fetch_offsets(
+        &self,
+        request: FetchOffsets,
+    ) -> Result<Vec<floe_rpc::CommittedOffset>, Error> {
+        self.check_serving()?;
+        let (coordinator, _) = self.core.coordinators.of(&request.group)?;
+        coordinator.replica.read_index().await?;
+        let wanted: Option<BTreeSet<TopicIdPartition>> =
+            request.partitions.map(|keys| keys.into_iter().collect());
+        let state = coordinator.state.lock();
+        let is_staged = |ids: &BTreeSet<_>| !ids.is_disjoint(&state.staged_by(&request.group));
+        if wanted.as_ref().is_some_and(is_staged) {
+            return Err(TransactionError::UnstableOffsets.into());
+        }
+        let mut committed = committed_in(&state, &request.group);
+        committed.retain(|one| wanted.as_ref().is_none_or(|ids| ids.contains(&one.key)));
+        Ok(committed)
+    }
+
+    /// Reads all committed offsets of a group. The read is linearizable.
+    ///
+    /// # Errors
+    /// This node is not the group's coordinator.
+    pub async fn stored_offsets(
+        &self,
+        group: &GroupName,
+    ) -> Result<BTreeMap<TopicIdPartition, CommittedOffset>, Error> {
+        Ok(self.stable_offsets(group).await?.committed)
+    }
+
+    /// Like [`Broker::stored_offsets`], but also reports which partitions have staged offsets (`require_stable`).
+    ///
+    /// # Errors
+    /// This node is not the group's coordinator.
+    pub async fn stable_offsets(&self, group: &GroupName) -> Result<StableOffsets, Error> {
+        self.check_serving()?;
+        let (coordinator, _) = self.core.coordinators.of(group)?;
+        coordinator.replica.read_index().await?;
+        let state = coordinator.state.lock();
+        let stored = state.committed_by(group);
+        Ok(StableOffsets {
+            committed: stored.map(|(id, stored)| (*id, stored.clone())).collect(),
+            staged: state.staged_by(group),
+        })
+    }
+
+    /// Checks that a member may read its group's offsets. Only KIP-848 groups restrict this: the member epoch
+    /// must be current.
+    ///
+    /// # Errors
+    /// The member is unknown or its epoch is outdated, or this node is not the group's coordinator.
+    pub async fn check_offsets_reader(&self, group: GroupName, claim: Claim) -> Result<(), Error> {
+        self.check_serving()?;
+        let (coordinator, _) = self.core.coordinators.of(&group)?;
+        ask(&coordinator, group, MemberRequest::ReadOffsets(claim)).await?;
+        Ok(())
+    }
+
+    /// Which of `topics` the members of a group subscribe to.
+    ///
+    /// # Errors
+    /// The group does not exist, its members are not consumers, or this node is not its coordinator.
+    pub async fn readership(
+        &self,
+        group: GroupName,
+        topics: Vec<String>,
+    ) -> Result<Readership, Error> {
+        let (coordinator, _) = self.core.coordinators.of(&group)?;
+        check_known(&self.core, &coordinator, &group)?;
+        coordinator.readership(group, topics).await
+    }
+
+    /// Deletes committed offsets. The caller must have checked in `readership` that no member subscribes to
+    /// these partitions.
+    ///
+    /// # Errors
+    /// The subscriptions have changed since `readership` was read, or this node is not the group's
+    /// coordinator.
+    pub async fn delete_offsets(
+        &self,
+        group: GroupName,
+        readership: &Readership,
+        partitions: BTreeSet<TopicIdPartition>,
+    ) -> Result<(), Error> {
+        self.check_serving()?;
+        let (coordinator, epoch) = self.core.coordinators.of(&group)?;
+        let command = match readership.generation {
+            Some(generation) => offsets::Command::DeleteUnread {
+                group,
+                generation,
+                partitions,
+            },
+            None => {
+                coordinator.standalone(group.clone()).await?;
+                offsets::Command::DeleteOffsets { group, partitions }
+            }
+        };
+        match coordinator.command(epoch, &command).await {
+            Ok(offsets::OffsetsEffect::Done) => Ok(()),
+            // The group is rebalancing, so the client must retry.
+            Err(failure) if is_stale(&failure) => Err(Error::CoordinatorLoading),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+/// Converts the offsets in a commit of Floe's own (native) protocol.
+pub(crate) fn native_commits(
+    offsets: Vec<(floe_rpc::CommittedOffset, Option<FencingToken>)>,
+) -> Vec<OffsetCommit> {
+    let commit = |(one, token): (floe_rpc::CommittedOffset, _)| OffsetCommit {
+        partition: one.key,
+        committed: CommittedOffset {
+            offset: one.offset,
+            leader_epoch: Some(one.leader_epoch).filter(|epoch| epoch.0 >= 0),
+            metadata: String::new(),
+        },
+        token,
+    };
+    offsets.into_iter().map(commit).collect()
+}
+
+/// Converts the offsets in a Kafka client's commit, and lowers those that refer to lost records.
+pub(crate) fn kafka_commits(
+    core: &Core,
+    group: &GroupName,
+    offsets: Vec<(TopicIdPartition, CommittedOffset)>,
+) -> Vec<OffsetCommit> {
+    let commit = |(partition, mut committed)| {
+        limit_to_log(core, group, &partition, &mut committed);
+        OffsetCommit {
+            partition,
+            committed,
+            token: None,
+        }
+    };
+    offsets.into_iter().map(commit).collect()
+}
+
+/// Asks the group coordinator whether the sender may commit these offsets. Returns the sender's identity, which the
+/// state machine of the offsets log checks again when it applies the commit.
+pub(crate) async fn committer(
+    coordinator: &Coordinator,
+    group: &GroupName,
+    claimant: &Claimant,
+    offsets: &[OffsetCommit],
+) -> Result<Committer, Error> {
+    let group = group.clone();
+    match claimant {
+        Claimant::Standalone => match coordinator.standalone(group).await {
+            Ok(()) => Ok(Committer::Standalone),
+            Err(Error::GroupNotEmpty) => Err(MemberRefusal::UnknownMember.into()),
+            Err(failure) => Err(failure),
+        },
+        Claimant::Member(claim) => {
+            let partitions = offsets.iter().map(|one| one.partition).collect();
+            match ask(
+                coordinator,
+                group,
+                MemberRequest::Commit(claim.clone(), partitions),
+            )
+            .await?
+            {
+                Answer::Commit(committer) => Ok(committer),
+                answer => Err(unexpected(&answer)),
+            }
+        }
+    }
+}
+
+/// Whether `error` means that the consumer group rebalanced between the coordinator's check of a command and the moment
+/// when the command was applied.
+pub(crate) fn is_stale(error: &Error) -> bool {
+    use offsets::OffsetsRefusal::{StaleGeneration, StaleMemberEpoch};
+    matches!(error, Error::Offsets(refusal)
+        if matches!(**refusal, StaleGeneration { .. } | StaleMemberEpoch { .. }))
+}
+
+/// Translates an error from the state machine of committed offsets into the error that a KIP-848 consumer expects.
+fn consumer_refusal(error: Error) -> Error {
+    match &error {
+        _ if is_stale(&error) => MemberRefusal::StaleMemberEpoch.into(),
+        Error::Offsets(refusal)
+            if matches!(**refusal, offsets::OffsetsRefusal::UnknownMember { .. }) =>
+        {
+            MemberRefusal::UnknownMember.into()
+        }
+        _ => error,
+    }
+}
+
+/// The committed offsets of a consumer group, in the format of Floe's own (native) protocol.
+pub(crate) fn committed(
+    coordinator: &Coordinator,
+    group: &GroupName,
+) -> Vec<floe_rpc::CommittedOffset> {
+    committed_in(&coordinator.state.lock(), group)
+}
+
+fn committed_in(state: &OffsetsState, group: &GroupName) -> Vec<floe_rpc::CommittedOffset> {
+    // Kafka clients store negative offsets to start over. Those are not positions in a log, so leave them out.
+    let places = state.committed_by(group);
+    let places = places.filter(|(_, stored)| stored.offset >= Offset::ZERO);
+    let listed = places.map(|(id, stored)| floe_rpc::CommittedOffset {
+        key: *id,
+        offset: stored.offset,
+        leader_epoch: stored.leader_epoch.unwrap_or(NO_EPOCH),
+    });
+    listed.collect()
+}

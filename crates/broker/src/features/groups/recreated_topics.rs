@@ -1,0 +1,124 @@
+//! Replaces a committed position in a deleted topic with the start of the topic that now has its name (ADR 68).
+//!
+//! Kafka clients commit by name, and would skip the new topic's first records when they resume.
+//!
+//! Invariants:
+//! - An offset is replaced only if its epoch belongs to the deleted topic, or if it lies beyond the end of the log.
+//! - Other nodes are asked only until the group has a position in the new partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use floe_group::offsets::CommittedOffset;
+use floe_model::{GroupName, NodeId, Offset, RaftGroupId, Term, TopicIdPartition};
+use floe_rpc::{ClusterReply, ClusterRequest};
+use futures::future::join_all;
+
+use crate::core::Core;
+use crate::error::Error;
+use crate::features::groups::handle::Coordinator;
+
+/// How long a replica's node may take to report the ends of its logs.
+const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
+
+/// The high watermarks of the partitions that a node leads. A leader that is not ready has none.
+type LogEnds = BTreeMap<RaftGroupId, Option<Offset>>;
+
+/// Rewinds the offsets that belong to a deleted topic. If `may_be_tool`, the committer may be copying the offsets and
+/// epochs of another cluster, so an offset must have an old epoch and also lie beyond the end.
+pub(crate) async fn rewind_old_positions(
+    core: &Core,
+    coordinator: &Coordinator,
+    group: &GroupName,
+    may_be_tool: bool,
+    offsets: &mut [(TopicIdPartition, CommittedOffset)],
+) -> Result<(), Error> {
+    let state = core.metadata.state();
+    let mut doubtful = Vec::new();
+    let mut wanted: BTreeMap<NodeId, BTreeSet<RaftGroupId>> = BTreeMap::new();
+    for (key, committed) in offsets {
+        let base = state.base_term(&key.topic_id);
+        if base == Term(0) {
+            continue;
+        }
+        // No leader has epoch 0, which some clients send instead of none.
+        let epoch = committed.leader_epoch.filter(|epoch| epoch.0 > 0);
+        match (epoch.map(|epoch| epoch.term() <= base), may_be_tool) {
+            (Some(false), _) | (None, true) => {}
+            (Some(true), false) => rewind(committed),
+            (Some(true), true) | (None, false) => {
+                if !is_plausible(core, coordinator, group, key, committed.offset)
+                    && let Some(partition) = state.partition(key)
+                {
+                    let set = &partition.replica_set;
+                    for replica in &set.replicas {
+                        wanted
+                            .entry(replica.node_id)
+                            .or_default()
+                            .insert(set.raft_group);
+                    }
+                    doubtful.push((committed, set));
+                }
+            }
+        }
+    }
+    let asked = wanted
+        .into_iter()
+        .map(|(node, groups)| log_ends(core, node, groups));
+    let answers: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
+    for (committed, set) in doubtful {
+        let ends = || {
+            answers
+                .values()
+                .filter_map(|ends| ends.get(&set.raft_group))
+        };
+        if ends().flatten().any(|end| committed.offset <= *end) {
+            continue;
+        }
+        // A deposed leader reports an outdated end, so every possible successor must have answered.
+        let all_answered = set
+            .replicas
+            .iter()
+            .all(|one| answers.contains_key(&one.node_id));
+        if !all_answered || ends().next().is_none() || ends().any(Option::is_none) {
+            return Err(Error::CoordinatorLoading);
+        }
+        rewind(committed);
+    }
+    Ok(())
+}
+
+fn rewind(committed: &mut CommittedOffset) {
+    committed.offset = committed.offset.min(Offset::ZERO);
+    committed.leader_epoch = None;
+}
+
+/// Whether the local replica has reached the offset, or the group already has a position in the partition.
+fn is_plausible(
+    core: &Core,
+    coordinator: &Coordinator,
+    group: &GroupName,
+    key: &TopicIdPartition,
+    offset: Offset,
+) -> bool {
+    let local = core.partitions.get(key);
+    let end = local.map_or(Offset::ZERO, |it| it.log().high_watermark());
+    let state = coordinator.state.lock();
+    let stored = state.committed(group, key);
+    offset <= end || stored.is_some_and(|it| it.offset > Offset::ZERO)
+}
+
+async fn log_ends(
+    core: &Core,
+    node: NodeId,
+    groups: BTreeSet<RaftGroupId>,
+) -> Option<(NodeId, LogEnds)> {
+    let groups = groups.into_iter().collect();
+    let request = ClusterRequest::LogPositions { groups };
+    let reply = core.raft.cluster_call(node, request, RESPONSE_LIMIT).await;
+    let Ok(ClusterReply::LogPositions(positions)) = reply else {
+        return None;
+    };
+    let ends = positions.iter().map(|one| (one.group, one.high_watermark));
+    Some((node, ends.collect()))
+}

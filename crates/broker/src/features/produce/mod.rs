@@ -1,0 +1,354 @@
+//! Serves Produce: validates record batches, appends them to their partitions and returns their offsets.
+//!
+//! A request first waits until it fits into the node's memory budget ([`Broker::admit_produce`]). Then
+//! [`Broker::produce`] queues its batches and returns a future for the result.
+//!
+//! Invariant: there is no await between admission and the queue of each partition, so the requests of one
+//! connection are appended in the order in which they were sent.
+//!
+//! Futures for rare cases are boxed, because they would enlarge the future of every request.
+
+pub(crate) mod budgets;
+pub(crate) mod transactions;
+pub(crate) mod validation;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use floe_model::{Acks, LeaderEpoch, Offset, TransactionError};
+use floe_record::BatchHeader;
+use floe_rpc::{PartitionKey, WaitTarget};
+use futures::FutureExt as _;
+
+use self::transactions::ProduceTransaction;
+use self::validation::BatchValidator;
+use crate::broker::{Broker, Location};
+use crate::error::{Error, timed_out};
+use crate::partition::{
+    BatchIdentity, NewBatch, Partition, PendingAppend, ProduceMemory, ProducerAccount, Verifier,
+};
+
+/// The upper limit on a request's timeout.
+const TIMEOUT_MAX: Duration = Duration::from_secs(120);
+/// The offset that is reported when the real one is not known, as with acks=0.
+const NO_OFFSET: Offset = Offset(-1);
+
+/// A request to append record batches to partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Produce {
+    /// Which replicas must have the batches before the response is sent.
+    pub acks: Acks,
+    /// How long to wait for those replicas.
+    pub timeout_ms: u32,
+    /// The batches, by partition.
+    pub parts: Vec<ProducePart>,
+    /// The transaction, without which transactional batches are refused.
+    pub transaction: Option<ProduceTransaction>,
+}
+
+/// The batches of a [`Produce`] request for one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProducePart {
+    /// The partition.
+    pub key: PartitionKey,
+    /// Record batches in Kafka's v2 format, in the order in which they are appended.
+    pub batches: Vec<Bytes>,
+}
+
+/// The result of one [`ProducePart`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProducePartReply {
+    /// The partition.
+    pub key: PartitionKey,
+    /// The result for this partition. An error applies to the first batch that failed and to all later batches for the
+    /// same partition.
+    pub outcome: Result<ProduceReceipt, Error>,
+}
+
+/// Where the batches of a [`ProducePart`] were appended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProduceReceipt {
+    /// The base offset of each batch. A duplicate batch reports the offset of the original.
+    pub base_offsets: Vec<Offset>,
+    /// The epoch of the leader that appended the batches.
+    pub leader_epoch: LeaderEpoch,
+    /// The timestamp that the broker gave the records, if the topic uses `LogAppendTime`.
+    pub append_time_ms: Option<i64>,
+}
+
+/// The state of one [`ProducePart`] after the request has been started.
+enum PendingPart {
+    /// The valid batches were passed to the partition.
+    Appending {
+        append: PendingAppend,
+        batch_count: usize,
+        /// The error of the first invalid batch. That batch and all later ones were dropped.
+        invalid: Option<Error>,
+        append_time_ms: Option<i64>,
+    },
+    /// This node does not lead the partition.
+    Refused(Error),
+    /// The partition is missing from this node's metadata, which may be stale.
+    Unknown,
+}
+
+/// What the parts of one request have in common.
+struct SharedByParts {
+    acks: Acks,
+    request_bytes: usize,
+    admitted: Arc<ProduceMemory>,
+    verifier: Option<Verifier>,
+}
+
+/// The result of a produce request's wait for space in the node's memory budget.
+pub struct ProduceAdmission {
+    memory: Result<ProduceMemory, Error>,
+    waited: Duration,
+}
+
+impl Broker {
+    /// Waits until a produce request of `size_bytes` fits into the node's memory budget, or until the request times
+    /// out. During the wait, the caller must not start another request from the same connection.
+    ///
+    /// The caller may have a separate memory budget for requests. `free_elsewhere_bytes` returns how much of that
+    /// budget is free.
+    pub async fn admit_produce(
+        &self,
+        account: &Arc<ProducerAccount>,
+        size_bytes: usize,
+        timeout_ms: u32,
+        free_elsewhere_bytes: impl Fn() -> usize,
+    ) -> ProduceAdmission {
+        let budget = &self.core.produce.budget;
+        let free_bytes =
+            || (budget.bytes_max() - budget.bytes_in_use()).min(free_elsewhere_bytes());
+        let taking = async {
+            account.wait_for_own_requests(free_bytes).await;
+            let permit = match budget.take(size_bytes) {
+                Some(permit) => permit,
+                None => Box::pin(budget.wait(size_bytes)).await,
+            };
+            account.charge(permit, size_bytes)
+        };
+        let mut taking = std::pin::pin!(taking);
+        if let Some(memory) = taking.as_mut().now_or_never() {
+            return ProduceAdmission {
+                memory: Ok(memory),
+                waited: Duration::ZERO,
+            };
+        }
+        // Producers with acks=0 often send no timeout, but back pressure must slow them down too.
+        let limit = match timeout_ms {
+            0 => TIMEOUT_MAX,
+            _ => timeout_of(timeout_ms),
+        };
+        let begun = self.core.env.clock.now();
+        let memory = Box::pin(tokio::time::timeout(limit, taking)).await;
+        let waited = self.core.env.clock.now().saturating_sub(begun);
+        self.note_produce_wait(waited);
+        ProduceAdmission {
+            memory: memory.map_err(|_| Error::ProduceBudgetExhausted {
+                in_use_bytes: budget.bytes_in_use(),
+                limit_bytes: budget.bytes_max(),
+            }),
+            waited,
+        }
+    }
+
+    /// Counts the time that a produce request has waited for memory, in the node's budget or in the caller's own.
+    pub fn note_produce_wait(&self, waited: Duration) {
+        self.core.metrics.throttled.inc_by(waited.as_secs_f64());
+    }
+
+    /// Appends record batches. Each part succeeds or fails on its own, and the replies are in request order.
+    /// The batches are already queued when this function returns, before the future is polled.
+    ///
+    /// # Errors
+    /// The node is stopping, or the request timed out while it waited for memory. Nothing was written.
+    pub fn produce(
+        &self,
+        request: Produce,
+        admission: ProduceAdmission,
+    ) -> impl Future<Output = Result<Vec<ProducePartReply>, Error>> + Send + 'static + use<> {
+        let acks = request.acks;
+        let limit = timeout_of(request.timeout_ms).saturating_sub(admission.waited);
+        let count = |failure: &Error| self.core.metrics.failed("produce", failure);
+        let parts = self.start_parts(request, admission.memory);
+        let parts = parts.inspect_err(count);
+        let broker = self.clone();
+        async move { Ok(broker.finish_parts(parts?, acks, limit).await) }
+    }
+
+    fn start_parts(
+        &self,
+        request: Produce,
+        memory: Result<ProduceMemory, Error>,
+    ) -> Result<Vec<(PartitionKey, PendingPart)>, Error> {
+        self.check_serving()?;
+        let admitted = memory.map(Arc::new).inspect_err(|_| {
+            for part in &request.parts {
+                if let Location::Here(partition) = self.locate(part.key) {
+                    partition.remember_refused(identities(&part.batches));
+                }
+            }
+        })?;
+        let shared = SharedByParts {
+            acks: match request.acks {
+                // A transaction could otherwise commit without a batch that its failed leader had acknowledged.
+                Acks::Leader if request.transaction.is_some() => Acks::Quorum,
+                acks => acks,
+            },
+            request_bytes: size_bytes(&request.parts),
+            admitted,
+            verifier: request.transaction.map(|it| self.verifier(it)),
+        };
+        let start = |ProducePart { key, batches }| {
+            let part = match self.locate(key) {
+                Location::Here(partition) => self.start_append(&partition, batches, &shared),
+                Location::Elsewhere(error) => PendingPart::Refused(error),
+                Location::Unknown => PendingPart::Unknown,
+            };
+            (key, part)
+        };
+        Ok(request.parts.into_iter().map(start).collect())
+    }
+
+    /// Validates the batches for one partition and appends those before the first invalid one.
+    fn start_append(
+        &self,
+        partition: &Arc<Partition>,
+        batches: Vec<Bytes>,
+        shared: &SharedByParts,
+    ) -> PendingPart {
+        if let Err(error) = partition.check_elected() {
+            partition.remember_refused(identities(&batches));
+            return PendingPart::Refused(error);
+        }
+        let policy = partition.produce_policy(&self.core.metadata.state());
+        let validator =
+            BatchValidator::new(policy, self.core.clock.wall_ms(), shared.request_bytes)
+                .within(self.core.config.memory);
+        let batch_count = batches.len();
+        let (mut valid, mut records, mut bytes) = (Vec::with_capacity(batch_count), 0, 0);
+        let (mut invalid, mut transactional_producer) = (None, None);
+        for (index, batch) in batches.into_iter().enumerate() {
+            bytes += batch.len() as u64;
+            match validator.validate(index, batch) {
+                Ok((batch, identity)) => {
+                    // One verification covers the whole part, so it must not mix transactions.
+                    if let Some(producer) = identity.and_then(|it| it.transactional_producer())
+                        && *transactional_producer.get_or_insert(producer) != producer
+                    {
+                        invalid = Some(Error::from(TransactionError::InvalidState));
+                        break;
+                    }
+                    records += u64::from(batch.offset_count());
+                    valid.push(NewBatch {
+                        batch,
+                        identity,
+                        acks: shared.acks,
+                        admitted: Arc::clone(&shared.admitted),
+                    });
+                }
+                Err(error) => {
+                    invalid = Some(error);
+                    break;
+                }
+            }
+        }
+        self.core.metrics.produce_records.inc_by(records);
+        self.core.metrics.produce_bytes.inc_by(bytes);
+        PendingPart::Appending {
+            append: partition.append(valid, shared.verifier.clone()),
+            batch_count,
+            invalid,
+            append_time_ms: validator.append_time_ms(),
+        }
+    }
+
+    async fn finish_parts(
+        &self,
+        parts: Vec<(PartitionKey, PendingPart)>,
+        acks: Acks,
+        limit: Duration,
+    ) -> Vec<ProducePartReply> {
+        let deadline = tokio::time::sleep(limit);
+        tokio::pin!(deadline);
+        let mut replies = Vec::with_capacity(parts.len());
+        for (key, part) in parts {
+            let outcome = tokio::select! {
+                biased;
+                outcome = self.finish_part(key, part, acks) => outcome,
+                () = &mut deadline => Err(timed_out(WaitTarget::Majority, limit)),
+            };
+            if let Err(error) = &outcome {
+                self.core.metrics.failed("produce", error);
+            }
+            replies.push(ProducePartReply { key, outcome });
+        }
+        replies
+    }
+
+    async fn finish_part(
+        &self,
+        key: PartitionKey,
+        part: PendingPart,
+        acks: Acks,
+    ) -> Result<ProduceReceipt, Error> {
+        match part {
+            // With acks=0 the producer does not wait, so only errors that are already known are reported.
+            PendingPart::Appending {
+                append,
+                batch_count,
+                invalid: None,
+                ..
+            } if acks == Acks::None && !append.is_refused() => Ok(ProduceReceipt {
+                base_offsets: vec![NO_OFFSET; batch_count],
+                leader_epoch: LeaderEpoch(-1),
+                append_time_ms: None,
+            }),
+            PendingPart::Appending {
+                append,
+                invalid,
+                append_time_ms,
+                ..
+            } => {
+                let appended = append.wait().await?;
+                if let Some(error) = invalid {
+                    return Err(error);
+                }
+                Ok(ProduceReceipt {
+                    base_offsets: appended.base_offsets,
+                    leader_epoch: appended.leader_epoch,
+                    // Report no append time if a batch was a duplicate. A duplicate keeps the timestamp of the original
+                    // batch, which is not known here.
+                    append_time_ms: append_time_ms.filter(|_| !appended.has_duplicate),
+                })
+            }
+            PendingPart::Refused(error) => Err(error),
+            PendingPart::Unknown => {
+                Box::pin(self.resolve(key)).await?;
+                // The partition was missing from the stale local metadata, but does exist. The request's batches for it
+                // were dropped, so the client must retry.
+                Err(Error::NotLeader(None))
+            }
+        }
+    }
+}
+
+fn timeout_of(timeout_ms: u32) -> Duration {
+    Duration::from_millis(timeout_ms.into()).min(TIMEOUT_MAX)
+}
+
+fn size_bytes(parts: &[ProducePart]) -> usize {
+    let batches = parts.iter().flat_map(|part| &part.batches);
+    batches.map(|batch| batch.len()).sum()
+}
+
+/// The producer ids and sequence numbers in the headers of batches that have not been validated.
+fn identities(batches: &[Bytes]) -> impl Iterator<Item = BatchIdentity> {
+    batches
+        .iter()
+        .filter_map(|batch| BatchIdentity::of(&BatchHeader::read(batch).ok()?))
+}

@@ -1,0 +1,317 @@
+//! The task of a transaction coordinator, which proposes commands, enforces timeouts and writes markers.
+//!
+//! The task is active while its replica leads the offsets partition. Unlike a group coordinator, it does not wait for
+//! the controller when it takes over.
+//!
+//! Invariants:
+//! - Markers are written only for an outcome that is committed and applied.
+//! - A transaction is completed only after every participant has confirmed its marker.
+//! - The task acts on the replicated state, not on the results of its proposals. A proposal whose result is lost
+//!   therefore delays a transaction by at most [`SWEEP_INTERVAL`].
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_model::{LeaderEpoch, TransactionError, TransactionNumber, TransactionalId};
+use floe_transaction::{Action, Command, Effect, Outcome};
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::mpsc;
+
+use super::tracker::Tracker;
+use super::waiting_requests::WaitingRequests;
+use super::{markers, waiting_requests};
+use crate::broker::Broker;
+use crate::core::Core;
+use crate::error::{Error, StateKind};
+use crate::features::transactions::handle::{TransactionCoordinator, TransactionRequest};
+use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
+
+/// How many log entries may be in flight. Requests that arrive meanwhile share the next entry.
+const ENTRIES_IN_FLIGHT_MAX: usize = 4;
+/// How many requests one entry carries, and also how many timeouts and completions.
+const ENTRY_COMMANDS_MAX: usize = 256;
+/// An entry accepts no further request once it adds this many participants.
+const ENTRY_PARTICIPANTS_MAX: usize = 10_000;
+/// How often all unfinished transactions are compared with the replicated state.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Starts the transaction coordinator of this node's replica of an offsets partition. The task runs until the node
+/// stops or the replica is reopened.
+pub(crate) fn start(core: &Arc<Core>, replica: Arc<OffsetsReplica>, state: OffsetsPartitionState) {
+    let replaced = replica.replaced.clone();
+    let budget = core.budget(StateKind::Transactions);
+    let (coordinator, requests) = core.transactions.insert(replica, state, budget);
+    let running = run(Broker::new(Arc::clone(core)), coordinator, requests);
+    core.spawn_until_stop(async move {
+        let _replaced = replaced.run_until_cancelled(running).await;
+    });
+}
+
+/// Coordinates while the local replica leads, and refuses requests at all other times.
+async fn run(
+    broker: Broker,
+    coordinator: Arc<TransactionCoordinator>,
+    mut requests: mpsc::Receiver<TransactionRequest>,
+) {
+    let replica = &coordinator.replica;
+    loop {
+        let epoch = tokio::select! {
+            biased;
+            epoch = replica.leadership_begins() => epoch,
+            Some(request) = requests.recv() => {
+                request.answer(Err(Error::NotCoordinator(None)));
+                continue;
+            }
+        };
+        let Some(epoch) = epoch else {
+            return;
+        };
+        let active = ActiveCoordinator::new(broker.clone(), Arc::clone(&coordinator), epoch);
+        tokio::select! {
+            biased;
+            () = replica.leadership_ends(epoch) => {}
+            () = active.serve(&mut requests) => return,
+        }
+    }
+}
+
+/// A log entry whose proposal has ended. Its last commands are those of `requests`.
+struct ProposedEntry {
+    commands: Vec<Command>,
+    requests: Vec<TransactionRequest>,
+    outcomes: Result<Vec<Outcome>, Error>,
+}
+
+struct ActiveCoordinator {
+    broker: Broker,
+    coordinator: Arc<TransactionCoordinator>,
+    epoch: LeaderEpoch,
+    tracker: Tracker,
+    /// The requests for the next log entry.
+    queued: VecDeque<TransactionRequest>,
+    waiting: WaitingRequests,
+    proposals: FuturesUnordered<BoxFuture<'static, ProposedEntry>>,
+    /// One future for each transaction whose markers are being written.
+    markers: FuturesUnordered<BoxFuture<'static, (TransactionalId, TransactionNumber)>>,
+    sweep_due: Duration,
+}
+
+impl ActiveCoordinator {
+    fn new(broker: Broker, coordinator: Arc<TransactionCoordinator>, epoch: LeaderEpoch) -> Self {
+        Self {
+            broker,
+            coordinator,
+            epoch,
+            tracker: Tracker::default(),
+            queued: VecDeque::new(),
+            waiting: WaitingRequests::default(),
+            proposals: FuturesUnordered::new(),
+            markers: FuturesUnordered::new(),
+            sweep_due: Duration::ZERO,
+        }
+    }
+
+    /// Serves until the mailbox closes. The first sweep takes over the transactions of the previous coordinator.
+    async fn serve(mut self, requests: &mut mpsc::Receiver<TransactionRequest>) {
+        let mut received = Vec::new();
+        loop {
+            let now = self.now();
+            if now >= self.sweep_due {
+                self.sweep(now);
+            }
+            self.waiting.expire(now);
+            self.propose_due(now);
+            let pause = self.next_due().map(|due| due.saturating_sub(now));
+            let has_room = self.queued.len() < ENTRY_COMMANDS_MAX;
+            tokio::select! {
+                biased;
+                Some(entry) = self.proposals.next() => self.finish_entry(entry),
+                Some((id, number)) = self.markers.next() => self.finish_markers(&id, number),
+                count = requests.recv_many(&mut received, ENTRY_COMMANDS_MAX), if has_room => {
+                    if count == 0 {
+                        return;
+                    }
+                    for request in received.drain(..) {
+                        self.admit(request);
+                    }
+                }
+                () = sleep_for(pause) => {}
+            }
+        }
+    }
+
+    fn now(&self) -> Duration {
+        self.broker.core.env.clock.now()
+    }
+
+    /// When the task must wake up even if nothing happens. A coordinator without transactional ids has no timer.
+    fn next_due(&self) -> Option<Duration> {
+        let has_ids = !self.coordinator.state.transactions.lock().is_empty();
+        let can_propose = self.proposals.len() < ENTRIES_IN_FLIGHT_MAX;
+        let due = [
+            has_ids.then_some(self.sweep_due),
+            self.tracker.next_due().filter(|_| can_propose),
+            self.waiting.next_deadline(),
+        ];
+        due.into_iter().flatten().min()
+    }
+
+    fn sweep(&mut self, now: Duration) {
+        self.sweep_due = now + SWEEP_INTERVAL;
+        let mut ids: BTreeSet<TransactionalId> = self.tracker.ids().cloned().collect();
+        let state = self.coordinator.state.transactions.lock();
+        ids.extend(state.unfinished().map(|(id, _)| id.clone()));
+        drop(state);
+        for id in &ids {
+            self.follow(id, now);
+            self.tracker.schedule_completion(id, now);
+        }
+    }
+
+    /// Starts the timeout or the markers of an id's transaction, if its replicated state calls for that.
+    fn follow(&mut self, id: &TransactionalId, now: Duration) {
+        let state = self.coordinator.state.transactions.lock();
+        let record = state.get(id);
+        if self.tracker.follow(id, record, now)
+            && let Some(record) = record
+            && let Some(marker) = record.marker(self.epoch)
+        {
+            let participants = record.participants().iter().copied().collect();
+            let (broker, id) = (self.broker.clone(), id.clone());
+            let replica = Arc::clone(&self.coordinator.replica);
+            self.markers.push(Box::pin(async move {
+                markers::write_all(&broker, &replica, marker, participants).await;
+                (id, marker.number)
+            }));
+        }
+    }
+
+    /// Queues a request for the next entry, unless the request must wait for markers.
+    fn admit(&mut self, request: TransactionRequest) {
+        self.follow(&request.id, self.now());
+        let state = self.coordinator.state.transactions.lock();
+        let record = state.get(&request.id);
+        let is_delayed = record.is_some_and(|record| record.delays(&request.action));
+        drop(state);
+        match is_delayed && self.tracker.completion(&request.id).is_none() {
+            true => self.waiting.push(request),
+            false => self.queued.push_back(request),
+        }
+    }
+
+    fn finish_markers(&mut self, id: &TransactionalId, number: TransactionNumber) {
+        let now = self.now();
+        self.tracker.markers_written(id, number, now);
+        for request in self.waiting.take(id) {
+            self.admit(request);
+        }
+    }
+
+    /// Proposes entries for the queued requests and for what is due, as far as the limit on entries in flight allows.
+    fn propose_due(&mut self, now: Duration) {
+        while self.proposals.len() < ENTRIES_IN_FLIGHT_MAX
+            && (!self.queued.is_empty() || self.tracker.next_due().is_some_and(|due| due <= now))
+        {
+            let requests = self.take_requests();
+            let mut actions = self.tracker.take_actions(now, ENTRY_COMMANDS_MAX);
+            // A request carries the completion that it depends on, because an earlier entry with it may still fail.
+            for request in &requests {
+                let completion = self.tracker.completion(&request.id);
+                let completion = completion.map(|action| (request.id.clone(), action));
+                if let Some(completion) = completion.filter(|one| !actions.contains(one)) {
+                    actions.push(completion);
+                }
+            }
+            let requested = requests.iter();
+            actions.extend(requested.map(|request| (request.id.clone(), request.action.clone())));
+            if actions.is_empty() {
+                continue;
+            }
+            let change = |(id, action)| Command::Change(id, action);
+            let commands: Vec<Command> = actions.into_iter().map(change).collect();
+            let (coordinator, epoch) = (Arc::clone(&self.coordinator), self.epoch);
+            self.proposals.push(Box::pin(async move {
+                let outcomes = coordinator.propose(epoch, &commands).await;
+                ProposedEntry {
+                    commands,
+                    requests,
+                    outcomes,
+                }
+            }));
+        }
+    }
+
+    /// Takes the requests for one entry from the queue. It drops those whose caller has given up, so that the retries
+    /// of a producer during an outage do not use up its epochs.
+    fn take_requests(&mut self) -> Vec<TransactionRequest> {
+        let (mut requests, mut participant_count) = (Vec::new(), 0);
+        while requests.len() < ENTRY_COMMANDS_MAX
+            && participant_count < ENTRY_PARTICIPANTS_MAX
+            && let Some(request) = self.queued.pop_front()
+        {
+            if let Action::Add { participants, .. } = &request.action {
+                participant_count += participants.len();
+            }
+            if !request.reply.is_closed() {
+                requests.push(request);
+            }
+        }
+        requests
+    }
+
+    fn finish_entry(&mut self, entry: ProposedEntry) {
+        let now = self.now();
+        for command in &entry.commands {
+            if let Command::Change(id, _) = command {
+                self.follow(id, now);
+            }
+        }
+        let outcomes = match entry.outcomes {
+            Ok(outcomes) => outcomes,
+            Err(failure) => {
+                for request in entry.requests {
+                    request.answer(Err(failure.clone()));
+                }
+                return;
+            }
+        };
+        let others = entry.commands.len() - entry.requests.len();
+        log_aborts(&entry.commands, &outcomes, others);
+        let outcomes = outcomes.into_iter().skip(others);
+        for (request, outcome) in entry.requests.into_iter().zip(outcomes) {
+            match outcome {
+                Ok(Effect::Aborting) | Err(TransactionError::Concurrent) => {
+                    match now < request.waits_until {
+                        true => self.admit(request),
+                        false => waiting_requests::refuse(request),
+                    }
+                }
+                outcome => request.answer(outcome.map_err(Error::from)),
+            }
+        }
+    }
+}
+
+/// Logs the transactions that an entry has aborted without their producer, to which this looks like fencing. The first
+/// `own_count` commands are the coordinator's own. A repeated abort changes nothing, so it is not logged again.
+fn log_aborts(commands: &[Command], outcomes: &[Outcome], own_count: usize) {
+    for (index, applied) in commands.iter().zip(outcomes).enumerate() {
+        if let (Command::Change(id, Action::Abort { .. }), Ok(Effect::Changed)) = applied {
+            let cause = if index < own_count {
+                "timeout"
+            } else {
+                "operator"
+            };
+            tracing::info!(transactional_id = ?id.as_str(), cause, "aborted a transaction");
+        }
+    }
+}
+
+async fn sleep_for(pause: Option<Duration>) {
+    match pause {
+        Some(pause) => tokio::time::sleep(pause).await,
+        None => std::future::pending().await,
+    }
+}

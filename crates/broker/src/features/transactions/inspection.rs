@@ -1,0 +1,200 @@
+//! Lists and describes transactional ids, for clients, operators and metrics.
+//!
+//! Invariant: the answers to requests are linearizable. Flink finds its open transactions by listing them, and would
+//! leave a transaction open that a stale list omits.
+
+use std::sync::Arc;
+
+use floe_model::{Participant, TransactionOutcome, TransactionalId};
+use floe_raft::RoleState;
+use floe_rpc::{ListTransactions, TransactionInfo, TransactionPhase, TransactionsPage};
+use floe_transaction::{Phase, Record};
+
+use crate::broker::Broker;
+use crate::core::Core;
+use crate::error::Error;
+use crate::features::transactions::handle::TransactionCoordinator;
+
+/// How many transactional ids one page has.
+const PAGE_IDS_MAX: usize = 2000;
+/// A page accepts no further id once it lists this many partitions.
+const PAGE_PARTITIONS_MAX: usize = 100_000;
+
+/// A summary of the transactional ids that a node coordinates.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TransactionStats {
+    /// The number of transactional ids, including idle ones.
+    pub ids: usize,
+    /// The ids whose transaction is open or is being completed.
+    pub unfinished: Vec<TransactionInfo>,
+}
+
+impl Broker {
+    /// Describes a transactional id, or returns `None` if the id is unknown.
+    ///
+    /// # Errors
+    /// This node is not the coordinator.
+    pub async fn describe_transaction(
+        &self,
+        id: &TransactionalId,
+    ) -> Result<Option<TransactionInfo>, Error> {
+        self.check_serving()?;
+        let coordinator = self.core.transactions.of(id)?;
+        coordinator.replica.read_index().await?;
+        let state = coordinator.state.transactions.lock();
+        Ok(state.get(id).map(|record| info(&self.core, id, record)))
+    }
+
+    /// The transactional ids that this node coordinates and for which `keep` returns true, in ascending order.
+    ///
+    /// # Errors
+    /// `CoordinatorLoading` if the lists of all nodes together could be incomplete, because an offsets partition has no
+    /// leader or its leader is changing.
+    pub async fn listed_transactions(
+        &self,
+        keep: impl Fn(&TransactionInfo) -> bool + Send,
+    ) -> Result<Vec<TransactionInfo>, Error> {
+        let coordinators = self.confirmed_coordinators().await?;
+        let metadata = self.core.metadata.state();
+        for partition in metadata.offsets_partitions() {
+            let set = &partition.replica_set;
+            let is_served_here = coordinators
+                .iter()
+                .any(|one| one.replica.raft.id() == set.raft_group);
+            let leader = self.core.live_leader(set);
+            if !is_served_here && leader.is_none_or(|leader| leader == self.core.config.node_id) {
+                return Err(Error::CoordinatorLoading);
+            }
+        }
+        let mut listed = Vec::new();
+        for coordinator in coordinators {
+            let state = coordinator.state.transactions.lock();
+            let infos = state.records(None);
+            let infos = infos.map(|(id, record)| info(&self.core, id, record));
+            listed.extend(infos.filter(|one| keep(one)));
+        }
+        listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+        Ok(listed)
+    }
+
+    /// One page of the transactional ids that this node coordinates, for Floe's own protocol.
+    ///
+    /// # Errors
+    /// The leadership of one of this node's coordinators is changing.
+    pub async fn list_transactions(
+        &self,
+        request: ListTransactions,
+    ) -> Result<TransactionsPage, Error> {
+        let after = request.after.map(TransactionalId::new).transpose();
+        let after = after.map_err(|error| Error::invalid_request(error.to_string()))?;
+        let mut transactions = Vec::new();
+        for coordinator in self.confirmed_coordinators().await? {
+            let state = coordinator.state.transactions.lock();
+            let records = state.records(after.as_ref());
+            let records =
+                records.filter(|(_, record)| request.includes_idle || record.is_unfinished());
+            let records = records.take(PAGE_IDS_MAX + 1);
+            transactions.extend(records.map(|(id, record)| info(&self.core, id, record)));
+        }
+        Ok(first_page(transactions))
+    }
+
+    /// A summary of the transactional ids that this node coordinates. It is read from memory without waiting.
+    #[must_use]
+    pub fn transaction_stats(&self) -> TransactionStats {
+        stats(&self.core)
+    }
+
+    /// Counts what the running offsets replicas on this node hold, including followers: the unfinished transactions,
+    /// and the transactions that have staged offsets. Tests and the simulator use it to detect hanging transactions.
+    #[must_use]
+    pub fn transaction_backlog(&self) -> (usize, usize) {
+        let (mut unfinished, mut staging) = (0, 0);
+        for coordinator in self.core.transactions.all() {
+            if coordinator.replica.raft.role().state != RoleState::Stopped {
+                let state = &coordinator.state;
+                unfinished += state.transactions.lock().unfinished().count();
+                staging += state.groups.lock().staging_transactions().count();
+            }
+        }
+        (unfinished, staging)
+    }
+
+    /// The active coordinators of this node, once their state includes everything that was committed before the call.
+    async fn confirmed_coordinators(&self) -> Result<Vec<Arc<TransactionCoordinator>>, Error> {
+        self.check_serving()?;
+        let mut confirmed = Vec::new();
+        for coordinator in self.core.transactions.all() {
+            if coordinator.replica.is_taking_over() {
+                return Err(Error::CoordinatorLoading);
+            }
+            if coordinator.replica.serving_epoch().is_ok() {
+                let read = coordinator.replica.read_index().await;
+                read.map_err(|_| Error::CoordinatorLoading)?;
+                confirmed.push(coordinator);
+            }
+        }
+        Ok(confirmed)
+    }
+}
+
+/// See [`Broker::transaction_stats`].
+pub(crate) fn stats(core: &Core) -> TransactionStats {
+    let mut stats = TransactionStats::default();
+    for coordinator in core.transactions.active() {
+        let state = coordinator.state.transactions.lock();
+        stats.ids += state.len();
+        let unfinished = state.unfinished();
+        let unfinished = unfinished.map(|(id, record)| info(core, id, record));
+        stats.unfinished.extend(unfinished);
+    }
+    stats
+}
+
+fn first_page(mut transactions: Vec<TransactionInfo>) -> TransactionsPage {
+    transactions.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+    let (mut count, mut partitions) = (0, 0);
+    while count < transactions.len().min(PAGE_IDS_MAX) && partitions < PAGE_PARTITIONS_MAX {
+        partitions += transactions[count].partitions.len();
+        count += 1;
+    }
+    let has_more = count < transactions.len();
+    transactions.truncate(count);
+    TransactionsPage {
+        transactions,
+        has_more,
+    }
+}
+
+fn info(core: &Core, id: &TransactionalId, record: &Record) -> TransactionInfo {
+    let mut partitions = Vec::new();
+    let mut has_offsets = false;
+    for participant in record.participants() {
+        match participant {
+            Participant::Partition(key) => partitions.push(*key),
+            Participant::Offsets(_) => has_offsets = true,
+        }
+    }
+    let age_ms = |began_at_ms: i64| {
+        u64::try_from(core.clock.wall_ms().saturating_sub(began_at_ms)).unwrap_or(0)
+    };
+    TransactionInfo {
+        transactional_id: id.as_str().to_owned(),
+        phase: match record.phase() {
+            Phase::Empty => TransactionPhase::Empty,
+            Phase::Ongoing => TransactionPhase::Ongoing,
+            Phase::Prepare(TransactionOutcome::Commit) => TransactionPhase::PrepareCommit,
+            Phase::Prepare(TransactionOutcome::Abort) => TransactionPhase::PrepareAbort,
+            Phase::Complete(TransactionOutcome::Commit) => TransactionPhase::CompleteCommit,
+            Phase::Complete(TransactionOutcome::Abort) => TransactionPhase::CompleteAbort,
+        },
+        producer_id: record.producer().producer_id,
+        producer_epoch: record.producer().producer_epoch,
+        coordinator: core.config.node_id,
+        timeout_ms: record.timeout_ms(),
+        open_for_ms: record.began_at_ms().map(age_ms),
+        began_at_ms: record.began_at_ms(),
+        partitions,
+        has_offsets,
+    }
+}

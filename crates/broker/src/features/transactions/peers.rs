@@ -1,0 +1,247 @@
+//! Carries verifications and markers between nodes.
+//!
+//! The calls travel on the control connection, which also carries heartbeats and votes. Only a few requests per node
+//! are therefore in flight, and the calls that accumulate meanwhile share the next request.
+//!
+//! Invariants:
+//! - Markers and verifications never share a request, because a verification may wait for a marker.
+//! - A call that is lost, late or dropped is reported as `Unavailable`, and its caller repeats it.
+//! - If the link to a leader is down, a third node relays the call. A relay never uses another relay.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::transaction_partition_of;
+use floe_model::{NodeId, Participant, RaftGroupId};
+use floe_rpc::{ClusterReply, ClusterRequest, TransactionCall, TransactionReply};
+use futures::future::{BoxFuture, join_all};
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::oneshot;
+
+use super::{lost_markers, markers, pending_commits, verification};
+use crate::broker::Broker;
+use crate::core::Core;
+use crate::error::Error;
+use crate::features::transactions::handle::OutgoingCall;
+
+/// How long the receiver works on one call.
+const SERVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the sender waits for the response to a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(2500);
+/// How many requests with one kind of call are in flight to one node.
+const REQUESTS_IN_FLIGHT_MAX: usize = 8;
+/// How many calls share a request. Even with the longest transactional ids, they fit into a control frame.
+const REQUEST_CALLS_MAX: usize = 512;
+/// How many calls of one kind can wait for one node. Further calls fail at once.
+const QUEUED_CALLS_MAX: usize = 16_384;
+
+/// Executes a call on the leader that must serve it, which may be this node.
+pub(super) async fn call(broker: &Broker, call: TransactionCall) -> TransactionReply {
+    if let Some(leader) = reachable_leader(broker, &call) {
+        return call_leader(broker, leader, call).await;
+    }
+    let Some(relay) = random_relay(&broker.core) else {
+        return TransactionReply::Unavailable;
+    };
+    call_peer(broker, relay, true, call).await
+}
+
+/// Passes on the call of a node that cannot reach the leader.
+async fn relay(broker: &Broker, call: TransactionCall) -> TransactionReply {
+    let Some(leader) = reachable_leader(broker, &call) else {
+        return TransactionReply::Unavailable;
+    };
+    let replied = tokio::time::timeout(SERVE_TIMEOUT, call_leader(broker, leader, call)).await;
+    replied.unwrap_or(TransactionReply::Unavailable)
+}
+
+/// The leader that must serve a call, if it is known and this node can exchange messages with it.
+fn reachable_leader(broker: &Broker, call: &TransactionCall) -> Option<NodeId> {
+    let core = &broker.core;
+    let state = core.metadata.state();
+    let group = match call {
+        TransactionCall::Verify(asked) => {
+            RaftGroupId::offsets(transaction_partition_of(&asked.transactional_id))
+        }
+        TransactionCall::WriteMarker(Participant::Offsets(index), _)
+        | TransactionCall::IsCommitting(index, _)
+        | TransactionCall::Inquire(index, ..) => RaftGroupId::offsets(*index),
+        TransactionCall::WriteMarker(Participant::Partition(key), _) => {
+            state.partition(key)?.replica_set.raft_group
+        }
+    };
+    let (leader, _) = broker.leader_of(&state, group)?;
+    (leader == core.config.node_id || core.raft.reaches(leader)).then_some(leader)
+}
+
+/// A reachable peer. The choice is random, so that a repeated call eventually finds one that reaches the leader.
+fn random_relay(core: &Core) -> Option<NodeId> {
+    let state = core.metadata.state();
+    let nodes = state.nodes().map(|node| node.registration.node_id);
+    let peers: Vec<NodeId> = nodes.filter(|&node| core.raft.reaches(node)).collect();
+    let index = core.env.rng.below(peers.len().max(1) as u64);
+    peers.get(usize::try_from(index).ok()?).copied()
+}
+
+async fn call_leader(broker: &Broker, leader: NodeId, call: TransactionCall) -> TransactionReply {
+    match leader == broker.core.config.node_id {
+        true => serve(broker, call).await,
+        false => call_peer(broker, leader, false, call).await,
+    }
+}
+
+async fn call_peer(
+    broker: &Broker,
+    to: NodeId,
+    is_relayed: bool,
+    call: TransactionCall,
+) -> TransactionReply {
+    let (reply, response) = oneshot::channel();
+    let outbox = &broker.core.transactions.outbox;
+    let sent = async {
+        outbox
+            .send(OutgoingCall {
+                to,
+                is_relayed,
+                call,
+                reply,
+            })
+            .await
+            .ok()?;
+        response.await.ok()
+    };
+    let replied = tokio::time::timeout(2 * REQUEST_TIMEOUT, sent).await;
+    let replied = replied.ok().flatten();
+    replied.unwrap_or(TransactionReply::Unavailable)
+}
+
+/// Executes the calls of a request from another node concurrently.
+pub(crate) async fn serve_all(
+    core: Arc<Core>,
+    calls: Vec<TransactionCall>,
+    is_relayed: bool,
+) -> Vec<TransactionReply> {
+    let broker = Broker::new(core);
+    let mut served: Vec<BoxFuture<'_, TransactionReply>> = Vec::with_capacity(calls.len());
+    for call in calls {
+        served.push(match is_relayed {
+            true => Box::pin(relay(&broker, call)),
+            false => serve(&broker, call),
+        });
+    }
+    join_all(served).await
+}
+
+fn serve(broker: &Broker, call: TransactionCall) -> BoxFuture<'_, TransactionReply> {
+    Box::pin(async move {
+        match tokio::time::timeout(SERVE_TIMEOUT, execute(broker, call)).await {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(Error::Transaction(refusal))) => TransactionReply::Refused(refusal),
+            Ok(Err(_)) | Err(_) => TransactionReply::Unavailable,
+        }
+    })
+}
+
+async fn execute(broker: &Broker, call: TransactionCall) -> Result<TransactionReply, Error> {
+    broker.check_serving()?;
+    match call {
+        TransactionCall::Verify(asked) => {
+            let number = verification::verify_here(broker, asked).await?;
+            Ok(TransactionReply::Verified(number))
+        }
+        TransactionCall::WriteMarker(participant, marker) => {
+            markers::write_here(broker, participant, marker).await?;
+            Ok(TransactionReply::Written)
+        }
+        TransactionCall::IsCommitting(index, producer_id) => {
+            pending_commits::answer_here(broker, index, producer_id).await
+        }
+        TransactionCall::Inquire(index, producer_id, number) => {
+            lost_markers::inquire_here(broker, index, producer_id, number).await?;
+            Ok(TransactionReply::Verified(number))
+        }
+    }
+}
+
+/// The calls that may share a request.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Route {
+    to: NodeId,
+    is_relayed: bool,
+    carries_markers: bool,
+}
+
+#[derive(Default)]
+struct RouteQueue {
+    calls: VecDeque<OutgoingCall>,
+    requests_in_flight: usize,
+}
+
+/// Sends this node's calls to other nodes. Runs until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    let outgoing = core.transactions.outgoing.lock().take();
+    let Some(mut outgoing) = outgoing else {
+        return;
+    };
+    let mut queues: BTreeMap<Route, RouteQueue> = BTreeMap::new();
+    let mut requests: FuturesUnordered<BoxFuture<'static, Route>> = FuturesUnordered::new();
+    let mut received = Vec::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(route) = requests.next() => queues.entry(route).or_default().requests_in_flight -= 1,
+            count = outgoing.recv_many(&mut received, REQUEST_CALLS_MAX) => if count == 0 {
+                return;
+            },
+        }
+        for one in received.drain(..) {
+            let route = Route {
+                to: one.to,
+                is_relayed: one.is_relayed,
+                carries_markers: matches!(one.call, TransactionCall::WriteMarker(..)),
+            };
+            let calls = &mut queues.entry(route).or_default().calls;
+            if calls.len() < QUEUED_CALLS_MAX {
+                calls.push_back(one);
+            }
+        }
+        for (&route, queue) in &mut queues {
+            while queue.requests_in_flight < REQUESTS_IN_FLIGHT_MAX && !queue.calls.is_empty() {
+                let count = queue.calls.len().min(REQUEST_CALLS_MAX);
+                let calls = queue.calls.drain(..count).collect();
+                queue.requests_in_flight += 1;
+                requests.push(Box::pin(send(Arc::clone(&core), route, calls)));
+            }
+        }
+        queues.retain(|_, queue| queue.requests_in_flight > 0);
+    }
+}
+
+/// Sends one request, and passes the replies to the callers that are still waiting.
+async fn send(core: Arc<Core>, route: Route, mut outgoing: Vec<OutgoingCall>) -> Route {
+    outgoing.retain(|one| !one.reply.is_closed());
+    if outgoing.is_empty() {
+        return route;
+    }
+    let (calls, callers): (Vec<_>, Vec<_>) = outgoing
+        .into_iter()
+        .map(|one| (one.call, one.reply))
+        .unzip();
+    let request = ClusterRequest::Transactions {
+        calls,
+        is_relayed: route.is_relayed,
+    };
+    let asked = core.raft.cluster_call(route.to, request, REQUEST_TIMEOUT);
+    match asked.await {
+        Ok(ClusterReply::Transactions(replies)) if replies.len() == callers.len() => {
+            for (caller, reply) in callers.into_iter().zip(replies) {
+                let _is_waiting = caller.send(reply).is_ok();
+            }
+        }
+        response => {
+            tracing::debug!(node = %route.to, ?response, "a node did not answer transaction calls");
+        }
+    }
+    route
+}
