@@ -12,7 +12,6 @@
 pub mod api;
 mod broker;
 mod cluster;
-mod compaction;
 mod config;
 mod controller;
 mod core;
@@ -29,8 +28,6 @@ mod operations;
 mod partition;
 mod replicas;
 mod report;
-mod retention;
-mod security;
 mod topics;
 
 pub use floe_group::classic::Limits as ClassicGroupLimits;
@@ -41,15 +38,18 @@ pub use self::broker::Broker;
 pub use self::config::limits::StateLimits;
 pub use self::config::memory::MemoryBound;
 pub use self::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};
-pub use self::core::{
-    GatewayBudget, GatewayMetrics, LetThroughRequest, ResponseKind, WITHOUT_TLS, WarningLimit,
-};
+pub use self::core::{GatewayBudget, GatewayMetrics, ResponseKind, WarningLimit};
 pub use self::disaster_recovery::{
     HiddenTransaction, KeptPartition, Repair, RepairError, RepairedGroup, ResetOffset, Survival,
     SurvivalError, repair, survive,
 };
 pub use self::error::{NodeFailure, ShutdownError, StartError};
 pub use self::features::produce::ProduceAdmission;
+pub use self::features::security::access_log::{LetThroughRequest, WITHOUT_TLS};
+pub use self::features::security::audit::AuditedChange;
+pub use self::features::security::authentication::LoginRefusal;
+pub use self::features::security::authorization::{Authorization, Denial};
+pub use self::features::security::sessions::{OpenSession, SESSION_END_GRACE, SESSION_ENDED};
 pub use self::features::tables::indexing::remove_key_files;
 pub use self::health::inspection::ReplicatedState;
 pub use self::lifecycle::node::{Node, start_node};
@@ -57,7 +57,3 @@ pub use self::native::accept::{BoundPort, accept_all, bind_client_port};
 pub use self::operations::admin::Admin;
 pub use self::partition::ProducerAccount;
 pub use self::report::status::{NodeStatus, NotReadyReason, PartitionStatus};
-pub use self::security::audit::AuditedChange;
-pub use self::security::authentication::LoginRefusal;
-pub use self::security::authorization::{Authorization, Denial};
-pub use self::security::sessions::{OpenSession, SESSION_END_GRACE, SESSION_ENDED};

@@ -6,7 +6,6 @@
 //! the folders that work on that state. `tests/shape` checks this.
 
 mod byte_budget;
-mod cleaner;
 pub(crate) mod clients;
 mod cluster;
 mod cluster_clock;
@@ -38,8 +37,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::cleaner::CleanerActivity;
-pub(crate) use self::cleaner::WaitingPass;
 use self::cluster::ClusterState;
 pub(crate) use self::cluster::inventory::Inventory;
 pub(crate) use self::cluster::peer_facts::PeerFacts;
@@ -64,11 +61,10 @@ use self::response_budgets::ResponseBudgets;
 pub use self::response_budgets::ResponseKind;
 pub(crate) use self::security::IneffectiveAcls;
 use self::security::SecurityState;
-pub use self::security::access_log::{LetThroughRequest, WITHOUT_TLS};
-pub(crate) use self::security::audit_log::{AuditLine, Origin, Rejection};
 pub use self::warning_limit::WarningLimit;
 use crate::config::NodeConfig;
 use crate::error::{NodeFailure, StateKind};
+use crate::features::compaction::activity::CleanerActivity;
 use crate::features::fetch::read_leases::ReadLeases;
 use crate::features::groups::handle::Coordinators;
 use crate::features::tables::KeyIndexes;

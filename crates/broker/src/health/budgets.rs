@@ -34,7 +34,7 @@ pub(crate) fn all(core: &Core, state: &State) -> Vec<BudgetUsage> {
     all.extend(connections(core));
     all.extend(local::all(core));
     all.extend(crate::features::tables::budgets::budgets(core));
-    all.push(crate::compaction::budget(core));
+    all.push(crate::features::compaction::budget(core));
     all.extend(crate::features::produce::budgets::all(core));
     all
 }

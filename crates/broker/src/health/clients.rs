@@ -21,7 +21,7 @@ use crate::features::groups::handle::Coordinator;
 use crate::features::groups::request::CoordinatorRequest;
 use crate::features::list_offsets::search::first_record;
 use crate::features::produce::Produce;
-use crate::retention::forecast::is_expiring;
+use crate::features::retention::forecast::is_expiring;
 
 /// The maximum number of positions in a report, so that it fits into one frame.
 const POSITIONS_MAX: usize = 20_000;

@@ -6,13 +6,10 @@
 //!
 //! Invariant: every label has a bounded number of values. Series beyond a limit are omitted and counted.
 
-mod authentication;
 mod budgets;
-mod compaction;
 mod findings;
 mod partitions;
 mod replication;
-mod scrub;
 mod storage;
 
 use std::time::Duration;
@@ -70,11 +67,11 @@ pub(crate) fn render(core: &Core) -> String {
     budgets::add(core, &state, own);
     replication::add(core, own);
     storage::add(core, own);
-    scrub::add(core, own);
-    compaction::add(core, own);
+    crate::features::healing::metrics::add(core, own);
+    crate::features::compaction::metrics::add(core, own);
     crate::features::tables::metrics::add(core, own);
     crate::features::transactions::metrics::add(core, own);
-    authentication::add(core, own);
+    crate::features::security::metrics::add(core, own);
     add_limits(core, own);
     own.register(
         "metrics_omitted",

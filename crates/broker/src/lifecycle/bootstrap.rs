@@ -11,12 +11,13 @@ use floe_raft::OpenRaftGroupError;
 use crate::cluster::{listeners, node_facts};
 use crate::core::Core;
 use crate::error::{Error, NodeFailure};
+use crate::features::healing;
 use crate::leadership::transfer;
 use crate::lifecycle::formation::{ask_for_replica, form_or_join, unfinished, watch_for_seekers};
 use crate::lifecycle::restore::witness;
 use crate::lifecycle::{removal, restore, seeds};
 use crate::metadata::{METADATA_TIMEOUT, MetadataMachine, MetadataPublisher, ProposalError};
-use crate::replicas::{healing, reconciler, reconfiguration};
+use crate::replicas::{reconciler, reconfiguration};
 use crate::{controller, leadership};
 
 /// The interval between attempts to write the creation of a new cluster to the metadata log.

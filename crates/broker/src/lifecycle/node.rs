@@ -21,16 +21,15 @@ use crate::core::{ClusterClock, Core};
 use crate::error::{NodeFailure, ShutdownError, StartError};
 use crate::features::fetch::leases;
 use crate::features::groups::expiry;
+use crate::features::security::{audit, enforcement, token_keys};
 use crate::features::tables::indexing;
-use crate::features::transactions;
+use crate::features::{compaction, healing, retention, transactions};
 use crate::lifecycle::cluster_handler::PeerRequestHandler;
 use crate::lifecycle::{bootstrap, cluster_check};
 use crate::native::accept::{BoundPort, bind_client_port};
 use crate::native::listener;
 use crate::operations::upgrade;
-use crate::replicas::healing;
-use crate::security::{audit, enforcement, token_keys};
-use crate::{compaction, health, metadata, retention};
+use crate::{health, metadata};
 
 /// The minimum time that Raft groups get to close, however short the shutdown deadline is.
 const CLOSE_LIMIT_MIN: Duration = Duration::from_secs(1);

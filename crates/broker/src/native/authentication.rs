@@ -20,8 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
 use crate::config::listeners::{AuthenticationMethod, ListenerId};
+use crate::features::security::authentication::found;
 use crate::native::authorization::ClientService;
-use crate::security::authentication::found;
 
 /// How long an anonymous client waits for this node to learn whether the cluster requires authentication.
 const PHASE_LIMIT: Duration = Duration::from_secs(1);

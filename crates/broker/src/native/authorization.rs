@@ -25,13 +25,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
 use crate::error::Error;
+use crate::features::security::audit::AuditedChange;
+use crate::features::security::authorization::Authorization;
+use crate::features::security::sessions::{OpenSession, SESSION_ENDED};
 use crate::metadata::METADATA_TIMEOUT;
 use crate::native::frame_limit::FrameLimit;
 use crate::operations::admin::Admin;
 use crate::partition::ProducerAccount;
-use crate::security::audit::AuditedChange;
-use crate::security::authorization::Authorization;
-use crate::security::sessions::{OpenSession, SESSION_ENDED};
 
 /// Handles the requests of one connection of Floe's own (native) protocol, on behalf of the principal that the client
 /// authenticated as.

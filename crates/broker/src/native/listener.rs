@@ -20,11 +20,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
 use crate::core::Core;
+use crate::features::security::sessions::SESSION_END_GRACE;
 use crate::native::accept::{BoundPort, accept_all};
 use crate::native::authentication::ConnectionGate;
 use crate::native::authorization::ClientService;
 use crate::native::throttle;
-use crate::security::sessions::SESSION_END_GRACE;
 
 /// The limit on connections that have not finished their handshake.
 const UNAUTHENTICATED_MAX: usize = 1024;

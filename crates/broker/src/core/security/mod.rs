@@ -1,20 +1,15 @@
 //! The shared state of authentication, authorization, quotas and auditing.
 
-pub(super) mod access_log;
-pub(super) mod audit_log;
-pub(super) mod logins;
-pub(super) mod quota_meters;
-
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use self::access_log::AccessLog;
-use self::audit_log::AuditLog;
-use self::logins::Logins;
-use self::quota_meters::QuotaMeters;
+use crate::features::security::access_log::AccessLog;
+use crate::features::security::audit_log::AuditLog;
+use crate::features::security::logins::Logins;
+use crate::features::security::quota_meters::QuotaMeters;
 
 #[derive(Default)]
 pub(crate) struct SecurityState {

@@ -8,9 +8,9 @@ use floe_model::NodeId;
 
 use super::finding::Finding;
 use crate::core::{Core, IneffectiveAcls};
+use crate::features::security::changes::pattern;
 use crate::report::message::Message;
 use crate::report::wording::{choose, listed, nodes};
-use crate::security::changes::pattern;
 
 /// How many ACLs a finding names. The remaining ones are only counted.
 const NAMED_MAX: usize = 5;

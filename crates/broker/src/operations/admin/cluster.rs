@@ -12,7 +12,7 @@ use floe_rpc::{
 
 use super::Admin;
 use crate::error::Error;
-use crate::security::audit::AuditedChange;
+use crate::features::security::audit::AuditedChange;
 
 impl Admin<'_> {
     pub(crate) async fn elect_leaders(self, request: ElectLeaders) -> Result<u32, Error> {

@@ -12,7 +12,7 @@ use super::Admin;
 use crate::error::Error;
 use crate::features::groups::offsets::Claimant;
 use crate::features::groups::request::Readership;
-use crate::security::audit::AuditedChange;
+use crate::features::security::audit::AuditedChange;
 
 impl Admin<'_> {
     /// Deletes a group without members, and its offsets.

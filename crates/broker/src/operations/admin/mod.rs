@@ -19,7 +19,7 @@ use floe_access::{Principal, Resource};
 use floe_model::TopicId;
 
 use crate::broker::Broker;
-use crate::security::audit::AuditedChange;
+use crate::features::security::audit::AuditedChange;
 
 /// Makes and audits changes on behalf of a principal. Each method fails like the [`Broker`] method that it calls.
 #[derive(Clone, Copy)]

@@ -9,7 +9,7 @@ use floe_rpc::{AlterTopic, CreateTopic, PartitionKey, TopicInfo, Topics, TopicsR
 
 use super::Admin;
 use crate::error::Error;
-use crate::security::audit::AuditedChange;
+use crate::features::security::audit::AuditedChange;
 use crate::topics::creation::{PlannedTopic, TopicPlan};
 use crate::topics::plan::Intent;
 

@@ -8,7 +8,7 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::core::Core;
 use crate::report::gauges::seconds;
 
-pub(super) fn add(core: &Core, to: &mut Registry) {
+pub(crate) fn add(core: &Core, to: &mut Registry) {
     add_backlog(core, to);
     to.register(
         "storage_compaction_read_bytes",

@@ -7,7 +7,7 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::core::Core;
 use crate::report::gauges::seconds;
 
-pub(super) fn add(core: &Core, to: &mut Registry) {
+pub(crate) fn add(core: &Core, to: &mut Registry) {
     let journal = core.journal.metrics();
     let counters = [
         (

@@ -3,6 +3,8 @@
 //! Healing needs neither a leader nor the controller. It must work before the metadata replica has opened, because the
 //! damage may be in that replica.
 
+pub(crate) mod metrics;
+
 use std::sync::Arc;
 use std::time::Duration;
 

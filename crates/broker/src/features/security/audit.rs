@@ -10,8 +10,9 @@ use std::sync::Arc;
 use floe_access::{Principal, Protocol};
 
 use crate::broker::Broker;
-use crate::core::{AuditLine, Core, Origin, Rejection};
+use crate::core::Core;
 use crate::error::Error;
+use crate::features::security::audit_log::{AuditLine, Origin, Rejection};
 
 /// Periodically logs how many audit lines were suppressed by rate limits. Runs until the future is dropped.
 pub(crate) async fn run(core: Arc<Core>) {

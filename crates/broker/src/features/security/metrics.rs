@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 
 use crate::core::Core;
 
-pub(super) fn add(core: &Core, to: &mut Registry) {
+pub(crate) fn add(core: &Core, to: &mut Registry) {
     let (tokens, lists) = (
         core.config.tokens.as_ref(),
         core.env.net.revocation_health(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use floe_access::{Operation, Principal, RequiredPermission};
 use parking_lot::Mutex;
 
-use super::super::WarningLimit;
+use crate::core::WarningLimit;
 
 /// The maximum number of entries in each of the two lists in `AccessLog`. Further entries are dropped.
 const LISTED_MAX: usize = 100;

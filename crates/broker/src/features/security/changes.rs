@@ -15,11 +15,11 @@ use floe_model::Level;
 
 use crate::broker::Broker;
 use crate::error::Error;
+use crate::features::security::audit::AuditedChange;
+use crate::features::security::authorization::CONFIRM_LIMIT;
+use crate::features::security::enforcement::refused;
+use crate::features::security::sessions::SESSION_ENDED;
 use crate::metadata::METADATA_TIMEOUT;
-use crate::security::audit::AuditedChange;
-use crate::security::authorization::CONFIRM_LIMIT;
-use crate::security::enforcement::refused;
-use crate::security::sessions::SESSION_ENDED;
 
 /// A cluster younger than this may still be raising its initial feature level.
 const NEW_CLUSTER_MS: i64 = 60_000;

@@ -16,7 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::retry_pause;
-use crate::core::{Core, WaitingPass};
+use crate::core::Core;
+use crate::features::compaction::activity::WaitingPass;
 use crate::partition::Partition;
 
 /// A byte that is read counts this many times less against the rate limit than a byte that is written and synced.

@@ -12,9 +12,11 @@
 //! - The last record of a partition stays, because some consumers read until they have received it.
 //! - Partitions that were never compacted and lack the `compact` policy are never checked.
 
+pub(crate) mod activity;
 mod back_pressure;
 mod bounds;
 mod cleaner;
+pub(crate) mod metrics;
 mod plan;
 mod purge;
 
@@ -32,8 +34,8 @@ pub(crate) use self::back_pressure::budget;
 use self::cleaner::CleanerQueue;
 use self::plan::{Backlog, Plan, Rules};
 use crate::core::{Core, Moment};
+use crate::features::retention::segments::exceeds_share;
 use crate::partition::{CompactionMarks, Control, Partition};
-use crate::retention::segments::exceeds_share;
 
 /// The minimum time between two rounds of checks.
 const CHECK_PAUSE: Duration = Duration::from_millis(50);

@@ -21,7 +21,7 @@ use floe_rpc::{
 use crate::broker::Broker;
 use crate::core::Core;
 use crate::error::{Error, NodeFailure};
-use crate::security::audit::AuditedChange;
+use crate::features::security::audit::AuditedChange;
 
 /// How long a starting node waits for the controller to confirm its metadata, if that metadata has no users. After this
 /// time the node trusts its local metadata.

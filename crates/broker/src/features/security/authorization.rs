@@ -12,8 +12,8 @@ use std::time::Duration;
 use floe_access::{Access, Operation, Phase, Principal, RequiredPermission, Resource};
 
 use crate::broker::Broker;
-use crate::core::LetThroughRequest;
 use crate::error::Error;
+use crate::features::security::access_log::LetThroughRequest;
 
 /// Before denying a request, the node confirms with the controller that its ACLs are current. This is the timeout of
 /// that confirmation.
