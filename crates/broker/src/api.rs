@@ -19,8 +19,8 @@ pub use floe_rpc::{
     TransactionsPage, Trim, WaitTarget,
 };
 
-pub use crate::cluster::hosted::HostedReplica;
-pub use crate::cluster::lookup::{KnownNode, LogEnds};
+pub use crate::broker::hosted::HostedReplica;
+pub use crate::broker::lookup::{KnownNode, LogEnds};
 pub use crate::config::listeners::{
     AuthenticationMethod, AuthenticationMethods, ListenerId, NamedListener,
 };
@@ -32,16 +32,16 @@ pub use crate::features::groups::offsets_view::{OffsetsPage, OffsetsRecord};
 pub use crate::features::groups::request::{ListedGroup, Readership};
 pub use crate::features::list_offsets::epochs::EpochEnd;
 pub use crate::features::list_offsets::{FoundOffset, ListOffset, OffsetSought};
+pub use crate::features::operations::reassignment::PartitionMove;
 pub use crate::features::produce::transactions::ProduceTransaction;
 pub use crate::features::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
+pub use crate::features::topics::creation::{PlannedTopic, TopicPlan};
+pub use crate::features::topics::plan::Intent;
+pub use crate::features::topics::reserved_names::OFFSETS_VIEW_ID;
 pub use crate::features::transactions::inspection::TransactionStats;
 pub use crate::features::transactions::requests::{
     INVALID_TRANSACTIONAL_ID, TransactionalProducer,
 };
-pub use crate::operations::reassignment::PartitionMove;
 pub use crate::partition::{
     AbortedTransaction, ActiveProducer, OpenTransaction, PartitionTransactions,
 };
-pub use crate::topics::creation::{PlannedTopic, TopicPlan};
-pub use crate::topics::plan::Intent;
-pub use crate::topics::reserved_names::OFFSETS_VIEW_ID;

@@ -11,30 +11,25 @@
 
 pub mod api;
 mod broker;
-mod cluster;
 mod config;
-mod controller;
 mod core;
 mod disaster_recovery;
 mod error;
 mod features;
-mod health;
-mod leadership;
-mod lifecycle;
 mod metadata;
 mod native;
+mod node;
 mod offsets_partition;
-mod operations;
 mod partition;
-mod replicas;
 mod report;
-mod topics;
 
 pub use floe_group::classic::Limits as ClassicGroupLimits;
 pub use floe_group::consumer::Limits as ConsumerGroupLimits;
 pub use floe_rpc::PeerGuard;
 
 pub use self::broker::Broker;
+pub use self::broker::admin::Admin;
+pub use self::broker::inspection::ReplicatedState;
 pub use self::config::limits::StateLimits;
 pub use self::config::memory::MemoryBound;
 pub use self::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};
@@ -51,9 +46,7 @@ pub use self::features::security::authentication::LoginRefusal;
 pub use self::features::security::authorization::{Authorization, Denial};
 pub use self::features::security::sessions::{OpenSession, SESSION_END_GRACE, SESSION_ENDED};
 pub use self::features::tables::indexing::remove_key_files;
-pub use self::health::inspection::ReplicatedState;
-pub use self::lifecycle::node::{Node, start_node};
 pub use self::native::accept::{BoundPort, accept_all, bind_client_port};
-pub use self::operations::admin::Admin;
+pub use self::node::{Node, start_node};
 pub use self::partition::ProducerAccount;
 pub use self::report::status::{NodeStatus, NotReadyReason, PartitionStatus};

@@ -12,7 +12,7 @@ use floe_rpc::{DiskSpeed, HealthReport, TrafficSample};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
-use super::clients::{Rebalances, WeakProducers};
+use crate::features::advice::weak_producers::{Rebalances, WeakProducers};
 
 /// A node's report and when it arrived, by this node's monotonic clock.
 pub(crate) struct ReceivedReport {

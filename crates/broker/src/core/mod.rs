@@ -6,7 +6,6 @@
 //! the folders that work on that state. `tests/shape` checks this.
 
 mod byte_budget;
-pub(crate) mod clients;
 mod cluster;
 mod cluster_clock;
 mod counters;
@@ -40,7 +39,6 @@ use tokio_util::task::TaskTracker;
 use self::cluster::ClusterState;
 pub(crate) use self::cluster::inventory::Inventory;
 pub(crate) use self::cluster::peer_facts::PeerFacts;
-pub(crate) use self::cluster::stop_turn::{StopTurn, Turn};
 use self::cluster_clock::age::ExpiryTimer;
 pub(crate) use self::cluster_clock::age::Moment;
 pub(crate) use self::cluster_clock::{ClockDifference, ClusterClock, TimeBounds};
@@ -52,8 +50,6 @@ use self::health::Health;
 pub(crate) use self::health::{MissingSeed, UnresolvedName};
 use self::leadership::LeadershipState;
 use self::lifecycle::LifecycleState;
-pub(crate) use self::lifecycle::objections::{Objection, Objections};
-pub(crate) use self::lifecycle::restore::Evidence;
 use self::partitions::Partitions;
 use self::produce::ProduceState;
 use self::replicas::ReplicasState;

@@ -24,13 +24,13 @@ use floe_rpc::{
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
+use crate::broker::admin::Admin;
 use crate::error::Error;
 use crate::features::security::audit::AuditedChange;
 use crate::features::security::authorization::Authorization;
 use crate::features::security::sessions::{OpenSession, SESSION_ENDED};
 use crate::metadata::METADATA_TIMEOUT;
 use crate::native::frame_limit::FrameLimit;
-use crate::operations::admin::Admin;
 use crate::partition::ProducerAccount;
 
 /// Handles the requests of one connection of Floe's own (native) protocol, on behalf of the principal that the client

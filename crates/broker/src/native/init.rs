@@ -7,7 +7,7 @@
 use floe_rpc::InitOutcome;
 
 use crate::error::Error;
-use crate::lifecycle::formation::init;
+use crate::features::lifecycle::formation::init;
 use crate::native::authorization::ClientService;
 
 const DENIED: &str = "with access.closed, only the local administrator or the holder of a seed node's certificate may create the cluster";

@@ -7,9 +7,9 @@ use floe_metadata::{ConfigEdit, TopicDefaults};
 use floe_rpc::{StricterCleanups, TopicDefault, TopicDefaultEdits};
 
 use crate::error::Error;
+use crate::features::topics::plan::Intent;
 use crate::metadata::METADATA_TIMEOUT;
 use crate::native::authorization::ClientService;
-use crate::topics::plan::Intent;
 
 /// The number of topics that a preview names at most.
 const LISTED_MAX: usize = 10_000;

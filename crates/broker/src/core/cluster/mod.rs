@@ -2,14 +2,14 @@
 
 pub(super) mod inventory;
 pub(super) mod peer_facts;
-pub(super) mod stop_turn;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{Inventory, PeerFacts, StopTurn};
+use super::{Inventory, PeerFacts};
+use crate::features::operations::stop_turn::StopTurn;
 
 #[derive(Default)]
 pub(crate) struct ClusterState {

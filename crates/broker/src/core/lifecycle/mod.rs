@@ -1,9 +1,5 @@
 //! The shared state of this node's start and of its membership in the cluster.
 
-pub(super) mod objections;
-pub(super) mod relocations;
-pub(super) mod restore;
-
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -14,10 +10,10 @@ use floe_model::NodeId;
 use floe_rpc::{FoundingRecord, PeerIdentity};
 use parking_lot::Mutex;
 
-use self::relocations::Relocations;
-use self::restore::RestoreState;
-use super::Objections;
 use crate::config::NodeConfig;
+use crate::features::lifecycle::objections::Objections;
+use crate::features::lifecycle::restore::state::RestoreState;
+use crate::features::replicas::relocations::Relocations;
 
 pub(crate) struct LifecycleState {
     /// The identity of this process at its start. The cluster id may be assigned later.

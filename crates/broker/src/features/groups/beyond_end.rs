@@ -17,7 +17,7 @@ use futures::future::join_all;
 
 use crate::core::Core;
 use crate::features::groups::handle::Coordinator;
-use crate::health::log_positions;
+use crate::features::health::log_positions;
 
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

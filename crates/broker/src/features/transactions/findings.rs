@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use floe_model::NodeId;
 
+use crate::features::health::findings::Finding;
 use crate::features::transactions::held_back::HeldBack;
-use crate::health::findings::finding::Finding;
 use crate::report::wording::Names;
 
 /// The age at which an open transaction is reported. Stream processors keep one open between two checkpoints.

@@ -1,9 +1,0 @@
-//! What this node reports about the cluster and about itself: brokers, leaders, disks and replica sizes.
-
-pub(crate) mod availability;
-pub(crate) mod hosted;
-pub(crate) mod info;
-pub(crate) mod inventory;
-pub(crate) mod listeners;
-pub(crate) mod lookup;
-pub(crate) mod node_facts;

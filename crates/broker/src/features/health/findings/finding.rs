@@ -1,0 +1,447 @@
+//! The kinds of findings, with their severities and their stable names.
+
+use floe_model::{Level, NodeId};
+use floe_rpc::{DiskSpeed, Severity};
+
+use super::access::TokenMismatch;
+use super::listeners::ListenerGap;
+use super::restore::RestoreStage;
+use crate::core::{ClockDifference, IneffectiveAcls, UnresolvedName};
+use crate::features::lifecycle::seeds::AwaitedSeed;
+use crate::report::budget::BudgetUsage;
+use crate::report::wording::Names;
+
+/// A problem of a node or of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Finding {
+    /// The metadata quorum has no running leader or no majority, so the metadata cannot change.
+    WithoutController(MetadataVotes),
+    /// These Raft groups have no leader, so they can be neither written nor read.
+    WithoutLeader(Shortage),
+    /// These groups have a leader, but it cannot commit until a lagging replica has caught up.
+    CannotCommit(Shortage),
+    /// This node cannot create or join a cluster until a seed node answers.
+    WaitingForSeed {
+        /// The waiting node.
+        node: NodeId,
+        /// The seed.
+        awaited: AwaitedSeed,
+    },
+    /// This node has found no cluster, and creates one only on request.
+    WaitingForInit(NodeId),
+    /// This node's data directory was restored to an older state.
+    Restored { node: NodeId, stage: RestoreStage },
+    /// Two running nodes, of which at least one cannot reach the other.
+    LinkDown(NodeId, NodeId),
+    /// This node cannot resolve the host name of a peer.
+    PeerUnresolved {
+        /// This node.
+        node: NodeId,
+        /// The peer.
+        peer: NodeId,
+        /// Its address, and why the lookup failed.
+        name: UnresolvedName,
+    },
+    /// The controller is running, but this node cannot reach it.
+    ControllerUnreachable {
+        /// This node.
+        node: NodeId,
+        /// The controller.
+        controller: NodeId,
+    },
+    /// Consumer groups with a committed offset beyond the end of a log.
+    OffsetsBeyondEnd {
+        /// Their coordinator.
+        node: NodeId,
+        /// The consumer groups.
+        groups: Names,
+    },
+    /// Producers have been waiting for this node's disk or replication for many seconds.
+    BackPressure(NodeId),
+    /// A budget is nearly or completely used up.
+    BudgetFilling {
+        /// The node, or `None` for a budget of the cluster.
+        node: Option<NodeId>,
+        /// The budget.
+        usage: BudgetUsage,
+    },
+    /// Raft groups that would lose their majority if one rack failed.
+    QuorumInOneRack {
+        /// The rack.
+        rack: String,
+        /// The groups.
+        groups: Names,
+        /// How many racks the cluster has.
+        rack_count: usize,
+    },
+    /// Several running nodes advertise the same address.
+    DuplicateAddress {
+        /// The listener, as it is named in the configuration.
+        listener: String,
+        /// The address.
+        address: String,
+        /// The nodes.
+        nodes: Vec<NodeId>,
+    },
+    /// The clients of a named listener cannot reach some running nodes.
+    ListenerMissing(ListenerGap),
+    /// This node's data directory is on a file system that exists in memory only.
+    DataInMemory(NodeId),
+    /// These Raft groups are under-replicated, and one more failure would make them unavailable.
+    AtRisk(Shortage),
+    /// These Raft groups are under-replicated, but can still tolerate another failure.
+    ReplicasMissing(Shortage),
+    /// The metadata quorum has an unreachable voter, or too few voters to tolerate a failure.
+    MetadataAtRisk(MetadataVotes),
+    /// Unreachable nodes.
+    NodesUnreachable {
+        /// The nodes.
+        nodes: Vec<NodeId>,
+        /// One of them whose replicas can all be moved to other nodes, so that it can be removed.
+        removable: Option<NodeId>,
+    },
+    /// Topics that tolerate no failure, although the cluster has enough nodes for more replicas.
+    FewReplicas {
+        /// The topics.
+        topics: Names,
+        /// How many replicas their partitions have.
+        replicas: u32,
+        /// How many they could have.
+        possible: u32,
+    },
+    /// A write or sync failed: the node serves nothing until it is restarted.
+    StoreFailed(NodeId),
+    /// A journal write has not completed for several seconds.
+    DiskHangs {
+        /// The node.
+        node: NodeId,
+        /// Whether the disk is full, so that the write may be waiting for a new journal file.
+        is_full: bool,
+    },
+    /// The disk is much slower than those of other nodes, or was so recently.
+    DiskSlow {
+        /// The node.
+        node: NodeId,
+        /// The latest measurement.
+        speed: DiskSpeed,
+    },
+    /// The free disk space is below `storage.disk_reserve`.
+    DiskFull {
+        /// The node.
+        node: NodeId,
+        /// Whether the node leads partitions, which then reject produce requests.
+        leads: bool,
+    },
+    /// The disk is nearly full.
+    DiskFilling {
+        /// The node.
+        node: NodeId,
+        /// How much of it is used.
+        used_percent: u64,
+        /// What is free.
+        free_bytes: u64,
+    },
+    /// The journal is full, although the disk has free space.
+    JournalFull {
+        /// The node.
+        node: NodeId,
+        /// Whether the node leads partitions, which then reject produce requests.
+        leads: bool,
+    },
+    /// Damaged replicas that are being rebuilt from other replicas.
+    ReplicasDamaged {
+        /// On which node.
+        node: NodeId,
+        /// How many.
+        replicas: usize,
+    },
+    /// Damaged replicas that cannot be rebuilt, because the other replicas are not a majority.
+    RecordsLost {
+        /// On which node.
+        node: NodeId,
+        /// The groups.
+        groups: Names,
+    },
+    /// Replicas with damaged files that could not be healed from the other replicas.
+    RecordsUnreadable {
+        /// On which node.
+        node: NodeId,
+        /// The groups.
+        groups: Names,
+    },
+    /// The scrub has not checked every file within its period.
+    ScrubOverdue {
+        /// The node.
+        node: NodeId,
+        /// The time within which it has checked every file.
+        age_s: u64,
+    },
+    /// Topics with record timestamps in the future.
+    DatedAhead(Names),
+    /// Topics with the `compact` policy that keep every record, because they predate compaction and have not opted in.
+    NotCompacted(Names),
+    /// Partitions in which a transaction has been open for minutes.
+    LongTransaction {
+        /// Their leader.
+        node: NodeId,
+        /// The partitions.
+        partitions: Names,
+        /// The age of the oldest transaction.
+        open_for_ms: u64,
+        /// The number of offsets between the last stable offsets and the high watermarks.
+        unstable_offsets: i64,
+    },
+    /// A node's clock differs from those of the other nodes.
+    ClockOff {
+        /// The node.
+        node: NodeId,
+        /// How far the node's clock is off, and whether a majority of the nodes agrees on which clock is wrong.
+        difference: ClockDifference,
+    },
+    /// A certificate has expired or expires soon.
+    CertificateEnds {
+        /// The node that presents it.
+        node: NodeId,
+        /// Its file.
+        file: String,
+        /// The number of days until the certificate expires. Negative if the certificate has already expired.
+        days_left: i64,
+    },
+    /// A renewed certificate cannot be used, so the node keeps the old one.
+    CertificateKept {
+        /// The node.
+        node: NodeId,
+        /// Why not.
+        fault: String,
+    },
+    /// The file of certificate revocation lists cannot be used, so the node keeps the earlier lists.
+    CrlReloadFailed(NodeId),
+    /// A certificate revocation list is past its next update time.
+    CrlOutdated(NodeId),
+    /// The identity provider's keys cannot be loaded.
+    JwksReloadFailed(NodeId),
+    /// The node has none of the identity provider's keys, so it accepts no token.
+    JwksUnavailable(NodeId),
+    /// Some nodes have other single sign-on settings than the rest.
+    TokenSettingsDiffer(TokenMismatch),
+    /// Stored ACLs that can never match a request.
+    IneffectiveAcls(IneffectiveAcls),
+    /// This node has a peer certificate but cannot use it, so its peer connections are unencrypted.
+    PeerUnencrypted(NodeId),
+    /// Any client that can reach this node's console can change topics, groups and records without authenticating.
+    ConsoleExposed(NodeId),
+    /// Nodes whose older builds prevent raising the feature level.
+    OldBuilds {
+        /// The nodes.
+        nodes: Vec<NodeId>,
+        /// The level.
+        level: Level,
+    },
+}
+
+impl Finding {
+    /// How bad it is.
+    pub(crate) fn severity(&self) -> Severity {
+        match self {
+            Self::Restored { stage, .. } => stage.severity(),
+            Self::WithoutController(_)
+            | Self::WithoutLeader(_)
+            | Self::CannotCommit(_)
+            | Self::WaitingForSeed { .. }
+            | Self::WaitingForInit(_)
+            | Self::ControllerUnreachable { .. }
+            | Self::OffsetsBeyondEnd { .. }
+            | Self::StoreFailed(_)
+            | Self::DiskHangs { .. }
+            | Self::RecordsLost { .. }
+            | Self::RecordsUnreadable { .. }
+            | Self::DiskFull { leads: true, .. }
+            | Self::JournalFull { leads: true, .. }
+            | Self::JwksUnavailable(_)
+            | Self::CertificateEnds { days_left: ..0, .. } => Severity::Error,
+            Self::AtRisk(_)
+            | Self::LinkDown(..)
+            | Self::PeerUnresolved { .. }
+            | Self::BackPressure(_)
+            | Self::BudgetFilling { .. }
+            | Self::QuorumInOneRack { .. }
+            | Self::DuplicateAddress { .. }
+            | Self::ListenerMissing(_)
+            | Self::DataInMemory(_)
+            | Self::PeerUnencrypted(_)
+            | Self::CrlReloadFailed(_)
+            | Self::CrlOutdated(_)
+            | Self::JwksReloadFailed(_)
+            | Self::TokenSettingsDiffer(_)
+            | Self::IneffectiveAcls(_)
+            | Self::ReplicasMissing(_)
+            | Self::MetadataAtRisk(_)
+            | Self::NodesUnreachable { .. }
+            | Self::FewReplicas { .. }
+            | Self::DiskFull { leads: false, .. }
+            | Self::JournalFull { leads: false, .. }
+            | Self::DiskFilling { .. }
+            | Self::DiskSlow { .. }
+            | Self::ReplicasDamaged { .. }
+            | Self::ScrubOverdue { .. }
+            | Self::DatedAhead(_)
+            | Self::NotCompacted(_)
+            | Self::LongTransaction { .. }
+            | Self::ClockOff { .. }
+            | Self::CertificateEnds { .. }
+            | Self::CertificateKept { .. }
+            | Self::ConsoleExposed(_)
+            | Self::OldBuilds { .. } => Severity::Warning,
+        }
+    }
+
+    /// The finding's name in JSON output. It must never change.
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::WithoutController(_) => "without_controller",
+            Self::WithoutLeader(_) => "without_leader",
+            Self::CannotCommit(_) => "cannot_commit",
+            Self::WaitingForSeed { .. } => "waiting_for_seed",
+            Self::WaitingForInit(_) => "waiting_for_init",
+            Self::Restored { .. } => "node_restored",
+            Self::LinkDown(..) => "link_down",
+            Self::PeerUnresolved { .. } => "peer_unresolved",
+            Self::ControllerUnreachable { .. } => "controller_unreachable",
+            Self::OffsetsBeyondEnd { .. } => "offsets_beyond_end",
+            Self::BackPressure(_) => "back_pressure",
+            Self::BudgetFilling { .. } => "budget_filling",
+            Self::QuorumInOneRack { .. } => "quorum_in_one_rack",
+            Self::DuplicateAddress { .. } => "duplicate_address",
+            Self::ListenerMissing(_) => "listener_missing",
+            Self::DataInMemory(_) => "data_in_memory",
+            Self::PeerUnencrypted(_) => "peer_unencrypted",
+            Self::AtRisk(_) => "at_risk",
+            Self::ReplicasMissing(_) => "replicas_missing",
+            Self::MetadataAtRisk(_) => "metadata_at_risk",
+            Self::NodesUnreachable { .. } => "nodes_silent",
+            Self::FewReplicas { .. } => "few_replicas",
+            Self::StoreFailed(_) => "store_failed",
+            Self::DiskHangs { .. } => "disk_hangs",
+            Self::DiskSlow { .. } => "disk_slow",
+            Self::DiskFull { .. } => "disk_full",
+            Self::JournalFull { .. } => "journal_full",
+            Self::ReplicasDamaged { .. } => "replicas_damaged",
+            Self::RecordsLost { .. } => "records_lost",
+            Self::RecordsUnreadable { .. } => "records_unreadable",
+            Self::ScrubOverdue { .. } => "scrub_overdue",
+            Self::DatedAhead(_) => "dated_ahead",
+            Self::NotCompacted(_) => "not_compacted",
+            Self::LongTransaction { .. } => "long_transaction",
+            Self::DiskFilling { .. } => "disk_filling",
+            Self::ClockOff { .. } => "clock_off",
+            Self::CertificateEnds { .. } => "certificate_ends",
+            Self::CertificateKept { .. } => "certificate_kept",
+            Self::CrlReloadFailed(_) => "crl_reload_failed",
+            Self::CrlOutdated(_) => "crl_outdated",
+            Self::JwksReloadFailed(_) => "jwks_reload_failed",
+            Self::JwksUnavailable(_) => "jwks_unavailable",
+            Self::TokenSettingsDiffer(_) => "token_settings_differ",
+            Self::IneffectiveAcls(_) => "ineffective_acls",
+            Self::ConsoleExposed(_) => "console_exposed",
+            Self::OldBuilds { .. } => "old_builds",
+        }
+    }
+
+    /// The node that the finding concerns, or `None` if it concerns the cluster.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        match self {
+            Self::BudgetFilling { node, .. } => *node,
+            Self::StoreFailed(node)
+            | Self::DiskHangs { node, .. }
+            | Self::DiskSlow { node, .. }
+            | Self::WaitingForSeed { node, .. }
+            | Self::WaitingForInit(node)
+            | Self::Restored { node, .. }
+            | Self::PeerUnresolved { node, .. }
+            | Self::ControllerUnreachable { node, .. }
+            | Self::OffsetsBeyondEnd { node, .. }
+            | Self::BackPressure(node)
+            | Self::DataInMemory(node)
+            | Self::PeerUnencrypted(node)
+            | Self::CrlReloadFailed(node)
+            | Self::CrlOutdated(node)
+            | Self::JwksReloadFailed(node)
+            | Self::JwksUnavailable(node)
+            | Self::ConsoleExposed(node)
+            | Self::DiskFull { node, .. }
+            | Self::DiskFilling { node, .. }
+            | Self::LongTransaction { node, .. }
+            | Self::ClockOff { node, .. }
+            | Self::CertificateEnds { node, .. }
+            | Self::CertificateKept { node, .. }
+            | Self::JournalFull { node, .. }
+            | Self::RecordsUnreadable { node, .. }
+            | Self::ScrubOverdue { node, .. }
+            | Self::ReplicasDamaged { node, .. }
+            | Self::RecordsLost { node, .. } => Some(*node),
+            Self::WithoutController(_)
+            | Self::WithoutLeader(_)
+            | Self::CannotCommit(_)
+            | Self::LinkDown(..)
+            | Self::QuorumInOneRack { .. }
+            | Self::DuplicateAddress { .. }
+            | Self::ListenerMissing(_)
+            | Self::TokenSettingsDiffer(_)
+            | Self::IneffectiveAcls(_)
+            | Self::AtRisk(_)
+            | Self::ReplicasMissing(_)
+            | Self::MetadataAtRisk(_)
+            | Self::NodesUnreachable { .. }
+            | Self::FewReplicas { .. }
+            | Self::DatedAhead(_)
+            | Self::NotCompacted(_)
+            | Self::OldBuilds { .. } => None,
+        }
+    }
+}
+
+/// The voters of the metadata quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MetadataVotes {
+    /// The nodes with a vote.
+    pub(crate) voters: Vec<NodeId>,
+    /// The voters that are unreachable.
+    pub(crate) unreachable: Vec<NodeId>,
+}
+
+/// A set of Raft groups that have the same availability problem (such as no leader, or too few in-sync replicas) for
+/// the same reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Shortage {
+    /// The groups.
+    pub(crate) groups: Names,
+    /// Why they lack it.
+    pub(crate) reason: Reason,
+}
+
+/// The nodes whose replicas are not in sync, by cause.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Reason {
+    /// How many replicas there should be.
+    pub(crate) replicas: usize,
+    /// Unreachable nodes.
+    pub(crate) unreachable: Vec<NodeId>,
+    /// Running nodes whose replica is damaged or is not a voter yet.
+    pub(crate) incomplete: Vec<NodeId>,
+    /// Running nodes whose replica lags or cannot be reached by the leader.
+    pub(crate) lagging: Vec<NodeId>,
+    /// Those of the `incomplete` and `lagging` nodes whose disk is full, so that their replica cannot catch up.
+    pub(crate) disk_full: Vec<NodeId>,
+}
+
+impl Reason {
+    /// How many replicas are not in sync.
+    pub(crate) fn missing(&self) -> usize {
+        self.unreachable.len() + self.incomplete.len() + self.lagging.len()
+    }
+
+    /// How many more replicas must be in sync for a majority.
+    pub(crate) fn needed(&self) -> usize {
+        (self.replicas / 2 + 1).saturating_sub(self.replicas - self.missing())
+    }
+}

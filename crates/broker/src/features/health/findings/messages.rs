@@ -1,0 +1,461 @@
+//! The text of each finding: the problem, the advice, and a command that helps.
+
+mod budgets;
+mod security;
+mod storage;
+
+use floe_model::{Level, NodeId};
+
+use self::security::{
+    certificate_ends, certificate_kept, console_exposed, crl_outdated, crl_reload_failed,
+    jwks_reload_failed, jwks_unavailable, peer_unencrypted,
+};
+use self::storage::{
+    data_in_memory, disk_filling, disk_full, disk_hangs, journal_full, records_lost,
+    replicas_damaged, store_failed,
+};
+use super::finding::{Finding, MetadataVotes, Reason, Shortage};
+use crate::core::{ClockDifference, UnresolvedName};
+use crate::features::lifecycle::seeds::AwaitedSeed;
+use crate::report::message::Message;
+use crate::report::wording::{Names, choose, nodes, span};
+
+/// The advice that introduces the command `floe cluster nodes`.
+const LIST_NODES: &str = "to list the nodes and their addresses";
+
+/// Returns the text of a finding.
+#[expect(clippy::too_many_lines, reason = "one arm for each kind of finding")]
+pub(super) fn of(finding: &Finding) -> Message {
+    match finding {
+        Finding::WithoutController(votes) => without_controller(votes),
+        Finding::WithoutLeader(shortage) => without_leader(shortage),
+        Finding::CannotCommit(shortage) => cannot_commit(shortage),
+        Finding::WaitingForSeed { node, awaited } => waiting_for_seed(*node, awaited),
+        Finding::WaitingForInit(node) => waiting_for_init(*node),
+        Finding::Restored { node, stage } => stage.message(*node),
+        Finding::PeerUnresolved { node, peer, name } => peer_unresolved(*node, *peer, name),
+        Finding::LinkDown(one, other) => link_down(*one, *other),
+        Finding::ControllerUnreachable { node, controller } => cut_off(*node, *controller),
+        Finding::OffsetsBeyondEnd { groups, .. } => offsets_beyond_end(groups),
+        Finding::BackPressure(node) => back_pressure(*node),
+        Finding::BudgetFilling { node, usage } => budgets::budget_filling(*node, *usage),
+        Finding::QuorumInOneRack {
+            rack,
+            groups,
+            rack_count,
+        } => quorum_in_one_rack(rack, groups, *rack_count),
+        Finding::DuplicateAddress {
+            listener,
+            address,
+            nodes,
+        } => duplicate_address(listener, address, nodes),
+        Finding::ListenerMissing(gap) => gap.message(),
+        Finding::PeerUnencrypted(node) => peer_unencrypted(*node),
+        Finding::DataInMemory(node) => data_in_memory(*node),
+        Finding::AtRisk(Shortage { groups, reason }) => {
+            let stops = format!("one more failure would make {groups} unavailable");
+            lacking(&stops, groups, reason)
+        }
+        Finding::ReplicasMissing(Shortage { groups, reason }) => {
+            let lacks = groups.choose("is under-replicated", "are under-replicated");
+            lacking(&format!("{groups} {lacks}"), groups, reason)
+        }
+        Finding::MetadataAtRisk(votes) => metadata_at_risk(votes),
+        Finding::NodesUnreachable { nodes, removable } => nodes_unreachable(nodes, *removable),
+        Finding::FewReplicas {
+            topics,
+            replicas,
+            possible,
+        } => few_replicas(topics, *replicas, *possible),
+        Finding::StoreFailed(node) => store_failed(*node),
+        Finding::DiskHangs { node, is_full } => disk_hangs(*node, *is_full),
+        Finding::DiskSlow { node, speed } => storage::disk_slow(*node, speed),
+        Finding::DiskFull { node, leads } => disk_full(*node, *leads),
+        Finding::JournalFull { node, leads } => journal_full(*node, *leads),
+        Finding::ReplicasDamaged { node, replicas } => replicas_damaged(*node, *replicas),
+        Finding::RecordsLost { node, groups } => records_lost(*node, groups),
+        Finding::RecordsUnreadable { node, groups } => storage::records_unreadable(*node, groups),
+        Finding::ScrubOverdue { node, age_s } => storage::scrub_overdue(*node, *age_s),
+        Finding::DatedAhead(topics) => dated_ahead(topics),
+        Finding::NotCompacted(topics) => not_compacted(topics),
+        Finding::DiskFilling {
+            node,
+            used_percent,
+            free_bytes,
+        } => disk_filling(*node, *used_percent, *free_bytes),
+        Finding::ClockOff { node, difference } => clock_off(*node, *difference),
+        Finding::CertificateEnds {
+            node,
+            file,
+            days_left,
+        } => certificate_ends(*node, file, *days_left),
+        Finding::CrlReloadFailed(node) => crl_reload_failed(*node),
+        Finding::CrlOutdated(node) => crl_outdated(*node),
+        Finding::JwksReloadFailed(node) => jwks_reload_failed(*node),
+        Finding::JwksUnavailable(node) => jwks_unavailable(*node),
+        Finding::TokenSettingsDiffer(mismatch) => mismatch.message(),
+        Finding::IneffectiveAcls(acls) => super::access::ineffective_acls(acls),
+        Finding::CertificateKept { node, fault } => certificate_kept(*node, fault),
+        Finding::LongTransaction {
+            partitions,
+            open_for_ms,
+            unstable_offsets,
+            ..
+        } => long_transaction(partitions, *open_for_ms, *unstable_offsets),
+        Finding::ConsoleExposed(node) => console_exposed(*node),
+        Finding::OldBuilds { nodes, level } => old_builds(nodes, *level),
+    }
+}
+
+fn cannot_commit(Shortage { groups, reason }: &Shortage) -> Message {
+    let what = format!("{groups} cannot commit writes until a majority of replicas is in sync");
+    let message = lacking(&what, groups, reason);
+    if !reason.disk_full.is_empty() {
+        return message;
+    }
+    Message {
+        advice: "writes resume when a lagging replica has caught up or an unreachable node returns"
+            .to_owned(),
+        ..message.command("floe cluster partitions --unhealthy")
+    }
+}
+
+fn waiting_for_seed(node: NodeId, AwaitedSeed { seed, address, why }: &AwaitedSeed) -> Message {
+    Message::new(
+        format!("node {node} is waiting for seed {seed} at {address}: {why}"),
+        "creating a new cluster needs every node in cluster.seeds; start that node, or correct its address",
+    )
+}
+
+fn waiting_for_init(node: NodeId) -> Message {
+    Message::new(
+        format!("node {node} belongs to no cluster, and cluster.bootstrap is manual"),
+        "if the cluster already exists, start its other nodes; only if it is new, create it:  floe cluster init",
+    )
+}
+
+fn peer_unresolved(node: NodeId, peer: NodeId, name: &UnresolvedName) -> Message {
+    let UnresolvedName { address, cause } = name;
+    Message::new(
+        format!("node {node} cannot resolve {address}, the address of node {peer}: {cause}"),
+        "check the DNS record and this node's resolver, or correct the address in the configuration",
+    )
+}
+
+fn link_down(one: NodeId, other: NodeId) -> Message {
+    Message::new(
+        format!("the link between nodes {one} and {other} is down, although both are running"),
+        "check routes, firewalls and name resolution between their peer addresses; their logs name the cause",
+    )
+}
+
+fn cut_off(node: NodeId, controller: NodeId) -> Message {
+    Message::new(
+        format!(
+            "node {node} cannot reach the controller, node {controller}, so its metadata is stale"
+        ),
+        "repair the link between the two nodes",
+    )
+}
+
+fn offsets_beyond_end(groups: &Names) -> Message {
+    let (group, has) = (
+        groups.choose("group", "groups"),
+        groups.choose("has", "have"),
+    );
+    Message::new(
+        format!("consumer {group} {groups} {has} committed an offset beyond the end of the log and may skip new records"),
+        "stop the consumers and reset the offset with floe group reset; see which partitions are affected",
+    )
+    .command("floe group describe GROUP")
+}
+
+fn back_pressure(node: NodeId) -> Message {
+    Message::new(
+        format!(
+            "node {node} is slowing producers down: they send more data than it can write and replicate"
+        ),
+        "reduce the load, use faster disks, or add nodes and move partitions to them",
+    )
+    .command("floe cluster balance --dry-run")
+}
+
+fn quorum_in_one_rack(rack: &str, groups: &Names, rack_count: usize) -> Message {
+    let what =
+        format!("the failure of rack '{rack}' would leave {groups} without a majority of replicas");
+    match rack_count {
+        ..3 => Message::new(
+            what,
+            "tolerating the loss of a rack needs nodes in at least three racks; add them, then move replicas",
+        ),
+        _ => Message::new(
+            what,
+            "spread the replicas over the racks; a metadata vote moves when its node is drained",
+        ),
+    }
+    .command("floe cluster balance")
+}
+
+fn duplicate_address(listener: &str, address: &str, sharing: &[NodeId]) -> Message {
+    Message::new(
+        format!(
+            "{} advertise the same address, {address}, so clients reach only one of them",
+            nodes(sharing)
+        ),
+        format!("give each node its own listeners.{listener}_advertised and restart it"),
+    )
+    .command("floe cluster nodes")
+}
+
+fn without_controller(votes: &MetadataVotes) -> Message {
+    let MetadataVotes {
+        voters,
+        unreachable,
+    } = votes;
+    if unreachable.is_empty() {
+        let what =
+            "the metadata quorum has no leader, so topics, groups and nodes cannot be changed"
+                .to_owned();
+        return Message::new(
+            what,
+            "an election normally takes seconds; if this persists, check the nodes",
+        )
+        .command("floe cluster nodes");
+    }
+    let what = format!(
+        "the metadata quorum has no leader: {} {} {} of its {} votes and {} unreachable",
+        nodes(unreachable),
+        choose(unreachable.len(), "has", "have"),
+        unreachable.len(),
+        voters.len(),
+        choose(unreachable.len(), "is", "are"),
+    );
+    let needed = (voters.len() / 2 + 1).saturating_sub(voters.len() - unreachable.len());
+    to_start(what, needed, unreachable)
+}
+
+fn without_leader(Shortage { groups, reason }: &Shortage) -> Message {
+    let what = format!("{groups} {} no leader", groups.choose("has", "have"));
+    let mut reason = reason.clone();
+    if reason.unreachable.is_empty() {
+        // The lag was measured against the previous leader, and it does not prevent an election.
+        reason.lagging.clear();
+    }
+    if reason.missing() == 0 {
+        return Message::new(
+            what,
+            "an election is in progress and normally takes seconds; if this persists, check the replicas",
+        )
+        .command("floe cluster partitions --unhealthy");
+    }
+    let mut message = lacking(&what, groups, &reason);
+    if reason.incomplete.len() == reason.replicas {
+        message.advice =
+            "no complete replica is left to recover from; see which partitions are affected"
+                .to_owned();
+    } else if 2 * reason.incomplete.len() >= reason.replicas && reason.unreachable.is_empty() {
+        // An unreachable node may have the only intact replica, so it must be started before anything is given up.
+        message.advice = "the intact replicas are not a majority, so waiting does not help; repair a damaged \
+                          replica or recover from a surviving one; see which partitions are affected"
+            .to_owned();
+        message.command = Some("floe cluster partitions --unhealthy".to_owned());
+    }
+    message
+}
+
+/// Describes the state of under-replicated groups, and which nodes cause it.
+fn lacking(what: &str, groups: &Names, reason: &Reason) -> Message {
+    let its = groups.choose("its", "their");
+    let mut why = Vec::new();
+    let unreachable = reason.unreachable.len();
+    if unreachable > 0 {
+        let share = match reason.replicas {
+            1 => format!("{its} only {}", groups.choose("replica", "replicas")),
+            replicas => format!("{unreachable} of {its} {replicas} replicas"),
+        };
+        why.push(format!(
+            "{} {} {share} and {} unreachable",
+            nodes(&reason.unreachable),
+            choose(unreachable, "has", "have"),
+            choose(unreachable, "is", "are"),
+        ));
+    }
+    if !reason.incomplete.is_empty() {
+        why.push(format!(
+            "{} {} a damaged or incomplete replica",
+            nodes(&reason.incomplete),
+            choose(reason.incomplete.len(), "has", "have"),
+        ));
+    }
+    if !reason.lagging.is_empty() {
+        why.push(format!(
+            "{} {} lagging behind the leader",
+            nodes(&reason.lagging),
+            choose(reason.lagging.len(), "is", "are"),
+        ));
+    }
+    let what = format!("{what}: {}", why.join("; "));
+    let mut steps = Vec::new();
+    if !reason.disk_full.is_empty() {
+        steps.push(format!(
+            "free disk space on {}, because a replica on a full disk cannot catch up",
+            nodes(&reason.disk_full)
+        ));
+    }
+    if unreachable > 0 {
+        steps.push(start(reason.needed(), &reason.unreachable));
+        let advice = format!("{}; {LIST_NODES}", steps.join("; "));
+        return Message::new(what, advice).command("floe cluster nodes");
+    }
+    let step = steps
+        .first()
+        .map_or("wait until replica recovery has finished", String::as_str);
+    Message::new(what, format!("{step}; see which partitions are affected"))
+        .command("floe cluster partitions --unhealthy")
+}
+
+/// Builds a message from the problem description `what` and the advice to start `needed` of the unreachable nodes.
+fn to_start(what: String, needed: usize, unreachable: &[NodeId]) -> Message {
+    let advice = format!("{}; {LIST_NODES}", start(needed, unreachable));
+    Message::new(what, advice).command("floe cluster nodes")
+}
+
+/// The advice to start `needed` of the unreachable nodes, or all of them if `needed` is zero.
+fn start(needed: usize, unreachable: &[NodeId]) -> String {
+    let names = nodes(unreachable);
+    match needed {
+        1 if unreachable.len() > 1 => format!("start one of {names}"),
+        2.. if needed < unreachable.len() => format!("start {needed} of {names}"),
+        _ => format!("start {names}"),
+    }
+}
+
+fn metadata_at_risk(votes: &MetadataVotes) -> Message {
+    let MetadataVotes {
+        voters,
+        unreachable,
+    } = votes;
+    if unreachable.is_empty() {
+        let what = format!(
+            "the metadata quorum consists only of {}, so it cannot tolerate a node failure",
+            nodes(voters)
+        );
+        return Message::new(
+            what,
+            "run at least three nodes, so that the quorum has three voters",
+        )
+        .command("floe cluster nodes");
+    }
+    let more = votes.failures_tolerated();
+    let tolerance = match more {
+        0 => "cannot tolerate another node failure".to_owned(),
+        _ => format!(
+            "can tolerate {more} more node {}",
+            choose(more, "failure", "failures")
+        ),
+    };
+    let what = format!(
+        "the metadata quorum {tolerance}: {} {} unreachable",
+        nodes(unreachable),
+        choose(unreachable.len(), "is a voter and is", "are voters and are"),
+    );
+    to_start(what, 0, unreachable)
+}
+
+fn nodes_unreachable(unreachable: &[NodeId], removable: Option<NodeId>) -> Message {
+    let is = choose(unreachable.len(), "is", "are");
+    let what = format!("{} {is} unreachable", nodes(unreachable));
+    let advice = format!(
+        "{}; if a machine is permanently lost, start a new one with the same node.id",
+        start(0, unreachable)
+    );
+    match removable {
+        Some(node) => Message::new(what, format!("{advice}, or remove the node"))
+            .command(format!("floe node remove {node}")),
+        None => Message::new(what, format!("{advice}; {LIST_NODES}")).command("floe cluster nodes"),
+    }
+}
+
+fn few_replicas(topics: &Names, replicas: u32, possible: u32) -> Message {
+    let what = format!(
+        "{} {} replication factor {replicas} and cannot tolerate a node failure",
+        topics.as_topics(),
+        topics.choose("has", "have"),
+    );
+    Message::new(
+        what,
+        format!("increase the replication factor to {possible}"),
+    )
+    .command(format!(
+        "floe topic alter {} --replication {possible}",
+        topics.or("TOPIC")
+    ))
+}
+
+fn clock_off(node: NodeId, difference: ClockDifference) -> Message {
+    let by = span(difference.ahead_ms.unsigned_abs());
+    let way = match difference.ahead_ms > 0 {
+        true => "ahead of",
+        false => "behind",
+    };
+    let what = match difference.is_disputed {
+        true => format!(
+            "node {node}'s clock is {by} {way} another node's, and it is unclear which clock is wrong"
+        ),
+        false => format!(
+            "node {node}'s clock is {by} {way} the other nodes' clocks, so the node uses their time"
+        ),
+    };
+    Message::new(what, "synchronize the clock:  timedatectl set-ntp true")
+}
+
+fn long_transaction(partitions: &Names, open_for_ms: u64, unstable_offsets: i64) -> Message {
+    Message::new(
+        format!(
+            "an open transaction holds back read_committed consumers of {partitions}, so they cannot read the last \
+             {unstable_offsets} offsets; the oldest has been open for at least {}",
+            span(open_for_ms)
+        ),
+        "restart its producer, abort it or wait for its timeout; to find its transactional id",
+    )
+    .command("floe transaction list")
+}
+
+fn old_builds(older: &[NodeId], level: Level) -> Message {
+    let (run, it) = (
+        choose(older.len(), "runs", "run"),
+        choose(older.len(), "it", "them"),
+    );
+    Message::new(
+        format!(
+            "{} {run} an older build, so the cluster stays at feature level {level}",
+            nodes(older)
+        ),
+        format!("upgrade {it}; to see the version of each node"),
+    )
+    .command("floe cluster upgrade --dry-run")
+}
+
+fn dated_ahead(topics: &Names) -> Message {
+    let have = topics.choose("has", "have");
+    Message::new(
+        format!(
+            "{} {have} records with timestamps in the future",
+            topics.as_topics()
+        ),
+        "correct the producers' clocks, or configure the topic to reject such records",
+    )
+    .command(format!(
+        "floe topic alter {} --set message.timestamp.after.max.ms=3600000",
+        topics.or("TOPIC")
+    ))
+}
+
+fn not_compacted(topics: &Names) -> Message {
+    let (have, keep) = (topics.choose("has", "have"), topics.choose("keeps", "keep"));
+    Message::new(
+        format!("{} {have} cleanup.policy=compact but {keep} every record", topics.as_topics()),
+        "a topic from before feature level 7 is compacted only after an opt-in, which permanently removes superseded records",
+    )
+    .command(format!("floe topic alter {} --set compaction.opt.in=true", topics.or("TOPIC")))
+}

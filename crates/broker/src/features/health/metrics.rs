@@ -1,0 +1,133 @@
+//! Renders a node's metrics for Prometheus: its [counters](crate::core::Counters), and gauges that are computed on
+//! request.
+//!
+//! Names follow the Prometheus conventions: base units, a plural unit suffix, and `_total` for counters, which the
+//! encoder appends. `docs/metrics.md` is generated from the help strings.
+//!
+//! Invariant: every label has a bounded number of values. Series beyond a limit are omitted and counted.
+
+mod budgets;
+mod findings;
+mod partitions;
+mod replication;
+mod storage;
+
+use std::time::Duration;
+
+use floe_access::Phase;
+use floe_env::Vfs;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::{Registry, Unit};
+
+use crate::core::Core;
+use crate::features::health::findings::Survey;
+use crate::report::gauges::{family, seconds, value};
+use crate::report::process_usage::{cpu_us, rss_bytes};
+
+/// The kind of series that were omitted because of a limit.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OmittedLabel {
+    of: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct BuildLabels {
+    version: &'static str,
+    commit: &'static str,
+}
+
+/// All metrics as OpenMetrics text.
+pub(crate) fn render(core: &Core) -> String {
+    let mut all = Registry::default();
+    add_process(&*core.env.vfs, &mut all);
+    let own = all.sub_registry_with_prefix("floe");
+    core.metrics.register(own);
+    let build = BuildLabels {
+        version: env!("CARGO_PKG_VERSION"),
+        commit: core.config.commit,
+    };
+    own.register(
+        "build_info",
+        "Always 1. The labels identify the running build",
+        family([(build, 1)]),
+    );
+    let state = core.metadata.state();
+    let survey = Survey::of(core, &state);
+    let omitted = [
+        ("partitions", partitions::add(core, &survey, own)),
+        (
+            "groups",
+            crate::features::groups::metrics::add(core, &state, own),
+        ),
+    ];
+    findings::add(core, &state, &survey, own);
+    budgets::add(core, &state, own);
+    replication::add(core, own);
+    storage::add(core, own);
+    crate::features::healing::metrics::add(core, own);
+    crate::features::compaction::metrics::add(core, own);
+    crate::features::tables::metrics::add(core, own);
+    crate::features::transactions::metrics::add(core, own);
+    crate::features::security::metrics::add(core, own);
+    add_limits(core, own);
+    own.register(
+        "metrics_omitted",
+        "Partitions or consumer group series that are omitted because a limit was exceeded",
+        family(omitted.map(|(of, count)| (OmittedLabel { of }, value(count)))),
+    );
+    own.register(
+        "access_open",
+        "1 if the cluster accepts anonymous clients, 0 if it requires authentication and enforces ACLs",
+        ConstGauge::new(i64::from(state.access().phase() != Phase::Closed)),
+    );
+    own.register_with_unit(
+        "uptime",
+        "Time since the node started",
+        Unit::Seconds,
+        seconds(
+            core.env
+                .clock
+                .now()
+                .saturating_sub(core.lifecycle.started_at),
+        ),
+    );
+    let mut text = String::new();
+    encode(&mut text, &all).expect("writing to a String does not fail");
+    text
+}
+
+fn add_limits(core: &Core, to: &mut Registry) {
+    to.register_with_unit(
+        "memory_limit",
+        "The bound on the node's total memory (limits.memory), or 0 if there is none",
+        Unit::Bytes,
+        ConstGauge::new(core.config.memory.total_bytes().unwrap_or(0)),
+    );
+    let now = core.env.clock.now();
+    let leases = core.read_leases.held.lock().valid_count(now);
+    to.register(
+        "read_leases",
+        "Partitions that this node serves to consumers as a follower",
+        ConstGauge::new(value(leases)),
+    );
+}
+
+/// Adds the process metrics, under the standard names of the Prometheus client libraries.
+fn add_process(vfs: &dyn Vfs, to: &mut Registry) {
+    let cpu = Duration::from_micros(cpu_us(vfs).unwrap_or(0));
+    to.register_with_unit(
+        "process_cpu",
+        "CPU time that the process has used",
+        Unit::Seconds,
+        ConstCounter::new(cpu.as_secs_f64()),
+    );
+    to.register_with_unit(
+        "process_resident_memory",
+        "Resident memory of the process",
+        Unit::Bytes,
+        ConstGauge::new(rss_bytes(vfs).unwrap_or(0)),
+    );
+}

@@ -1,0 +1,261 @@
+//! Preferred leader election: transfers leadership to the first replica in a group's list whose node is fit to
+//! lead.
+//!
+//! Each leader decides for itself, so this works without a controller. A node that cannot write transfers all of
+//! its leaderships immediately, and so does a node with a slow disk if a faster majority exists. A draining node transfers a few at a time, as does a node that returns leaderships
+//! to a restarted peer. A leader that an operator chose stays until it becomes unfit or a preferred leader election
+//! is requested.
+//!
+//! Invariant: leadership is transferred only to a replica that has nearly caught up, because the group accepts no
+//! writes during the transfer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::{DesiredNodeState, ReplicaSet, State};
+use floe_model::{NodeId, RaftGroupId};
+use floe_raft::RaftGroup;
+use futures::future::join;
+
+use crate::core::Core;
+use crate::features::cluster::node_facts;
+use crate::features::leadership::fitness::{Fitness, fitness};
+use crate::features::replicas::reconfiguration::is_caught_up;
+
+/// The interval between checks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between transfers that are not urgent. Each transfer blocks writes to its group for a few
+/// milliseconds.
+const MOVE_PAUSE: Duration = Duration::from_millis(50);
+/// The maximum total time of the pauses between leadership transfers. If many Raft groups are transferred, each pause
+/// is shortened to stay within this time.
+const ALL_MOVED_WITHIN: Duration = Duration::from_secs(3);
+/// How many leaderships a node that is being drained transfers in each periodic check. There is no need to go faster,
+/// because moving the node's replicas takes longer anyway.
+const DRAINED_PER_CHECK: usize = 20;
+
+/// Runs until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    let mut before = Fitness::Fit;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let now = fitness(&core);
+        if std::mem::replace(&mut before, now) != now {
+            // Tell the peers first whether this node is able to lead. Otherwise they would transfer leadership back to
+            // this node, based on its outdated status.
+            node_facts::broadcast(&core).await;
+        }
+        if now != Fitness::Fit {
+            core.leadership.chosen_groups.lock().clear();
+        }
+        let moves = moves(&core, now);
+        if moves.is_empty() {
+            continue;
+        }
+        let count = moves.len();
+        let moved = match now {
+            Fitness::DiskSlow | Fitness::DiskFull | Fitness::Unfit => {
+                core.transfer_leaders(moves).await
+            }
+            Fitness::Fit | Fitness::Leaving => one_by_one(&core, now, moves).await,
+        };
+        tracing::info!(count, moved, fitness = ?now, "transferred leadership");
+    }
+}
+
+/// Transfers the leadership of the Raft groups one at a time, so that only one group blocks its producers at any
+/// moment. Stops early if this node's ability to lead changes from the value in `begun`.
+async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
+    let count = u32::try_from(moves.len()).unwrap_or(u32::MAX);
+    let pause = MOVE_PAUSE.min(ALL_MOVED_WITHIN / count);
+    let mut moved = 0;
+    for (group, _) in moves {
+        // Choose the new leader again: the node chosen earlier may have fallen behind, or an operator may have elected
+        // a leader in the meantime.
+        let node = target_leader(core, &core.metadata.state(), group, begun);
+        let still_due = Vec::from_iter(node.map(|node| (group, node)));
+        let transfer = core.transfer_leaders(still_due);
+        moved += join(transfer, tokio::time::sleep(pause)).await.0;
+        if fitness(core) != begun {
+            break;
+        }
+    }
+    moved
+}
+
+/// The groups that this node should stop leading, each with its new leader.
+fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
+    let state = core.metadata.state();
+    let groups: BTreeSet<RaftGroupId> = match fitness {
+        // A healthy node gives up leadership only of the Raft groups whose preferred leader is another node.
+        Fitness::Fit => {
+            let offsets = state.offsets_partitions();
+            let offsets = offsets.map(|one| one.replica_set.raft_group);
+            let groups = offsets.chain(state.led_elsewhere());
+            groups.chain(core.unreported_leaders(&state)).collect()
+        }
+        Fitness::Leaving | Fitness::DiskSlow | Fitness::DiskFull | Fitness::Unfit => {
+            let hosted = state.hosted_by(core.config.node_id);
+            hosted.map(|set| set.raft_group).collect()
+        }
+    };
+    let groups = groups.into_iter().filter(|&id| id != RaftGroupId::METADATA);
+    let groups = groups.chain([RaftGroupId::METADATA]);
+    let targets =
+        groups.filter_map(|group| Some((group, target_leader(core, &state, group, fitness)?)));
+    match fitness {
+        Fitness::Leaving => targets.take(DRAINED_PER_CHECK).collect(),
+        Fitness::Fit | Fitness::DiskSlow | Fitness::DiskFull | Fitness::Unfit => targets.collect(),
+    }
+}
+
+/// The node that should lead a group instead of this one, if any.
+fn target_leader(
+    core: &Core,
+    state: &State,
+    group: RaftGroupId,
+    fitness: Fitness,
+) -> Option<NodeId> {
+    if group == RaftGroupId::METADATA {
+        return next_controller(core, state, fitness);
+    }
+    let raft = core.raft.group(group)?;
+    raft.role().serving_epoch()?;
+    let set = state.replica_set(group)?;
+    match fitness {
+        Fitness::Fit => first_before_this(core, set, &raft),
+        Fitness::Leaving | Fitness::Unfit => first_fit(core, set, &raft),
+        Fitness::DiskSlow => {
+            let is_drained = state.desired_state(core.config.node_id) != DesiredNodeState::Stay;
+            first_fit(core, set, &raft).filter(|_| is_drained || has_fast_majority(core, &raft))
+        }
+        Fitness::DiskFull => {
+            first_fit(core, set, &raft).or_else(|| first_with_space(core, set, &raft))
+        }
+    }
+}
+
+/// Whether the other voters can elect a leader and commit without a slow disk. Otherwise a transfer would interrupt the
+/// group for several slow writes, and would not make it faster.
+fn has_fast_majority(core: &Core, raft: &RaftGroup) -> bool {
+    let is_fast = |node| {
+        let known = core.cluster.peer_facts.get(node);
+        let is_working = known.is_none_or(|it| it.facts.is_fit || it.facts.is_fallback_controller);
+        node != core.config.node_id
+            && is_working
+            && core.is_alive(node)
+            && !core.has_slow_writes(node)
+            && !core.has_full_disk(node)
+            && has_caught_up(raft, node)
+    };
+    let voters = raft.voters();
+    2 * voters.iter().filter(|voter| is_fast(voter.node_id)).count() > voters.len()
+}
+
+/// While this node's disk is full, the first node that avoids leading but can accept records.
+fn first_with_space(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
+    if !core.has_full_disk(core.config.node_id) {
+        return None;
+    }
+    let mut nodes = set.replicas.iter().map(|one| one.node_id);
+    nodes.find(|&node| {
+        let known = core.cluster.peer_facts.get(node);
+        let is_working = known.is_some_and(|known| known.facts.is_fallback_controller)
+            || core.has_slow_disk(node);
+        is_working && !core.has_full_disk(node) && core.is_alive(node) && has_caught_up(raft, node)
+    })
+}
+
+/// The first other node in the replica list that can lead the group, preferably one whose writes are fast.
+fn first_fit(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
+    let me = core.config.node_id;
+    let nodes = set.replicas.iter().map(|one| one.node_id);
+    let able = nodes.filter(|&node| node != me && can_lead(core, raft, node));
+    able.min_by_key(|&node| core.has_slow_writes(node))
+}
+
+/// Returns the first node in the Raft group's replica list that comes before this node, is able to lead the group, and
+/// has been running long enough since its last restart.
+fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
+    let me = core.config.node_id;
+    let is_chosen = core
+        .leadership
+        .chosen_groups
+        .lock()
+        .contains(&set.raft_group);
+    // With slow writes, a transfer would interrupt the group for seconds.
+    if set.preferred_leader() == Some(me) || is_chosen || core.delays_elections(me) {
+        return None;
+    }
+    let nodes = set.replicas.iter().map(|one| one.node_id);
+    let mut before = nodes.take_while(|&node| node != me);
+    before.find(|&node| {
+        has_settled(core, node) && !core.delays_elections(node) && can_lead(core, raft, node)
+    })
+}
+
+/// The metadata voter that should be the controller instead of this node, if any.
+///
+/// Connectivity comes first, because a node that is cut off from the controller can neither serve new clients nor
+/// coordinate consumer groups. That node also cannot win an election while the others still reach the controller.
+/// The role moves only to a voter that ranks strictly better, so it does not move back and forth.
+fn next_controller(core: &Core, state: &State, fitness: Fitness) -> Option<NodeId> {
+    let controller = &core.controller;
+    let raft = &controller.group().filter(|_| controller.is_here())?;
+    let links = core.broken_links();
+    let broken_at = |node| {
+        let ends_here = |&&(one, other): &&(NodeId, NodeId)| one == node || other == node;
+        links.iter().filter(ends_here).count()
+    };
+    let me = core.config.node_id;
+    // A rank is the number of broken links, and then whether the node is only a fallback. Lower is better.
+    let own = match fitness {
+        Fitness::Unfit => (usize::MAX, true),
+        Fitness::DiskSlow => (broken_at(me), has_fast_majority(core, raft)),
+        _ => (broken_at(me), fitness.is_fallback_controller()),
+    };
+    let rank_of = |node| {
+        let known = core.cluster.peer_facts.get(node);
+        let is_fallback = known.is_some_and(|known| known.facts.is_fallback_controller);
+        let is_able = match is_fallback {
+            true => core.is_alive(node) && has_caught_up(raft, node),
+            false => can_lead(core, raft, node),
+        };
+        // A node that runs an older version of Floe sends no health report, so it is unknown which peers that node
+        // can reach.
+        let broken = match core.health.report_of(node).connected.is_empty() {
+            true => broken_at(node).max(broken_at(me)),
+            false => broken_at(node),
+        };
+        is_able.then_some((broken, is_fallback))
+    };
+    let set = state.replica_set(RaftGroupId::METADATA)?;
+    let others = set.replicas.iter().map(|one| one.node_id);
+    let others = others.filter(|&node| node != me);
+    let ranked = others.filter_map(|node| Some((rank_of(node)?, node)));
+    let (rank, node) = ranked.min_by_key(|&(rank, _)| rank)?;
+    (rank < own).then_some(node)
+}
+
+fn has_settled(core: &Core, node: NodeId) -> bool {
+    let known = core.cluster.peer_facts.get(node);
+    let probation = core.config.controller.leaders_return_after;
+    known.is_some_and(|known| known.has_settled(probation, core.env.clock.now()))
+}
+
+/// Whether `node` can take over as the leader of the Raft group: the node is reachable, reports itself as able to lead,
+/// and has nearly caught up with the group's log.
+fn can_lead(core: &Core, raft: &RaftGroup, node: NodeId) -> bool {
+    let report = core.cluster.peer_facts.get(node);
+    let is_fit = core.is_alive(node) && report.is_none_or(|report| report.facts.is_fit);
+    is_fit && has_caught_up(raft, node)
+}
+
+/// Whether `node` is a voter of the Raft group and has nearly all of its log.
+fn has_caught_up(raft: &RaftGroup, node: NodeId) -> bool {
+    let end = raft.log().last_log_id().map(|last| last.index);
+    let members = raft.members();
+    let mut voters = members.iter().filter(|one| one.votes);
+    voters.any(|one| one.replica.node_id == node && is_caught_up(one, end.unwrap_or_default()))
+}

@@ -1,0 +1,261 @@
+//! Makes a started node a member of its cluster: opens its metadata replica, records the founding of a new cluster,
+//! and registers the node with the controller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::{Command, MetadataRefusal, NodeRegistration};
+use floe_model::{Incarnation, NodeId, RaftGroupId};
+use floe_raft::OpenRaftGroupError;
+
+use crate::core::Core;
+use crate::error::{Error, NodeFailure};
+use crate::features::cluster::{listeners, node_facts};
+use crate::features::leadership::transfer;
+use crate::features::lifecycle::formation::{
+    ask_for_replica, form_or_join, unfinished, watch_for_seekers,
+};
+use crate::features::lifecycle::restore::witness;
+use crate::features::lifecycle::{removal, restore, seeds};
+use crate::features::replicas::{reconciler, reconfiguration};
+use crate::features::{controller, healing, leadership};
+use crate::metadata::{METADATA_TIMEOUT, MetadataMachine, MetadataPublisher, ProposalError};
+
+/// The interval between attempts to write the creation of a new cluster to the metadata log.
+const RETRY: Duration = Duration::from_millis(10);
+/// The interval between attempts to register.
+const REGISTER_RETRY: Duration = Duration::from_millis(100);
+/// A shorter timeout for registering with the controller. It applies while this node may be connected to the wrong
+/// cluster, so that the node detects such a mistake quickly.
+const REGISTER_FIRST: Duration = Duration::from_secs(2);
+/// A founder that learns of the cluster's creation later than this does not treat the cluster as new.
+const FOUNDING_AGE_MAX_MS: u64 = 60_000;
+
+/// Joins the cluster, then starts the background tasks that follow its metadata.
+pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
+    core.spawn_until_stop(restore::run(Arc::clone(&core), publisher.clone()));
+    let (joined, foreign) = tokio::join!(join(&core, publisher), foreign_disk(&core));
+    if let Some(failure) = joined.err().or(foreign) {
+        core.fail(failure);
+        return;
+    }
+    reconciler::follow_peers(&core);
+    witness::note_loaded(&core).await;
+    core.spawn_until_stop(complete_founding(Arc::clone(&core)));
+    core.spawn_until_stop(reconciler::run(Arc::clone(&core)));
+    core.spawn_until_stop(leadership::run(Arc::clone(&core)));
+    core.spawn_until_stop(reconfiguration::run(Arc::clone(&core)));
+    core.spawn_until_stop(transfer::run(Arc::clone(&core)));
+    core.spawn_until_stop(controller::run(Arc::clone(&core)));
+    core.spawn_until_stop(removal::watch(Arc::clone(&core)));
+    match register(&core).await {
+        Ok(()) => {
+            listeners::register(&core).await;
+            restore::trim_starts(&core).await;
+        }
+        Err(failure) => core.fail(failure),
+    }
+}
+
+/// Checks whether the seed nodes belong to a different cluster than this node's data directory does. The check must run
+/// before the metadata in the directory is used, because that metadata would make the node connect to the peers of the
+/// directory's cluster instead of to the seeds.
+async fn foreign_disk(core: &Core) -> Option<NodeFailure> {
+    core.lifecycle.identity.cluster_id?;
+    seeds::check(core).await
+}
+
+async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailure> {
+    let spec = match core.raft.stored_spec(RaftGroupId::METADATA) {
+        Some(spec) => Some(spec),
+        None => form_or_join(core).await?,
+    };
+    // An outdated replica is loaded for the addresses of the peers, but only until its successor is known.
+    let starts = core.journal.starts();
+    let spec = spec.filter(|spec| starts.is_all_outdated() || !starts.is_outdated(spec.replica_id));
+    let Some(spec) = spec else {
+        return Ok(());
+    };
+    if !starts.is_all_outdated() {
+        healing::wait_for_metadata(core).await;
+    }
+    let machine = Box::new(MetadataMachine::new(publisher));
+    match core.raft.open_group(spec, machine).await {
+        Ok(group) => {
+            core.controller.set_group(Some(group));
+            Ok(())
+        }
+        Err(_) if starts.is_all_outdated() => Ok(()),
+        Err(OpenRaftGroupError::ShuttingDown) => Ok(()),
+        Err(OpenRaftGroupError::Damaged { .. }) => Err(NodeFailure::MetadataLost),
+        Err(error) => Err(NodeFailure::Metadata(Arc::new(error))),
+    }
+}
+
+/// If this node is the first controller of a new cluster, writes the creation of the cluster to the metadata log.
+/// Writing that entry requires a response from every seed node.
+async fn complete_founding(core: Arc<Core>) {
+    loop {
+        if core.metadata.state().formation().is_some() {
+            note_shared_founding(&core).await;
+            unfinished::finish(&core).await;
+            return;
+        }
+        if core.controller.is_here()
+            && let Some(command) = founding_command(&core).await
+        {
+            match core.controller.propose(&command, METADATA_TIMEOUT).await {
+                Ok(_) => {
+                    core.lifecycle
+                        .founded_at
+                        .get_or_init(|| core.env.clock.now());
+                    core.spawn_until_stop(watch_for_seekers(Arc::clone(&core)));
+                }
+                Err(ProposalError::Refused(MetadataRefusal::AlreadyFormed)) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "could not record the creation of the new cluster")
+                }
+            }
+            continue;
+        }
+        if core.controller.is_here() {
+            tokio::time::sleep(RETRY).await;
+            continue;
+        }
+        // Wait until another node has written the creation of the cluster to the metadata log, or until this node
+        // becomes the controller. That may have happened since the check above, so the wait has a timeout.
+        let formed = core
+            .metadata
+            .wait_for(|view| view.state.formation().is_some());
+        tokio::select! {
+            _ = formed => {}
+            _ = tokio::time::timeout(RETRY, core.controller.role_changed()) => {}
+        }
+    }
+}
+
+/// Lets every founder treat the cluster as new, because the first controller may be replaced before it has raised the
+/// feature level. The exception is a cluster with a node that is meant to keep the level down.
+async fn note_shared_founding(core: &Core) {
+    let identity = &core.lifecycle.identity;
+    let founding = core.lifecycle.founding.lock().clone();
+    let founders = founding.map(|one| one.founders).unwrap_or_default();
+    let is_founder = founders
+        .iter()
+        .any(|one| one.node_uuid == identity.node_uuid);
+    let formed_at_ms = core
+        .metadata
+        .state()
+        .formation()
+        .map_or(0, |one| one.formed_at_ms);
+    let is_recent = core.env.clock.wall_ms().abs_diff(formed_at_ms) < FOUNDING_AGE_MAX_MS;
+    if !is_founder || !is_recent || identity.cluster_id.is_some() || core.has_just_founded() {
+        return;
+    }
+    node_facts::broadcast(core).await;
+    let keeps_level = |peer: NodeId| {
+        let (process, heard) = (
+            core.raft.process_at(peer),
+            core.cluster.peer_facts.get(peer),
+        );
+        process.is_some_and(|process| process.levels.newest < core.config.level_newest)
+            || heard.is_some_and(|heard| heard.facts.is_upgrade_manual)
+    };
+    if !core.peers().into_iter().any(keeps_level) {
+        core.lifecycle
+            .founded_at
+            .get_or_init(|| core.env.clock.now());
+    }
+}
+
+async fn founding_command(core: &Core) -> Option<Command> {
+    let mut seeds = vec![core.lifecycle.registration.clone()];
+    let configured = core.lifecycle.seeds.iter().map(|(seed, _)| *seed);
+    let others: Vec<_> = configured
+        .filter(|&seed| seed != core.config.node_id)
+        .collect();
+    for peer in others {
+        seeds.push(ask_registration(core, peer).await?);
+    }
+    // The entry that records the creation of the cluster must name the disks that hold the initial metadata replicas.
+    // If a seed node has had its disk replaced in the meantime, the metadata is updated when that node registers.
+    let voters = core.controller.group()?.voters();
+    for seed in &mut seeds {
+        let voter = voters.iter().find(|voter| voter.node_id == seed.node_id);
+        if let Some(voter) = voter.filter(|voter| voter.node_uuid != seed.node_uuid) {
+            (seed.node_uuid, seed.incarnation) = (voter.node_uuid, Incarnation(0));
+        }
+    }
+    Some(Command::Form {
+        cluster_id: core.journal.identity().cluster_id?,
+        name: core.config.cluster_name.clone(),
+        seeds,
+        at_ms: core.env.clock.wall_ms(),
+    })
+}
+
+async fn ask_registration(core: &Core, peer: NodeId) -> Option<NodeRegistration> {
+    let state = seeds::ask(core, peer).await?;
+    match floe_metadata::decode(&state.registration) {
+        Ok((_, Command::RegisterNode { node, .. })) => Some(node),
+        Ok(_) => None,
+        Err(error) => {
+            tracing::warn!(%peer, %error, "could not decode the registration of a seed");
+            None
+        }
+    }
+}
+
+/// Registers this process and its disk with the controller, unless the metadata already has this registration.
+async fn register(core: &Core) -> Result<(), NodeFailure> {
+    core.metadata
+        .wait_for(|view| view.state.formation().is_some())
+        .await;
+    let mut limit = REGISTER_FIRST;
+    loop {
+        restore::until_released(core).await;
+        let state = core.metadata.state();
+        let recorded = state.node(core.config.node_id);
+        if recorded.is_some_and(|node| node.registration == core.lifecycle.registration) {
+            core.lifecycle.objections.forget();
+            return Ok(());
+        }
+        let command = Command::RegisterNode {
+            node: core.lifecycle.registration.clone(),
+            at_ms: core.env.clock.wall_ms(),
+        };
+        // The registration overwrites the start that the controller knows, so the controller must check that first.
+        let controller = core.controller.leader();
+        let proposed = match controller.is_some_and(|node| core.raft.must_check_start(node)) {
+            true => Err(Error::NotController(None).into()),
+            false => core.controller.propose(&command, limit).await,
+        };
+        match proposed {
+            Ok(_) => {
+                core.lifecycle.objections.forget();
+                return Ok(());
+            }
+            Err(ProposalError::Refused(refusal)) => seeds::handle_refusal(core, refusal)?,
+            Err(ProposalError::NoOutcome(Error::NotController(_))) => {}
+            Err(ProposalError::NoOutcome(failure)) => {
+                tracing::warn!(%failure, "could not register with the controller; retrying");
+            }
+        }
+        if let Some(failure) = seeds::check(core).await {
+            return Err(failure);
+        }
+        // Also try to register through the seed nodes. If the cluster has replaced this node's disk with another, the
+        // local metadata is no longer updated and may name no controller.
+        ask_for_replica(core).await?;
+        limit = match reaches_nobody(core) || core.lifecycle.objections.count() > 0 {
+            true => REGISTER_FIRST,
+            false => METADATA_TIMEOUT,
+        };
+        tokio::time::sleep(REGISTER_RETRY).await;
+    }
+}
+
+fn reaches_nobody(core: &Core) -> bool {
+    let peers = core.raft.watch_nodes();
+    !peers.borrow().values().any(|peer| peer.reached)
+}

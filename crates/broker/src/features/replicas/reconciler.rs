@@ -1,0 +1,294 @@
+//! Opens the replicas that the metadata assigns to this node, and deletes those that it no longer assigns.
+//!
+//! A pass normally examines only the Raft groups whose metadata changed. It examines all groups at startup, after
+//! an error, and when a local replica has stopped. A damaged replica is closed and reported to the controller. Once
+//! the metadata names a successor, that replica starts with an empty log and catches up from the leader.
+
+mod deletion;
+mod opening;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::{Command, LayoutChanges, LayoutCursor, State, Topic};
+use floe_model::{NodeId, RaftGroupId, ReplicaId};
+use floe_raft::{OpenRaftGroupError, PeerAddr};
+use futures::stream::{self, StreamExt as _};
+
+pub(crate) use self::opening::reopen;
+use self::opening::{AssignedReplica, open, roll_of};
+use crate::core::Core;
+use crate::features::replicas::throttle;
+use crate::metadata::METADATA_TIMEOUT;
+
+/// How many replicas are opened or deleted concurrently. Concurrent operations share writes to the journal.
+const CONCURRENT: usize = 128;
+/// The interval between attempts after an error.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Runs until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    let mut reconciler = Reconciler {
+        core,
+        opened: BTreeMap::new(),
+        reported_damaged: BTreeMap::new(),
+        outdated_below: None,
+    };
+    let node = Arc::clone(&reconciler.core);
+    let mut metadata = reconciler.core.metadata.clone();
+    let mut cursor = LayoutCursor::default();
+    loop {
+        let state = reconciler.core.metadata.state();
+        follow_peers(&reconciler.core);
+        if !cursor.is_at(&state) {
+            let changes = cursor.advance(&state);
+            if !reconciler.follow_layout(&state, changes).await {
+                cursor = LayoutCursor::default();
+            }
+        }
+        let examined_version = state.layout_version();
+        let is_done = cursor.is_at(&state);
+        let changed = async {
+            match is_done {
+                true => drop(metadata.changed().await),
+                // Some replicas could not be opened or deleted. Retry after a delay, or as soon as the assignment of
+                // replicas changes.
+                false => {
+                    let other =
+                        metadata.wait_for(|view| view.state.layout_version() != examined_version);
+                    // A timeout is expected here.
+                    drop(tokio::time::timeout(RETRY, other).await);
+                }
+            }
+        };
+        tokio::select! {
+            () = node.replicas.changed.notified() => cursor = LayoutCursor::default(),
+            () = changed => {}
+        }
+    }
+}
+
+/// The size in bytes and the age in milliseconds at which a segment is rolled. `None` means the node's default.
+type Roll = (Option<u64>, Option<i64>);
+
+/// The addresses of the other nodes. Each node has the address registered in the metadata. A node also has an
+/// alternative address if it has announced a new one, or if the configuration lists a different one.
+fn peers_of(core: &Core, state: &State) -> BTreeMap<NodeId, PeerAddr> {
+    let mut peers = core.seed_peers();
+    let registrations = state.nodes().map(|node| &node.registration);
+    for registration in registrations.filter(|one| one.node_id != core.config.node_id) {
+        let addr = registration.peer_addr.clone();
+        let configured = peers.remove(&registration.node_id).map(|peer| peer.addr);
+        let announced = core.lifecycle.relocations.of(registration);
+        let peer = PeerAddr {
+            other_addr: announced
+                .or(configured)
+                .filter(|other| *other != addr)
+                .map(|other| (other, registration.node_uuid)),
+            addr,
+            // Accept connections from this peer whatever the UUID of its disk is, because a node with a replacement
+            // disk could otherwise never register. The disk UUID is still checked for each Raft message.
+            node_uuid: None,
+        };
+        peers.insert(registration.node_id, peer);
+    }
+    // A restored disk does not know the members that joined after its snapshot, and they may be the only witnesses.
+    for caller in core.raft.callers() {
+        let is_member = caller.cluster_id.is_some() && !state.is_retired(&caller.node_uuid);
+        if is_member && !caller.peer_addr.is_empty() {
+            peers.entry(caller.node_id).or_insert(PeerAddr {
+                addr: caller.peer_addr,
+                other_addr: None,
+                node_uuid: None,
+            });
+        }
+    }
+    peers
+}
+
+struct Reconciler {
+    core: Arc<Core>,
+    opened: BTreeMap<RaftGroupId, ReplicaId>,
+    /// The damaged replicas that this process has reported to the controller.
+    reported_damaged: BTreeMap<RaftGroupId, ReplicaId>,
+    /// Changes when the disk turns out to be restored, which closes all replicas.
+    outdated_below: Option<ReplicaId>,
+}
+
+/// Connects to the nodes that the metadata lists, and to the members that are connected to this node.
+pub(crate) fn follow_peers(core: &Core) {
+    let _turn = core.lifecycle.peers_turn.lock();
+    let state = core.metadata.state();
+    if state.formation().is_some() {
+        core.raft.set_peers(peers_of(core, &state));
+        let ceiling = throttle::ceiling(&state, core.config.node_id);
+        core.raft.set_recovery_limit(ceiling);
+    }
+}
+
+impl Reconciler {
+    /// Opens and deletes replicas as the metadata requires. Returns whether everything succeeded.
+    async fn follow_layout(&mut self, state: &Arc<State>, changes: LayoutChanges) -> bool {
+        if state.formation().is_none() {
+            return true;
+        }
+        let (topics, groups): (Vec<&Topic>, _) = match changes {
+            LayoutChanges::Unknown => (state.topics().collect(), self.all_groups(state)),
+            LayoutChanges::Only { topics, groups } => {
+                let topics = topics.keys().filter_map(|id| state.topic(id));
+                (topics.collect(), groups)
+            }
+        };
+        self.core.count_examined(topics.len() + groups.len());
+        self.follow_rolls(&topics);
+        // Delete removed replicas first, because a new replica of the same group may be opened below.
+        let all_left = self.delete_left(state, &groups).await;
+        let wanted = self.wanted(state, &groups);
+        let mut remaining = wanted.len();
+        self.core.replicas.unopened.send_replace(Some(remaining));
+        let core = &self.core;
+        let mut openings = stream::iter(wanted)
+            .map(|assigned| async move { (assigned, open(core, state, assigned).await) })
+            .buffer_unordered(CONCURRENT);
+        let mut damaged = Vec::new();
+        while let Some((assigned, opened)) = openings.next().await {
+            match opened {
+                Ok(()) => {
+                    self.opened.insert(assigned.group, assigned.replica);
+                    self.reported_damaged.remove(&assigned.group);
+                    remaining -= 1;
+                    core.replicas.unopened.send_replace(Some(remaining));
+                    // Update the list of peers now. Opening many replicas takes a while, and nodes that have joined in
+                    // the meantime need to connect.
+                    follow_peers(core);
+                }
+                Err(OpenRaftGroupError::ShuttingDown) => return false,
+                Err(OpenRaftGroupError::Damaged { group, damage }) => {
+                    let replica = assigned.replica;
+                    tracing::error!(%group, %replica, %damage, "the replica is damaged and will be rebuilt from the other replicas");
+                    damaged.push((group, replica));
+                }
+                Err(error @ OpenRaftGroupError::Healing { .. }) => tracing::debug!(%error),
+                Err(error) if is_deleted(&error) => {
+                    tracing::debug!(group = %assigned.group, "the replica is already deleted");
+                }
+                Err(error) => {
+                    tracing::error!(group = %assigned.group, %error, "could not open the replica")
+                }
+            }
+        }
+        drop(openings);
+        remaining -= self.report_damaged(damaged).await;
+        self.core.replicas.unopened.send_replace(Some(remaining));
+        self.delete_dead(state, &groups).await && all_left && remaining == 0
+    }
+
+    /// Every Raft group that this node stores, should store or must delete.
+    fn all_groups(&self, state: &State) -> BTreeSet<RaftGroupId> {
+        let node_id = self.core.config.node_id;
+        let hosted = state.hosted_by(node_id).map(|set| set.raft_group);
+        let groups = hosted.chain(state.to_delete_on(node_id));
+        groups.chain(self.core.journal.groups()).collect()
+    }
+
+    /// The replicas that are assigned to this node's disk but not open yet. A damaged replica that was already reported
+    /// to the controller is omitted until the controller has assigned a new replica to replace it.
+    fn wanted(&mut self, state: &State, groups: &BTreeSet<RaftGroupId>) -> Vec<AssignedReplica> {
+        let core = &self.core;
+        let (node_id, disk) = (core.config.node_id, core.lifecycle.identity.node_uuid);
+        let starts = core.journal.starts();
+        if std::mem::replace(&mut self.outdated_below, starts.outdated_below())
+            != self.outdated_below
+        {
+            self.opened.clear();
+            self.reported_damaged.clear();
+        }
+        for &group in groups {
+            let log = core.journal.group(group);
+            if log.is_none_or(|log| log.is_damaged().is_some()) {
+                self.opened.remove(&group);
+            }
+        }
+        let partitions = groups.iter().filter(|&&id| id != RaftGroupId::METADATA);
+        let sets = partitions.filter_map(|&group| state.replica_set(group));
+        let placed = sets.filter_map(|set| {
+            let replica = set.kept_on(node_id)?;
+            let may_run = replica.node_uuid == disk && !starts.is_outdated(replica.replica_id);
+            may_run.then_some((set.raft_group, replica.replica_id))
+        });
+        let missing = placed.filter(|(group, replica)| {
+            let known = [self.opened.get(group), self.reported_damaged.get(group)];
+            !known.contains(&Some(replica))
+        });
+        missing
+            .map(|(group, replica)| {
+                // Determine the id of the group's previous replica on this node. Prefer the id that this process
+                // reported as damaged, because a replica whose data is lost has no id stored on disk.
+                let reported_damaged = self.reported_damaged.get(&group).copied();
+                let stored = || core.raft.stored_spec(group).map(|spec| spec.replica_id);
+                AssignedReplica {
+                    group,
+                    replica,
+                    succeeds: reported_damaged
+                        .or_else(stored)
+                        .is_some_and(|former| former < replica),
+                }
+            })
+            .collect()
+    }
+
+    /// Reports damaged replicas to the controller, and returns how many were reported successfully.
+    async fn report_damaged(&mut self, damaged: Vec<(RaftGroupId, ReplicaId)>) -> usize {
+        if damaged.is_empty() {
+            return 0;
+        }
+        let core = &self.core;
+        let command = Command::ReportDamaged {
+            node_id: core.config.node_id,
+            node_uuid: core.lifecycle.identity.node_uuid,
+            incarnation: core.lifecycle.identity.incarnation,
+            replicas: damaged.clone(),
+        };
+        match core.controller.propose(&command, METADATA_TIMEOUT).await {
+            Ok(_) => {
+                let count = damaged.len();
+                self.reported_damaged.extend(damaged);
+                count
+            }
+            // The node may not be registered yet.
+            Err(error) => {
+                tracing::info!(%error, "could not report damaged replicas; retrying");
+                0
+            }
+        }
+    }
+
+    /// Applies the segment and compaction settings of these topics to their local replicas.
+    fn follow_rolls(&self, topics: &[&Topic]) {
+        for topic in topics {
+            let roll = roll_of(topic);
+            for partition in &topic.partitions {
+                let group = partition.replica_set.raft_group;
+                if let Some(here) = self.core.partitions.by_group(group) {
+                    here.log().set_roll(roll.0, roll.1);
+                    if topic.config.requires_keys() {
+                        self.core.due.watch_compaction(group);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Whether `error` means that the replica has already been deleted from this node's storage. A restarted node gets this
+/// error while it replays older metadata that still assigns the replica to the node.
+fn is_deleted(error: &OpenRaftGroupError) -> bool {
+    matches!(
+        error,
+        OpenRaftGroupError::Store {
+            source: floe_journal::StoreError::Deleted(_),
+            ..
+        }
+    )
+}

@@ -1,0 +1,114 @@
+//! Describes and changes the cluster-wide topic defaults.
+//!
+//! Invariant: a preview applies the real command to a copy of the metadata, and compares the limits that retention
+//! and compaction themselves read.
+
+use std::collections::BTreeMap;
+
+use floe_metadata::{Command, ConfigEdit, Effect, Setting, State, Topic, TopicDefaults, apply};
+use floe_model::Level;
+use floe_rpc::{StricterCleanup, TopicDefault};
+
+use crate::broker::Broker;
+use crate::error::Error;
+use crate::features::topics::plan::Intent;
+use crate::metadata::ProposalError;
+
+impl Broker {
+    /// The defaults of topic settings, sorted by name.
+    ///
+    /// # Errors
+    /// The controller did not respond.
+    pub async fn topic_defaults(&self) -> Result<Vec<TopicDefault>, Error> {
+        let state = self.confirmed_metadata().await?;
+        Ok(self.defaults_in(&state))
+    }
+
+    pub(crate) fn defaults_in(&self, state: &State) -> Vec<TopicDefault> {
+        let config = &self.core.config;
+        let describe = |setting: &Setting| {
+            let set = state.topic_defaults().get(setting.key);
+            TopicDefault {
+                name: setting.key.to_owned(),
+                broker_name: setting.node_key.unwrap_or(setting.key).to_owned(),
+                value: match (set, setting.key) {
+                    (Some(value), _) => value.to_owned(),
+                    (None, "segment.bytes") => config.journal.partition_segment_bytes.to_string(),
+                    (None, "segment.ms") => config.journal.partition_segment_ms.to_string(),
+                    (None, "num.partitions") => config.default_partitions.to_string(),
+                    (None, _) => setting.default.to_owned(),
+                },
+                is_set: set.is_some(),
+                has_effect: setting.effect == Effect::Honoured,
+                description: setting.doc.to_owned(),
+            }
+        };
+        let mut defaults: Vec<_> = TopicDefaults::settings().map(describe).collect();
+        defaults.sort_by(|one, other| one.name.cmp(&other.name));
+        defaults
+    }
+
+    /// The number of partitions of a topic whose creator gives none.
+    pub(super) fn default_partitions(&self) -> u32 {
+        let of_cluster = self.core.metadata.state().topic_defaults().partitions();
+        of_cluster.unwrap_or(self.core.config.default_partitions)
+    }
+
+    /// Changes the defaults, or validates the change. With `replace`, defaults that are not listed are removed.
+    ///
+    /// # Errors
+    /// An edit is refused, the feature level is too low, or the controller did not respond.
+    pub async fn edit_topic_defaults(
+        &self,
+        replace: bool,
+        edits: BTreeMap<String, ConfigEdit>,
+        intent: Intent,
+    ) -> Result<(), Error> {
+        let only_removes = edits.values().all(|edit| *edit == ConfigEdit::Reset);
+        if !only_removes {
+            self.await_level(Level::COMPATIBILITY).await;
+        }
+        let state = self.confirmed_metadata().await?;
+        // Tools remove settings that were never set, which succeeds at any level.
+        if only_removes && state.level() < Level::COMPATIBILITY {
+            return Ok(());
+        }
+        self.carry_out(&Command::EditTopicDefaults { replace, edits }, intent)
+            .await?;
+        Ok(())
+    }
+
+    /// The topics that would remove records sooner after `edits`, sorted by name.
+    pub(crate) async fn preview_topic_defaults(
+        &self,
+        edits: BTreeMap<String, ConfigEdit>,
+    ) -> Result<Vec<StricterCleanup>, Error> {
+        self.await_level(Level::COMPATIBILITY).await;
+        let before = self.confirmed_metadata().await?;
+        let (mut after, replace) = (State::clone(&before), false);
+        apply(&mut after, Command::EditTopicDefaults { replace, edits })
+            .map_err(ProposalError::from)?;
+        let compare = |old: &Topic| stricter(&after, old, after.topic(&old.topic_id)?);
+        let mut topics: Vec<_> = before.topics().filter_map(compare).collect();
+        topics.sort_by(|one, other| one.topic.cmp(&other.topic));
+        Ok(topics)
+    }
+}
+
+fn stricter(state: &State, old: &Topic, new: &Topic) -> Option<StricterCleanup> {
+    let lower =
+        |old: Option<u64>, new: Option<u64>| new.filter(|&new| old.is_none_or(|old| new < old));
+    let retention_ms = lower(old.config.retention_ms(), new.config.retention_ms());
+    let retention_bytes = lower(old.config.retention_bytes(), new.config.retention_bytes());
+    let (from, to) = (old.config.compaction(), new.config.compaction());
+    let keeps_less =
+        to.lag_min_ms < from.lag_min_ms || to.delete_retention_ms < from.delete_retention_ms;
+    let compacts_sooner = state.compacts(new) && (keeps_less || !state.compacts(old));
+    let is_stricter = retention_ms.is_some() || retention_bytes.is_some() || compacts_sooner;
+    is_stricter.then(|| StricterCleanup {
+        topic: new.name.clone(),
+        retention_ms,
+        retention_bytes,
+        compacts_sooner,
+    })
+}

@@ -1,0 +1,384 @@
+//! Starts and stops a node: binds its listeners, opens its storage, starts Raft and spawns the background tasks.
+
+pub(crate) mod peer_requests;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_env::{Env, Listener};
+use floe_journal::{Journal, JournalConfig, NodeIdentity, StoreStatus};
+use floe_metadata::NodeRegistration;
+use floe_model::Level;
+use floe_raft::{RaftConfig, RaftNode};
+use floe_rpc::{Levels, PeerIdentity};
+use futures::future::BoxFuture;
+
+use self::peer_requests::PeerRequestHandler;
+use crate::broker::Broker;
+use crate::config::NodeConfig;
+use crate::config::listeners::ListenerId;
+use crate::core::{ClusterClock, Core};
+use crate::error::{NodeFailure, ShutdownError, StartError};
+use crate::features::cluster::node_facts;
+use crate::features::fetch::leases;
+use crate::features::groups::expiry;
+use crate::features::lifecycle::{bootstrap, cluster_check};
+use crate::features::operations::upgrade;
+use crate::features::security::{audit, enforcement, token_keys};
+use crate::features::tables::indexing;
+use crate::features::{compaction, healing, health, retention, transactions};
+use crate::metadata;
+use crate::native::accept::{BoundPort, bind_client_port};
+use crate::native::listener;
+
+/// The minimum time that Raft groups get to close, however short the shutdown deadline is.
+const CLOSE_LIMIT_MIN: Duration = Duration::from_secs(1);
+/// How long a stopping node waits until the cluster that it has just founded has the newest feature level.
+const LEVEL_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// A running node. Dropping it does not stop it cleanly; call [`Node::shutdown`].
+pub struct Node {
+    core: Arc<Core>,
+    /// The bound native port of each listener that has one. The first is that of the default listener.
+    client_addrs: Vec<SocketAddr>,
+    peer_addr: SocketAddr,
+}
+
+/// Starts a node and returns once it is listening. [`Broker::readiness`] reports whether it can serve requests yet.
+///
+/// # Errors
+/// See [`StartError`]. Problems that appear only after the node has contacted its cluster are reported by
+/// [`Node::failed`].
+pub fn start_node(
+    mut config: NodeConfig,
+    env: Env,
+) -> BoxFuture<'static, Result<Node, StartError>> {
+    Box::pin(async move {
+        check(&config)?;
+        let (client, peer) = (&config.client_advertised, &config.peer_advertised);
+        let budget = config.socket_budget.as_ref();
+        let client_listener = bind_client_port(&env, &config.client_listen, budget).await;
+        let client_listener = reachable(client_listener, &config.client_listen, client.as_ref())?;
+        let peer_listener = env.net.listen(&config.peer_listen).await;
+        let peer_listener = reachable(peer_listener, &config.peer_listen, peer.as_ref())?;
+        let (client_addr, peer_addr) = (client_listener.local_addr(), peer_listener.local_addr());
+        let mut client_ports = vec![(ListenerId::Default, client_listener)];
+        client_ports.extend(bind_named_listeners(&mut config, &env).await?);
+        let client_addrs: Vec<_> = client_ports
+            .iter()
+            .map(|port| port.1.local_addr())
+            .collect();
+        cluster_check::check(&config, &env).await?;
+        let dir = config.data_dir.clone();
+        let settings = JournalConfig {
+            dir: dir.clone(),
+            heals: true,
+            ..config.journal.clone()
+        };
+        let begun = env.clock.now();
+        let journal = Journal::open(settings, config.node_id, &env)
+            .await
+            .map_err(|source| StartError::Store { dir, source })?;
+        let recovered_in = env.clock.now().saturating_sub(begun);
+        let stored = journal.identity();
+        let registration = registration(&config, &stored, client_addr, peer_addr);
+        let peer_advertised = registration.peer_addr.clone();
+        let identity = identity(&config, &stored, journal.level(), peer_advertised);
+        let handler = PeerRequestHandler::default();
+        let clock = Arc::new(ClusterClock::new(env.clock.clone()));
+        let stamping = Env {
+            clock: clock.clone(),
+            ..env.clone()
+        };
+        let raft = RaftNode::start(
+            raft_config(&config, &journal),
+            stamping,
+            journal.clone(),
+            identity.clone(),
+            peer_listener,
+            Arc::new(handler.clone()),
+        )?;
+        let (publisher, view) = metadata::publisher();
+        let core = Core::new(
+            config,
+            env,
+            clock,
+            journal,
+            raft,
+            identity,
+            registration,
+            view,
+            recovered_in,
+        );
+        let core = Arc::new(core);
+        core.raft.set_peers(core.seed_peers());
+        handler.open(&core);
+        core.spawn(listener::run(Arc::clone(&core), client_ports));
+        start_background_tasks(&core);
+        core.spawn_until_stop(bootstrap::run(Arc::clone(&core), publisher));
+        Ok(Node {
+            core,
+            client_addrs,
+            peer_addr,
+        })
+    })
+}
+
+fn start_background_tasks(core: &Arc<Core>) {
+    core.spawn_until_stop(watch_store(Arc::clone(core)));
+    let one = Arc::clone(core);
+    core.spawn_until_stop(async move { one.confirmer.run(&one.controller).await });
+    let one = Arc::clone(core);
+    core.spawn_until_stop(async move { one.clock.follow(&one.cluster.peer_facts).await });
+    core.spawn_until_stop(retention::run(Arc::clone(core)));
+    core.spawn_until_stop(retention::producers::run(Arc::clone(core)));
+    core.spawn_until_stop(retention::segments::run(Arc::clone(core)));
+    core.spawn_until_stop(compaction::run(Arc::clone(core)));
+    core.spawn_until_stop(healing::run(Arc::clone(core)));
+    core.spawn(indexing::run(Arc::clone(core)));
+    core.spawn_until_stop(expiry::run(Arc::clone(core)));
+    core.spawn_until_stop(transactions::expiry::run(Arc::clone(core)));
+    core.spawn_until_stop(transactions::lost_markers::run(Arc::clone(core)));
+    core.spawn_until_stop(transactions::peers::run(Arc::clone(core)));
+    core.spawn_until_stop(node_facts::run(Arc::clone(core)));
+    core.spawn_until_stop(leases::run(Arc::clone(core)));
+    health::start(core);
+    core.spawn_until_stop(upgrade::follow(Arc::clone(core)));
+    core.spawn_until_stop(enforcement::run(Arc::clone(core)));
+    core.spawn_until_stop(token_keys::run(Arc::clone(core)));
+    core.spawn_until_stop(audit::run(Arc::clone(core)));
+}
+
+impl Node {
+    /// The node's services, for use in this process.
+    #[must_use]
+    pub fn broker(&self) -> Broker {
+        Broker::new(Arc::clone(&self.core))
+    }
+
+    /// Where native clients connect.
+    #[must_use]
+    pub fn client_addr(&self) -> SocketAddr {
+        self.client_addrs[0]
+    }
+
+    /// The bound native ports of all listeners, starting with that of the default listener.
+    #[must_use]
+    pub fn client_addrs(&self) -> &[SocketAddr] {
+        &self.client_addrs
+    }
+
+    /// Where other nodes connect.
+    #[must_use]
+    pub fn peer_addr(&self) -> SocketAddr {
+        self.peer_addr
+    }
+
+    /// Resolves when the node has failed and must be stopped.
+    pub async fn failed(&self) -> NodeFailure {
+        let mut failure = self.core.failure.subscribe();
+        let failed = failure
+            .wait_for(Option::is_some)
+            .await
+            .map(|failure| failure.clone());
+        match failed {
+            Ok(Some(failure)) => failure,
+            // The channel cannot close, because `self` keeps alive the `Core` that owns the sender.
+            Ok(None) | Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Stops the node gracefully: refuses new requests, transfers leadership, finishes pending work and closes the
+    /// storage. This takes at most about `deadline`.
+    ///
+    /// # Errors
+    /// The node is stopped, but not cleanly.
+    pub fn shutdown(self, deadline: Duration) -> BoxFuture<'static, Result<(), ShutdownError>> {
+        Box::pin(async move {
+            let core = self.core;
+            // A new cluster of one node would stay at a low feature level for a day if it stopped while raising it.
+            let is_alone = core.metadata.state().nodes().count() == 1;
+            if is_alone && core.has_just_founded() && !core.config.is_upgrade_manual {
+                let newest = core.config.level_newest;
+                let raised = core.metadata.wait_for(|view| view.state.level() >= newest);
+                drop(tokio::time::timeout((deadline / 3).min(LEVEL_WAIT_MAX), raised).await);
+            }
+            // 1. Refuse new requests, and report the node as not ready.
+            core.draining.cancel();
+            // 2. Transfer leadership, so that clients can continue on other nodes. Pending proposals complete
+            // meanwhile.
+            core.raft.transfer_all(deadline / 3).await;
+            // 3. Stop connections and background tasks. All of them watch the `stop` token.
+            core.stop.cancel();
+            core.tasks.close();
+            let drained = tokio::time::timeout(deadline / 3, core.tasks.wait()).await;
+            // 4. Close the Raft groups and then the storage. A group that is waiting for space on a full disk ends
+            // only when the storage closes.
+            core.partitions.clear();
+            core.coordinators.clear();
+            core.transactions.clear();
+            core.offsets_partitions.clear();
+            let patience = (deadline / 3).max(CLOSE_LIMIT_MIN);
+            let raft = core.raft.clone();
+            let mut closing = raft.shutdown();
+            let closed = tokio::time::timeout(patience, &mut closing).await;
+            core.journal.clone().shutdown().await?;
+            if closed.is_err() {
+                drop(tokio::time::timeout(patience, closing).await);
+            }
+            // Tasks that were waiting for a proposal can finish now that its Raft group is closed.
+            let drained = match drained {
+                Ok(()) => Ok(()),
+                Err(_) => tokio::time::timeout(CLOSE_LIMIT_MIN, core.tasks.wait()).await,
+            };
+            let deadline_ms = u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
+            let stopped = drained.and(closed);
+            stopped.map_err(|_| ShutdownError::Deadline { deadline_ms })
+        })
+    }
+}
+
+/// Makes the node fail as soon as its storage fails.
+async fn watch_store(core: Arc<Core>) {
+    let mut status = core.journal.status();
+    let poisoned = status
+        .wait_for(|status| matches!(status, StoreStatus::Poisoned { .. }))
+        .await;
+    let cause = match poisoned.as_deref() {
+        Ok(StoreStatus::Poisoned { cause }) => cause.clone(),
+        Ok(StoreStatus::Healthy | StoreStatus::Full { .. }) | Err(_) => return,
+    };
+    drop(poisoned);
+    core.fail(NodeFailure::StorePoisoned { cause });
+}
+
+fn check(config: &NodeConfig) -> Result<(), StartError> {
+    let node_id = config.node_id;
+    if !(1..=i32::MAX.unsigned_abs()).contains(&node_id.0) {
+        return Err(StartError::InvalidNodeId { node_id });
+    }
+    for (place, seed) in config.seeds.iter().enumerate() {
+        let same = |other: &crate::Seed| {
+            other.node_id == seed.node_id || other.peer_addr == seed.peer_addr
+        };
+        if config.seeds[..place].iter().any(same) {
+            return Err(StartError::DuplicateSeed {
+                node_id: seed.node_id,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Checks that others can connect to a newly bound listener, and returns the listener.
+///
+/// Returns an error if binding failed. A listener on a wildcard address such as `0.0.0.0` needs an `advertised`
+/// address, so a missing one is an error too.
+fn reachable(
+    bound: io::Result<Box<dyn Listener>>,
+    addr: &str,
+    advertised: Option<&String>,
+) -> Result<Box<dyn Listener>, StartError> {
+    let addr = addr.to_owned();
+    let listener = match bound {
+        Ok(listener) => listener,
+        Err(source) => return Err(StartError::Listen { addr, source }),
+    };
+    // A wildcard can be written in many ways, so check the address that was actually bound.
+    let bound = listener.local_addr().ip().to_canonical();
+    if bound.is_unspecified() && advertised.is_none() {
+        return Err(StartError::WildcardWithoutAdvertised { addr });
+    }
+    Ok(listener)
+}
+
+/// Binds the native ports of the named listeners, and fills in the addresses that they advertise.
+async fn bind_named_listeners(
+    config: &mut NodeConfig,
+    env: &Env,
+) -> Result<Vec<BoundPort>, StartError> {
+    let mut ports = Vec::new();
+    for (index, named) in (0..=u8::MAX).zip(&mut config.named_listeners) {
+        let Some(listen) = &named.client_listen else {
+            continue;
+        };
+        let bound = bind_client_port(env, listen, config.socket_budget.as_ref()).await;
+        let bound = reachable(bound, listen, named.client_advertised.as_ref())?;
+        let address = address_of(named.client_advertised.as_ref(), listen, bound.local_addr());
+        named.client_advertised = Some(address);
+        ports.push((ListenerId::Named(index), bound));
+    }
+    Ok(ports)
+}
+
+/// The address that a port advertises: `advertised` if it is set, and otherwise the configured listen address. If the
+/// configured port is 0, the address that was actually bound is used.
+fn address_of(advertised: Option<&String>, listen: &str, bound: SocketAddr) -> String {
+    match advertised {
+        Some(advertised) => advertised.clone(),
+        None if listen.ends_with(":0") => bound.to_string(),
+        None => listen.to_owned(),
+    }
+}
+
+/// Builds the registration that this node sends to the controller.
+fn registration(
+    config: &NodeConfig,
+    stored: &NodeIdentity,
+    client_addr: SocketAddr,
+    peer_addr: SocketAddr,
+) -> NodeRegistration {
+    NodeRegistration {
+        node_id: config.node_id,
+        node_uuid: stored.node_uuid,
+        incarnation: stored.incarnation,
+        client_addr: address_of(
+            config.client_advertised.as_ref(),
+            &config.client_listen,
+            client_addr,
+        ),
+        peer_addr: address_of(
+            config.peer_advertised.as_ref(),
+            &config.peer_listen,
+            peer_addr,
+        ),
+        kafka_addr: config.kafka_advertised.clone(),
+        http_addr: config.http_advertised.clone(),
+        rack: config.rack.clone(),
+    }
+}
+
+fn identity(
+    config: &NodeConfig,
+    stored: &NodeIdentity,
+    stored_level: Level,
+    peer_addr: String,
+) -> PeerIdentity {
+    PeerIdentity {
+        cluster_id: stored.cluster_id,
+        cluster_name: config.cluster_name.clone(),
+        node_id: stored.node_id,
+        node_uuid: stored.node_uuid,
+        incarnation: stored.incarnation,
+        levels: Levels {
+            sealed: stored_level,
+            newest: config.level_newest,
+        },
+        peer_addr,
+    }
+}
+
+fn raft_config(config: &NodeConfig, journal: &Journal) -> RaftConfig {
+    RaftConfig {
+        checks_start: config.level_newest >= Level::SAFETY && !journal.starts().is_first_start(),
+        beat_interval: config.raft.beat_interval,
+        suspect_after: config.raft.suspect_after,
+        fence_after: config.raft.fence_after,
+        disk_hangs_after: config.raft.disk_hangs_after,
+        recovery_window_bytes: config.raft.recovery_window_bytes,
+        link_append_bytes: config.memory.link_append_bytes(),
+        ..RaftConfig::new(config.node_id)
+    }
+}

@@ -1,5 +1,0 @@
-//! Keeps this node's replicas, and the Raft membership of the groups that it leads, consistent with the metadata.
-
-pub(crate) mod reconciler;
-pub(crate) mod reconfiguration;
-pub(crate) mod throttle;
