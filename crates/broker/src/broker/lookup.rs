@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use floe_metadata::{ClientListener, NodeRecord, Partition, Topic};
+use floe_metadata::{ClientListener, NodeRecord, Topic};
 use floe_model::{ClusterId, LeaderEpoch, NodeId, Offset, TopicId, TopicName};
 use floe_rpc::{PartitionKey, TopicInfo};
 
 use crate::broker::Broker;
 use crate::config::listeners::ListenerId;
+use crate::core::cluster::leaders::has_been_led;
 
 /// The offset range of a local partition replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,10 +37,6 @@ pub struct KnownNode {
     pub is_alive: bool,
     /// How long the local node has not received the node's heartbeats. It is zero while they arrive.
     pub unreachable_for: Duration,
-}
-
-pub(crate) fn has_been_led(partition: &Partition) -> bool {
-    partition.replica_set.leader.is_some()
 }
 
 impl Broker {

@@ -296,14 +296,6 @@ impl Broker {
 }
 
 impl Core {
-    /// Whether this node is unable to reach a majority of the metadata voters.
-    pub(crate) fn is_cut_off(&self) -> bool {
-        let voters = self.controller.group().as_ref().map(RaftGroup::voters);
-        let voters = voters.unwrap_or_default();
-        let alive = voters.iter().filter(|voter| self.is_alive(voter.node_id));
-        2 * alive.count() <= voters.len()
-    }
-
     fn lacks_controller(&self) -> Option<NotReadyReason> {
         let voters = self.controller.group().as_ref().map(RaftGroup::voters);
         let voters = voters.unwrap_or_default();

@@ -6,7 +6,7 @@
 //! the folders that work on that state. `tests/shape` checks this.
 
 mod byte_budget;
-mod cluster;
+pub(crate) mod cluster;
 mod cluster_clock;
 mod counters;
 mod fetch_budget;

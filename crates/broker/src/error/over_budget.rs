@@ -2,10 +2,7 @@
 
 use std::fmt;
 
-use floe_access::Access;
 use floe_model::limits::OFFSETS_PARTITIONS;
-use floe_rpc::Topics;
-use floe_transaction::Transactions;
 
 use crate::config::limits::StateLimits;
 

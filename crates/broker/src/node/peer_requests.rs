@@ -13,10 +13,10 @@ use floe_rpc::{
 use futures::future::BoxFuture;
 
 use crate::core::Core;
+use crate::core::cluster::{log_positions, node_facts};
 use crate::error::Error;
-use crate::features::cluster::{inventory, node_facts};
+use crate::features::cluster::inventory;
 use crate::features::fetch::redirect;
-use crate::features::health;
 use crate::features::lifecycle::formation::init;
 use crate::features::lifecycle::restore::witness;
 use crate::features::operations::upgrade;
@@ -105,7 +105,7 @@ impl ClusterHandler for PeerRequestHandler {
                     Ok(ClusterReply::Replicas(inventory::stored_here(&core, from)))
                 }
                 ClusterRequest::LogPositions { groups } => {
-                    let positions = health::log_positions(&core, &groups);
+                    let positions = log_positions::led_here(&core, &groups);
                     Ok(ClusterReply::LogPositions(positions))
                 }
                 ClusterRequest::CleanerState { group } => {

@@ -1,7 +1,18 @@
-//! The shared state that describes the other nodes of the cluster.
+//! This node's view of the cluster: which nodes run, who leads, and the state of their disks.
 
+mod addresses;
+pub(crate) mod availability;
+pub(crate) mod disks;
+pub(crate) mod fitness;
+pub(super) mod full_disk;
 pub(super) mod inventory;
+mod leader_counts;
+pub(crate) mod leaders;
+mod liveness;
+pub(crate) mod log_positions;
+pub(crate) mod node_facts;
 pub(super) mod peer_facts;
+pub(super) mod role_changes;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,16 +1,13 @@
 //! The state that this node's tasks share for reporting leader changes to the controller and for transferring
 //! leadership.
 
-pub(super) mod full_disk;
-pub(super) mod role_changes;
-
 use std::collections::BTreeSet;
 
 use floe_model::RaftGroupId;
 use parking_lot::Mutex;
 
-use self::full_disk::FullDisk;
-use self::role_changes::RoleChanges;
+use super::cluster::full_disk::FullDisk;
+use super::cluster::role_changes::RoleChanges;
 
 #[derive(Default)]
 pub(crate) struct LeadershipState {

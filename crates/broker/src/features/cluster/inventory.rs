@@ -12,9 +12,9 @@ use floe_model::{NodeId, RaftGroupId};
 use floe_rpc::{ClusterReply, ClusterRequest, StoredReplicas};
 use futures::future::join_all;
 
+use crate::core::cluster::node_facts;
 use crate::core::{Core, Inventory};
 use crate::error::Error;
-use crate::features::cluster::node_facts;
 
 /// An inventory younger than this is reused.
 const FRESH: Duration = Duration::from_secs(2);

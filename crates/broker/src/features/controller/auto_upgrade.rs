@@ -61,7 +61,7 @@ fn is_time(core: &Core, state: &State) -> bool {
     if core.has_just_founded() {
         return !core.config.is_upgrade_manual;
     }
-    let own = crate::features::cluster::node_facts::own(core);
+    let own = crate::core::cluster::node_facts::own(core);
     let reports = core.cluster.peer_facts.all();
     let others = state.nodes().map(|node| node.registration.node_id);
     let others = others.filter_map(|node| reports.get(&node).map(|report| &report.facts));

@@ -15,7 +15,7 @@ use futures::future::join_all;
 use super::follower::leader_of;
 use super::redirect::{GROUPS_MAX, supports_leases};
 use crate::core::Core;
-use crate::features::cluster::node_facts;
+use crate::core::cluster::node_facts;
 use crate::features::fetch::read_leases::{HighWatermarks, READ_LEASE};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);

@@ -16,8 +16,8 @@ use floe_model::{GroupName, LogId, NodeId, Offset, RaftGroupId};
 use futures::future::join_all;
 
 use crate::core::Core;
+use crate::core::cluster::log_positions;
 use crate::features::groups::handle::Coordinator;
-use crate::features::health::log_positions;
 
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -17,8 +17,8 @@ use floe_model::{Level, LogId, NodeId, RaftGroupId};
 use floe_rpc::{ClusterReply, ClusterRequest};
 use futures::future::join_all;
 
-use super::log_positions;
 use crate::core::Core;
+use crate::core::cluster::log_positions;
 
 /// The interval between checks while the node is not ready.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);

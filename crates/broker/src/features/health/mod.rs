@@ -1,19 +1,12 @@
-//! Determines which nodes are running and which replicas are in sync, from the health reports of all nodes.
+//! Samples the health of this node, and collects the metrics, budgets and findings of all features.
 //!
-//! A node's own failure detector cannot distinguish a failed peer from a broken link, and only a leader knows how
-//! far its followers lag. Every node therefore samples what it observes and sends a report to its peers (ADR 44).
-//!
-//! Invariants:
-//! - Reports affect only what clients and operators are told, voluntary leadership transfers, and the timing of
-//!   elections. The safety of elections and commits never depends on them.
-//! - A peer's report shows a node as running only if it is newer than this node's own suspicion. A failed leader is
-//!   therefore not advertised any longer than it would be without reports.
+//! The samples become the health report that the node sends to its peers. `core/cluster/liveness.rs` draws the
+//! conclusions from these reports.
 
 mod back_pressure;
 pub(crate) mod budgets;
 mod catch_up;
 pub(crate) mod findings;
-pub(crate) mod log_positions;
 pub(crate) mod metrics;
 mod peer_names;
 mod replica_lag;
@@ -25,12 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use floe_metadata::ReplicaSet;
 use floe_model::NodeId;
-use floe_rpc::{HealthReport, LinkState};
+use floe_rpc::HealthReport;
 
 use self::back_pressure::BackPressure;
-pub(crate) use self::log_positions::led_here as log_positions;
 use self::replica_lag::LagTracker;
 use crate::core::Core;
 
@@ -40,8 +31,6 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The link to a peer is reported as down after the failure detector's timeout has passed and this many further health
 /// samples have found no connection.
 const LINK_DOWN_SAMPLES: u64 = 3;
-/// A report older than this no longer proves that a node is running.
-const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// Starts the health checks of a node.
 pub(crate) fn start(core: &Arc<Core>) {
@@ -91,110 +80,5 @@ async fn sample(core: Arc<Core>) {
         let is_sustained = back_pressure.sample(waited_s);
         let flag = &core.health.has_back_pressure;
         flag.store(is_sustained, Ordering::Relaxed);
-    }
-}
-
-impl Core {
-    pub(crate) fn peers(&self) -> Vec<NodeId> {
-        self.raft.watch_nodes().borrow().keys().copied().collect()
-    }
-
-    fn is_connected(&self, peer: NodeId) -> bool {
-        self.is_alive(peer) && self.raft.process_at(peer).is_some()
-    }
-
-    /// This node's health report, in the form in which it is sent to a peer.
-    pub(crate) fn health_report(&self) -> HealthReport {
-        let peers = self.peers().into_iter();
-        HealthReport {
-            connected: peers.filter(|&peer| self.is_connected(peer)).collect(),
-            ..self.health.report_of(self.config.node_id)
-        }
-    }
-
-    /// Whether this node or one of its peers receives heartbeats from `node`. Responses to clients and operators use
-    /// this definition of a running node. Code that needs a direct connection from this node to `node` uses `is_alive`
-    /// instead.
-    pub(crate) fn is_running(&self, node: NodeId) -> bool {
-        if self.is_alive(node) {
-            return true;
-        }
-        let now = self.env.clock.now();
-        let silence = self.cluster.peer_facts.silence(node, now);
-        // If `node` had really failed, every peer would have noticed the failure within this time.
-        let noticed_after = 2 * self.config.raft.suspect_after;
-        let reports = self.health.reports.read();
-        reports.iter().any(|(&witness, received)| {
-            let age = now.saturating_sub(received.received_at);
-            received.report.connected.contains(&node)
-                && age <= REPORT_AGE_MAX
-                && age + noticed_after <= silence
-                && self.is_alive(witness)
-        })
-    }
-
-    /// Whether the replica on `node` lags behind `leader`, cannot be reached by it, or is on a disk that hangs.
-    pub(crate) fn is_out_of_sync(
-        &self,
-        set: &ReplicaSet,
-        node: NodeId,
-        leader: Option<NodeId>,
-    ) -> bool {
-        if leader == Some(node) {
-            return false;
-        }
-        // An idle replica has no lag, but it could not store the next record either.
-        if self.disk_speed(node).write_latency >= Some(self.config.raft.disk_hangs_after) {
-            return true;
-        }
-        // If the link between this node and the leader is down, the leader's report cannot arrive.
-        let is_beyond_reach = |leader| !self.is_alive(leader) && self.is_running(leader);
-        if node == self.config.node_id && leader.is_some_and(is_beyond_reach) {
-            return true;
-        }
-        let reports = self.health.reports.read();
-        reports.iter().any(|(&reporter, received)| {
-            let HealthReport {
-                lagging,
-                unreachable,
-                ..
-            } = &received.report;
-            let lags = lagging.contains(&(set.raft_group, node));
-            match leader == Some(reporter) {
-                true => lags || (unreachable.contains(&node) && self.is_alive(reporter)),
-                // This report is from a node that no longer leads the group. The report is still used, to cover the
-                // time until the new leader has measured the lag of its followers.
-                false => lags && self.is_alive(reporter),
-            }
-        })
-    }
-
-    /// Pairs of running nodes of which one cannot reach the other, the lower id first.
-    pub(crate) fn broken_links(&self) -> BTreeSet<(NodeId, NodeId)> {
-        let mut links = BTreeSet::new();
-        for (&from, received) in self.health.reports.read().iter() {
-            if self.is_alive(from) {
-                let peers = received.report.unreachable.iter();
-                links.extend(peers.map(|&to| (from.min(to), from.max(to))));
-            }
-        }
-        links.retain(|&(one, other)| self.is_running(one) && self.is_running(other));
-        links
-    }
-
-    /// Why this node has no working connection to `peer`.
-    pub(crate) fn link_fault(&self, peer: NodeId) -> String {
-        if let Some(name) = self.health.unresolved_peers.lock().get(&peer) {
-            return name.cause.clone();
-        }
-        match self.raft.link_state(peer) {
-            Some(LinkState::Down {
-                refusal: Some(refusal),
-                ..
-            }) => format!("the handshake was refused: {refusal}"),
-            Some(LinkState::Down { refused: true, .. }) => "the connection was refused".to_owned(),
-            Some(LinkState::Down { .. }) | None => "no connection could be established".to_owned(),
-            Some(LinkState::Up { .. }) => "it does not respond".to_owned(),
-        }
     }
 }

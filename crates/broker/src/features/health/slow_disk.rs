@@ -11,17 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_journal::{DiskWork, WorkTime};
-use floe_model::NodeId;
-use floe_raft::SlowDisks;
 use floe_rpc::DiskSpeed;
 
 use super::SAMPLE_INTERVAL;
 use crate::core::Core;
+use crate::core::cluster::disks::{SLOW_WRITE, has_slow_writes};
 
-/// Journal writes that take at least this long are slow. A write has at most 4 MiB, so load alone does not cause that.
-const SLOW_WRITE: Duration = Duration::from_millis(250);
-/// From this latency on, the writes of an election take longer than the pause before the next candidate starts one.
-const ELECTION_DELAYING_WRITE: Duration = Duration::from_millis(50);
 /// How many times slower than a peer's a disk must be.
 const SLOW_FACTOR: u32 = 8;
 /// The number of slow samples after which the node gives up its leaderships.
@@ -71,10 +66,6 @@ pub(super) async fn run(core: Arc<Core>) {
     }
 }
 
-fn has_slow_writes(speed: &DiskSpeed) -> bool {
-    speed.write_latency >= Some(SLOW_WRITE)
-}
-
 fn needs_comparison(speed: &DiskSpeed) -> bool {
     has_slow_writes(speed) || speed.is_behind || speed.is_slow
 }
@@ -96,58 +87,6 @@ fn speed_of_followers(core: &Core, before: &mut (u64, f64)) -> Option<DiskSpeed>
         write_latency: Duration::try_from_secs_f64(mean_s).ok(),
         ..DiskSpeed::default()
     })
-}
-
-impl Core {
-    /// The latest measurement of a node's disk. It is empty if the node is unreachable or runs an earlier release.
-    pub(crate) fn disk_speed(&self, node: NodeId) -> DiskSpeed {
-        if node == self.config.node_id {
-            return *self.health.disk_speed.lock();
-        }
-        let heard = self.cluster.peer_facts.get(node);
-        let heard = heard.filter(|_| self.is_alive(node));
-        heard.map(|it| it.facts.disk_speed).unwrap_or_default()
-    }
-
-    /// Whether a node's disk is much slower than those of other nodes, or was so recently.
-    pub(crate) fn has_slow_disk(&self, node: NodeId) -> bool {
-        self.disk_speed(node).is_slow
-    }
-
-    /// Whether a node's journal writes are slow, whatever the speed of the other nodes' disks.
-    pub(crate) fn has_slow_writes(&self, node: NodeId) -> bool {
-        has_slow_writes(&self.disk_speed(node))
-    }
-
-    /// Whether a node's journal writes take so long that an election needs more time than usual.
-    pub(crate) fn delays_elections(&self, node: NodeId) -> bool {
-        election_delay(&self.disk_speed(node)).is_some()
-    }
-
-    /// Passes the latest measurements to the Raft layer, which adapts its timeouts and its order of candidates.
-    pub(crate) fn share_slow_disks(&self) {
-        let nodes = self.peers().into_iter().chain([self.config.node_id]);
-        let speeds = nodes.map(|node| (node, self.disk_speed(node)));
-        self.raft.set_slow_disks(slow_disks(speeds));
-    }
-}
-
-/// The latency of a journal write, if it is high enough to delay elections.
-fn election_delay(speed: &DiskSpeed) -> Option<Duration> {
-    speed
-        .write_latency
-        .filter(|&it| it >= ELECTION_DELAYING_WRITE)
-}
-
-fn slow_disks(speeds: impl Iterator<Item = (NodeId, DiskSpeed)>) -> SlowDisks {
-    let mut disks = SlowDisks::default();
-    for (node, speed) in speeds {
-        disks
-            .latencies
-            .extend(election_delay(&speed).map(|it| (node, it)));
-        disks.avoided.extend(speed.is_slow.then_some(node));
-    }
-    disks
 }
 
 /// Converts the journal's cumulative counters to the current speed.
@@ -266,7 +205,11 @@ impl Verdict {
 
 #[cfg(test)]
 mod tests {
+    use floe_model::NodeId;
+    use floe_raft::SlowDisks;
+
     use super::*;
+    use crate::core::cluster::disks::slow_disks;
 
     fn writes(latency_ms: u64) -> DiskSpeed {
         DiskSpeed {

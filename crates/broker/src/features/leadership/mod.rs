@@ -3,9 +3,8 @@
 //! A group is reported once its leader can serve requests. Reports are batched: changes accumulate while one report
 //! is in flight. A failed report is retried if this node is still the leader.
 
-pub(crate) mod counts;
 mod elections;
-pub(crate) mod fitness;
+mod handover;
 mod preferred;
 pub(crate) mod transfer;
 

@@ -19,8 +19,8 @@ use floe_raft::RaftGroup;
 use futures::future::join;
 
 use crate::core::Core;
-use crate::features::cluster::node_facts;
-use crate::features::leadership::fitness::{Fitness, fitness};
+use crate::core::cluster::fitness::{Fitness, fitness};
+use crate::core::cluster::node_facts;
 use crate::features::replicas::reconfiguration::is_caught_up;
 
 /// The interval between checks.

@@ -9,8 +9,9 @@ use floe_model::{Incarnation, NodeId, RaftGroupId};
 use floe_raft::OpenRaftGroupError;
 
 use crate::core::Core;
+use crate::core::cluster::node_facts;
 use crate::error::{Error, NodeFailure};
-use crate::features::cluster::{listeners, node_facts};
+use crate::features::cluster::listeners;
 use crate::features::leadership::transfer;
 use crate::features::lifecycle::formation::{
     ask_for_replica, form_or_join, unfinished, watch_for_seekers,

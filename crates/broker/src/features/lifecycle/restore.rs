@@ -20,8 +20,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_journal::StartHistory;
-use floe_metadata::{ReplicaSet, State};
-use floe_model::{RaftGroupId, ReplicaId};
 
 use self::state::Evidence;
 use crate::core::Core;
@@ -97,30 +95,5 @@ impl Core {
     /// Reports evidence of a restore to the task that handles it.
     pub(crate) fn note_restored(&self, evidence: Evidence) {
         self.lifecycle.restore.evidence.send_replace(Some(evidence));
-    }
-
-    /// The outdated replicas that `state` assigns to this disk, apart from the metadata replica.
-    pub(crate) fn outdated_replicas<'a>(
-        &self,
-        state: &'a State,
-    ) -> Vec<(&'a ReplicaSet, ReplicaId)> {
-        let starts = self.journal.starts();
-        if starts.outdated_below().is_none() {
-            return Vec::new();
-        }
-        let (node_id, disk) = (self.config.node_id, self.lifecycle.identity.node_uuid);
-        let outdated = |set: &'a ReplicaSet| {
-            let mine = set.kept_on(node_id).filter(|one| one.node_uuid == disk)?;
-            let is_outdated =
-                set.raft_group != RaftGroupId::METADATA && starts.is_outdated(mine.replica_id);
-            is_outdated.then_some((set, mine.replica_id))
-        };
-        state.hosted_by(node_id).filter_map(outdated).collect()
-    }
-
-    /// How many replicas must still be replaced because of a restore, including the metadata replica.
-    pub(crate) fn outdated_count(&self, state: &State) -> usize {
-        let metadata = self.journal.starts().is_all_outdated();
-        self.outdated_replicas(state).len() + usize::from(metadata)
     }
 }

@@ -14,8 +14,9 @@ use floe_rpc::{
 };
 
 use crate::broker::Broker;
+use crate::core::cluster::node_facts;
 use crate::error::Error;
-use crate::features::cluster::{inventory, node_facts};
+use crate::features::cluster::inventory;
 use crate::metadata::METADATA_TIMEOUT;
 
 /// The maximum number of planned reassignments in one response.

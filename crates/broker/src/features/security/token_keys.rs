@@ -23,8 +23,8 @@ use floe_rpc::TokenFacts;
 use self::tracker::{Step, Tracker};
 use crate::broker::Broker;
 use crate::core::Core;
+use crate::core::cluster::node_facts;
 use crate::error::Error;
-use crate::features::cluster::node_facts;
 use crate::metadata::METADATA_TIMEOUT;
 use crate::report::status::NotReadyReason;
 

@@ -14,9 +14,9 @@ use floe_model::{NodeId, RaftGroupId, TopicId};
 use floe_rpc::{PartitionInfo, TopicInfo, Topics, TopicsRequest};
 
 use crate::broker::Broker;
-use crate::broker::lookup::has_been_led;
+use crate::core::cluster::availability::Availability;
+use crate::core::cluster::leaders::has_been_led;
 use crate::error::Error;
-use crate::features::cluster::availability::Availability;
 
 impl Broker {
     /// The partitions, replicas and leaders of some or all topics.

@@ -11,7 +11,7 @@ use floe_model::{NodeId, RaftGroupId};
 
 use super::finding::Finding;
 use crate::core::Core;
-use crate::features::cluster::availability::voter_count;
+use crate::core::cluster::availability::voter_count;
 use crate::features::lifecycle::seeds;
 use crate::report::wording::{Names, name_of};
 
@@ -189,33 +189,6 @@ fn check_dates(core: &Core) -> Option<Finding> {
         names.add(|| topic.to_string());
     }
     (!names.is_empty()).then_some(Finding::DatedAhead(names))
-}
-
-/// The size and free space of the file system that holds the data directory, or zero if unknown.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DiskUse {
-    pub(crate) size_bytes: u64,
-    pub(crate) free_bytes: u64,
-}
-
-impl Core {
-    /// Whether the disk of `node` is full. For a peer, this is the state that it last reported.
-    pub(crate) fn has_full_disk(&self, node: NodeId) -> bool {
-        if node != self.config.node_id {
-            let heard = self.cluster.peer_facts.get(node);
-            return heard.is_some_and(|heard| heard.facts.is_disk_full);
-        }
-        let status = self.journal.status().borrow().clone();
-        matches!(status, StoreStatus::Full { disk: true, .. })
-    }
-
-    pub(crate) fn disk_use(&self) -> DiskUse {
-        let (vfs, dir) = (&self.env.vfs, &self.config.data_dir);
-        DiskUse {
-            size_bytes: vfs.size_bytes(dir).unwrap_or(0),
-            free_bytes: vfs.available_bytes(dir).unwrap_or(0),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use floe_rpc::{ClusterReply, ClusterRequest, HealthReport, NodeFacts, Payload};
 use futures::future::join_all;
 
 use crate::core::Core;
-use crate::features::leadership::fitness::{Fitness, fitness};
+use crate::core::cluster::fitness::{Fitness, fitness};
 
 /// The interval between exchanges with one peer.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use floe_metadata::{Replica, ReplicaSet, State};
-use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
+use floe_model::{LeaderEpoch, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::RoleState;
 use floe_rpc::LinkState;
 
@@ -30,6 +30,31 @@ pub(crate) struct Availability {
 }
 
 impl Core {
+    /// The outdated replicas that `state` assigns to this disk, apart from the metadata replica.
+    pub(crate) fn outdated_replicas<'a>(
+        &self,
+        state: &'a State,
+    ) -> Vec<(&'a ReplicaSet, ReplicaId)> {
+        let starts = self.journal.starts();
+        if starts.outdated_below().is_none() {
+            return Vec::new();
+        }
+        let (node_id, disk) = (self.config.node_id, self.lifecycle.identity.node_uuid);
+        let outdated = |set: &'a ReplicaSet| {
+            let mine = set.kept_on(node_id).filter(|one| one.node_uuid == disk)?;
+            let is_outdated =
+                set.raft_group != RaftGroupId::METADATA && starts.is_outdated(mine.replica_id);
+            is_outdated.then_some((set, mine.replica_id))
+        };
+        state.hosted_by(node_id).filter_map(outdated).collect()
+    }
+
+    /// How many replicas must still be replaced because of a restore, including the metadata replica.
+    pub(crate) fn outdated_count(&self, state: &State) -> usize {
+        let metadata = self.journal.starts().is_all_outdated();
+        self.outdated_replicas(state).len() + usize::from(metadata)
+    }
+
     /// A group is available if its leader is running and has not resigned, and a majority of the voters is intact,
     /// running and connected to that leader.
     pub(crate) fn availability(&self, state: &State, set: &ReplicaSet) -> Availability {

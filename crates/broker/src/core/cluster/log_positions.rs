@@ -11,7 +11,7 @@ use floe_rpc::{ClusterReply, ClusterRequest, LogPosition};
 use crate::core::Core;
 
 /// How long a peer may take to answer.
-pub(super) const ANSWER: Duration = Duration::from_secs(2);
+pub(crate) const ANSWER: Duration = Duration::from_secs(2);
 /// The maximum number of groups in one request, so that the response fits in a control message.
 const GROUPS_MAX: usize = 8192;
 
@@ -39,7 +39,7 @@ pub(crate) fn led_here(core: &Core, groups: &[RaftGroupId]) -> Vec<LogPosition> 
 }
 
 /// Whether the node's build knows the request.
-pub(super) fn is_supported_by(core: &Core, node: NodeId) -> bool {
+pub(crate) fn is_supported_by(core: &Core, node: NodeId) -> bool {
     let process = || core.raft.process_at(node);
     node == core.config.node_id || process().is_some_and(|it| it.levels.newest >= Level::FIFTH)
 }

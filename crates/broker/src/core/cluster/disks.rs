@@ -1,0 +1,130 @@
+//! Tells whether the disk of this node or of a peer is full, slow or hanging.
+
+use std::time::Duration;
+
+use floe_journal::StoreStatus;
+use floe_model::NodeId;
+use floe_raft::SlowDisks;
+use floe_rpc::{DiskSpeed, StoreHealth};
+
+use crate::core::Core;
+
+/// Journal writes that take at least this long are slow. A write has at most 4 MiB, so load alone does not cause that.
+pub(crate) const SLOW_WRITE: Duration = Duration::from_millis(250);
+
+/// From this latency on, the writes of an election take longer than the pause before the next candidate starts one.
+const ELECTION_DELAYING_WRITE: Duration = Duration::from_millis(50);
+
+/// The size and free space of the file system that holds the data directory, or zero if unknown.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DiskUse {
+    pub(crate) size_bytes: u64,
+    pub(crate) free_bytes: u64,
+}
+
+impl Core {
+    /// Whether one write to the journal has been pending for so long that this node has stopped leading its Raft
+    /// groups.
+    pub(crate) fn is_disk_hanging(&self) -> bool {
+        self.journal.writing_for() >= self.config.raft.disk_hangs_after
+    }
+
+    pub(crate) fn store_health(&self) -> StoreHealth {
+        health_of(&self.journal.status().borrow())
+    }
+
+    /// Whether the disk of `node` is full. For a peer, this is the state that it last reported.
+    pub(crate) fn has_full_disk(&self, node: NodeId) -> bool {
+        if node != self.config.node_id {
+            let heard = self.cluster.peer_facts.get(node);
+            return heard.is_some_and(|heard| heard.facts.is_disk_full);
+        }
+        let status = self.journal.status().borrow().clone();
+        matches!(status, StoreStatus::Full { disk: true, .. })
+    }
+
+    pub(crate) fn disk_use(&self) -> DiskUse {
+        let (vfs, dir) = (&self.env.vfs, &self.config.data_dir);
+        DiskUse {
+            size_bytes: vfs.size_bytes(dir).unwrap_or(0),
+            free_bytes: vfs.available_bytes(dir).unwrap_or(0),
+        }
+    }
+
+    /// The latest measurement of a node's disk. It is empty if the node is unreachable or runs an earlier release.
+    pub(crate) fn disk_speed(&self, node: NodeId) -> DiskSpeed {
+        if node == self.config.node_id {
+            return *self.health.disk_speed.lock();
+        }
+        let heard = self.cluster.peer_facts.get(node);
+        let heard = heard.filter(|_| self.is_alive(node));
+        heard.map(|it| it.facts.disk_speed).unwrap_or_default()
+    }
+
+    /// Whether a node's disk is much slower than those of other nodes, or was so recently.
+    pub(crate) fn has_slow_disk(&self, node: NodeId) -> bool {
+        self.disk_speed(node).is_slow
+    }
+
+    /// Whether a node's journal writes are slow, whatever the speed of the other nodes' disks.
+    pub(crate) fn has_slow_writes(&self, node: NodeId) -> bool {
+        has_slow_writes(&self.disk_speed(node))
+    }
+
+    /// Whether a node's journal writes take so long that an election needs more time than usual.
+    pub(crate) fn delays_elections(&self, node: NodeId) -> bool {
+        election_delay(&self.disk_speed(node)).is_some()
+    }
+
+    /// Passes the latest measurements to the Raft layer, which adapts its timeouts and its order of candidates.
+    pub(crate) fn share_slow_disks(&self) {
+        let nodes = self.peers().into_iter().chain([self.config.node_id]);
+        let speeds = nodes.map(|node| (node, self.disk_speed(node)));
+        self.raft.set_slow_disks(slow_disks(speeds));
+    }
+}
+
+pub(crate) fn has_slow_writes(speed: &DiskSpeed) -> bool {
+    speed.write_latency >= Some(SLOW_WRITE)
+}
+
+/// The latency of a journal write, if it is high enough to delay elections.
+fn election_delay(speed: &DiskSpeed) -> Option<Duration> {
+    speed
+        .write_latency
+        .filter(|&it| it >= ELECTION_DELAYING_WRITE)
+}
+
+pub(crate) fn slow_disks(speeds: impl Iterator<Item = (NodeId, DiskSpeed)>) -> SlowDisks {
+    let mut disks = SlowDisks::default();
+    for (node, speed) in speeds {
+        disks
+            .latencies
+            .extend(election_delay(&speed).map(|it| (node, it)));
+        disks.avoided.extend(speed.is_slow.then_some(node));
+    }
+    disks
+}
+
+/// Converts the storage status to a health value. A full journal (write-ahead log) counts as healthy, because the
+/// journal frees space by itself without any action by an operator.
+fn health_of(status: &StoreStatus) -> StoreHealth {
+    match status {
+        StoreStatus::Healthy | StoreStatus::Full { disk: false, .. } => StoreHealth::Healthy,
+        StoreStatus::Full { disk: true, .. } => StoreHealth::Full,
+        StoreStatus::Poisoned { .. } => StoreHealth::Failed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_whose_journal_is_full_has_a_healthy_store() {
+        let full = |disk, journal| health_of(&StoreStatus::Full { disk, journal });
+        assert_eq!(full(false, true), StoreHealth::Healthy);
+        assert_eq!(full(true, true), StoreHealth::Full);
+        assert_eq!(full(true, false), StoreHealth::Full);
+    }
+}
