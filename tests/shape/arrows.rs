@@ -152,49 +152,6 @@ fn crates_below_the_testkit_use_it_only_from_their_tests_folder() {
     }
 }
 
-/// Every part of the broker uses `Core`. If the state in `Core` used those parts in turn, every part
-/// would depend on every other.
-#[test]
-fn the_shared_state_of_a_node_does_not_use_the_parts_that_work_on_it() {
-    let shared = ["core", "partition", "offsets_partition", "metadata"];
-    let allowed = [
-        "partition",
-        "offsets_partition",
-        "metadata",
-        "error",
-        "NodeConfig",
-        "NodeFailure",
-    ];
-    let mut seen = BTreeSet::new();
-    for file in crate::tidy::files() {
-        let Ok(inside) = file.strip_prefix("crates/broker/src") else {
-            continue;
-        };
-        let Some(folder) = shared.iter().find(|folder| inside.starts_with(folder)) else {
-            continue;
-        };
-        seen.insert(folder);
-        let text = std::fs::read_to_string(root().join(&file)).unwrap();
-        let lines = text.lines().map(str::trim_start);
-        let code: String = lines.filter(|line| !line.starts_with("//")).collect();
-        for path in code.split("crate::").skip(1) {
-            let first_names = match path.strip_prefix('{') {
-                Some(list) => list.split('}').next().unwrap().split(',').collect(),
-                None => vec![path],
-            };
-            for name in first_names {
-                let mut words = name
-                    .trim()
-                    .split(|c: char| !c.is_alphanumeric() && c != '_');
-                let name = words.next().unwrap();
-                let is_allowed = name.is_empty() || allowed.contains(&name);
-                assert!(is_allowed, "{} uses crate::{name}", inside.display());
-            }
-        }
-    }
-    assert_eq!(seen.len(), shared.len(), "a folder was renamed");
-}
-
 /// Two libraries for cryptography in one build disagree about which is the default, and then both refuse.
 #[test]
 fn one_library_does_all_cryptography() {

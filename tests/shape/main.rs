@@ -9,6 +9,7 @@
 mod arrows;
 mod assets;
 mod binaries;
+mod broker;
 mod links;
 mod mutants;
 mod tidy;

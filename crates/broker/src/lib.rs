@@ -1,7 +1,7 @@
 //! One node of a Floe cluster. This crate combines the journal, Raft and the state machines into a broker.
 //!
 //! [`start_node`] starts a node, and [`Broker`] is the handle through which the native protocol, the Kafka
-//! gateway and the console use it. Each folder is one subject and adds its own methods to [`Broker`].
+//! gateway and the console use it. Each folder in `features/` implements one subject.
 //!
 //! Invariants:
 //! - Every task belongs to the node's task tracker and ends when the node stops.
@@ -33,12 +33,13 @@ pub use self::broker::inspection::ReplicatedState;
 pub use self::config::limits::StateLimits;
 pub use self::config::memory::MemoryBound;
 pub use self::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};
-pub use self::core::{GatewayBudget, GatewayMetrics, ResponseKind, WarningLimit};
+pub use self::core::{GatewayMetrics, ResponseKind, WarningLimit};
 pub use self::disaster_recovery::{
     HiddenTransaction, KeptPartition, Repair, RepairError, RepairedGroup, ResetOffset, Survival,
     SurvivalError, repair, survive,
 };
 pub use self::error::{NodeFailure, ShutdownError, StartError};
+pub use self::features::health::budgets::local::GatewayBudget;
 pub use self::features::produce::ProduceAdmission;
 pub use self::features::security::access_log::{LetThroughRequest, WITHOUT_TLS};
 pub use self::features::security::audit::AuditedChange;

@@ -59,7 +59,7 @@ impl Broker {
     }
 
     fn faults(&self) -> Result<&Faults, Error> {
-        let faults = self.core.config.faults.as_ref();
+        let faults = self.core().config.faults.as_ref();
         faults.ok_or_else(|| refused("faults are not allowed: chaos = false on this node"))
     }
 
@@ -68,7 +68,7 @@ impl Broker {
         if faults.supervisor().is_none() {
             return Err(refused("this node runs without a supervisor"));
         }
-        self.core.spawn_until_stop(async move {
+        self.core().spawn_until_stop(async move {
             tokio::time::sleep(ANSWER_TIME).await;
             let asked = faults.supervisor().map(|parent| parent.ask(request));
             if let Some(Err(error)) = asked {
@@ -80,9 +80,9 @@ impl Broker {
 
     /// The known peer addresses of `nodes`.
     fn addresses_of(&self, nodes: &[NodeId]) -> BTreeSet<String> {
-        let state = self.core.metadata.state();
+        let state = self.core().metadata.state();
         let registered = nodes.iter().filter_map(|node| state.node(*node));
-        let seeds = self.core.lifecycle.seeds.iter();
+        let seeds = self.core().process.seeds.iter();
         registered
             .map(|node| node.registration.peer_addr.clone())
             .chain(
@@ -94,14 +94,14 @@ impl Broker {
     }
 
     fn chaos_state(&self) -> ChaosState {
-        let faults = self.core.config.faults.as_ref();
+        let faults = self.core().config.faults.as_ref();
         let hits = faults.map(Faults::hits).unwrap_or_default();
         ChaosState {
             allowed: faults.is_some(),
             supervised: faults.is_some_and(|faults| faults.supervisor().is_some()),
             ready: self.readiness().is_empty(),
             broken: faults.is_some_and(Faults::is_broken),
-            incarnation: self.core.lifecycle.registration.incarnation,
+            incarnation: self.core().process.registration.incarnation,
             hits: ChaosHits {
                 cut: hits.cut,
                 disk: hits.disk,

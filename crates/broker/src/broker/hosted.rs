@@ -22,7 +22,7 @@ impl Broker {
     /// Every replica on this node.
     #[must_use]
     pub fn hosted_replicas(&self) -> Vec<HostedReplica> {
-        let partitions = self.core.partitions.all();
+        let partitions = self.core().partitions.all();
         let mut replicas: Vec<_> = partitions
             .iter()
             .map(|partition| HostedReplica {
@@ -40,7 +40,7 @@ impl Broker {
         &self,
         mut is_wanted: impl FnMut(TopicId, &TopicName) -> bool,
     ) -> Vec<ReplicaSize> {
-        let partitions = self.core.partitions.all();
+        let partitions = self.core().partitions.all();
         partitions
             .iter()
             .filter(|partition| is_wanted(partition.key.topic_id, &partition.topic))
@@ -56,11 +56,11 @@ impl Broker {
     /// # Errors
     /// This node has no replica of the partition.
     pub async fn producers(&self, key: PartitionKey) -> Result<Vec<ActiveProducer>, Error> {
-        self.check_serving()?;
-        if let Some(partition) = self.core.partitions.get(&key) {
+        self.core().check_serving()?;
+        if let Some(partition) = self.core().partitions.get(&key) {
             return Ok(partition.active_producers());
         }
-        let (partition, _) = self.led(key).await?;
+        let (partition, _) = self.core().led(key).await?;
         Ok(partition.active_producers())
     }
 }

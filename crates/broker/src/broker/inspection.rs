@@ -29,25 +29,25 @@ impl Broker {
     /// All replicas that are open here.
     #[must_use]
     pub fn replicas(&self) -> Vec<RaftGroup> {
-        self.core.raft.groups()
+        self.core().raft.groups()
     }
 
     /// The metadata as applied here.
     #[must_use]
     pub fn metadata_state(&self) -> Arc<State> {
-        self.core.metadata.state()
+        self.core().metadata.state()
     }
 
     /// What the node's partition replicas hold of producers and aborted transactions.
     #[must_use]
     pub fn partition_state_usage(&self) -> floe_rpc::PartitionStateUsage {
-        self.core.produce.state_budgets.usage()
+        self.core().state_budgets.usage()
     }
 
     /// How many topics, Raft groups and consumer groups this node has examined in reaction to metadata changes.
     #[must_use]
     pub fn examined(&self) -> usize {
-        self.core.replicas.examined.load(Ordering::Relaxed)
+        self.core().examined.load(Ordering::Relaxed)
     }
 
     /// The state of every replica that has applied an entry, is undamaged, and is not installing a snapshot.
@@ -66,25 +66,25 @@ impl Broker {
                 bytes,
             })
         };
-        let partitions = self.core.partitions.all();
+        let partitions = self.core().partitions.all();
         let partitions = partitions.iter().filter_map(|partition| {
             let bytes = snapshot::encode_replicated(&partition.state().lock());
             state_of(partition.raft(), bytes.into())
         });
-        let offsets = self.core.transactions.all();
+        let offsets = self.features.transactions.coordinators.all();
         let offsets = offsets.iter().filter_map(|coordinator| {
             let bytes = coordinator.state.snapshot();
             state_of(&coordinator.replica.raft, bytes)
         });
-        let metadata = self.core.raft.group(RaftGroupId::METADATA);
+        let metadata = self.core().raft.group(RaftGroupId::METADATA);
         let metadata = metadata
             .filter(|raft| {
                 // Report the metadata state only if it is known to match the log's applied index. After a restart, the
                 // published state (`MetadataView`) has no applied index until the node applies another entry.
                 let applied = raft.log().progress().applied.map(|id| id.index);
-                self.core.metadata.view().applied == applied
+                self.core().metadata.view().applied == applied
             })
-            .and_then(|raft| state_of(&raft, self.core.metadata.state().snapshot()));
+            .and_then(|raft| state_of(&raft, self.core().metadata.state().snapshot()));
         partitions.chain(offsets).chain(metadata).collect()
     }
 }

@@ -43,7 +43,7 @@ impl Broker {
     /// This node.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
-        self.core.config.node_id
+        self.core().config.node_id
     }
 
     /// Like [`Self::nodes_on`], for the default listener.
@@ -58,17 +58,17 @@ impl Broker {
     /// itself, and its clients need other nodes to try.
     #[must_use]
     pub fn nodes_on(&self, listener: ListenerId, kind: ClientListener) -> Vec<KnownNode> {
-        let state = self.core.metadata.state();
-        let is_cut_off = self.core.is_cut_off();
-        let (facts, now) = (&self.core.cluster.peer_facts, self.core.env.clock.now());
+        let state = self.core().metadata.state();
+        let is_cut_off = self.core().is_cut_off();
+        let (facts, now) = (&self.core().cluster.peer_facts, self.core().env.clock.now());
         let known = |node: &NodeRecord| KnownNode {
             node_id: node.registration.node_id,
             advertised: self
-                .core
+                .core()
                 .advertised(&state, node.registration.node_id, listener, kind)
                 .map(str::to_owned),
             rack: node.registration.rack.clone(),
-            is_alive: is_cut_off || self.core.is_running(node.registration.node_id),
+            is_alive: is_cut_off || self.core().is_running(node.registration.node_id),
             unreachable_for: facts.silence(node.registration.node_id, now),
         };
         state.nodes().map(known).collect()
@@ -77,7 +77,7 @@ impl Broker {
     /// The ids of all registered nodes, ascending.
     #[must_use]
     pub fn node_ids(&self) -> Vec<NodeId> {
-        let state = self.core.metadata.state();
+        let state = self.core().metadata.state();
         state
             .nodes()
             .map(|node| node.registration.node_id)
@@ -87,20 +87,20 @@ impl Broker {
     /// The id of this node's cluster, or `None` if the node has not joined a cluster yet.
     #[must_use]
     pub fn cluster_id(&self) -> Option<ClusterId> {
-        let state = self.core.metadata.state();
+        let state = self.core().metadata.state();
         state.formation().map(|formation| formation.cluster_id)
     }
 
     /// The leader of the metadata group, if one is known and alive.
     #[must_use]
     pub fn controller(&self) -> Option<NodeId> {
-        self.core.running_controller()
+        self.core().running_controller()
     }
 
     /// All topics, by name.
     #[must_use]
     pub fn all_topics(&self) -> Vec<TopicInfo> {
-        let state = self.core.metadata.state();
+        let state = self.core().metadata.state();
         let topics = state.topics_by_name();
         topics.map(|topic| self.topic_info(&state, topic)).collect()
     }
@@ -109,7 +109,7 @@ impl Broker {
     /// Clients cannot use a partition before that.
     pub async fn first_leaders(&self, topics: Option<&[TopicId]>, limit: Duration) {
         let is_led = |topic: &Topic| topic.partitions.iter().all(|one| has_been_led(one));
-        let led = self.core.metadata.wait_for(|view| match topics {
+        let led = self.core().metadata.wait_for(|view| match topics {
             Some(ids) => ids.iter().filter_map(|id| view.state.topic(id)).all(is_led),
             None => view.state.have_all_been_led(),
         });
@@ -120,7 +120,7 @@ impl Broker {
     /// all topics would treat such a partition as a failure of the whole response.
     #[must_use]
     pub fn led_topics(&self) -> Vec<TopicInfo> {
-        let state = self.core.metadata.state();
+        let state = self.core().metadata.state();
         let topics = state.topics_by_name().filter_map(|topic| {
             // Keep only the partitions before the first one that has never had a leader. The list must have no gaps,
             // because clients use the partition count to assign keys to partitions.
@@ -136,7 +136,7 @@ impl Broker {
     /// The topic with this name.
     #[must_use]
     pub fn topic_named(&self, name: &TopicName) -> Option<TopicInfo> {
-        let state = self.core.metadata.state();
+        let state = self.core().metadata.state();
         state
             .topic_named(name)
             .map(|topic| self.topic_info(&state, topic))
@@ -145,7 +145,7 @@ impl Broker {
     /// The topic with this id.
     #[must_use]
     pub fn topic_with_id(&self, topic_id: &TopicId) -> Option<TopicInfo> {
-        let state = self.core.metadata.state();
+        let state = self.core().metadata.state();
         state
             .topic(topic_id)
             .map(|topic| self.topic_info(&state, topic))
@@ -154,20 +154,13 @@ impl Broker {
     /// Whether there is a topic with this id.
     #[must_use]
     pub fn has_topic(&self, topic_id: &TopicId) -> bool {
-        self.core.metadata.state().topic(topic_id).is_some()
-    }
-
-    /// The id of the topic with this name.
-    #[must_use]
-    pub fn topic_id_named(&self, name: &TopicName) -> Option<TopicId> {
-        let state = self.core.metadata.state();
-        state.topic_named(name).map(|topic| topic.topic_id)
+        self.core().metadata.state().topic(topic_id).is_some()
     }
 
     /// The offset range of a partition, if this node has a replica of it.
     #[must_use]
     pub fn log_ends(&self, key: PartitionKey) -> Option<LogEnds> {
-        let partition = self.core.partitions.get(&key)?;
+        let partition = self.core().partitions.get(&key)?;
         let view = partition.stable_view();
         Some(LogEnds {
             log_start_offset: partition.log_start_offset(),

@@ -13,7 +13,7 @@ use floe_raft::survivor;
 use parking_lot::Mutex;
 
 use crate::metadata::MetadataWatch;
-use crate::partition::{CompactionMarks, DueQueue, PartitionMachine, snapshot};
+use crate::partition::{CompactionMarks, PartitionMachine, snapshot};
 
 /// The partition's state at the end of its compacted segments, or `None` if the log reaches that far.
 pub(super) async fn state_beyond_log(
@@ -24,8 +24,8 @@ pub(super) async fn state_beyond_log(
     if status.end <= log.next_offset() {
         return Ok(None);
     }
-    let (state, due) = (Arc::new(Mutex::default()), DueQueue::default());
-    let mut machine = PartitionMachine::new(log.id(), Arc::clone(&state), due, metadata.clone());
+    let state = Arc::new(Mutex::default());
+    let mut machine = PartitionMachine::new(log.id(), Arc::clone(&state), metadata.clone());
     survivor::replay(log, &mut machine).await?;
     let mut state = state.lock();
     state.next_offset = status.end;

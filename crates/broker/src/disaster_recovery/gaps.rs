@@ -19,7 +19,7 @@ use floe_record::{Entry, LostMarkers, read_gap};
 use parking_lot::Mutex;
 
 use crate::metadata::MetadataWatch;
-use crate::partition::{DueQueue, PartitionMachine, PartitionState};
+use crate::partition::{PartitionMachine, PartitionState};
 
 /// A transaction that counts as aborted in one partition, although it may have been committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,12 +41,7 @@ pub(super) struct Replayed {
 
 pub(super) async fn replay(log: &RaftGroupLog, metadata: &MetadataWatch) -> io::Result<Replayed> {
     let state = Arc::new(Mutex::default());
-    let machine = PartitionMachine::new(
-        log.id(),
-        Arc::clone(&state),
-        DueQueue::default(),
-        metadata.clone(),
-    );
+    let machine = PartitionMachine::new(log.id(), Arc::clone(&state), metadata.clone());
     let mut observer = GapObserver {
         machine,
         state,

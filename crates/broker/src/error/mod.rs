@@ -2,13 +2,14 @@
 //!
 //! The error codes of the native protocol are frozen, and Kafka has different ones. The broker therefore
 //! reports what happened with its own enum, and each protocol maps the enum to its wire format: see
-//! `native/errors.rs` and the Kafka gateway's `errors.rs`.
+//! `error/native.rs` and the Kafka gateway's `errors/`.
 //!
 //! Invariants:
 //! - Both mappings are exhaustive, so a new variant does not compile until both protocols can express it.
 //! - Code decides by variant, never by the text of an error.
 
 mod failure;
+mod native;
 mod over_budget;
 
 use std::fmt;

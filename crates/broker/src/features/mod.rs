@@ -1,12 +1,14 @@
-//! The features of a node.
+//! The features of a node. This file is the one place that creates and registers them.
+//!
+//! Invariant: a feature receives the features that it uses from its constructor, so they cannot form a cycle.
 
 pub(crate) mod advice;
 pub(crate) mod cluster;
-pub(crate) mod compaction;
+mod compaction;
 mod controller;
 pub(crate) mod fetch;
 pub(crate) mod groups;
-pub(crate) mod healing;
+mod healing;
 pub(crate) mod health;
 mod leadership;
 pub(crate) mod lifecycle;
@@ -15,8 +17,135 @@ pub(crate) mod operations;
 pub(crate) mod produce;
 mod producer_ids;
 pub(crate) mod replicas;
-pub(crate) mod retention;
+mod retention;
 pub(crate) mod security;
 pub(crate) mod tables;
 pub(crate) mod topics;
 pub(crate) mod transactions;
+
+use std::sync::Arc;
+
+use self::advice::Advice;
+use self::cluster::Cluster;
+use self::compaction::Compaction;
+use self::controller::Controller;
+use self::fetch::Fetching;
+use self::groups::Groups;
+use self::healing::Healing;
+use self::health::Health;
+use self::leadership::Leadership;
+use self::lifecycle::Lifecycle;
+use self::list_offsets::OffsetLookup;
+use self::operations::Operations;
+use self::produce::Producing;
+use self::producer_ids::ProducerIds;
+use self::replicas::Replicas;
+use self::retention::Retention;
+use self::security::Security;
+use self::tables::Tables;
+use self::topics::TopicCatalog;
+use self::transactions::Transactions;
+use crate::core::{Core, Feature};
+
+/// All features of a node. Only those that serve requests need a field.
+pub(crate) struct Features {
+    pub(crate) core: Arc<Core>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) security: Arc<Security>,
+    pub(crate) topics: Arc<TopicCatalog>,
+    pub(crate) retention: Arc<Retention>,
+    pub(crate) compaction: Arc<Compaction>,
+    pub(crate) fetching: Arc<Fetching>,
+    pub(crate) offset_lookup: Arc<OffsetLookup>,
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) producer_ids: Arc<ProducerIds>,
+    pub(crate) transactions: Arc<Transactions>,
+    pub(crate) producing: Arc<Producing>,
+    pub(crate) tables: Arc<Tables>,
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) operations: Arc<Operations>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) advice: Arc<Advice>,
+    /// The implementations of [`Feature`], in the order in which they are started and called.
+    registered: Vec<Arc<dyn Feature>>,
+}
+
+impl Features {
+    /// Creates and registers the features. No task is started.
+    pub(crate) fn new(core: Arc<Core>) -> Self {
+        let cluster = Cluster::new(&core);
+        let security = Security::new(&core);
+        let topics = TopicCatalog::new(&core, &cluster);
+        let retention = Retention::new(&core);
+        let compaction = Compaction::new(&core, &retention);
+        let fetching = Fetching::new(&core);
+        let offset_lookup = OffsetLookup::new(&core);
+        let groups = Groups::new(&core);
+        let producer_ids = ProducerIds::new(&core);
+        let transactions = Transactions::new(&core, &groups, &producer_ids);
+        let producing = Producing::new(&core, &transactions);
+        let tables = Tables::new(&core, &transactions);
+        let healing = Healing::new(&core, &tables);
+        let replicas = Replicas::new(&core);
+        let leadership = Leadership::new(&core, &replicas);
+        let operations = Operations::new(&core, &cluster, &security, &replicas);
+        let controller = Controller::new(&core, &cluster);
+        let lifecycle = Lifecycle::new(&core, &replicas, &leadership, &controller);
+        let health = Health::new(&core, &producing, &fetching, &replicas);
+        let advice = Advice::new(&core, &groups);
+        let registered: Vec<Arc<dyn Feature>> = vec![
+            retention.clone(),
+            compaction.clone(),
+            healing,
+            tables.clone(),
+            groups.clone(),
+            transactions.clone(),
+            cluster.clone(),
+            fetching.clone(),
+            health.clone(),
+            operations.clone(),
+            security.clone(),
+            topics.clone(),
+            producing.clone(),
+            leadership.clone(),
+            lifecycle.clone(),
+        ];
+        core.hooks.register(&registered);
+        Self {
+            core,
+            cluster,
+            security,
+            topics,
+            retention,
+            compaction,
+            fetching,
+            offset_lookup,
+            groups,
+            producer_ids,
+            transactions,
+            producing,
+            tables,
+            replicas,
+            leadership,
+            operations,
+            lifecycle,
+            health,
+            advice,
+            registered,
+        }
+    }
+
+    pub(crate) fn start(&self) {
+        for feature in &self.registered {
+            Arc::clone(feature).start();
+        }
+    }
+
+    pub(crate) fn close(&self) {
+        for feature in &self.registered {
+            feature.close();
+        }
+    }
+}

@@ -98,9 +98,11 @@ impl ConnectionGate {
     /// The SCRAM record that verifies the secret with which the web console of `node` authenticates. Returns `None`
     /// unless `node` is a current member of the cluster.
     fn console_record(&self, node: NodeId) -> Option<ScramRecord> {
-        let core = &self.broker.core;
+        let core = self.broker.core();
         if node == core.config.node_id {
-            return core
+            return self
+                .broker
+                .features
                 .security
                 .logins
                 .console
@@ -130,7 +132,7 @@ impl ClientGate for ConnectionGate {
 
     fn check_kind(&self, kind: LoginKind) -> Result<(), Refusal> {
         let listener = self.broker.listener;
-        let methods = self.broker.core.config.client_methods(listener);
+        let methods = self.broker.core().config.client_methods(listener);
         let is_allowed = match kind {
             LoginKind::Anonymous => methods.allows(AuthenticationMethod::Anonymous),
             LoginKind::Certificate => methods.allows(AuthenticationMethod::Certificate),
@@ -164,8 +166,8 @@ impl ClientGate for ConnectionGate {
     }
 
     fn note_certificate_uris(&self, uris: &[String]) {
-        let core = &self.broker.core;
-        let mut seeds = core.lifecycle.seeds.iter();
+        let core = self.broker.core();
+        let mut seeds = core.process.seeds.iter();
         let is_seed =
             seeds.any(|(seed, _)| uris.contains(&node_uri(&core.config.cluster_name, *seed)));
         self.is_seed.store(is_seed, Ordering::Relaxed);
@@ -205,7 +207,7 @@ impl ClientGate for ConnectionGate {
         let (mechanism, found) = match claim {
             LoginClaim::User(name) => of_user(name),
             LoginClaim::LocalAdministrator => {
-                of_node(self.broker.core.security.logins.local.get().cloned())
+                of_node(self.broker.features.security.logins.local.get().cloned())
             }
             LoginClaim::Console { node, .. } => of_node(self.console_record(*node)),
         };

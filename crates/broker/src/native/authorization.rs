@@ -27,7 +27,7 @@ use crate::broker::Broker;
 use crate::broker::admin::Admin;
 use crate::error::Error;
 use crate::features::security::audit::AuditedChange;
-use crate::features::security::authorization::Authorization;
+use crate::features::security::authorization::{Authorization, Denial};
 use crate::features::security::sessions::{OpenSession, SESSION_ENDED};
 use crate::metadata::METADATA_TIMEOUT;
 use crate::native::frame_limit::FrameLimit;
@@ -68,7 +68,7 @@ impl ClientService {
         let lifetime = broker.session_lifetime_of(&principal);
         let ends_at = lifetime
             .filter(|_| must_exist || principal.token.is_some())
-            .map(|lifetime| broker.core.env.clock.now() + lifetime);
+            .map(|lifetime| broker.core().env.clock.now() + lifetime);
         Self {
             broker,
             principal,
@@ -229,7 +229,7 @@ impl ClientService {
     /// Whether the client may stay connected. Since it connected, the cluster may have begun to require
     /// authentication or TLS, its user may have been deleted, or its session may have expired.
     pub(crate) fn is_admitted(&self) -> bool {
-        let core = &self.broker.core;
+        let core = self.broker.core();
         if self.ends_at.is_some_and(|end| core.env.clock.now() >= end)
             || self.principal.has_session_ended()
             || self
@@ -293,7 +293,7 @@ impl ClientService {
             .map(|name| RequiredPermission::On(Operation::Describe, Resource::Topic(name.as_str())))
             .collect();
         self.with_all(&needs).await?;
-        if request.auto_create && self.broker.core.config.auto_create_topics == Some(true) {
+        if request.auto_create && self.broker.core().config.auto_create_topics == Some(true) {
             let only_look = TopicsRequest {
                 auto_create: false,
                 ..request.clone()
@@ -349,7 +349,7 @@ impl ClientService {
         operation: Operation,
         ids: BTreeSet<TopicId>,
     ) -> BTreeMap<TopicId, Error> {
-        let core = &self.broker.core;
+        let core = self.broker.core();
         let (mut state, mut unknown) = (core.metadata.state(), Error::UnknownTopicOrPartition);
         if ids.iter().any(|id| state.topic(id).is_none()) {
             match core.confirmer.confirm(METADATA_TIMEOUT / 4).await {
@@ -384,7 +384,7 @@ impl ClientService {
     }
 
     fn denied(&self, operation: Operation, topic: &TopicName, is_certain: bool) -> Error {
-        crate::Denial {
+        Denial {
             principal: self.principal.to_string(),
             operation,
             resource: Resource::Topic(topic.as_str()).to_string(),
@@ -416,7 +416,7 @@ impl ClientService {
     /// Removes the partitions of topics that the client may not describe, unless it may describe the cluster.
     pub(crate) fn hide_partitions(&self, transaction: &mut TransactionInfo) {
         if !transaction.partitions.is_empty() && !self.sees_cluster() {
-            let state = self.broker.core.metadata.state();
+            let state = self.broker.core().metadata.state();
             let partitions = &mut transaction.partitions;
             partitions.retain(|key| self.sees_id(&state, key.topic_id));
         }
@@ -443,7 +443,7 @@ impl ClientService {
     /// Removes the offsets of topics that the client may not describe.
     pub(crate) fn shown_offsets(&self, mut offsets: Vec<CommittedOffset>) -> Vec<CommittedOffset> {
         if !self.is_free() {
-            let state = self.broker.core.metadata.state();
+            let state = self.broker.core().metadata.state();
             offsets.retain(|offset| self.sees_id(&state, offset.key.topic_id));
         }
         offsets
@@ -459,7 +459,7 @@ impl ClientService {
         if self.is_free() {
             return group;
         }
-        let state = self.broker.core.metadata.state();
+        let state = self.broker.core().metadata.state();
         let mut read = group.members.iter().flat_map(|member| &member.partitions);
         let mut named = group.members.iter().flat_map(|member| &member.topics);
         let sees_all = read.all(|key| self.sees_id(&state, key.topic_id))

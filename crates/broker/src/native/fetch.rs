@@ -32,7 +32,8 @@ impl ClientService {
             let broker = broker.clone();
             async move {
                 let read = broker.fetch(request.into()).await;
-                let read = read.inspect_err(|error| broker.core.metrics.failed("fetch", error))?;
+                let read =
+                    read.inspect_err(|error| broker.core().metrics.failed("fetch", error))?;
                 Ok(read.into_iter().map(Into::into).collect())
             }
         };

@@ -15,10 +15,10 @@ const DENIED: &str = "with access.closed, only the local administrator or the ho
 impl ClientService {
     pub(super) async fn create_cluster(&self) -> Result<InitOutcome, Error> {
         let (broker, principal) = self.for_edits();
-        broker.check_serving()?;
-        let core = &broker.core;
+        broker.core().check_serving()?;
+        let core = broker.core();
         // The handshake has already revealed this.
-        if let Some(exists) = init::existing(core) {
+        if let Some(exists) = init::existing(&broker.features.lifecycle) {
             return Ok(exists);
         }
         if core.config.starts_closed && !principal.is_local_administrator && !self.is_seed {
@@ -26,7 +26,7 @@ impl ClientService {
             return Err(Error::Denied(DENIED.to_owned()));
         }
         let change = self.audit("init_cluster", "the cluster");
-        let outcome = Box::pin(init::init(core)).await;
+        let outcome = Box::pin(init::init(&broker.features.lifecycle)).await;
         match &outcome {
             Ok(InitOutcome::Created { .. }) | Err(_) => change.record_ref(&outcome),
             Ok(InitOutcome::Exists { .. }) => change.failed("a node already belongs to a cluster"),

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
 use crate::core::Core;
+use crate::features::Features;
 use crate::features::security::sessions::SESSION_END_GRACE;
 use crate::native::accept::{BoundPort, accept_all};
 use crate::native::authentication::ConnectionGate;
@@ -30,7 +31,8 @@ use crate::native::throttle;
 const UNAUTHENTICATED_MAX: usize = 1024;
 
 /// Accepts connections until the node begins to stop.
-pub(crate) async fn run(core: Arc<Core>, ports: Vec<BoundPort>) {
+pub(crate) async fn run(features: Arc<Features>, ports: Vec<BoundPort>) {
+    let core = &features.core;
     let draining = core.draining.clone();
     let places = Arc::new(Semaphore::new(core.config.client_connections_max));
     let unauthenticated = UnauthenticatedConnections::new(UNAUTHENTICATED_MAX);
@@ -55,11 +57,11 @@ pub(crate) async fn run(core: Arc<Core>, ports: Vec<BoundPort>) {
         };
         let stop = core.stop.child_token();
         let slot = unauthenticated.enter(stop.clone());
-        let served = Arc::clone(&core);
+        let (served, features) = (Arc::clone(core), Arc::clone(&features));
         core.spawn(async move {
             let _place = place;
             let peer_addr = connection.peer_addr;
-            let broker = Broker::for_listener(Arc::clone(&served), listener);
+            let broker = Broker::new(Arc::clone(&features), listener);
             let gate = ConnectionGate::new(broker, peer_addr.ip());
             let session_ended = CancellationToken::new();
             served.metrics.connections.inc();
@@ -68,7 +70,7 @@ pub(crate) async fn run(core: Arc<Core>, ports: Vec<BoundPort>) {
             let wanted = || budget.exhausted();
             let me = served.identity_now();
             let tls = served.env.net.tls(listener.client_port());
-            let read_gate = served.produce.read_gate();
+            let read_gate = features.producing.read_gate();
             let port = ClientPort {
                 me: &me,
                 tls: tls.as_ref(),

@@ -3,7 +3,6 @@
 pub(crate) mod accept;
 pub(crate) mod authentication;
 pub(crate) mod authorization;
-mod errors;
 mod fetch;
 mod frame_limit;
 mod groups;

@@ -3,8 +3,8 @@
 use floe_access::{Operation, RequiredPermission, Resource, ResourceKind};
 use floe_rpc::{Failure, Produce, ProducePartReply};
 
-use crate::api;
 use crate::broker::Broker;
+use crate::features::produce;
 use crate::features::produce::transactions::ProduceTransaction;
 use crate::native::authorization::ClientService;
 use crate::native::requests::produced_bytes;
@@ -48,7 +48,7 @@ impl ClientService {
                 timeout_ms,
                 parts,
             };
-            let request = api::Produce {
+            let request = produce::Produce {
                 transaction,
                 ..request.into()
             };

@@ -89,7 +89,7 @@ pub(super) async fn list_offsets(
     broker: &Broker,
     parts: Vec<wire::ListOffsetsPart>,
 ) -> Result<Vec<wire::ListedOffset>, Error> {
-    broker.check_serving()?;
+    broker.core().check_serving()?;
     let mut listed = Vec::with_capacity(parts.len());
     for wire::ListOffsetsPart { key, at } in parts {
         let request = ListOffset {

@@ -47,8 +47,8 @@ impl ClientApi for ClientService {
     async fn current_topic(self, _: Context, name: TopicName) -> Result<TopicId, Failure> {
         let topic = Resource::Topic(name.as_str());
         let broker = self.with(Operation::Describe, topic).await?;
-        broker.check_serving()?;
-        Ok(broker.current_topic(&name).await?)
+        broker.core().check_serving()?;
+        Ok(broker.core().current_topic(&name).await?)
     }
 
     async fn delete_topic(self, _: Context, topic_id: TopicId) -> Result<TopicName, Failure> {
@@ -384,7 +384,12 @@ impl ClientApi for ClientService {
     }
 
     async fn node_traffic(self, _: Context) -> Result<Vec<TrafficSample>, Failure> {
-        Ok(self.with(Operation::Describe, CLUSTER).await?.traffic())
+        Ok(self
+            .with(Operation::Describe, CLUSTER)
+            .await?
+            .features
+            .health
+            .traffic())
     }
 
     async fn init_cluster(self, _: Context) -> Result<InitOutcome, Failure> {

@@ -33,7 +33,7 @@ pub(crate) async fn answer(
 ) -> Result<ClientApiResponse, ServerError> {
     let (broker, user) = (service.for_all(), service.user_name());
     let charge = |key, amount| broker.charge(key, user, CLIENT_ID, amount);
-    let clock = &broker.core.env.clock;
+    let clock = &broker.core().env.clock;
     let mut answer_at = clock.now();
     let is_transactional = matches!(request, ClientApiRequest::ProduceInTransaction { .. });
     let mut refusal = None;
@@ -46,7 +46,7 @@ pub(crate) async fn answer(
         } => {
             if charge(QuotaKey::ProducerByteRate, 0.0) > HOLD_MAX {
                 hold(HOLD_MAX).await;
-                broker.core.metrics.failed("produce", &Error::AboveQuota);
+                broker.core().metrics.failed("produce", &Error::AboveQuota);
                 let refused = Err(Error::AboveQuota.into());
                 return Ok(match is_transactional {
                     true => ClientApiResponse::ProduceInTransaction(refused),
@@ -64,7 +64,7 @@ pub(crate) async fn answer(
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
             hold(wait).await;
             if wait > HOLD_MAX {
-                broker.core.metrics.failed("fetch", &Error::AboveQuota);
+                broker.core().metrics.failed("fetch", &Error::AboveQuota);
                 return Ok(ClientApiResponse::Fetch(Err(Error::AboveQuota.into())));
             }
             request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);

@@ -108,7 +108,7 @@ impl ClientService {
 
     pub(super) fn led_open_transactions(&self) -> Result<Vec<OpenTransaction>, Error> {
         let broker = self.for_all();
-        broker.check_serving()?;
+        broker.core().check_serving()?;
         if !self.sees_cluster() {
             return Ok(Vec::new());
         }

@@ -1,13 +1,13 @@
 //! Starts and stops a node: binds its listeners, opens its storage, starts Raft and spawns the background tasks.
 
 pub(crate) mod peer_requests;
+mod ports;
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_env::{Env, Listener};
+use floe_env::Env;
 use floe_journal::{Journal, JournalConfig, NodeIdentity, StoreStatus};
 use floe_metadata::NodeRegistration;
 use floe_model::Level;
@@ -16,20 +16,16 @@ use floe_rpc::{Levels, PeerIdentity};
 use futures::future::BoxFuture;
 
 use self::peer_requests::PeerRequestHandler;
+use self::ports::{address_of, bind_named_listeners, reachable};
 use crate::broker::Broker;
-use crate::config::NodeConfig;
 use crate::config::listeners::ListenerId;
-use crate::core::cluster::node_facts;
+use crate::config::{NodeConfig, Seed};
 use crate::core::{ClusterClock, Core};
 use crate::error::{NodeFailure, ShutdownError, StartError};
-use crate::features::fetch::leases;
-use crate::features::groups::expiry;
+use crate::features::Features;
 use crate::features::lifecycle::{bootstrap, cluster_check};
-use crate::features::operations::upgrade;
-use crate::features::security::{audit, enforcement, token_keys};
-use crate::features::tables::indexing;
-use crate::features::{compaction, healing, health, retention, transactions};
 use crate::metadata;
+use crate::metadata::MetadataPublisher;
 use crate::native::accept::{BoundPort, bind_client_port};
 use crate::native::listener;
 
@@ -40,7 +36,7 @@ const LEVEL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A running node. Dropping it does not stop it cleanly; call [`Node::shutdown`].
 pub struct Node {
-    core: Arc<Core>,
+    features: Arc<Features>,
     /// The bound native port of each listener that has one. The first is that of the default listener.
     client_addrs: Vec<SocketAddr>,
     peer_addr: SocketAddr,
@@ -114,48 +110,34 @@ pub fn start_node(
         );
         let core = Arc::new(core);
         core.raft.set_peers(core.seed_peers());
-        handler.open(&core);
-        core.spawn(listener::run(Arc::clone(&core), client_ports));
-        start_background_tasks(&core);
-        core.spawn_until_stop(bootstrap::run(Arc::clone(&core), publisher));
+        let features = Arc::new(Features::new(Arc::clone(&core)));
+        handler.open(&features);
+        start_tasks(&features, client_ports, publisher);
         Ok(Node {
-            core,
+            features,
             client_addrs,
             peer_addr,
         })
     })
 }
 
-fn start_background_tasks(core: &Arc<Core>) {
+fn start_tasks(features: &Arc<Features>, ports: Vec<BoundPort>, publisher: MetadataPublisher) {
+    let core = &features.core;
+    core.spawn(listener::run(Arc::clone(features), ports));
     core.spawn_until_stop(watch_store(Arc::clone(core)));
     let one = Arc::clone(core);
     core.spawn_until_stop(async move { one.confirmer.run(&one.controller).await });
     let one = Arc::clone(core);
     core.spawn_until_stop(async move { one.clock.follow(&one.cluster.peer_facts).await });
-    core.spawn_until_stop(retention::run(Arc::clone(core)));
-    core.spawn_until_stop(retention::producers::run(Arc::clone(core)));
-    core.spawn_until_stop(retention::segments::run(Arc::clone(core)));
-    core.spawn_until_stop(compaction::run(Arc::clone(core)));
-    core.spawn_until_stop(healing::run(Arc::clone(core)));
-    core.spawn(indexing::run(Arc::clone(core)));
-    core.spawn_until_stop(expiry::run(Arc::clone(core)));
-    core.spawn_until_stop(transactions::expiry::run(Arc::clone(core)));
-    core.spawn_until_stop(transactions::lost_markers::run(Arc::clone(core)));
-    core.spawn_until_stop(transactions::peers::run(Arc::clone(core)));
-    core.spawn_until_stop(node_facts::run(Arc::clone(core)));
-    core.spawn_until_stop(leases::run(Arc::clone(core)));
-    health::start(core);
-    core.spawn_until_stop(upgrade::follow(Arc::clone(core)));
-    core.spawn_until_stop(enforcement::run(Arc::clone(core)));
-    core.spawn_until_stop(token_keys::run(Arc::clone(core)));
-    core.spawn_until_stop(audit::run(Arc::clone(core)));
+    features.start();
+    core.spawn_until_stop(bootstrap::run(Arc::clone(&features.lifecycle), publisher));
 }
 
 impl Node {
     /// The node's services, for use in this process.
     #[must_use]
     pub fn broker(&self) -> Broker {
-        Broker::new(Arc::clone(&self.core))
+        Broker::new(Arc::clone(&self.features), ListenerId::Default)
     }
 
     /// Where native clients connect.
@@ -178,7 +160,7 @@ impl Node {
 
     /// Resolves when the node has failed and must be stopped.
     pub async fn failed(&self) -> NodeFailure {
-        let mut failure = self.core.failure.subscribe();
+        let mut failure = self.features.core.failure.subscribe();
         let failed = failure
             .wait_for(Option::is_some)
             .await
@@ -197,7 +179,7 @@ impl Node {
     /// The node is stopped, but not cleanly.
     pub fn shutdown(self, deadline: Duration) -> BoxFuture<'static, Result<(), ShutdownError>> {
         Box::pin(async move {
-            let core = self.core;
+            let core = &self.features.core;
             // A new cluster of one node would stay at a low feature level for a day if it stopped while raising it.
             let is_alone = core.metadata.state().nodes().count() == 1;
             if is_alone && core.has_just_founded() && !core.config.is_upgrade_manual {
@@ -217,8 +199,7 @@ impl Node {
             // 4. Close the Raft groups and then the storage. A group that is waiting for space on a full disk ends
             // only when the storage closes.
             core.partitions.clear();
-            core.coordinators.clear();
-            core.transactions.clear();
+            self.features.close();
             core.offsets_partitions.clear();
             let patience = (deadline / 3).max(CLOSE_LIMIT_MIN);
             let raft = core.raft.clone();
@@ -260,9 +241,8 @@ fn check(config: &NodeConfig) -> Result<(), StartError> {
         return Err(StartError::InvalidNodeId { node_id });
     }
     for (place, seed) in config.seeds.iter().enumerate() {
-        let same = |other: &crate::Seed| {
-            other.node_id == seed.node_id || other.peer_addr == seed.peer_addr
-        };
+        let same =
+            |other: &Seed| other.node_id == seed.node_id || other.peer_addr == seed.peer_addr;
         if config.seeds[..place].iter().any(same) {
             return Err(StartError::DuplicateSeed {
                 node_id: seed.node_id,
@@ -270,57 +250,6 @@ fn check(config: &NodeConfig) -> Result<(), StartError> {
         }
     }
     Ok(())
-}
-
-/// Checks that others can connect to a newly bound listener, and returns the listener.
-///
-/// Returns an error if binding failed. A listener on a wildcard address such as `0.0.0.0` needs an `advertised`
-/// address, so a missing one is an error too.
-fn reachable(
-    bound: io::Result<Box<dyn Listener>>,
-    addr: &str,
-    advertised: Option<&String>,
-) -> Result<Box<dyn Listener>, StartError> {
-    let addr = addr.to_owned();
-    let listener = match bound {
-        Ok(listener) => listener,
-        Err(source) => return Err(StartError::Listen { addr, source }),
-    };
-    // A wildcard can be written in many ways, so check the address that was actually bound.
-    let bound = listener.local_addr().ip().to_canonical();
-    if bound.is_unspecified() && advertised.is_none() {
-        return Err(StartError::WildcardWithoutAdvertised { addr });
-    }
-    Ok(listener)
-}
-
-/// Binds the native ports of the named listeners, and fills in the addresses that they advertise.
-async fn bind_named_listeners(
-    config: &mut NodeConfig,
-    env: &Env,
-) -> Result<Vec<BoundPort>, StartError> {
-    let mut ports = Vec::new();
-    for (index, named) in (0..=u8::MAX).zip(&mut config.named_listeners) {
-        let Some(listen) = &named.client_listen else {
-            continue;
-        };
-        let bound = bind_client_port(env, listen, config.socket_budget.as_ref()).await;
-        let bound = reachable(bound, listen, named.client_advertised.as_ref())?;
-        let address = address_of(named.client_advertised.as_ref(), listen, bound.local_addr());
-        named.client_advertised = Some(address);
-        ports.push((ListenerId::Named(index), bound));
-    }
-    Ok(ports)
-}
-
-/// The address that a port advertises: `advertised` if it is set, and otherwise the configured listen address. If the
-/// configured port is 0, the address that was actually bound is used.
-fn address_of(advertised: Option<&String>, listen: &str, bound: SocketAddr) -> String {
-    match advertised {
-        Some(advertised) => advertised.clone(),
-        None if listen.ends_with(":0") => bound.to_string(),
-        None => listen.to_owned(),
-    }
 }
 
 /// Builds the registration that this node sends to the controller.
@@ -380,5 +309,31 @@ fn raft_config(config: &NodeConfig, journal: &Journal) -> RaftConfig {
         recovery_window_bytes: config.raft.recovery_window_bytes,
         link_append_bytes: config.memory.link_append_bytes(),
         ..RaftConfig::new(config.node_id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::NodeId;
+    use floe_testkit::eventually;
+
+    use super::*;
+
+    /// Every feature holds the `Core`, so a cycle of references anywhere would keep it alive.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_stopped_node_is_freed() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = NodeConfig::single(NodeId(1), dir.path().to_owned());
+        config.journal.journal_bytes = 64 << 20;
+        config.journal.journal_segment_bytes = 8 << 20;
+        config.journal.prewrite = false;
+        let node = start_node(config, Env::real().unwrap()).await.unwrap();
+        eventually("readiness", async || node.broker().readiness().is_empty()).await;
+        let (broker, topic) = (node.broker(), floe_model::TopicName::new("orders").unwrap());
+        broker.create_for_kafka(&topic).await.unwrap();
+        drop(broker);
+        let core = Arc::downgrade(&node.features.core);
+        node.shutdown(Duration::from_secs(30)).await.unwrap();
+        eventually("the node to be freed", async || core.strong_count() == 0).await;
     }
 }

@@ -8,10 +8,12 @@
 //! and run its leader's task between [`OffsetsReplica::leadership_begins`] and
 //! [`OffsetsReplica::leadership_ends`].
 
+mod coordinators;
 mod machine;
 mod replica;
 mod state;
 
-pub(crate) use machine::{OffsetsMachine, silence_entry, transaction_entry};
-pub(crate) use replica::{OffsetsPartitions, OffsetsReplica};
-pub(crate) use state::{OffsetsPartitionState, SilentMembers};
+pub(crate) use self::coordinators::{CoordinatorHandle, Coordinators, Reply, refuse_until};
+pub(crate) use self::machine::{OffsetsMachine, silence_entry, transaction_entry};
+pub(crate) use self::replica::{OffsetsPartitions, OffsetsReplica};
+pub(crate) use self::state::{OffsetsPartitionState, SilentMembers};

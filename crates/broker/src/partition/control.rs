@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use floe_model::Offset;
 use floe_raft::OnFullDisk;
+use floe_record::{Entry, EntryBody};
 
 const VERSION: u8 = 1;
 const TRIM_BEFORE: u8 = 1;
@@ -58,6 +59,14 @@ pub(crate) enum Control {
 }
 
 impl Control {
+    /// The command in an entry, if it has a readable one.
+    pub(crate) fn of(entry: &Entry) -> Option<Self> {
+        match &entry.body {
+            EntryBody::Control(bytes) => Self::decode(bytes),
+            _ => None,
+        }
+    }
+
     /// Only a command that frees disk space or memory may use the journal's last space.
     pub(super) fn on_full_disk(self) -> OnFullDisk {
         match self {

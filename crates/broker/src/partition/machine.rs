@@ -1,8 +1,5 @@
-//! The Raft state machine of a partition, which applies entries to [`PartitionState`] and takes snapshots of
-//! it.
-//!
-//! It also requests a retention check after each event that can change when records expire: the first records
-//! of an empty partition, a trim, a restored snapshot, and a segment roll (for which Raft takes a snapshot).
+//! The Raft state machine of a partition, which applies entries to [`PartitionState`], takes snapshots of it, and
+//! publishes the resulting [`PartitionEvent`]s.
 
 use std::sync::Arc;
 
@@ -13,8 +10,8 @@ use floe_record::{Entry, EntryBody};
 use parking_lot::Mutex;
 
 use super::budget::ReplicaAccount;
-use super::control::{CompactionMarks, Control};
-use super::due_queue::DueQueue;
+use super::control::Control;
+use super::events::{PartitionEvent, PartitionListener};
 use super::snapshot;
 use super::state::PartitionState;
 use crate::metadata::reported_voters::reported_voters;
@@ -26,10 +23,11 @@ pub(crate) struct PartitionMachine {
     /// The partition's replicated state (producers, leader epochs and log start offset). It is shared with the code
     /// that serves requests on the leader, which only reads it.
     state: Arc<Mutex<PartitionState>>,
-    due: DueQueue,
     metadata: MetadataWatch,
     /// `None` in the offline tools.
     account: Option<Arc<ReplicaAccount>>,
+    /// `None` in the offline tools.
+    listener: Option<Arc<dyn PartitionListener>>,
     /// State files hold the aborted transactions whose markers lie below this offset.
     saved_before: Offset,
 }
@@ -38,14 +36,13 @@ impl PartitionMachine {
     pub(crate) fn new(
         group: RaftGroupId,
         state: Arc<Mutex<PartitionState>>,
-        due: DueQueue,
         metadata: MetadataWatch,
     ) -> Self {
         Self {
             group,
             state,
-            due,
             metadata,
+            listener: None,
             account: None,
             saved_before: Offset::ZERO,
         }
@@ -55,6 +52,18 @@ impl PartitionMachine {
     pub(crate) fn charged_to(self, account: Arc<ReplicaAccount>) -> Self {
         let account = Some(account);
         Self { account, ..self }
+    }
+
+    /// Publishes the replica's events to `listener`.
+    pub(crate) fn observed_by(self, listener: Arc<dyn PartitionListener>) -> Self {
+        let listener = Some(listener);
+        Self { listener, ..self }
+    }
+
+    fn publish(&self, event: PartitionEvent) {
+        if let Some(listener) = &self.listener {
+            listener.publish(self.group, event);
+        }
     }
 
     fn charge(&self, state: &PartitionState) {
@@ -69,31 +78,25 @@ impl PartitionMachine {
             reason: "not a partition state",
         }
     }
-
-    /// Schedules the checks that a change of the state calls for.
-    fn request_checks(&self) {
-        self.due.add(self.group);
-        if self.state.lock().compaction != CompactionMarks::default() {
-            self.due.watch_compaction(self.group);
-        }
-    }
 }
 
 impl StateMachine for PartitionMachine {
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry> {
-        if let EntryBody::Control(bytes) = &entry.body
-            && Control::decode(bytes).is_none()
-            && !entry.is_gap()
-        {
+        let command = Control::of(entry);
+        let is_skipped = command.is_none() && matches!(entry.body, EntryBody::Control(_));
+        if is_skipped && !entry.is_gap() {
             skip_or_stop(&self.metadata, entry, "unknown control entry")?;
         }
         let mut state = self.state.lock();
         let was_empty = state.is_empty();
-        state.apply(entry);
+        state.apply_decoded(entry, command);
         self.charge(&state);
         drop(state);
-        if was_empty || matches!(entry.body, EntryBody::Control(_)) {
-            self.request_checks();
+        match command {
+            Some(command) => self.publish(PartitionEvent::Command(command)),
+            None if is_skipped => self.publish(PartitionEvent::CommandSkipped),
+            None if was_empty => self.publish(PartitionEvent::FirstEntry),
+            None => {}
         }
         Ok(Bytes::new())
     }
@@ -114,7 +117,7 @@ impl StateMachine for PartitionMachine {
     }
 
     fn snapshot(&mut self) -> Bytes {
-        self.due.add(self.group);
+        self.publish(PartitionEvent::SnapshotTaken);
         let level = self.metadata.state().level();
         let state = self.state.lock();
         if level >= Level::COMPATIBILITY {
@@ -136,7 +139,7 @@ impl StateMachine for PartitionMachine {
         *state = restored;
         self.charge(&state);
         drop(state);
-        self.request_checks();
+        self.publish(PartitionEvent::Restored);
         Ok(())
     }
 

@@ -4,6 +4,14 @@ use std::time::Duration;
 
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::registry::Registry;
+
+/// One rendering of the node's metrics.
+pub(crate) struct Scrape<'a> {
+    pub(crate) registry: &'a mut Registry,
+    /// How many series of each kind were left out because of a limit.
+    pub(crate) omitted: Vec<(&'static str, usize)>,
+}
 
 /// A gauge with a value for each label.
 pub(crate) fn family<L: Clone + Eq + std::hash::Hash>(

@@ -41,7 +41,7 @@ impl<'a> Admin<'a> {
 
     /// The name under which a topic appears in the audit log.
     fn topic_resource(self, id: TopicId) -> String {
-        match self.broker.core.metadata.state().topic(&id) {
+        match self.broker.core().metadata.state().topic(&id) {
             Some(topic) => Resource::Topic(topic.name.as_str()).to_string(),
             None => format!("topic id {id}"),
         }

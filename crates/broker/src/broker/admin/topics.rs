@@ -136,7 +136,7 @@ impl Admin<'_> {
     /// Deletes a topic, and returns its name.
     pub async fn delete_topic_with_id(self, id: TopicId) -> Result<TopicName, Error> {
         // The lookup comes first so that the record names even a topic that another node has just created.
-        let known = match self.broker.check_serving_metadata() {
+        let known = match self.broker.core().check_serving_metadata() {
             Ok(()) => self.broker.known_topic_name(&id).await,
             Err(error) => Err(error),
         };

@@ -39,7 +39,7 @@ impl Core {
         if starts.outdated_below().is_none() {
             return Vec::new();
         }
-        let (node_id, disk) = (self.config.node_id, self.lifecycle.identity.node_uuid);
+        let (node_id, disk) = (self.config.node_id, self.process.identity.node_uuid);
         let outdated = |set: &'a ReplicaSet| {
             let mine = set.kept_on(node_id).filter(|one| one.node_uuid == disk)?;
             let is_outdated =

@@ -49,7 +49,7 @@ pub(crate) fn fitness(core: &Core) -> Fitness {
         free >= 2 * core.config.journal.disk_reserve_bytes
     });
     let now = core.env.clock.now();
-    let was_full = core.leadership.full_disk.is_recent(full, ample, now);
+    let was_full = core.cluster.full_disk.is_recent(full, ample, now);
     if core.journal.writing_for() >= WRITE_HANGS_AFTER || core.draining.is_cancelled() {
         return Fitness::Unfit;
     }

@@ -43,7 +43,7 @@ impl Core {
 
     /// The Raft groups for which the local replica and the metadata name different leaders.
     pub(crate) fn unreported_leaders(&self, state: &State) -> Vec<RaftGroupId> {
-        self.leadership.role_changes.unconfirmed(|group| {
+        self.cluster.role_changes.unconfirmed(|group| {
             state.replica_set(group).is_some_and(|set| {
                 let reported = set
                     .leader

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::{Level, NodeId};
-use floe_rpc::{ClusterReply, ClusterRequest, HealthReport, NodeFacts, Payload};
+use floe_rpc::{ClusterReply, ClusterRequest, HealthReport, NodeFacts, Payload, PeerGuard};
 use futures::future::join_all;
 
 use crate::core::Core;
@@ -81,9 +81,7 @@ pub(crate) fn note(core: &Core, peer: NodeId, facts: &Payload) {
     let report = HealthReport::decode(facts);
     core.health.store(peer, report, clock.now());
     let facts = NodeFacts::decode(facts);
-    core.produce
-        .state_budgets
-        .note_peer(peer, facts.partition_state);
+    core.state_budgets.note_peer(peer, facts.partition_state);
     core.cluster
         .peer_facts
         .note(peer, facts, clock.now(), clock.wall_ms());
@@ -99,9 +97,9 @@ pub(crate) fn encoded(core: &Core) -> Payload {
 pub(crate) fn own(core: &Core) -> NodeFacts {
     let (vfs, dir) = (&core.env.vfs, &core.config.data_dir);
     let clock = &core.env.clock;
-    let running = clock.now().saturating_sub(core.lifecycle.started_at);
+    let running = clock.now().saturating_sub(core.process.started_at);
     let fitness = fitness(core);
-    NodeFacts {
+    let mut facts = NodeFacts {
         level_newest: core.config.level_newest,
         level_sealed: core.journal.level(),
         build: core.config.commit.to_owned(),
@@ -115,14 +113,13 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
         is_fallback_controller: fitness.is_fallback_controller(),
         running_ms: u64::try_from(running.as_millis()).unwrap_or(u64::MAX),
         is_upgrade_manual: core.config.is_upgrade_manual,
-        peer_guard: core.peer_guard(),
-        partition_state: core.produce.state_budgets.usage(),
-        console_record: core
-            .security
-            .logins
-            .console
-            .get()
-            .map(|(_, record)| record.clone()),
-        tokens: Some(core.token_facts()),
+        peer_guard: PeerGuard::Nothing,
+        partition_state: core.state_budgets.usage(),
+        console_record: None,
+        tokens: None,
+    };
+    for feature in core.hooks.features() {
+        feature.facts(&mut facts);
     }
+    facts
 }

@@ -4,10 +4,11 @@
 //! - A produce request with `acks=all` does no work here, and no produce request waits.
 //! - A report has only the groups and topics that its reader may describe.
 
-pub(crate) mod weak_producers;
+mod weak_producers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use floe_access::Resource;
 use floe_model::{Acks, GroupName, TopicId, TopicName};
@@ -15,11 +16,14 @@ use floe_rpc::{
     ClientReport, ObservedGroup, ObservedPosition, ObservedProducer, ObservedRebalances,
     PartitionKey, UnreadQuery, UnreadRecord,
 };
+use parking_lot::Mutex;
 
-use self::weak_producers::{REBALANCES, WeakWrite, shortened};
-use crate::broker::Broker;
+use self::weak_producers::{WeakProducers, WeakWrite, shortened};
+use crate::core::Core;
 use crate::error::Error;
+use crate::features::groups::Groups;
 use crate::features::groups::handle::Coordinator;
+use crate::features::groups::rebalances::REBALANCES;
 use crate::features::groups::request::CoordinatorRequest;
 use crate::features::list_offsets::search::first_record;
 use crate::features::produce::Produce;
@@ -30,8 +34,25 @@ const POSITIONS_MAX: usize = 20_000;
 /// How many client ids and topics are named for a group that rebalances.
 const NAMES_MAX: usize = 5;
 
+/// Observes clients, so that operators can be told of risky settings and stuck consumers.
+pub(crate) struct Advice {
+    core: Arc<Core>,
+    groups: Arc<Groups>,
+    weak_producers: Mutex<WeakProducers>,
+}
+
+impl Advice {
+    pub(crate) fn new(core: &Arc<Core>, groups: &Arc<Groups>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            groups: Arc::clone(groups),
+            weak_producers: Mutex::default(),
+        })
+    }
+}
+
 /// Whether the reader of a report may describe a resource.
-type Sees<'a> = &'a (dyn Fn(Resource<'_>) -> bool + Sync);
+pub(crate) type Sees<'a> = &'a (dyn Fn(Resource<'_>) -> bool + Sync);
 
 /// The client ids of a group's members.
 #[derive(Default)]
@@ -40,15 +61,15 @@ struct Members {
     owners: BTreeMap<PartitionKey, String>,
 }
 
-impl Broker {
+impl Advice {
     /// Remembers the sender of a produce request that does not wait for a majority of the replicas.
-    pub fn observe_producer(&self, client_id: &str, host: IpAddr, request: &Produce) {
+    pub(crate) fn observe_producer(&self, client_id: &str, host: IpAddr, request: &Produce) {
         let acks = request.acks;
         if acks == Acks::Quorum || request.transaction.is_some() {
             return;
         }
         // If the table is busy, a later request records the producer.
-        let Some(mut producers) = self.core.health.weak_producers.try_lock() else {
+        let Some(mut producers) = self.weak_producers.try_lock() else {
             return;
         };
         let at = self.core.env.clock.now();
@@ -69,12 +90,12 @@ impl Broker {
         only: Option<GroupName>,
         sees: Sees<'_>,
     ) -> Result<ClientReport, Error> {
-        self.check_serving()?;
+        self.core.check_serving()?;
         let mut report = ClientReport::default();
         let mut groups: Vec<GroupName> = only.into_iter().collect();
         if groups.is_empty() {
             report.producers = self.observed_producers(sees);
-            for coordinator in self.core.coordinators.all() {
+            for coordinator in self.groups.coordinators.all() {
                 if coordinator.replica.serving_epoch().is_ok() {
                     groups.extend(coordinator.state.lock().groups().cloned());
                 }
@@ -106,7 +127,7 @@ impl Broker {
 
     fn observed_producers(&self, sees: Sees<'_>) -> Vec<ObservedProducer> {
         let now = self.core.env.clock.now();
-        let recent = self.core.health.weak_producers.lock().recent(now);
+        let recent = self.weak_producers.lock().recent(now);
         let observed = recent.into_iter().filter_map(|(id, client_id, write)| {
             Some(ObservedProducer {
                 client_id,
@@ -136,7 +157,7 @@ impl Broker {
         for member in described.await?.members {
             let client_id = Some(&member.client.client_id).filter(|id| !id.is_empty());
             let client_id = shortened(client_id.unwrap_or(&member.member_id)).to_owned();
-            for key in self.group_member(member).partitions {
+            for key in self.groups.group_member(member).partitions {
                 members.owners.insert(key, client_id.clone());
             }
             members.client_ids.insert(client_id);
@@ -150,7 +171,7 @@ impl Broker {
         sees: Sees<'_>,
     ) -> Result<ObservedGroup, Error> {
         let core = &self.core;
-        let (coordinator, _) = core.coordinators.of(&group)?;
+        let (coordinator, _) = self.groups.coordinator_for(&group)?;
         let members = self.observed_members(&coordinator, group.clone()).await?;
         let now_ms = core.clock.wall_ms();
         let mut positions = Vec::new();
@@ -177,8 +198,8 @@ impl Broker {
             let is_at_end = local.is_some_and(|it| it.log().high_watermark() == one.offset);
             !is_at_end && topics.contains_key(&one.key.topic_id)
         });
-        let period = core
-            .health
+        let period = self
+            .groups
             .rebalances
             .lock()
             .constant_for(&group, core.env.clock.now());
@@ -199,7 +220,7 @@ impl Broker {
         &self,
         queries: Vec<UnreadQuery>,
     ) -> Result<Vec<Option<UnreadRecord>>, Error> {
-        self.check_serving()?;
+        self.core.check_serving()?;
         check_query_count(queries.len())?;
         let mut found = Vec::with_capacity(queries.len());
         for query in queries {
@@ -211,7 +232,7 @@ impl Broker {
 
     /// Ignores a partition that is unavailable or unreadable, because the node's findings report it.
     async fn unread_record(&self, query: UnreadQuery) -> Option<UnreadRecord> {
-        let (partition, _) = self.led(query.key).await.ok()?;
+        let (partition, _) = self.core.led(query.key).await.ok()?;
         if query.only_expiring && !is_expiring(&self.core, &partition, query.offset) {
             return None;
         }

@@ -5,17 +5,21 @@ use floe_model::RaftGroupId;
 use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_rpc::{ClusterInfo, MetadataGroup, NodeInfo, NodeStats};
 
-use crate::broker::Broker;
+use super::Cluster;
+use crate::config::listeners::ListenerId;
 use crate::error::Error;
 use crate::report::process_usage::{cpu_us, rss_bytes};
 
-impl Broker {
+impl Cluster {
     /// The cluster as this node sees it.
     ///
     /// # Errors
     /// The node belongs to no cluster yet, or is stopping.
-    pub async fn describe_cluster(&self) -> Result<ClusterInfo, Error> {
-        self.check_serving_metadata()?;
+    pub(crate) async fn describe_cluster(
+        &self,
+        listener: ListenerId,
+    ) -> Result<ClusterInfo, Error> {
+        self.core.check_serving_metadata()?;
         let state = self.core.metadata.state();
         let formation = state.formation().ok_or(Error::NotController(None))?;
         Ok(ClusterInfo {
@@ -23,7 +27,7 @@ impl Broker {
             name: formation.name.clone(),
             controller: self.core.running_controller(),
             answered_by: self.core.config.node_id,
-            nodes: self.node_infos(&state),
+            nodes: self.node_infos(listener, &state),
             metadata_version: state.version(),
             coordinators: (0..OFFSETS_PARTITIONS)
                 .map(|index| state.replica_set(RaftGroupId::offsets(index)))
@@ -36,8 +40,8 @@ impl Broker {
     ///
     /// # Errors
     /// The leader is unknown or did not respond.
-    pub async fn metadata_group(&self) -> Result<MetadataGroup, Error> {
-        self.check_serving()?;
+    pub(crate) async fn metadata_group(&self) -> Result<MetadataGroup, Error> {
+        self.core.check_serving()?;
         self.core.controller.describe().await
     }
 
@@ -45,7 +49,7 @@ impl Broker {
     ///
     /// # Errors
     /// This call does not fail at present.
-    pub async fn node_stats(&self) -> Result<NodeStats, Error> {
+    pub(crate) async fn node_stats(&self) -> Result<NodeStats, Error> {
         let core = &self.core;
         let journal = core.journal.metrics();
         let replicas = core.partitions.all().len();
@@ -62,14 +66,14 @@ impl Broker {
         })
     }
 
-    pub(crate) fn node_infos(&self, state: &State) -> Vec<NodeInfo> {
+    pub(crate) fn node_infos(&self, listener: ListenerId, state: &State) -> Vec<NodeInfo> {
         let leaders = self.core.leader_counts(state);
         let count = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
         let info = |node: &floe_metadata::NodeRecord| {
             let registration = &node.registration;
             let node_id = registration.node_id;
             let advertised = |kind| {
-                let address = self.core.advertised(state, node_id, self.listener, kind);
+                let address = self.core.advertised(state, node_id, listener, kind);
                 address.map(str::to_owned)
             };
             NodeInfo {

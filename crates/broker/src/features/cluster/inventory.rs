@@ -3,6 +3,7 @@
 //! A node returns its disk usage and its replica sizes in the same response, so that the two are consistent: a
 //! replica is counted either in both or in neither.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use floe_model::{NodeId, RaftGroupId};
 use floe_rpc::{ClusterReply, ClusterRequest, StoredReplicas};
 use futures::future::join_all;
 
+use super::Cluster;
+use crate::core::Core;
 use crate::core::cluster::node_facts;
-use crate::core::{Core, Inventory};
 use crate::error::Error;
 
 /// An inventory younger than this is reused.
@@ -24,14 +26,23 @@ const ANSWER: Duration = Duration::from_secs(2);
 /// message size limit.
 const PART: usize = 32_768;
 
+/// The reports of the nodes that responded.
+#[derive(Debug, Default)]
+pub(crate) struct Inventory {
+    /// Size and free bytes of each disk.
+    pub(crate) disks: BTreeMap<NodeId, (u64, u64)>,
+    pub(crate) sizes: Sizes,
+}
+
 /// Collects the current disk usage and replica sizes of all nodes, and passes them to a function that plans
 /// reassignments. The function runs on a blocking thread, because planning for a large cluster is slow.
 pub(crate) async fn plan<T: Send + 'static>(
-    core: &Core,
+    cluster: &Cluster,
     state: &Arc<State>,
     plan: fn(&State, &Facts, &Sizes) -> T,
 ) -> Result<T, Error> {
-    let inventory = take(core, state).await;
+    let core = &cluster.core;
+    let inventory = take(cluster, state).await;
     let mut facts = facts(core, state);
     for (node, &(size_bytes, free_bytes)) in &inventory.disks {
         if let Some(condition) = facts.nodes.get_mut(node) {
@@ -78,9 +89,10 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
 }
 
 /// Collects the disk usage and replica sizes of all reachable nodes. A recent result is reused if there is one.
-async fn take(core: &Core, state: &State) -> Arc<Inventory> {
+async fn take(cluster: &Cluster, state: &State) -> Arc<Inventory> {
+    let core = &cluster.core;
     let now = core.env.clock.now();
-    let last = core.cluster.last_inventory.lock().clone();
+    let last = cluster.last_inventory.lock().clone();
     if let Some((at, inventory)) = last
         && now.saturating_sub(at) < FRESH
     {
@@ -103,7 +115,7 @@ async fn take(core: &Core, state: &State) -> Arc<Inventory> {
         }
     }
     let inventory = Arc::new(inventory);
-    *core.cluster.last_inventory.lock() = Some((now, Arc::clone(&inventory)));
+    *cluster.last_inventory.lock() = Some((now, Arc::clone(&inventory)));
     inventory
 }
 

@@ -16,10 +16,7 @@ const RETRY: Duration = Duration::from_millis(200);
 /// Stores the addresses of this node's named listeners in the metadata as soon as the feature level allows it, and
 /// removes those that an earlier start of the node left behind.
 pub(crate) async fn register(core: &Core) {
-    let (me, listeners) = (
-        &core.lifecycle.registration,
-        core.config.listener_addresses(),
-    );
+    let (me, listeners) = (&core.process.registration, core.config.listener_addresses());
     loop {
         // Once this process is registered, no command of an earlier process can change the listeners any more.
         let registered = core.metadata.wait_for(|view| {

@@ -19,6 +19,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::Compaction;
 use crate::core::Core;
 use crate::partition::Partition;
 use crate::report::budget::{Budget, BudgetUsage};
@@ -42,8 +43,8 @@ const BACKLOG: Budget = Budget {
 };
 
 /// The usage of the waiting partition that is closest to being limited.
-pub(crate) fn budget(core: &Core) -> BudgetUsage {
-    BACKLOG.usage(core.cleaner.waiting_percent_max(), 100)
+pub(crate) fn budget(compaction: &Compaction) -> BudgetUsage {
+    BACKLOG.usage(compaction.cleaner.waiting_percent_max(), 100)
 }
 
 /// The partitions that this node leads, and that a replica is cleaning or has yet to clean.
@@ -80,7 +81,8 @@ impl BackPressure {
     }
 
     /// Runs until the future is dropped.
-    pub(super) async fn run(&self, core: &Core) {
+    pub(super) async fn run(&self, compaction: &Compaction) {
+        let core = &compaction.core;
         let mut polled_at = core.env.clock.now();
         loop {
             let watched: Vec<_> = self.watched.lock().values().cloned().collect();
@@ -91,19 +93,24 @@ impl BackPressure {
             }
             let polls = u32::try_from(watched.len().div_ceil(PARTITIONS_PER_POLL));
             tokio::time::sleep(POLL_TIMEOUT.min(POLL * polls.unwrap_or(u32::MAX))).await;
-            let states = join_all(watched.iter().map(|one| one.state(core, watched.len()))).await;
+            let states = join_all(
+                watched
+                    .iter()
+                    .map(|one| one.state(compaction, watched.len())),
+            )
+            .await;
             let passed = core.env.clock.now().saturating_sub(polled_at);
             polled_at += passed;
             let behind = states
                 .iter()
                 .filter(|state| **state == CleanerState::Behind);
             let behind = behind.count();
-            core.metrics.compaction_throttled.set(behind as i64);
+            compaction.metrics.compaction_throttled.set(behind as i64);
             let allowed_bytes = floor_bytes(passed, behind) as i32;
             for (Watched { partition, .. }, state) in watched.iter().map(Arc::as_ref).zip(states) {
                 match state {
                     // A pass may have become due while the replicas were asked.
-                    CleanerState::Idle if !is_due_here(core, partition) => {
+                    CleanerState::Idle if !is_due_here(compaction, partition) => {
                         self.watched.lock().remove(&partition.group());
                     }
                     CleanerState::Idle | CleanerState::KeepingUp => partition.allow_produce(None),
@@ -114,14 +121,15 @@ impl BackPressure {
     }
 }
 
-fn is_due_here(core: &Core, partition: &Partition) -> bool {
+fn is_due_here(compaction: &Compaction, partition: &Partition) -> bool {
     partition.check_elected().is_ok()
-        && core.cleaner.state_of(partition.group()) != CleanerState::Idle
+        && compaction.cleaner.state_of(partition.group()) != CleanerState::Idle
 }
 
 impl Watched {
     /// The state of the replica that is furthest behind. `partitions` is the number of watched partitions.
-    async fn state(&self, core: &Core, partitions: usize) -> CleanerState {
+    async fn state(&self, compaction: &Compaction, partitions: usize) -> CleanerState {
+        let core = &compaction.core;
         let partition = &*self.partition;
         if partition.check_elected().is_err() {
             return CleanerState::Idle;
@@ -133,7 +141,7 @@ impl Watched {
         let passed = core.env.clock.now().saturating_sub(self.at);
         // Slow producers are not worth any requests to the followers.
         match (grown_bytes as f64) < floor_bytes(passed, partitions) / 2.0 {
-            true => core
+            true => compaction
                 .cleaner
                 .state_of(partition.group())
                 .min(CleanerState::KeepingUp),

@@ -2,17 +2,17 @@
 
 use floe_rpc::{CompactionBounds, PartitionKey};
 
-use crate::broker::Broker;
+use super::Compaction;
 use crate::error::Error;
 
-impl Broker {
+impl Compaction {
     /// The bounds of a partition that this node leads.
     pub(crate) async fn compaction_bounds(
         &self,
         key: PartitionKey,
     ) -> Result<CompactionBounds, Error> {
-        self.check_serving()?;
-        let (partition, _) = self.led(key).await?;
+        self.core.check_serving()?;
+        let (partition, _) = self.core.led(key).await?;
         Ok(CompactionBounds {
             compacted_before: partition.compaction_marks().before,
             last_stable_offset: partition.last_stable_offset(),

@@ -15,8 +15,8 @@ use floe_rpc::CleanerState;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::retry_pause;
-use crate::core::Core;
+use super::Compaction;
+use super::checks::retry_pause;
 use crate::features::compaction::activity::WaitingPass;
 use crate::partition::Partition;
 
@@ -53,22 +53,21 @@ impl CleanerQueue {
     /// Producers may add `allowance_bytes` while the pass waits, however often its request is extended.
     pub(super) fn push(
         &self,
-        core: &Core,
+        compaction: &Compaction,
         log: &RaftGroupLog,
         request: CleanerRequest,
         allowance_bytes: u64,
     ) {
         let (group, now_bytes) = (log.id(), log.applied_bytes());
         let mut waiting = self.waiting.lock();
-        let same = waiting
-            .jobs
-            .get(&group)
-            .filter(|job| job.request.before == request.before || !core.cleaner.is_cleaning(group));
+        let same = waiting.jobs.get(&group).filter(|job| {
+            job.request.before == request.before || !compaction.cleaner.is_cleaning(group)
+        });
         let job = Job {
             request,
             applied_bytes: same.map_or(now_bytes, |job| job.applied_bytes),
         };
-        core.cleaner.begin_waiting(WaitingPass {
+        compaction.cleaner.begin_waiting(WaitingPass {
             log: log.clone(),
             applied_bytes: job.applied_bytes,
             allowance_bytes,
@@ -100,14 +99,15 @@ impl CleanerQueue {
 }
 
 /// Runs until the future is dropped.
-pub(super) async fn run(core: &Core, queue: &CleanerQueue) {
+pub(super) async fn run(compaction: &Compaction, queue: &CleanerQueue) {
+    let core = &compaction.core;
     let mut retry_at = BTreeMap::new();
     loop {
         let Some((group, job)) = queue.pop() else {
             queue.pushed.notified().await;
             continue;
         };
-        core.cleaner.end_waiting(group);
+        compaction.cleaner.end_waiting(group);
         retry_at.retain(|_, at| *at > core.env.clock.now());
         // The scheduler queues a partition again for as long as it needs cleaning.
         let partition = core.partitions.by_group(group);
@@ -116,13 +116,13 @@ pub(super) async fn run(core: &Core, queue: &CleanerQueue) {
         else {
             continue;
         };
-        core.cleaner.report(group, CleanerState::KeepingUp);
-        let cleaned = clean(core, &partition, job).await;
+        compaction.cleaner.report(group, CleanerState::KeepingUp);
+        let cleaned = clean(compaction, &partition, job).await;
         if cleaned.is_err() || !queue.has_work_for(partition.log()) {
             queue.remove(group);
-            core.cleaner.end_waiting(group);
+            compaction.cleaner.end_waiting(group);
         }
-        core.cleaner.report(group, CleanerState::Idle);
+        compaction.cleaner.report(group, CleanerState::Idle);
         let Err(error) = cleaned else { continue };
         retry_at.insert(group, core.env.clock.now() + retry_pause(core));
         // Retention or a snapshot has removed what the pass was about to read or replace.
@@ -133,12 +133,17 @@ pub(super) async fn run(core: &Core, queue: &CleanerQueue) {
         if !is_overtaken {
             let (topic, index) = (&partition.topic, partition.key.partition);
             tracing::warn!(%topic, partition = %index, %error, "compaction failed and will be retried");
-            core.metrics.compaction_errors.inc();
+            compaction.metrics.compaction_errors.inc();
         }
     }
 }
 
-async fn clean(core: &Core, partition: &Partition, mut job: Job) -> Result<(), CompactionError> {
+async fn clean(
+    compaction: &Compaction,
+    partition: &Partition,
+    mut job: Job,
+) -> Result<(), CompactionError> {
+    let core = &compaction.core;
     // The replica may have been reopened since the job was queued. While it catches up, it knows the outcomes of
     // transactions only below its own mark. The mark is read first, so that the list has all of those outcomes.
     job.request.before = job.request.before.min(partition.compaction_marks().before);
@@ -151,17 +156,21 @@ async fn clean(core: &Core, partition: &Partition, mut job: Job) -> Result<(), C
     pass.set_aborted(move |batch| aborted.has_records_of(batch));
     let (mut progress, mut has_checkpoint) = (Progress::default(), false);
     while let Some(step) = Box::pin(pass.step(core.clock.wall_ms())).await? {
-        core.metrics.compaction_read_bytes.inc_by(step.read_bytes);
-        core.metrics
+        compaction
+            .metrics
+            .compaction_read_bytes
+            .inc_by(step.read_bytes);
+        compaction
+            .metrics
             .compaction_written_bytes
             .inc_by(step.written_bytes);
         if step.has_committed {
-            core.due.watch_compaction(log.id());
+            compaction.request_check(log.id());
         }
         progress.read_bytes += step.read_bytes;
         progress.grown_bytes = log.applied_bytes().saturating_sub(job.applied_bytes);
-        progress.waiting_percent = core.cleaner.waiting_percent_max();
-        core.cleaner.report(log.id(), progress.state());
+        progress.waiting_percent = compaction.cleaner.waiting_percent_max();
+        compaction.cleaner.report(log.id(), progress.state());
         pass.set_urgent(progress.is_urgent());
         if progress.is_urgent() && !std::mem::replace(&mut has_checkpoint, true) {
             // Only synced segments can be purged. Sync them now, so that each commit frees space at once.

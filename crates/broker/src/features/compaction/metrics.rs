@@ -2,40 +2,51 @@
 
 use std::time::Duration;
 
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::core::Core;
+use super::Compaction;
 use crate::report::gauges::seconds;
 
-pub(crate) fn add(core: &Core, to: &mut Registry) {
-    add_backlog(core, to);
+/// The metrics that are updated as events happen.
+#[derive(Default)]
+pub(crate) struct Counters {
+    pub(super) compaction_read_bytes: Counter,
+    pub(super) compaction_written_bytes: Counter,
+    pub(super) compaction_errors: Counter,
+    pub(super) compaction_throttled: Gauge,
+}
+
+pub(crate) fn add(compaction: &Compaction, to: &mut Registry) {
+    add_backlog(compaction, to);
     to.register(
         "storage_compaction_read_bytes",
         "Bytes of record batches that the log cleaner has read",
-        core.metrics.compaction_read_bytes.clone(),
+        compaction.metrics.compaction_read_bytes.clone(),
     );
     to.register(
         "storage_compaction_written_bytes",
         "Bytes of record batches that the log cleaner has written",
-        core.metrics.compaction_written_bytes.clone(),
+        compaction.metrics.compaction_written_bytes.clone(),
     );
     to.register(
         "storage_compaction_errors",
         "Passes of the log cleaner that failed and will be retried",
-        core.metrics.compaction_errors.clone(),
+        compaction.metrics.compaction_errors.clone(),
     );
     to.register(
         "storage_compaction_throttled_partitions",
         "Partitions led by this node whose producers are slowed down because a log cleaner is behind",
-        core.metrics.compaction_throttled.clone(),
+        compaction.metrics.compaction_throttled.clone(),
     );
 }
 
-fn add_backlog(core: &Core, to: &mut Registry) {
+fn add_backlog(compaction: &Compaction, to: &mut Registry) {
+    let core = &compaction.core;
     let (state, now_ms) = (core.metadata.state(), core.clock.wall_ms());
     let (mut clean_bytes, mut dirty_bytes, mut oldest_ms) = (0, 0, now_ms);
-    let groups = core.due.compacted_groups().into_iter();
+    let groups = compaction.compacted_groups().into_iter();
     for partition in groups.filter_map(|group| core.partitions.by_group(group)) {
         let status = partition.log().compaction_status();
         clean_bytes += status.size_bytes;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use floe_model::{LogIndex, NodeId, Offset};
 
-use super::{DISK_POLL, retry_pause};
+use super::checks::{DISK_POLL, retry_pause};
 use crate::core::Core;
 use crate::partition::Partition;
 

@@ -15,14 +15,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::core::Core;
+use crate::features::cluster::Cluster;
 
 /// The minimum interval between two steps of the controller loop. `STEP_MAX` is the maximum interval, which applies
 /// while the metadata does not change.
 const STEP_MIN: Duration = Duration::from_millis(100);
 const STEP_MAX: Duration = Duration::from_secs(1);
 
+/// What the controller's background loop works with.
+pub(crate) struct Controller {
+    core: Arc<Core>,
+    cluster: Arc<Cluster>,
+}
+
+impl Controller {
+    pub(crate) fn new(core: &Arc<Core>, cluster: &Arc<Cluster>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            cluster: Arc::clone(cluster),
+        })
+    }
+}
+
 /// Runs until it is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(controller: Arc<Controller>) {
+    let core = &controller.core;
     loop {
         while !core.controller.is_here() {
             // Wait for this node's role in the metadata Raft group to change. The timeout is needed because a role
@@ -43,13 +60,13 @@ pub(crate) async fn run(core: Arc<Core>) {
             if state.formation().is_none() {
                 continue;
             }
-            upgrade.step(&core, &state).await;
-            voters::step(&core, &state).await;
+            upgrade.step(core, &state).await;
+            voters::step(core, &state).await;
             // Planning examines every replica, so it runs at most once per `STEP_MAX`.
             let now = core.env.clock.now();
             if now >= next_plan_at {
                 next_plan_at = now + STEP_MAX;
-                rebalance::step(&core).await;
+                rebalance::step(&controller).await;
             }
         }
     }

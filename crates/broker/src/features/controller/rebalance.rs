@@ -10,25 +10,27 @@ use floe_metadata::plan::{self, Move};
 use floe_metadata::{Command, DesiredNodeState, MetadataRefusal, NodeRecord, State};
 use floe_model::Level;
 
-use super::STEP_MAX;
+use super::{Controller, STEP_MAX};
 use crate::core::Core;
 use crate::features::cluster::inventory;
 use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 
 /// Starts the reassignments and node removals that are possible now.
-pub(crate) async fn step(core: &Core) {
+pub(crate) async fn step(controller: &Controller) {
+    let core = &controller.core;
     let state = core.metadata.state();
     if state.level() < Level::OPERATIONS {
         return;
     }
     if plan::has_cause(&state, &inventory::facts(core, &state)) {
-        move_replicas(core, &state).await;
+        move_replicas(controller, &state).await;
     }
     remove_nodes(core).await;
 }
 
-async fn move_replicas(core: &Core, state: &Arc<State>) {
-    let Ok(moves) = inventory::plan(core, state, plan::next).await else {
+async fn move_replicas(controller: &Controller, state: &Arc<State>) {
+    let core = &controller.core;
+    let Ok(moves) = inventory::plan(&controller.cluster, state, plan::next).await else {
         return;
     };
     let is_over = moves.is_empty() && !plan::is_moving(state, &inventory::facts(core, state));

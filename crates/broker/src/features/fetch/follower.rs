@@ -15,9 +15,9 @@ use floe_raft::RoleState;
 
 use super::leases::LEASE_TIMEOUT;
 use super::read_pass::failed;
-use super::{FetchPart, PartitionRead};
-use crate::broker::{Broker, Location};
+use super::{FetchPart, Fetching, PartitionRead};
 use crate::core::Core;
+use crate::core::locating::Location;
 use crate::error::{Error, not_leader};
 use crate::partition::Partition;
 
@@ -34,12 +34,12 @@ pub(super) fn leader_of(partition: &Partition) -> Option<(NodeId, LeaderEpoch)> 
 /// Records that the followers among `found` have a reader for up to `wait`. If one of them has only now requested its
 /// lease, waits for the leader's response.
 pub(super) async fn acquire_leases(
-    core: &Core,
+    fetching: &Fetching,
     found: &[Result<Arc<Partition>, Error>],
     wait: Duration,
 ) {
-    let leases = &core.read_leases;
-    let fetch_end = core.env.clock.now() + wait;
+    let leases = &fetching.read_leases;
+    let fetch_end = fetching.core.env.clock.now() + wait;
     let mut requested = Vec::new();
     for partition in found.iter().flatten() {
         if let Some((_, epoch)) = leader_of(partition)
@@ -63,9 +63,10 @@ pub(super) async fn acquire_leases(
 }
 
 /// If this replica is a follower with a valid lease, returns the leader's epoch and last known high watermark.
-pub(super) fn lease(core: &Core, partition: &Partition) -> Option<(LeaderEpoch, Offset)> {
+pub(super) fn lease(fetching: &Fetching, partition: &Partition) -> Option<(LeaderEpoch, Offset)> {
+    let core = &fetching.core;
     let (_, epoch) = leader_of(partition)?;
-    let held = core.read_leases.held.lock();
+    let held = fetching.read_leases.held.lock();
     let leader_end = held.leader_end(partition.group(), epoch, core.env.clock.now())?;
     // A stopping node ends its long polls, and these responses are its last chance to send consumers to the leader.
     (!core.draining.is_cancelled()).then_some((epoch, leader_end))
@@ -82,9 +83,13 @@ pub(super) fn check_compacted(partition: &Partition, offset: Offset) -> Result<(
 }
 
 /// Converts a follower's failure to serve a fetch into the error that sends the consumer to the leader.
-pub(super) fn refer_to_leader(core: &Core, partition: &Partition, failure: &Error) -> Error {
+pub(super) fn refer_to_leader(
+    fetching: &Fetching,
+    partition: &Partition,
+    failure: &Error,
+) -> Error {
     if matches!(failure, Error::StorageFailed) {
-        core.read_leases.held.lock().suspend(partition.group());
+        fetching.read_leases.held.lock().suspend(partition.group());
     }
     let role = partition.role();
     not_leader(role.other_leader(), role.epoch)
@@ -92,12 +97,12 @@ pub(super) fn refer_to_leader(core: &Core, partition: &Partition, failure: &Erro
 
 /// Responds for a node that no longer serves. Partitions that another node leads name that leader instead of `failure`.
 pub(super) fn refuse_all(
-    broker: &Broker,
+    fetching: &Fetching,
     parts: &[FetchPart],
     failure: &Error,
 ) -> Vec<PartitionRead> {
     let refuse = |part: &FetchPart| {
-        let referral = match broker.locate(part.key) {
+        let referral = match fetching.core.locate(part.key) {
             Location::Here(partition) => {
                 let role = partition.role();
                 Some(not_leader(role.other_leader(), role.epoch))

@@ -12,6 +12,7 @@ use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 use floe_rpc::{ClusterReply, ClusterRequest, ReadLease};
 use futures::future::join_all;
 
+use super::Fetching;
 use super::follower::leader_of;
 use super::redirect::{GROUPS_MAX, supports_leases};
 use crate::core::Core;
@@ -26,8 +27,9 @@ pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 type Wanted = (RaftGroupId, LeaderEpoch);
 
 /// Runs until the node begins to stop, and then tells the leaders, so that they stop redirecting consumers to it.
-pub(crate) async fn run(core: Arc<Core>) {
-    let leases = &core.read_leases;
+pub(crate) async fn run(fetching: Arc<Fetching>) {
+    let core = &fetching.core;
+    let leases = &fetching.read_leases;
     loop {
         let is_idle = leases.held.lock().is_empty();
         tokio::select! {
@@ -36,25 +38,26 @@ pub(crate) async fn run(core: Arc<Core>) {
             () = leases.wanted.notified() => {}
             () = tokio::time::sleep(RENEW_INTERVAL), if !is_idle => {}
         }
-        let by_leader = wanted_by_leader(&core);
+        let by_leader = wanted_by_leader(&fetching);
         let mut requests = Vec::new();
         for (&leader, wanted) in &by_leader {
             for chunk in wanted.chunks(GROUPS_MAX) {
-                requests.push(renew(&core, leader, chunk));
+                requests.push(renew(&fetching, leader, chunk));
             }
         }
         join_all(requests).await;
     }
     let has_readers = !leases.held.lock().is_empty();
     if has_readers {
-        node_facts::broadcast(&core).await;
+        node_facts::broadcast(core).await;
     }
 }
 
 /// Groups the partitions with readers by their leaders. The key is `None` for those whose leader cannot be asked.
-fn wanted_by_leader(core: &Core) -> BTreeMap<Option<NodeId>, Vec<Wanted>> {
+fn wanted_by_leader(fetching: &Fetching) -> BTreeMap<Option<NodeId>, Vec<Wanted>> {
+    let core = &fetching.core;
     let now = core.env.clock.now();
-    let wanted = core.read_leases.held.lock().due(now);
+    let wanted = fetching.read_leases.held.lock().due(now);
     let mut by_leader: BTreeMap<_, Vec<Wanted>> = BTreeMap::new();
     for (group, epoch) in wanted {
         let partition = core.partitions.by_group(group);
@@ -65,7 +68,8 @@ fn wanted_by_leader(core: &Core) -> BTreeMap<Option<NodeId>, Vec<Wanted>> {
     by_leader
 }
 
-async fn renew(core: &Core, leader: Option<NodeId>, wanted: &[Wanted]) {
+async fn renew(fetching: &Fetching, leader: Option<NodeId>, wanted: &[Wanted]) {
+    let core = &fetching.core;
     let sent_at = core.env.clock.now();
     let granted = match leader {
         Some(leader) => request(core, leader, wanted).await,
@@ -84,14 +88,14 @@ async fn renew(core: &Core, leader: Option<NodeId>, wanted: &[Wanted]) {
         }
     }
     let mut has_changed = false;
-    let mut held = core.read_leases.held.lock();
+    let mut held = fetching.read_leases.held.lock();
     for &(group, epoch) in wanted {
         let ends = watermarks.get(&(group, epoch)).copied();
         has_changed |= held.settle(group, epoch, ends, sent_at);
     }
     drop(held);
     if has_changed {
-        core.read_leases.changed.send_replace(());
+        fetching.read_leases.changed.send_replace(());
     }
 }
 

@@ -8,8 +8,9 @@
 //!   still shows it as the partition's owner.
 
 mod follower;
-pub(crate) mod leases;
-pub(crate) mod read_leases;
+mod leases;
+mod metrics;
+mod read_leases;
 mod read_pass;
 pub(crate) mod redirect;
 
@@ -24,16 +25,45 @@ use futures::future::{Either, OptionFuture};
 use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 
+use self::metrics::Counters;
+use self::read_leases::ReadLeases;
 use self::read_pass::ReadPass;
-use crate::broker::Broker;
-use crate::core::Core;
+use crate::core::{Core, Feature};
 use crate::error::Error;
 use crate::partition::{AbortedTransaction, Partition};
+use crate::report::gauges::Scrape;
 
 /// The upper limit on a request's `wait_ms_max`.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long to wait for the controller to confirm that a member owns a partition.
 const CONFIRM: Duration = Duration::from_secs(1);
+
+/// Serves fetch requests, as a leader or as a follower.
+pub(crate) struct Fetching {
+    core: Arc<Core>,
+    read_leases: ReadLeases,
+    pub(crate) metrics: Counters,
+}
+
+impl Fetching {
+    pub(crate) fn new(core: &Arc<Core>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            read_leases: ReadLeases::default(),
+            metrics: Counters::default(),
+        })
+    }
+}
+
+impl Feature for Fetching {
+    fn start(self: Arc<Self>) {
+        self.core.spawn_until_stop(leases::run(Arc::clone(&self)));
+    }
+
+    fn metrics(&self, scrape: &mut Scrape<'_>) {
+        metrics::add(self, scrape.registry);
+    }
+}
 
 /// Which records of transactions a reader sees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,12 +140,12 @@ pub struct PartitionRead {
     pub outcome: Result<Vec<StampedBatch>, Error>,
 }
 
-impl Broker {
+impl Fetching {
     /// Reads record batches, waiting for `min_bytes` up to `wait_ms_max`.
     ///
     /// # Errors
     /// The node is stopping or has failed.
-    pub async fn fetch(&self, request: Fetch) -> Result<Vec<PartitionRead>, Error> {
+    pub(crate) async fn fetch(&self, request: Fetch) -> Result<Vec<PartitionRead>, Error> {
         self.fetch_from(request, Source::Leader).await
     }
 
@@ -124,8 +154,11 @@ impl Broker {
     ///
     /// # Errors
     /// The node began to stop or failed just as the request arrived.
-    pub async fn fetch_from_replicas(&self, request: Fetch) -> Result<Vec<PartitionRead>, Error> {
-        let replies = match self.check_serving() {
+    pub(crate) async fn fetch_from_replicas(
+        &self,
+        request: Fetch,
+    ) -> Result<Vec<PartitionRead>, Error> {
+        let replies = match self.core.check_serving() {
             Ok(()) => self.fetch_from(request, Source::LeaderOrFollower).await?,
             Err(failure) => follower::refuse_all(self, &request.parts, &failure),
         };
@@ -138,11 +171,11 @@ impl Broker {
         request: Fetch,
         source: Source,
     ) -> Result<Vec<PartitionRead>, Error> {
-        self.check_serving()?;
+        self.core.check_serving()?;
         let mut found = Vec::with_capacity(request.parts.len());
         for part in &request.parts {
             let partition = match self.check_owner(part) {
-                Ok(()) => self.resolve(part.key).await,
+                Ok(()) => self.core.resolve(part.key).await,
                 Err(failure) => Err(failure),
             };
             found.push(partition);
@@ -151,13 +184,12 @@ impl Broker {
         let end = tokio::time::sleep(wait);
         tokio::pin!(end);
         if source == Source::LeaderOrFollower {
-            Box::pin(follower::acquire_leases(&self.core, &found, wait)).await;
+            Box::pin(follower::acquire_leases(self, &found, wait)).await;
         }
         let (mut expired, mut permit) = (wait.is_zero(), None);
         let pass = loop {
-            let changes = watch_changes(&self.core, &found, source);
-            let pass =
-                ReadPass::run(&self.core, &request, &found, source, permit.take(), expired).await;
+            let changes = watch_changes(self, &found, source);
+            let pass = ReadPass::run(self, &request, &found, source, permit.take(), expired).await;
             if pass.is_enough() || expired {
                 break pass;
             }
@@ -180,9 +212,9 @@ impl Broker {
                 () = self.core.draining.cancelled() => expired = true,
             }
         };
-        self.core.metrics.fetch_bytes.inc_by(pass.bytes as u64);
+        self.metrics.fetch_bytes.inc_by(pass.bytes as u64);
         if pass.follower_bytes > 0 {
-            let counter = &self.core.metrics.follower_fetch_bytes;
+            let counter = &self.metrics.follower_fetch_bytes;
             counter.inc_by(pass.follower_bytes as u64);
         }
         let replies = self.confirm_owners(&request, pass).await;
@@ -248,12 +280,12 @@ impl Broker {
 
 /// Resolves when the high watermark or the role of one of the partitions changes, or a read lease that may matter.
 fn watch_changes(
-    core: &Core,
+    fetching: &Fetching,
     found: &[Result<Arc<Partition>, Error>],
     source: Source,
 ) -> impl Future<Output = ()> + Send + use<> {
     let may_follow = source == Source::LeaderOrFollower;
-    let leases = may_follow.then(|| core.read_leases.changed.subscribe());
+    let leases = may_follow.then(|| fetching.read_leases.changed.subscribe());
     let changes: FuturesUnordered<_> = found
         .iter()
         .flatten()

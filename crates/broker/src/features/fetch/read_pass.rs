@@ -10,7 +10,7 @@ use floe_model::{LeaderEpoch, Offset};
 use floe_record::StampedBatch;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Fetch, FetchPart, Isolation, PartitionRead, Source, follower};
+use super::{Fetch, FetchPart, Fetching, Isolation, PartitionRead, Source, follower};
 use crate::core::{Core, hold};
 use crate::error::{Error, out_of_range};
 use crate::partition::{AbortedList, Partition, read_failure, replace_gaps};
@@ -53,7 +53,7 @@ struct ReadBounds {
 
 impl ReadBounds {
     fn of(
-        core: &Core,
+        fetching: &Fetching,
         partition: &Partition,
         isolation: Isolation,
         source: Source,
@@ -63,7 +63,7 @@ impl ReadBounds {
             (Ok(epoch), _) => (epoch, None),
             (Err(error), Source::Leader) => return Err(error),
             (Err(error), Source::LeaderOrFollower) => {
-                let (epoch, leader_end) = follower::lease(core, partition).ok_or(error)?;
+                let (epoch, leader_end) = follower::lease(fetching, partition).ok_or(error)?;
                 (epoch, Some(leader_end))
             }
         };
@@ -87,13 +87,14 @@ impl ReadPass {
     /// Reads each partition of the fetch request once. `waited_for` is memory that is already reserved for one batch,
     /// if the previous attempt had to wait for memory. `is_last` means that the fetch's maximum wait time has passed.
     pub(super) async fn run(
-        core: &Core,
+        fetching: &Fetching,
         request: &Fetch,
         found: &[Result<Arc<Partition>, Error>],
         source: Source,
         mut waited_for: Option<OwnedSemaphorePermit>,
         is_last: bool,
     ) -> Self {
+        let core = &fetching.core;
         let share_bytes = match waited_for {
             Some(_) => 0,
             None => core.fetch_budget.share_bytes(),
@@ -117,7 +118,7 @@ impl ReadPass {
             let left = if pass.bytes == 0 { left.max(1) } else { left };
             let found = found.as_ref().map_err(Error::clone);
             let served = found.and_then(|partition| {
-                let bounds = ReadBounds::of(core, partition, request.isolation, source)?;
+                let bounds = ReadBounds::of(fetching, partition, request.isolation, source)?;
                 if bounds.leader_end.is_some() {
                     follower::check_compacted(partition, part.offset)?;
                 }
@@ -136,7 +137,7 @@ impl ReadPass {
                         hold(permit, batches);
                     }
                     if bounds.leader_end.is_some() {
-                        pass.note_follower_read(core, partition, &mut reply);
+                        pass.note_follower_read(fetching, partition, &mut reply);
                     }
                     pass.note_rest(part, &bounds, asked, &reply);
                     reply
@@ -157,7 +158,7 @@ impl ReadPass {
     /// Counts the bytes that a follower has read, or turns its failure into a referral to the leader.
     fn note_follower_read(
         &mut self,
-        core: &Core,
+        fetching: &Fetching,
         partition: &Partition,
         reply: &mut PartitionRead,
     ) {
@@ -165,7 +166,7 @@ impl ReadPass {
             Ok(batches) => {
                 self.follower_bytes += batches.iter().map(StampedBatch::size_bytes).sum::<usize>();
             }
-            Err(failure) => *failure = follower::refer_to_leader(core, partition, failure),
+            Err(failure) => *failure = follower::refer_to_leader(fetching, partition, failure),
         }
     }
 

@@ -8,7 +8,7 @@ use floe_model::{Level, LogIndex, NodeId, Offset, RaftGroupId};
 use floe_raft::Member;
 use floe_rpc::{PartitionKey, ReadLease};
 
-use crate::broker::Broker;
+use super::Fetching;
 use crate::core::Core;
 use crate::features::fetch::read_leases::{LeaderProgress, READ_LEASE};
 use crate::partition::Partition;
@@ -16,11 +16,10 @@ use crate::partition::Partition;
 /// The maximum number of partitions in one request for leases, so that the response fits in a control message.
 pub(super) const GROUPS_MAX: usize = 8192;
 
-impl Broker {
+impl Fetching {
     /// Selects the follower from which a consumer should fetch a partition, starting at `offset`. `nearby` lists the
     /// nodes in the consumer's rack. Returns `None` if this node should respond to the fetch itself.
-    #[must_use]
-    pub fn preferred_read_replica(
+    pub(crate) fn preferred_read_replica(
         &self,
         key: PartitionKey,
         offset: Offset,
@@ -44,21 +43,22 @@ impl Broker {
         // Spread the partitions over the followers in the rack.
         let first = (key.partition.0 as usize).checked_rem(followers.len())?;
         followers.rotate_left(first);
-        let mut granted = core.read_leases.granted.lock();
+        let mut granted = self.read_leases.granted.lock();
         let selected = followers
             .iter()
             .find(|member| granted.redirect(leader, member.replica.node_id, matching(member)))?;
-        core.metrics.fetch_redirects.inc();
+        self.metrics.fetch_redirects.inc();
         Some(selected.replica.node_id)
     }
 }
 
 /// Grants the node `follower` a lease for each of `groups` that this node leads, if that node's replica is in sync.
 pub(crate) fn grant_leases(
-    core: &Core,
+    fetching: &Fetching,
     follower: NodeId,
     groups: &[RaftGroupId],
 ) -> Vec<ReadLease> {
+    let core = &fetching.core;
     let grant = |&group: &RaftGroupId| {
         let partition = core.partitions.by_group(group)?;
         let (leader, high_watermark) = progress(core, &partition)?;
@@ -66,7 +66,7 @@ pub(crate) fn grant_leases(
         let member = members
             .iter()
             .find(|member| member.votes && member.replica.node_id == follower)?;
-        let granted = &core.read_leases.granted;
+        let granted = &fetching.read_leases.granted;
         if !granted.lock().grant(leader, follower, matching(member)) {
             return None;
         }

@@ -15,6 +15,7 @@ use floe_metadata::State;
 use floe_model::{GroupName, LogId, NodeId, Offset, RaftGroupId};
 use futures::future::join_all;
 
+use super::Groups;
 use crate::core::Core;
 use crate::core::cluster::log_positions;
 use crate::features::groups::handle::Coordinator;
@@ -31,13 +32,14 @@ struct UnprovenOffset {
 }
 
 /// Runs until it is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(groups: Arc<Groups>) {
+    let core = &groups.core;
     let mut clean_at: BTreeMap<u32, Option<LogId>> = BTreeMap::new();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let state = core.metadata.state();
         let mut checked = Vec::new();
-        for coordinator in core.coordinators.all() {
+        for coordinator in groups.coordinators.all() {
             let applied = coordinator.replica.raft.log().progress().applied;
             if coordinator.replica.serving_epoch().is_ok()
                 && clean_at.get(&coordinator.replica.index) != Some(&applied)
@@ -45,13 +47,13 @@ pub(crate) async fn run(core: Arc<Core>) {
                 checked.push((
                     coordinator.replica.index,
                     applied,
-                    unproven(&core, &state, &coordinator),
+                    unproven(core, &state, &coordinator),
                 ));
             }
         }
         let offsets = checked.iter().flat_map(|(_, _, offsets)| offsets);
         let raft_groups = offsets.map(|one| one.raft_group).collect();
-        let ends = high_watermarks(&core, &state, raft_groups).await;
+        let ends = high_watermarks(core, &state, raft_groups).await;
         let mut beyond_end = BTreeSet::new();
         for (index, applied, offsets) in checked {
             let mut is_clean = true;
@@ -66,7 +68,7 @@ pub(crate) async fn run(core: Arc<Core>) {
                 clean_at.insert(index, applied);
             }
         }
-        *core.health.groups_beyond_end.lock() = beyond_end.into_iter().collect();
+        *groups.groups_beyond_end.lock() = beyond_end.into_iter().collect();
     }
 }
 

@@ -18,6 +18,7 @@ mod silence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use floe_group::{Action, Event, StandaloneCommits, Ticket, TopicShape, Topics, offsets};
@@ -32,20 +33,33 @@ use tokio::sync::mpsc;
 use self::loaded_groups::LoadedGroups;
 use self::members::Occupancy;
 use self::silence::Silence;
+use super::Groups;
 use crate::core::Core;
 use crate::error::{Error, StateKind};
 use crate::features::groups::handle::Coordinator;
-use crate::features::groups::request::{CoordinatorRequest, MemberReply, Reply};
+use crate::features::groups::request::{CoordinatorRequest, MemberReply};
 use crate::metadata::{Budget, METADATA_TIMEOUT, ProposalError};
-use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
+use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica, Reply, refuse_until};
 
 /// Starts the group coordinator task for this node's replica of an offsets partition. The task runs until the node
 /// stops or the replica is reopened.
-pub(crate) fn start(core: &Arc<Core>, replica: Arc<OffsetsReplica>, state: &OffsetsPartitionState) {
+pub(crate) fn start(
+    groups: &Arc<Groups>,
+    replica: Arc<OffsetsReplica>,
+    state: &OffsetsPartitionState,
+) {
+    let core = &groups.core;
     let replaced = replica.replaced.clone();
     let budget = core.budget(StateKind::Offsets);
-    let (coordinator, requests) = core.coordinators.insert(replica, state, budget);
-    let running = run(Arc::clone(core), coordinator, requests);
+    let (coordinator, requests) = groups.coordinators.insert(|mailbox| Coordinator {
+        replica,
+        state: Arc::clone(&state.groups),
+        silent: Arc::clone(&state.silent),
+        groups_bytes: AtomicU64::new(0),
+        offsets_budget: budget,
+        mailbox,
+    });
+    let running = run(Arc::clone(groups), coordinator, requests);
     core.spawn_until_stop(async move {
         let _replaced = replaced.run_until_cancelled(running).await;
     });
@@ -54,35 +68,24 @@ pub(crate) fn start(core: &Arc<Core>, replica: Arc<OffsetsReplica>, state: &Offs
 /// Acts as the group coordinator while the local replica leads its offsets partition, and refuses requests at all other
 /// times.
 async fn run(
-    core: Arc<Core>,
+    groups: Arc<Groups>,
     coordinator: Arc<Coordinator>,
     mut requests: mpsc::Receiver<CoordinatorRequest>,
 ) {
     let replica = &coordinator.replica;
-    while let Some(epoch) = refuse_until(replica.leadership_begins(), &mut requests).await {
+    let refuse = CoordinatorRequest::refuse;
+    while let Some(epoch) = refuse_until(replica.leadership_begins(), &mut requests, refuse).await {
         let end = tokio::select! {
             () = replica.leadership_ends(epoch) => continue,
-            end = serve(&core, &coordinator, epoch, &mut requests) => end,
+            end = serve(&groups, &coordinator, epoch, &mut requests) => end,
         };
         match end {
             // A newer coordinator exists, but the local replica has not learned yet that it has lost the leadership.
-            End::Fenced => refuse_until(replica.leadership_ends(epoch), &mut requests).await,
+            End::Fenced => {
+                refuse_until(replica.leadership_ends(epoch), &mut requests, refuse).await
+            }
             End::Again => {}
             End::Closed => return,
-        }
-    }
-}
-
-async fn refuse_until<T>(
-    event: impl Future<Output = T>,
-    requests: &mut mpsc::Receiver<CoordinatorRequest>,
-) -> T {
-    tokio::pin!(event);
-    loop {
-        tokio::select! {
-            biased;
-            outcome = &mut event => return outcome,
-            Some(request) = requests.recv() => request.refuse(Error::NotCoordinator(None)),
         }
     }
 }
@@ -100,15 +103,16 @@ enum End {
 
 /// Commits this coordinator's epoch, then coordinates until it learns that another node may have taken over.
 async fn serve(
-    core: &Arc<Core>,
+    groups: &Arc<Groups>,
     coordinator: &Arc<Coordinator>,
     epoch: LeaderEpoch,
     requests: &mut mpsc::Receiver<CoordinatorRequest>,
 ) -> End {
+    let core = &groups.core;
     if !commit_epoch(core, coordinator.replica.index, epoch, requests).await {
         return End::Fenced;
     }
-    let mut active = ActiveCoordinator::begin(core, coordinator, epoch).await;
+    let mut active = ActiveCoordinator::begin(groups, coordinator, epoch).await;
     let mut metadata = core.metadata.clone();
     loop {
         active.publish_usage();
@@ -179,6 +183,7 @@ fn now_ms(core: &Core) -> u64 {
 
 struct ActiveCoordinator {
     core: Arc<Core>,
+    feature: Arc<Groups>,
     coordinator: Arc<Coordinator>,
     epoch: LeaderEpoch,
     groups: LoadedGroups,
@@ -200,10 +205,16 @@ struct ActiveCoordinator {
 impl ActiveCoordinator {
     /// Takes over the groups of the previous coordinator. Groups with members are loaded at once, so that the
     /// sessions of failed members time out. Other groups are loaded on first use.
-    async fn begin(core: &Arc<Core>, coordinator: &Arc<Coordinator>, epoch: LeaderEpoch) -> Self {
+    async fn begin(
+        groups: &Arc<Groups>,
+        coordinator: &Arc<Coordinator>,
+        epoch: LeaderEpoch,
+    ) -> Self {
+        let core = &groups.core;
         let state = core.metadata.state();
         let mut active = Self {
             core: Arc::clone(core),
+            feature: Arc::clone(groups),
             coordinator: Arc::clone(coordinator),
             epoch,
             groups: LoadedGroups::default(),
@@ -270,7 +281,7 @@ impl ActiveCoordinator {
 
     fn act(&mut self, name: &GroupName, actions: Vec<Action>) {
         for action in actions {
-            let (core, coordinator) = (Arc::clone(&self.core), Arc::clone(&self.coordinator));
+            let (feature, coordinator) = (Arc::clone(&self.feature), Arc::clone(&self.coordinator));
             let (name, epoch) = (name.clone(), self.epoch);
             match action {
                 Action::Answer(ticket, answer) => {
@@ -282,14 +293,14 @@ impl ActiveCoordinator {
                     }
                 }
                 Action::Propose(proposed) => self.proposals.push(Box::pin(async move {
-                    let event = proposal::propose(&core, name.clone(), epoch, proposed).await;
+                    let event = proposal::propose(&feature, name.clone(), epoch, proposed).await;
                     (name, event)
                 })),
                 Action::Fence(fence) => self.proposals.push(Box::pin(async move {
                     (name, proposal::fence(&coordinator, epoch, fence).await)
                 })),
                 Action::ReadRecord => self.proposals.push(Box::pin(async move {
-                    let event = proposal::read(&core, &name).await;
+                    let event = proposal::read(&feature.core, &name).await;
                     (name, event)
                 })),
                 Action::Close => self.is_over = true,

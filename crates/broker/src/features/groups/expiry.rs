@@ -8,22 +8,23 @@ use std::sync::Arc;
 use floe_group::offsets;
 use floe_model::{GroupName, Level};
 
+use super::{Groups, listing};
 use crate::core::{Core, Moment};
-use crate::features::groups;
 use crate::features::groups::handle::Coordinator;
 
 /// How many deleted groups an offsets partition may remember.
 const DELETED_GROUPS_MAX: usize = 1000;
 
 /// Periodically expires the offsets and groups that this node coordinates. Runs until it is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(groups: Arc<Groups>) {
+    let core = &groups.core;
     let mut timer = core.expiry_timer();
     loop {
         let moment = timer.tick().await;
-        for coordinator in core.coordinators.all() {
-            expire_offsets(&core, &coordinator, moment).await;
-            delete_unused(&core, &coordinator).await;
-            forget_deleted(&core, &coordinator).await;
+        for coordinator in groups.coordinators.all() {
+            expire_offsets(core, &coordinator, moment).await;
+            delete_unused(core, &coordinator).await;
+            forget_deleted(core, &coordinator).await;
         }
     }
 }
@@ -58,7 +59,7 @@ async fn delete_unused(core: &Core, coordinator: &Coordinator) {
     for group in unused {
         let command = |group, generation| offsets::Command::DeleteUnused { group, generation };
         // The deletion is refused if the group has members or offsets again.
-        if let Err(failure) = groups::delete(core, coordinator, epoch, group, command).await {
+        if let Err(failure) = listing::delete(core, coordinator, epoch, group, command).await {
             tracing::debug!(index = coordinator.replica.index, %failure, "failed to delete an unused consumer group");
         }
         if coordinator.replica.serving_epoch() != Ok(epoch) {

@@ -4,7 +4,7 @@
 //! `groups/coordinator.rs`) and receives requests through a bounded mailbox. Committed offsets are replicated
 //! state, so callers read them directly and change them by proposing a command.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -13,16 +13,14 @@ use floe_group::offsets::{self, OffsetCommit, OffsetsState};
 use floe_metadata::{State, offsets_partition_of};
 use floe_model::{GroupName, LeaderEpoch, TopicId};
 use floe_raft::ProposeError;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
+use super::Groups;
 use super::request::{CoordinatorRequest, ListedGroup, Readership};
 use crate::error::Error;
 use crate::metadata::{Budget, Grower, METADATA_TIMEOUT, Reservation};
-use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica, SilentMembers};
-
-/// How many requests can wait for one coordinator. Further requests fail with `Busy`.
-const MAILBOX: usize = 4096;
+use crate::offsets_partition::{CoordinatorHandle, OffsetsReplica, SilentMembers};
 
 /// The coordinator of the consumer groups that hash to one offsets partition.
 pub(crate) struct Coordinator {
@@ -34,58 +32,8 @@ pub(crate) struct Coordinator {
     pub(crate) silent: Arc<Mutex<SilentMembers>>,
     /// The estimated memory of the groups, as the coordinator's task last measured it while it was active.
     pub(crate) groups_bytes: AtomicU64,
-    offsets_budget: Budget,
-    mailbox: mpsc::Sender<CoordinatorRequest>,
-}
-
-/// The group coordinators on this node, by the index of their offsets partition.
-#[derive(Default)]
-pub(crate) struct Coordinators {
-    open: RwLock<BTreeMap<u32, Arc<Coordinator>>>,
-}
-
-impl Coordinators {
-    /// Registers the coordinator of a replica, and returns it with the receiving end of its mailbox.
-    pub(crate) fn insert(
-        &self,
-        replica: Arc<OffsetsReplica>,
-        state: &OffsetsPartitionState,
-        offsets_budget: Budget,
-    ) -> (Arc<Coordinator>, mpsc::Receiver<CoordinatorRequest>) {
-        let (mailbox, requests) = mpsc::channel(MAILBOX);
-        let index = replica.index;
-        let coordinator = Arc::new(Coordinator {
-            replica,
-            state: Arc::clone(&state.groups),
-            silent: Arc::clone(&state.silent),
-            groups_bytes: AtomicU64::new(0),
-            offsets_budget,
-            mailbox,
-        });
-        self.open.write().insert(index, Arc::clone(&coordinator));
-        (coordinator, requests)
-    }
-
-    pub(crate) fn all(&self) -> Vec<Arc<Coordinator>> {
-        self.open.read().values().cloned().collect()
-    }
-
-    pub(crate) fn clear(&self) {
-        self.open.write().clear();
-    }
-
-    /// The coordinator of `group` and its epoch, if this node leads the group's offsets partition.
-    pub(crate) fn of(&self, group: &GroupName) -> Result<(Arc<Coordinator>, LeaderEpoch), Error> {
-        self.at(offsets_partition_of(group))
-    }
-
-    /// The coordinator of an offsets partition and its epoch, if this node leads the partition.
-    pub(crate) fn at(&self, index: u32) -> Result<(Arc<Coordinator>, LeaderEpoch), Error> {
-        let coordinator = self.open.read().get(&index).cloned();
-        let coordinator = coordinator.ok_or(Error::NotCoordinator(None))?;
-        let epoch = coordinator.replica.serving_epoch()?;
-        Ok((coordinator, epoch))
-    }
+    pub(super) offsets_budget: Budget,
+    pub(super) mailbox: mpsc::Sender<CoordinatorRequest>,
 }
 
 impl Coordinator {
@@ -211,5 +159,31 @@ impl Coordinator {
             tracing::error!(%error, "unreadable outcome of an offsets command");
             ProposeError::Unknown
         })
+    }
+}
+
+impl CoordinatorHandle for Coordinator {
+    fn replica(&self) -> &OffsetsReplica {
+        &self.replica
+    }
+}
+
+impl Groups {
+    /// The coordinator of `group` and its epoch, if this node leads the group's offsets partition.
+    pub(crate) fn coordinator_for(
+        &self,
+        group: &GroupName,
+    ) -> Result<(Arc<Coordinator>, LeaderEpoch), Error> {
+        self.coordinator_at(offsets_partition_of(group))
+    }
+
+    /// The coordinator of an offsets partition and its epoch, if this node leads the partition.
+    pub(crate) fn coordinator_at(
+        &self,
+        index: u32,
+    ) -> Result<(Arc<Coordinator>, LeaderEpoch), Error> {
+        let coordinator = self.coordinators.get(index)?;
+        let epoch = coordinator.replica.serving_epoch()?;
+        Ok((coordinator, epoch))
     }
 }

@@ -7,24 +7,24 @@
 use floe_model::GroupName;
 use floe_rpc::{Failure, GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
 
-use crate::broker::Broker;
+use super::Groups;
 use crate::error::Error;
+use crate::features::groups::listing::wire_phase;
 use crate::features::groups::offsets::committed;
-use crate::features::groups::wire_phase;
 use crate::features::list_offsets::search::time_of;
 
 /// The number of committed offsets at which a page of results is full. The page ends after the consumer group that
 /// reaches this number, so that the response fits into one network frame.
 const POSITIONS_MAX: usize = 50_000;
 
-impl Broker {
+impl Groups {
     /// Returns one page of the committed offsets of the consumer groups that this node coordinates. Only groups for
     /// which `is_shown` returns true are included. The filter is applied before paging, so hidden groups never cause an
     /// empty page.
     ///
     /// # Errors
     /// The node is stopping, or one of its coordinators is not ready yet.
-    pub async fn group_positions(
+    pub(crate) async fn group_positions(
         &self,
         request: PositionsRequest,
         is_shown: impl Fn(&GroupName) -> bool + Send + Sync,
@@ -46,7 +46,7 @@ impl Broker {
         while positions < POSITIONS_MAX
             && let Some(one) = wanted.next()
         {
-            let (coordinator, _) = self.core.coordinators.of(&one.group)?;
+            let (coordinator, _) = self.coordinator_for(&one.group)?;
             let active_at_ms = coordinator.state.lock().aging_since_ms(&one.group);
             let offsets = committed(&coordinator, &one.group);
             positions += 1 + offsets.len();
@@ -66,11 +66,14 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping or has failed.
-    pub async fn record_times(&self, request: RecordTimes) -> Result<Vec<RecordTime>, Error> {
-        self.check_serving()?;
+    pub(crate) async fn record_times(
+        &self,
+        request: RecordTimes,
+    ) -> Result<Vec<RecordTime>, Error> {
+        self.core.check_serving()?;
         let mut times = Vec::with_capacity(request.places.len());
         for (key, offset) in request.places {
-            let outcome = match self.led(key).await {
+            let outcome = match self.core.led(key).await {
                 Ok((partition, _)) => time_of(&partition, offset).await,
                 Err(failure) => Err(failure),
             };

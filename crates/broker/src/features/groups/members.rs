@@ -15,7 +15,7 @@ use floe_rpc::{
     LeaveGroup,
 };
 
-use crate::broker::Broker;
+use super::Groups;
 use crate::error::Error;
 use crate::features::groups::handle::Coordinator;
 use crate::features::groups::request::CoordinatorRequest;
@@ -44,12 +44,12 @@ pub(crate) async fn ask(
     asked.await
 }
 
-impl Broker {
+impl Groups {
     /// Joins a classic group, and waits until the rebalance has produced the next generation.
     ///
     /// # Errors
     /// The group refuses the member, or this node is not its coordinator.
-    pub async fn join_classic_group(
+    pub(crate) async fn join_classic_group(
         &self,
         group: GroupName,
         join: Join,
@@ -66,7 +66,7 @@ impl Broker {
     ///
     /// # Errors
     /// The group refuses the member, or this node is not its coordinator.
-    pub async fn sync_classic_group(
+    pub(crate) async fn sync_classic_group(
         &self,
         group: GroupName,
         sync: Sync,
@@ -81,7 +81,11 @@ impl Broker {
     ///
     /// # Errors
     /// The generation is outdated or the group is rebalancing, or this node is not its coordinator.
-    pub async fn classic_heartbeat(&self, group: GroupName, claim: Claim) -> Result<(), Error> {
+    pub(crate) async fn classic_heartbeat(
+        &self,
+        group: GroupName,
+        claim: Claim,
+    ) -> Result<(), Error> {
         self.ask_group(group, MemberRequest::Heartbeat(claim))
             .await?;
         Ok(())
@@ -91,7 +95,7 @@ impl Broker {
     ///
     /// # Errors
     /// The group does not exist, or this node is not its coordinator.
-    pub async fn leave_kafka_group(
+    pub(crate) async fn leave_kafka_group(
         &self,
         group: GroupName,
         departures: Vec<Departure>,
@@ -110,7 +114,7 @@ impl Broker {
     ///
     /// # Errors
     /// The group refuses the member, or this node is not its coordinator.
-    pub async fn consumer_heartbeat(
+    pub(crate) async fn consumer_heartbeat(
         &self,
         group: GroupName,
         beat: Heartbeat,
@@ -127,7 +131,7 @@ impl Broker {
     ///
     /// # Errors
     /// This node is not the group's coordinator, or the request is invalid.
-    pub async fn join_group(&self, request: JoinGroup) -> Result<JoinGroupReply, Error> {
+    pub(crate) async fn join_group(&self, request: JoinGroup) -> Result<JoinGroupReply, Error> {
         let join = NativeJoin {
             member_id: member_id(request.member_id)?,
             client: Client {
@@ -161,7 +165,7 @@ impl Broker {
     ///
     /// # Errors
     /// This node is not the group's coordinator, or the group has no such member.
-    pub async fn group_heartbeat(
+    pub(crate) async fn group_heartbeat(
         &self,
         request: GroupHeartbeat,
     ) -> Result<GroupHeartbeatReply, Error> {
@@ -188,15 +192,15 @@ impl Broker {
     ///
     /// # Errors
     /// This node is not the group's coordinator, or the group has no such member.
-    pub async fn leave_group(&self, request: LeaveGroup) -> Result<(), Error> {
+    pub(crate) async fn leave_group(&self, request: LeaveGroup) -> Result<(), Error> {
         let native = MemberRequest::NativeLeave(member_id(request.member_id)?);
         self.ask_group(request.group, native).await?;
         Ok(())
     }
 
     async fn ask_group(&self, group: GroupName, request: MemberRequest) -> Result<Answer, Error> {
-        self.check_serving()?;
-        let (coordinator, _) = self.core.coordinators.of(&group)?;
+        self.core.check_serving()?;
+        let (coordinator, _) = self.coordinator_for(&group)?;
         ask(&coordinator, group, request).await
     }
 

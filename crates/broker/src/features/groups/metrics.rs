@@ -7,10 +7,12 @@
 use floe_metadata::{ReplicaSet, State};
 use floe_model::{GroupName, Offset, TopicIdPartition, TopicName};
 use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
+use super::Groups;
 use crate::core::Core;
 use crate::features::groups::handle::Coordinator;
 use crate::report::gauges::value;
@@ -19,6 +21,22 @@ use crate::report::gauges::value;
 const GROUPS_MAX: usize = 2_000;
 /// The maximum number of series of the committed offset metric, and of the lag metric.
 const SERIES_MAX: usize = 10_000;
+
+/// The metrics that are updated as events happen.
+#[derive(Default)]
+pub(crate) struct Counters {
+    pub(super) group_rebalances: Counter,
+}
+
+impl Counters {
+    pub(super) fn register(&self, to: &mut Registry) {
+        to.register(
+            "group_rebalances",
+            "Consumer group rebalances that this node completed as the coordinator",
+            self.group_rebalances.clone(),
+        );
+    }
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct GroupLabel {
@@ -69,24 +87,24 @@ impl PositionGauge {
 }
 
 /// Returns the number of omitted series.
-pub(crate) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
+pub(crate) fn add(groups: &Groups, state: &State, to: &mut Registry) -> usize {
     let members = Family::<GroupLabel, Gauge>::default();
     let (mut offsets, mut lag) = (PositionGauge::default(), PositionGauge::default());
     let (mut groups_left, mut omitted) = (GROUPS_MAX, 0);
-    for coordinator in core.coordinators.all() {
+    for coordinator in groups.coordinators.all() {
         if coordinator.replica.serving_epoch().is_err() {
             continue;
         }
-        let groups: Vec<GroupName> = coordinator.state.lock().groups().cloned().collect();
-        omitted += groups.len().saturating_sub(groups_left);
-        for group in groups.iter().take(groups_left) {
+        let names: Vec<GroupName> = coordinator.state.lock().groups().cloned().collect();
+        omitted += names.len().saturating_sub(groups_left);
+        for group in names.iter().take(groups_left) {
             groups_left -= 1;
             let label = GroupLabel {
                 group: group.to_string(),
             };
             let count = state.group(group).map_or(0, |record| record.members.len());
             members.get_or_create(&label).set(value(count));
-            for position in positions(core, state, &coordinator, group) {
+            for position in positions(&groups.core, state, &coordinator, group) {
                 offsets.add(group, &position, position.committed_offset);
                 if let Some(records) = position.lag_records {
                     lag.add(group, &position, records);

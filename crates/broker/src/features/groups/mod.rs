@@ -1,222 +1,93 @@
-//! Consumer groups: finding the coordinator, and listing, describing and deleting groups.
+//! Consumer groups: their members and their committed offsets.
 //!
 //! Floe has three kinds of groups: classic, KIP-848 and native. All share the coordinator in `coordinator.rs`
 //! and the committed offsets in `offsets.rs`. A group's generation and members are stored in the metadata, and
 //! its committed offsets in the offsets partition that its name hashes to.
 
-pub(crate) mod beyond_end;
-pub(crate) mod coordinator;
-pub(crate) mod expiry;
+mod beyond_end;
+mod budgets;
+mod coordinator;
+mod expiry;
+mod findings;
 pub(crate) mod handle;
-pub(crate) mod lag;
+mod lag;
+mod listing;
 pub(crate) mod lost_offsets;
 pub(crate) mod members;
-pub(crate) mod metrics;
+mod metrics;
 pub(crate) mod offsets;
 pub(crate) mod offsets_view;
+pub(crate) mod rebalances;
 pub(crate) mod recreated_topics;
 pub(crate) mod request;
 
-use floe_group::classic::assigned_partitions;
-use floe_group::offsets::{Command as OffsetsCommand, OffsetsEffect};
-use floe_group::{Description, GroupState, MemberDescription};
-use floe_metadata::{ClientListener, Command, offsets_partition_of};
-use floe_model::{
-    Generation, GroupName, LeaderEpoch, NodeAddress, NodeId, PartitionIndex, RaftGroupId, TopicName,
-};
-use floe_rpc::{
-    Assignor, GroupDescription, GroupListing, GroupMember, GroupPhase, LeaderHint, PartitionKey,
-};
+use std::sync::Arc;
+
+use floe_metadata::State;
+use floe_model::GroupName;
+use floe_rpc::FindingReport;
+use parking_lot::Mutex;
 
 use self::handle::Coordinator;
-use self::offsets::committed;
-use self::request::ListedGroup;
-use crate::broker::Broker;
-use crate::core::Core;
-use crate::error::Error;
-use crate::metadata::METADATA_TIMEOUT;
+use self::metrics::Counters;
+use self::rebalances::Rebalances;
+use crate::core::{Core, Feature};
+use crate::offsets_partition::{Coordinators, OffsetsPartitionState, OffsetsReplica};
+use crate::report::budget::BudgetUsage;
+use crate::report::gauges::Scrape;
 
-/// Deletes a consumer group that has no members, first from the metadata and then from the log of committed offsets.
-/// Deleting the group from the metadata yields a generation number, from which `command` builds the command for the
-/// offsets log.
-pub(crate) async fn delete(
-    core: &Core,
-    coordinator: &Coordinator,
-    epoch: LeaderEpoch,
-    group: GroupName,
-    command: impl FnOnce(GroupName, Generation) -> OffsetsCommand,
-) -> Result<(), Error> {
-    coordinator.standalone(group.clone()).await?;
-    let deletion = Command::DeleteGroup {
-        group: group.clone(),
-        coordinator_epoch: epoch,
-    };
-    core.controller.propose(&deletion, METADATA_TIMEOUT).await?;
-    let generation = core.metadata.state().generation_of(&group);
-    let command = command(group.clone(), generation);
-    let applied = coordinator.command(epoch, &command).await;
-    // Make the coordinator drop the group from memory. The deletion from the metadata has ended the group's generation,
-    // even if deleting the committed offsets failed.
-    coordinator.forget(group).await;
-    let OffsetsEffect::Done = applied?;
-    Ok(())
+/// The group coordinators of this node.
+pub(crate) struct Groups {
+    core: Arc<Core>,
+    pub(crate) coordinators: Coordinators<Coordinator>,
+    pub(crate) rebalances: Mutex<Rebalances>,
+    /// Consumer groups coordinated here that have a committed offset beyond the end of a log.
+    groups_beyond_end: Mutex<Vec<GroupName>>,
+    metrics: Counters,
 }
 
-/// Checks that a consumer group exists, either in the metadata or in the log of committed offsets.
-pub(crate) fn check_known(
-    core: &Core,
-    coordinator: &Coordinator,
-    group: &GroupName,
-) -> Result<(), Error> {
-    let is_recorded = core.metadata.state().group(group).is_some();
-    match is_recorded || coordinator.state.lock().fenced(group).is_some() {
-        true => Ok(()),
-        false => Err(Error::UnknownGroup),
-    }
-}
-
-impl Broker {
-    /// The node that coordinates a consumer group, with the address at which that node serves Floe's own protocol.
-    ///
-    /// # Errors
-    /// No coordinator is known at the moment.
-    pub async fn find_coordinator(&self, group: GroupName) -> Result<NodeAddress, Error> {
-        self.check_serving()?;
-        self.offsets_leader(offsets_partition_of(&group))
-    }
-
-    /// The node that leads an offsets partition, with the address at which it serves Floe's own protocol.
-    pub(crate) fn offsets_leader(&self, index: u32) -> Result<NodeAddress, Error> {
-        let state = self.core.metadata.state();
-        let raft_group = RaftGroupId::offsets(index);
-        let (node, epoch) = self
-            .leader_of(&state, raft_group)
-            .ok_or(Error::NotCoordinator(None))?;
-        let hint = LeaderHint { node, epoch };
-        let unregistered = Error::NotCoordinator(Some(hint));
-        let kind = ClientListener::Native;
-        let address = self.core.advertised(&state, node, self.listener, kind);
-        Ok(NodeAddress {
-            node,
-            client_addr: address.ok_or(unregistered)?.to_owned(),
+impl Groups {
+    pub(crate) fn new(core: &Arc<Core>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            coordinators: Coordinators::default(),
+            rebalances: Mutex::default(),
+            groups_beyond_end: Mutex::default(),
+            metrics: Counters::default(),
         })
     }
-
-    /// The id of the node that coordinates a group.
-    ///
-    /// # Errors
-    /// No coordinator is known at the moment.
-    pub async fn coordinator_of(&self, group: GroupName) -> Result<NodeId, Error> {
-        Ok(self.find_coordinator(group).await?.node)
-    }
-
-    /// The consumer groups that this node coordinates, whichever membership protocol they use.
-    ///
-    /// # Errors
-    /// The node is stopping, or one of its coordinators is not ready yet.
-    pub async fn listed_groups(&self) -> Result<Vec<ListedGroup>, Error> {
-        self.check_serving()?;
-        let mut groups = Vec::new();
-        for coordinator in self.core.coordinators.all() {
-            if coordinator.replica.is_taking_over() {
-                return Err(Error::CoordinatorLoading);
-            }
-            if coordinator.replica.serving_epoch().is_ok() {
-                groups.extend(coordinator.list().await?);
-            }
-        }
-        groups.sort_by(|a, b| a.group.cmp(&b.group));
-        Ok(groups)
-    }
-
-    /// Like [`Broker::listed_groups`], but in the format of Floe's own (native) protocol.
-    ///
-    /// # Errors
-    /// The node is stopping, or one of its coordinators is not ready yet.
-    pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
-        let listing = |one: ListedGroup| GroupListing {
-            group: one.group,
-            phase: wire_phase(one.state),
-            members: u32::try_from(one.members).unwrap_or(u32::MAX),
-        };
-        let groups = self.listed_groups().await?;
-        Ok(groups.into_iter().map(listing).collect())
-    }
-
-    /// Describes a group of any kind, with its members and their assignments.
-    ///
-    /// # Errors
-    /// The group does not exist, or this node is not its coordinator.
-    pub async fn group_description(&self, group: GroupName) -> Result<Description, Error> {
-        self.check_serving()?;
-        let (coordinator, _) = self.core.coordinators.of(&group)?;
-        coordinator.describe(group).await
-    }
-
-    /// Describes a consumer group and its committed offsets in the format of Floe's own (native) protocol.
-    ///
-    /// # Errors
-    /// The group does not exist, or this node is not its coordinator.
-    pub async fn describe_group(&self, group: GroupName) -> Result<GroupDescription, Error> {
-        let description = self.group_description(group.clone()).await?;
-        let (coordinator, _) = self.core.coordinators.of(&group)?;
-        let members = description.members.into_iter();
-        Ok(GroupDescription {
-            phase: wire_phase(description.state),
-            generation: description.generation,
-            assignor: match description.assignor {
-                Some(floe_group::Assignor::Range) => Assignor::Range,
-                Some(floe_group::Assignor::StickyCooperative) => Assignor::StickyCooperative,
-                None => Assignor::Members,
-            },
-            coordinator: self.core.config.node_id,
-            members: members.map(|member| self.group_member(member)).collect(),
-            offsets: committed(&coordinator, &group),
-            group,
-        })
-    }
-
-    pub(crate) fn group_member(&self, member: MemberDescription) -> GroupMember {
-        let state = self.core.metadata.state();
-        // In a classic group, an assignment is opaque bytes. If the bytes are in Kafka's consumer protocol format, they
-        // refer to topics by name.
-        let named = assigned_partitions(&member.assignment).unwrap_or_default();
-        let named = named.into_iter().filter_map(|(topic, partitions)| {
-            let topic_id = state.topic_named(&TopicName::new(topic).ok()?)?.topic_id;
-            let key = move |index: u32| PartitionKey {
-                topic_id,
-                partition: PartitionIndex(index),
-            };
-            Some(partitions.into_iter().map(key))
-        });
-        let assigned = member.assigned.iter().copied();
-        GroupMember {
-            member_id: member.member_id,
-            instance_id: member.client.instance_id,
-            topics: member.topics.into_iter().collect(),
-            partitions: assigned.chain(named.flatten()).collect(),
-        }
-    }
-
-    /// Deletes an empty group and its offsets.
-    ///
-    /// # Errors
-    /// The group does not exist or has members, or this node is not its coordinator.
-    pub async fn delete_group(&self, group: GroupName) -> Result<(), Error> {
-        self.check_serving()?;
-        let (coordinator, epoch) = self.core.coordinators.of(&group)?;
-        check_known(&self.core, &coordinator, &group)?;
-        let command = |group, generation| OffsetsCommand::DeleteGroup { group, generation };
-        delete(&self.core, &coordinator, epoch, group, command).await
-    }
 }
 
-pub(crate) fn wire_phase(state: GroupState) -> GroupPhase {
-    match state {
-        GroupState::Empty => GroupPhase::Empty,
-        GroupState::PreparingRebalance
-        | GroupState::CompletingRebalance
-        | GroupState::Reconciling => GroupPhase::Rebalancing,
-        GroupState::Stable => GroupPhase::Stable,
+impl Feature for Groups {
+    fn start(self: Arc<Self>) {
+        let core = &self.core;
+        core.spawn_until_stop(expiry::run(Arc::clone(&self)));
+        core.spawn_until_stop(beyond_end::run(Arc::clone(&self)));
+    }
+
+    fn on_offsets_replica(
+        self: Arc<Self>,
+        replica: &Arc<OffsetsReplica>,
+        state: &OffsetsPartitionState,
+    ) {
+        coordinator::start(&self, Arc::clone(replica), state);
+    }
+
+    fn metrics(&self, scrape: &mut Scrape<'_>) {
+        self.metrics.register(scrape.registry);
+        let omitted = metrics::add(self, &self.core.metadata.state(), scrape.registry);
+        scrape.omitted.push(("groups", omitted));
+    }
+
+    fn budgets(&self, _state: &State) -> Vec<BudgetUsage> {
+        budgets::all(self)
+    }
+
+    fn findings(&self, _state: &State) -> Vec<FindingReport> {
+        Vec::from_iter(findings::check_offsets(self))
+    }
+
+    fn close(&self) {
+        self.coordinators.clear();
     }
 }

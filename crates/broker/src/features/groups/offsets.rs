@@ -16,11 +16,11 @@ use floe_model::{
 };
 use floe_rpc::{CommitOffsets, FetchOffsets};
 
-use crate::broker::Broker;
+use super::Groups;
 use crate::core::Core;
 use crate::error::Error;
-use crate::features::groups::check_known;
 use crate::features::groups::handle::Coordinator;
+use crate::features::groups::listing::check_known;
 use crate::features::groups::lost_offsets::{check_token_holder, limit_to_log};
 use crate::features::groups::members::{ask, unexpected};
 use crate::features::groups::recreated_topics::rewind_old_positions;
@@ -49,15 +49,15 @@ pub struct StableOffsets {
     pub staged: BTreeSet<TopicIdPartition>,
 }
 
-impl Broker {
+impl Groups {
     /// Atomically commits offsets for a consumer group that uses Floe's own protocol. If the sender's fencing token is
     /// outdated for any one partition, the whole commit fails.
     ///
     /// # Errors
     /// The sender may not commit, this node is not the group's coordinator, or the request timed out.
-    pub async fn commit_offsets(&self, request: CommitOffsets) -> Result<(), Error> {
-        self.check_serving()?;
-        let (coordinator, epoch) = self.core.coordinators.of(&request.group)?;
+    pub(crate) async fn commit_offsets(&self, request: CommitOffsets) -> Result<(), Error> {
+        self.core.check_serving()?;
+        let (coordinator, epoch) = self.coordinator_for(&request.group)?;
         let committer = if request.member_id.is_empty() {
             coordinator.standalone(request.group.clone()).await?;
             Committer::Standalone
@@ -80,14 +80,14 @@ impl Broker {
     ///
     /// # Errors
     /// The sender may not commit, this node is not the group's coordinator, or the request timed out.
-    pub async fn store_offsets(
+    pub(crate) async fn store_offsets(
         &self,
         group: GroupName,
         claimant: Claimant,
         mut offsets: Vec<(TopicIdPartition, CommittedOffset)>,
     ) -> Result<(), Error> {
-        self.check_serving()?;
-        let (coordinator, epoch) = self.core.coordinators.of(&group)?;
+        self.core.check_serving()?;
+        let (coordinator, epoch) = self.coordinator_for(&group)?;
         let may_be_tool = matches!(claimant, Claimant::Standalone);
         rewind_old_positions(&self.core, &coordinator, &group, may_be_tool, &mut offsets).await?;
         let offsets = kafka_commits(&self.core, &group, offsets);
@@ -126,12 +126,12 @@ impl Broker {
     /// # Errors
     /// This node is not the group's coordinator, or an unfinished transaction has staged an offset for a partition that
     /// the request names. A request for all partitions ignores staged offsets.
-    pub async fn fetch_offsets(
+    pub(crate) async fn fetch_offsets(
         &self,
         request: FetchOffsets,
     ) -> Result<Vec<floe_rpc::CommittedOffset>, Error> {
-        self.check_serving()?;
-        let (coordinator, _) = self.core.coordinators.of(&request.group)?;
+        self.core.check_serving()?;
+        let (coordinator, _) = self.coordinator_for(&request.group)?;
         coordinator.replica.read_index().await?;
         let wanted: Option<BTreeSet<TopicIdPartition>> =
             request.partitions.map(|keys| keys.into_iter().collect());
@@ -149,20 +149,20 @@ impl Broker {
     ///
     /// # Errors
     /// This node is not the group's coordinator.
-    pub async fn stored_offsets(
+    pub(crate) async fn stored_offsets(
         &self,
         group: &GroupName,
     ) -> Result<BTreeMap<TopicIdPartition, CommittedOffset>, Error> {
         Ok(self.stable_offsets(group).await?.committed)
     }
 
-    /// Like [`Broker::stored_offsets`], but also reports which partitions have staged offsets (`require_stable`).
+    /// Like `stored_offsets`, but also reports which partitions have staged offsets (`require_stable`).
     ///
     /// # Errors
     /// This node is not the group's coordinator.
-    pub async fn stable_offsets(&self, group: &GroupName) -> Result<StableOffsets, Error> {
-        self.check_serving()?;
-        let (coordinator, _) = self.core.coordinators.of(group)?;
+    pub(crate) async fn stable_offsets(&self, group: &GroupName) -> Result<StableOffsets, Error> {
+        self.core.check_serving()?;
+        let (coordinator, _) = self.coordinator_for(group)?;
         coordinator.replica.read_index().await?;
         let state = coordinator.state.lock();
         let stored = state.committed_by(group);
@@ -177,9 +177,13 @@ impl Broker {
     ///
     /// # Errors
     /// The member is unknown or its epoch is outdated, or this node is not the group's coordinator.
-    pub async fn check_offsets_reader(&self, group: GroupName, claim: Claim) -> Result<(), Error> {
-        self.check_serving()?;
-        let (coordinator, _) = self.core.coordinators.of(&group)?;
+    pub(crate) async fn check_offsets_reader(
+        &self,
+        group: GroupName,
+        claim: Claim,
+    ) -> Result<(), Error> {
+        self.core.check_serving()?;
+        let (coordinator, _) = self.coordinator_for(&group)?;
         ask(&coordinator, group, MemberRequest::ReadOffsets(claim)).await?;
         Ok(())
     }
@@ -188,12 +192,12 @@ impl Broker {
     ///
     /// # Errors
     /// The group does not exist, its members are not consumers, or this node is not its coordinator.
-    pub async fn readership(
+    pub(crate) async fn readership(
         &self,
         group: GroupName,
         topics: Vec<String>,
     ) -> Result<Readership, Error> {
-        let (coordinator, _) = self.core.coordinators.of(&group)?;
+        let (coordinator, _) = self.coordinator_for(&group)?;
         check_known(&self.core, &coordinator, &group)?;
         coordinator.readership(group, topics).await
     }
@@ -204,14 +208,14 @@ impl Broker {
     /// # Errors
     /// The subscriptions have changed since `readership` was read, or this node is not the group's
     /// coordinator.
-    pub async fn delete_offsets(
+    pub(crate) async fn delete_offsets(
         &self,
         group: GroupName,
         readership: &Readership,
         partitions: BTreeSet<TopicIdPartition>,
     ) -> Result<(), Error> {
-        self.check_serving()?;
-        let (coordinator, epoch) = self.core.coordinators.of(&group)?;
+        self.core.check_serving()?;
+        let (coordinator, epoch) = self.coordinator_for(&group)?;
         let command = match readership.generation {
             Some(generation) => offsets::Command::DeleteUnread {
                 group,

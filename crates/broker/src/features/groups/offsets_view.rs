@@ -16,9 +16,8 @@ use floe_metadata::State;
 use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::{GroupName, LeaderEpoch, Offset, PartitionIndex, RaftGroupId, TopicName};
 use floe_rpc::PartitionInfo;
-use tokio::sync::OwnedSemaphorePermit;
 
-use crate::broker::Broker;
+use super::Groups;
 use crate::error::Error;
 use crate::features::groups::handle::Coordinator;
 use crate::features::list_offsets::{FoundOffset, OffsetSought};
@@ -100,10 +99,9 @@ impl Led {
     }
 }
 
-impl Broker {
+impl Groups {
     /// The leaders and replicas of the offsets partitions.
-    #[must_use]
-    pub fn offsets_partitions(&self) -> Vec<PartitionInfo> {
+    pub(crate) fn offsets_partitions(&self) -> Vec<PartitionInfo> {
         let (core, state) = (&self.core, self.core.metadata.state());
         let info = |index| {
             let set = state.replica_set(RaftGroupId::offsets(index))?;
@@ -126,18 +124,12 @@ impl Broker {
         (0..OFFSETS_PARTITIONS).filter_map(info).collect()
     }
 
-    /// Reserves memory from the fetch budget for encoded records of the view, if it is free now.
-    #[must_use]
-    pub fn try_reserve_fetch(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.core.fetch_budget.take(None, bytes)
-    }
-
     fn led_offsets(&self, index: PartitionIndex) -> Result<Led, Error> {
-        self.check_serving()?;
+        self.core.check_serving()?;
         if index.0 >= OFFSETS_PARTITIONS {
             return Err(Error::UnknownTopicOrPartition);
         }
-        let led = self.core.coordinators.at(index.0);
+        let led = self.coordinator_at(index.0);
         let (coordinator, epoch) = led.map_err(|_| Error::NotLeader(None))?;
         // Metadata that has this epoch also has every topic for which an earlier leader accepted a commit.
         let metadata = self.core.metadata.state();
@@ -157,7 +149,7 @@ impl Broker {
     ///
     /// # Errors
     /// This node does not lead the partition, or `from` is out of range.
-    pub async fn read_offsets_view(
+    pub(crate) async fn read_offsets_view(
         &self,
         index: PartitionIndex,
         from: Offset,
@@ -199,11 +191,11 @@ impl Broker {
         })
     }
 
-    /// Finds an offset in the view that [`Broker::read_offsets_view`] reads.
+    /// Finds an offset in the view that `read_offsets_view` reads.
     ///
     /// # Errors
     /// This node does not lead the partition.
-    pub fn find_in_offsets_view(
+    pub(crate) fn find_in_offsets_view(
         &self,
         index: PartitionIndex,
         sought: OffsetSought,

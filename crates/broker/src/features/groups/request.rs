@@ -2,12 +2,9 @@
 
 use floe_group::{Answer, Description, GroupState, MemberRequest};
 use floe_model::{Generation, GroupName, MembershipKind};
-use tokio::sync::oneshot;
 
 use crate::error::Error;
-
-/// The channel for a response. The response is dropped if the caller has stopped waiting.
-pub(crate) type Reply<T> = oneshot::Sender<Result<T, Error>>;
+use crate::offsets_partition::Reply;
 
 /// The channel for the response to a group member.
 pub(crate) type MemberReply = Reply<Answer>;

@@ -3,38 +3,76 @@
 //! Healing needs neither a leader nor the controller. It must work before the metadata replica has opened, because the
 //! damage may be in that replica.
 
-pub(crate) mod metrics;
+mod findings;
+mod metrics;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use floe_journal::{Peers, Replay};
-use floe_metadata::RaftGroupOwner;
+use floe_metadata::{RaftGroupOwner, State};
 use floe_model::{NodeId, RaftGroupId};
 use floe_raft::{PeerAddr, StateMachine};
+use floe_rpc::FindingReport;
 use futures::future::BoxFuture;
 
-use crate::core::Core;
+use crate::core::{Core, Feature};
+use crate::features::tables::Tables;
 use crate::features::tables::indexing::check_key_files;
 use crate::metadata;
 use crate::metadata::MetadataMachine;
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
-use crate::partition::{DueQueue, PartitionMachine};
+use crate::partition::PartitionMachine;
+use crate::report::gauges::Scrape;
 
 /// How long a node that knows of no other node waits for one to connect, before it concludes that it is alone.
 const ALONE_AFTER: Duration = Duration::from_secs(3);
 /// The interval between two attempts to read a metadata replica that is being healed.
 const RETRY: Duration = Duration::from_millis(100);
 
+/// Runs the journal's scrub and healer.
+pub(crate) struct Healing {
+    core: Arc<Core>,
+    tables: Arc<Tables>,
+}
+
+impl Healing {
+    pub(crate) fn new(core: &Arc<Core>, tables: &Arc<Tables>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            tables: Arc::clone(tables),
+        })
+    }
+}
+
+impl Feature for Healing {
+    fn start(self: Arc<Self>) {
+        self.core.spawn_until_stop(run(Arc::clone(&self)));
+    }
+
+    fn metrics(&self, scrape: &mut Scrape<'_>) {
+        metrics::add(&self.core, scrape.registry);
+    }
+
+    fn findings(&self, state: &State) -> Vec<FindingReport> {
+        let unreadable = findings::check_unreadable(&self.core, state);
+        unreadable
+            .into_iter()
+            .chain(findings::check_scrub(&self.core))
+            .collect()
+    }
+}
+
 /// Runs until it is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(healing: Arc<Healing>) {
+    let core = &healing.core;
     let peers = OtherReplicas {
         started_at: core.env.clock.now(),
-        core: &core,
+        core: core,
     };
     let journal = &core.journal;
-    let key_files = |group| check_key_files(&core, group);
+    let key_files = |group| check_key_files(&healing.tables, group);
     tokio::join!(
         journal.heal(&peers),
         journal.scrub(core.config.scrub_period, &key_files)
@@ -102,12 +140,9 @@ impl Peers for OtherReplicas<'_> {
             _ if group == RaftGroupId::METADATA => {
                 Box::new(MetadataMachine::new(metadata::publisher().0))
             }
-            Some(RaftGroupOwner::Partition(_)) => Box::new(PartitionMachine::new(
-                group,
-                Arc::default(),
-                DueQueue::default(),
-                watch,
-            )),
+            Some(RaftGroupOwner::Partition(_)) => {
+                Box::new(PartitionMachine::new(group, Arc::default(), watch))
+            }
             Some(RaftGroupOwner::Offsets(_)) => {
                 Box::new(OffsetsMachine::new(OffsetsPartitionState::default(), watch))
             }

@@ -17,6 +17,7 @@ use floe_model::{Level, LogId, NodeId, RaftGroupId};
 use floe_rpc::{ClusterReply, ClusterRequest};
 use futures::future::join_all;
 
+use super::Health;
 use crate::core::Core;
 use crate::core::cluster::log_positions;
 
@@ -36,28 +37,29 @@ struct Recovery {
 }
 
 /// Runs until every replica has caught up.
-pub(super) async fn run(core: Arc<Core>) {
-    let publish = |remaining| *core.health.recovering_replicas.lock() = Some(remaining);
+pub(super) async fn run(health: Arc<Health>) {
+    let core = &health.core;
+    let publish = |remaining| *health.recovering_replicas.lock() = Some(remaining);
     // A node with a new disk has nothing to catch up on. Each of its replicas is either an initial member of a new Raft
     // group or a learner, and a learner becomes a voter only after catching up.
-    if core.lifecycle.identity.cluster_id.is_none() {
+    if core.process.identity.cluster_id.is_none() {
         publish(0);
         return;
     }
-    let mut recovery = Recovery::begin(&core).await;
+    let mut recovery = Recovery::begin(&health).await;
     let mut was_ready = false;
     loop {
         let state = core.metadata.state();
-        recovery.forget_recovered(&core, &state);
+        recovery.forget_recovered(core, &state);
         // Count the lagging replicas before asking the leaders for more commit indexes. If a partition elects its
         // leader after this node became ready, the local replica thus has one check interval to catch up before the
         // node reports itself as not ready again.
-        let overdue = recovery.led_targets(&core, &state);
-        let unanswered = recovery.learn_targets(&core, &state).await;
-        recovery.forget_recovered(&core, &state);
+        let overdue = recovery.led_targets(core, &state);
+        let unanswered = recovery.learn_targets(core, &state).await;
+        recovery.forget_recovered(core, &state);
         let remaining = match was_ready {
             true => overdue,
-            false => unanswered + recovery.led_targets(&core, &state),
+            false => unanswered + recovery.led_targets(core, &state),
         };
         publish(remaining);
         was_ready |= remaining == 0;
@@ -75,15 +77,16 @@ pub(super) async fn run(core: Arc<Core>) {
 
 impl Recovery {
     /// Waits until the metadata is current and the replicas are open.
-    async fn begin(core: &Core) -> Self {
+    async fn begin(health: &Health) -> Self {
+        let core = &health.core;
         let me = core.config.node_id;
         let is_registered = |state: &State| {
             let recorded = state.node(me);
-            recorded.is_some_and(|node| node.registration == core.lifecycle.registration)
+            recorded.is_some_and(|node| node.registration == core.process.registration)
         };
         let registered = core.metadata.wait_for(|view| is_registered(&view.state));
         registered.await;
-        let mut unopened = core.replicas.unopened.subscribe();
+        let mut unopened = health.replicas.unopened.subscribe();
         // The sender lives in the core.
         drop(unopened.wait_for(|count| *count == Some(0)).await);
         let state = core.metadata.state();

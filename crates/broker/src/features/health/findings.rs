@@ -4,86 +4,97 @@
 //! something is unavailable or data is being lost. A warning means that one more failure could cause an error.
 //! Findings are computed on request and are not stored. `docs/troubleshooting.md` describes each of them.
 
-mod access;
 mod cluster;
-mod compaction;
-pub(crate) mod finding;
+mod finding;
 mod listeners;
-mod local;
+pub(super) mod local;
 mod messages;
 mod placement;
 mod replicas;
-mod restore;
 
 use floe_metadata::State;
 use floe_rpc::{FindingReport, NodeFindings};
 
 pub(crate) use self::finding::{Finding, MetadataVotes};
 pub(crate) use self::replicas::Survey;
-use crate::broker::Broker;
+use super::Health;
 use crate::core::Core;
 use crate::features::health::budgets;
-use crate::features::transactions::held_back;
-use crate::report::message::Message;
+
+/// The order in which the findings of features and of this node are shown. Any others follow them.
+const ORDER: &[&str] = &[
+    "token_settings_differ",
+    "jwks_unavailable",
+    "ineffective_acls",
+    "not_compacted",
+    "disk_full",
+    "journal_full",
+    "store_failed",
+    "disk_filling",
+    "disk_hangs",
+    "disk_slow",
+    "records_lost",
+    "replicas_damaged",
+    "records_unreadable",
+    "scrub_overdue",
+    "dated_ahead",
+    "offsets_beyond_end",
+    "waiting_for_seed",
+    "waiting_for_init",
+    "peer_unresolved",
+    "back_pressure",
+    "data_in_memory",
+    "clock_off",
+    "console_exposed",
+    "peer_unencrypted",
+    "certificate_ends",
+    "certificate_kept",
+    "crl_reload_failed",
+    "crl_outdated",
+    "jwks_reload_failed",
+    "node_restored",
+];
 
 impl Finding {
-    fn report(&self) -> FindingReport {
-        let Message {
-            what,
-            advice,
-            command,
-        } = messages::of(self);
-        FindingReport {
-            severity: self.severity(),
-            name: self.name().to_owned(),
-            node: self.node(),
-            what,
-            advice,
-            command,
-        }
+    pub(super) fn report(&self) -> FindingReport {
+        messages::of(self).finding(self.name(), self.node(), self.severity())
     }
 }
 
-impl Broker {
+impl Health {
     /// The problems that this node detects in itself and in the cluster, as `floe doctor` reports them. Errors come
     /// before warnings.
-    #[must_use]
-    pub fn findings(&self) -> NodeFindings {
+    pub(crate) fn findings(&self) -> NodeFindings {
         let core = &self.core;
         let state = core.metadata.state();
-        let findings = core.findings(&state, &Survey::of(core, &state));
+        let findings = all(core, &state, &Survey::of(core, &state));
         NodeFindings {
             node: core.config.node_id,
             hears_controller: core.live_controller().is_some() && !core.is_cut_off(),
-            findings: findings.iter().map(Finding::report).collect(),
+            findings,
         }
     }
 }
 
-impl Core {
-    /// All findings of this node, errors first.
-    pub(crate) fn findings(&self, state: &State, survey: &Survey) -> Vec<Finding> {
-        let mut findings = cluster::check(self, state);
-        findings.extend(survey.findings());
-        findings.extend(placement::check(self, state));
-        findings.extend(listeners::check(self, state));
-        findings.extend(access::check(self, state));
-        findings.extend(compaction::check(state));
-        findings.extend(local::check(self, state));
-        findings.extend(restore::check(self, state));
-        let held_back = held_back::led_here(self);
-        findings.extend(crate::features::transactions::findings::check(
-            self.config.node_id,
-            &held_back,
-        ));
-        let usages = budgets::all(self, state).into_iter();
-        findings.extend(usages.filter(|usage| usage.is_filling()).map(|usage| {
-            let node = (!usage.budget.is_cluster_wide).then_some(self.config.node_id);
-            Finding::BudgetFilling { node, usage }
-        }));
-        findings.sort_by_key(Finding::severity);
-        findings
+/// All findings of this node, errors first.
+pub(super) fn all(core: &Core, state: &State, survey: &Survey) -> Vec<FindingReport> {
+    let mut of_cluster = cluster::check(core, state);
+    of_cluster.extend(survey.findings());
+    of_cluster.extend(placement::check(core, state));
+    of_cluster.extend(listeners::check(core, state));
+    let mut findings: Vec<_> = of_cluster.iter().map(Finding::report).collect();
+    for feature in core.hooks.features() {
+        findings.extend(feature.findings(state));
     }
+    let place = |one: &FindingReport| ORDER.iter().take_while(|&&name| name != one.name).count();
+    findings[of_cluster.len()..].sort_by_key(place);
+    let usages = budgets::all(core, state).into_iter();
+    for usage in usages.filter(|usage| usage.is_filling()) {
+        let node = (!usage.budget.is_cluster_wide).then_some(core.config.node_id);
+        findings.push(Finding::BudgetFilling { node, usage }.report());
+    }
+    findings.sort_by_key(|finding| finding.severity);
+    findings
 }
 
 #[cfg(test)]

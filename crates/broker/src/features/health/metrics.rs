@@ -1,5 +1,4 @@
-//! Renders a node's metrics for Prometheus: its [counters](crate::core::Counters), and gauges that are computed on
-//! request.
+//! Renders a node's metrics for Prometheus: those of its storage and partitions, and those of every feature.
 //!
 //! Names follow the Prometheus conventions: base units, a plural unit suffix, and `_total` for counters, which the
 //! encoder appends. `docs/metrics.md` is generated from the help strings.
@@ -14,7 +13,6 @@ mod storage;
 
 use std::time::Duration;
 
-use floe_access::Phase;
 use floe_env::Vfs;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
@@ -24,7 +22,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::core::Core;
 use crate::features::health::findings::Survey;
-use crate::report::gauges::{family, seconds, value};
+use crate::report::gauges::{Scrape, family, seconds, value};
 use crate::report::process_usage::{cpu_us, rss_bytes};
 
 /// The kind of series that were omitted because of a limit.
@@ -56,43 +54,30 @@ pub(crate) fn render(core: &Core) -> String {
     );
     let state = core.metadata.state();
     let survey = Survey::of(core, &state);
-    let omitted = [
-        ("partitions", partitions::add(core, &survey, own)),
-        (
-            "groups",
-            crate::features::groups::metrics::add(core, &state, own),
-        ),
-    ];
+    let omitted = vec![("partitions", partitions::add(core, &survey, own))];
     findings::add(core, &state, &survey, own);
     budgets::add(core, &state, own);
     replication::add(core, own);
     storage::add(core, own);
-    crate::features::healing::metrics::add(core, own);
-    crate::features::compaction::metrics::add(core, own);
-    crate::features::tables::metrics::add(core, own);
-    crate::features::transactions::metrics::add(core, own);
-    crate::features::security::metrics::add(core, own);
+    let mut scrape = Scrape {
+        registry: own,
+        omitted,
+    };
+    for feature in core.hooks.features() {
+        feature.metrics(&mut scrape);
+    }
+    let omitted = scrape.omitted.into_iter();
     add_limits(core, own);
     own.register(
         "metrics_omitted",
         "Partitions or consumer group series that are omitted because a limit was exceeded",
         family(omitted.map(|(of, count)| (OmittedLabel { of }, value(count)))),
     );
-    own.register(
-        "access_open",
-        "1 if the cluster accepts anonymous clients, 0 if it requires authentication and enforces ACLs",
-        ConstGauge::new(i64::from(state.access().phase() != Phase::Closed)),
-    );
     own.register_with_unit(
         "uptime",
         "Time since the node started",
         Unit::Seconds,
-        seconds(
-            core.env
-                .clock
-                .now()
-                .saturating_sub(core.lifecycle.started_at),
-        ),
+        seconds(core.env.clock.now().saturating_sub(core.process.started_at)),
     );
     let mut text = String::new();
     encode(&mut text, &all).expect("writing to a String does not fail");
@@ -105,13 +90,6 @@ fn add_limits(core: &Core, to: &mut Registry) {
         "The bound on the node's total memory (limits.memory), or 0 if there is none",
         Unit::Bytes,
         ConstGauge::new(core.config.memory.total_bytes().unwrap_or(0)),
-    );
-    let now = core.env.clock.now();
-    let leases = core.read_leases.held.lock().valid_count(now);
-    to.register(
-        "read_leases",
-        "Partitions that this node serves to consumers as a follower",
-        ConstGauge::new(value(leases)),
     );
 }
 

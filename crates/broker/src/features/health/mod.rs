@@ -6,24 +6,32 @@
 mod back_pressure;
 pub(crate) mod budgets;
 mod catch_up;
-pub(crate) mod findings;
+mod findings;
 pub(crate) mod metrics;
 mod peer_names;
 mod replica_lag;
 mod slow_disk;
 mod traffic;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use floe_metadata::State;
 use floe_model::NodeId;
-use floe_rpc::HealthReport;
+use floe_rpc::{FindingReport, HealthReport, TrafficSample};
+use parking_lot::Mutex;
 
 use self::back_pressure::BackPressure;
+use self::budgets::local::{GatewayBudget, ReadUsage};
+use self::findings::Finding;
 use self::replica_lag::LagTracker;
-use crate::core::Core;
+use crate::core::{Core, Feature};
+use crate::features::fetch::Fetching;
+use crate::features::produce::Producing;
+use crate::features::replicas::Replicas;
+use crate::report::budget::BudgetUsage;
 
 /// The interval at which this node samples the health of its peers and followers. The health thresholds are numbers of
 /// samples rather than durations, so that a pause of this process does not make its peers look unhealthy.
@@ -32,24 +40,73 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// samples have found no connection.
 const LINK_DOWN_SAMPLES: u64 = 3;
 
-/// Starts the health checks of a node.
-pub(crate) fn start(core: &Arc<Core>) {
-    core.spawn_until_stop(sample(Arc::clone(core)));
-    core.spawn_until_stop(slow_disk::run(Arc::clone(core)));
-    core.spawn_until_stop(peer_names::run(Arc::clone(core)));
-    core.spawn_until_stop(catch_up::run(Arc::clone(core)));
-    core.spawn_until_stop(crate::features::groups::beyond_end::run(Arc::clone(core)));
+/// The latest results of this node's health checks.
+pub(crate) struct Health {
+    core: Arc<Core>,
+    producing: Arc<Producing>,
+    fetching: Arc<Fetching>,
+    replicas: Arc<Replicas>,
+    /// The number of replicas on this node that have not caught up with their leaders since the node restarted. `None`
+    /// until the node has counted them for the first time.
+    pub(crate) recovering_replicas: Mutex<Option<usize>>,
+    /// Whether produce requests have been waiting for memory for many seconds.
+    has_back_pressure: AtomicBool,
+    /// The traffic counters of the last hour, oldest first.
+    traffic: Mutex<VecDeque<TrafficSample>>,
+    gateway_budgets: Mutex<BTreeMap<GatewayBudget, ReadUsage>>,
+}
+
+impl Health {
+    pub(crate) fn new(
+        core: &Arc<Core>,
+        producing: &Arc<Producing>,
+        fetching: &Arc<Fetching>,
+        replicas: &Arc<Replicas>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            producing: Arc::clone(producing),
+            fetching: Arc::clone(fetching),
+            replicas: Arc::clone(replicas),
+            recovering_replicas: Mutex::default(),
+            has_back_pressure: AtomicBool::default(),
+            traffic: Mutex::default(),
+            gateway_budgets: Mutex::default(),
+        })
+    }
+}
+
+impl Feature for Health {
+    fn start(self: Arc<Self>) {
+        let core = &self.core;
+        core.spawn_until_stop(sample(Arc::clone(&self)));
+        core.spawn_until_stop(slow_disk::run(Arc::clone(core)));
+        core.spawn_until_stop(peer_names::run(Arc::clone(core)));
+        core.spawn_until_stop(catch_up::run(Arc::clone(&self)));
+    }
+
+    fn budgets(&self, _state: &State) -> Vec<BudgetUsage> {
+        budgets::local::all(self)
+    }
+
+    fn findings(&self, state: &State) -> Vec<FindingReport> {
+        findings::local::check(self, state)
+            .iter()
+            .map(Finding::report)
+            .collect()
+    }
 }
 
 /// Keeps this node's own report current. Runs until it is dropped.
-async fn sample(core: Arc<Core>) {
+async fn sample(health: Arc<Health>) {
+    let core = &health.core;
     let me = core.config.node_id;
     let mut lag = LagTracker::default();
     let mut back_pressure = BackPressure::default();
     let mut disconnected_samples: BTreeMap<NodeId, u64> = BTreeMap::new();
     let samples_max = LINK_DOWN_SAMPLES + core.config.raft.suspect_after.as_secs();
     loop {
-        traffic::sample(&core);
+        traffic::sample(&health);
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let peers = core.peers().into_iter();
         disconnected_samples = peers
@@ -62,7 +119,7 @@ async fn sample(core: Arc<Core>) {
             // Filled in when the report is sent.
             connected: BTreeSet::new(),
             unreachable: down.map(|(&peer, _)| peer).collect(),
-            lagging: Arc::new(lag.sample(&core)),
+            lagging: Arc::new(lag.sample(core)),
             resigned: Arc::new(core.resigned_leaderships()),
             withheld: Arc::new(core.withheld_replicas()),
         };
@@ -76,9 +133,9 @@ async fn sample(core: Arc<Core>) {
             core.health.store(me, report, core.env.clock.now());
             core.health.own_report_changed.notify_one();
         }
-        let waited_s = core.metrics.throttled.get() + core.raft.back_pressure_s();
+        let waited_s = health.producing.metrics.throttled.get() + core.raft.back_pressure_s();
         let is_sustained = back_pressure.sample(waited_s);
-        let flag = &core.health.has_back_pressure;
+        let flag = &health.has_back_pressure;
         flag.store(is_sustained, Ordering::Relaxed);
     }
 }

@@ -9,16 +9,15 @@ use std::time::Duration;
 
 use floe_rpc::TrafficSample;
 
-use crate::broker::Broker;
-use crate::core::Core;
+use super::Health;
 
 const INTERVAL_MS: u64 = 10_000;
 const SAMPLES_MAX: usize = 361;
 
 /// Adds the current counters to the history if a sample is due.
-pub(super) fn sample(core: &Core) {
-    let current = current(core);
-    push_if_due(&mut core.health.traffic.lock(), current);
+pub(super) fn sample(health: &Health) {
+    let current = current(health);
+    push_if_due(&mut health.traffic.lock(), current);
 }
 
 fn push_if_due(history: &mut VecDeque<TrafficSample>, sample: TrafficSample) {
@@ -32,23 +31,24 @@ fn push_if_due(history: &mut VecDeque<TrafficSample>, sample: TrafficSample) {
     history.push_back(sample);
 }
 
-fn current(core: &Core) -> TrafficSample {
+fn current(health: &Health) -> TrafficSample {
+    let core = &health.core;
     let metrics = &core.metrics;
     let commit_time = Duration::try_from_secs_f64(metrics.append_seconds.sum()).unwrap_or_default();
     TrafficSample {
         at_ms: u64::try_from(core.env.clock.now().as_millis()).unwrap_or(u64::MAX),
-        produced_bytes: metrics.produce_bytes.get(),
-        fetched_bytes: metrics.fetch_bytes.get(),
+        produced_bytes: health.producing.metrics.produce_bytes.get(),
+        fetched_bytes: health.fetching.metrics.fetch_bytes.get(),
         commits: metrics.append_seconds.count(),
         commit_us: u64::try_from(commit_time.as_micros()).unwrap_or(u64::MAX),
     }
 }
 
-impl Broker {
+impl Health {
     /// The history of the traffic counters, followed by their current values.
     pub(crate) fn traffic(&self) -> Vec<TrafficSample> {
-        let mut samples: Vec<_> = self.core.health.traffic.lock().iter().copied().collect();
-        samples.push(current(&self.core));
+        let mut samples: Vec<_> = self.traffic.lock().iter().copied().collect();
+        samples.push(current(self));
         samples
     }
 }

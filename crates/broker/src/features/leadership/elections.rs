@@ -7,19 +7,19 @@ use floe_metadata::Topic;
 use floe_model::{Level, NodeId, RaftGroupId};
 use floe_rpc::{ClusterReply, ClusterRequest, ElectLeaders};
 
-use crate::broker::Broker;
+use super::Leadership;
 use crate::error::Error;
 
 /// The timeout for one node to transfer its leaderships.
 const TRANSFER: Duration = Duration::from_secs(5);
 
-impl Broker {
+impl Leadership {
     /// Transfers leadership to the preferred replicas or to a given node. Returns the number of transfers.
     ///
     /// # Errors
     /// The topic or partition does not exist.
-    pub async fn elect_leaders(&self, request: ElectLeaders) -> Result<u32, Error> {
-        self.check_serving_metadata()?;
+    pub(crate) async fn elect_leaders(&self, request: ElectLeaders) -> Result<u32, Error> {
+        self.core.check_serving_metadata()?;
         let state = self.core.metadata.state();
         let topics: Vec<&Topic> = match &request.topic {
             Some(name) => vec![
@@ -45,7 +45,8 @@ impl Broker {
             let target = request.to.or_else(|| set.preferred_leader());
             let target = target
                 .filter(|&target| self.core.is_alive(target) && !self.core.has_slow_disk(target));
-            let Some((target, leader)) = target.zip(self.leader_of(&state, set.raft_group)) else {
+            let Some((target, leader)) = target.zip(self.core.leader_of(&state, set.raft_group))
+            else {
                 continue;
             };
             if request.to.is_some() && set.replica_on(target).is_some() {
@@ -73,7 +74,7 @@ impl Broker {
     async fn keep_on(&self, node: NodeId, groups: Vec<RaftGroupId>) {
         let process = self.core.raft.process_at(node);
         if node == self.core.config.node_id {
-            self.core.leadership.chosen_groups.lock().extend(groups);
+            self.chosen_groups.lock().extend(groups);
         } else if process.is_some_and(|process| process.levels.newest >= Level::OPERATIONS) {
             let request = ClusterRequest::KeepLeaders { groups };
             if let Err(error) = self.core.raft.cluster_call(node, request, TRANSFER).await {
@@ -84,7 +85,7 @@ impl Broker {
 
     async fn transfer_on(&self, node: NodeId, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
         if node == self.core.config.node_id {
-            return self.core.transfer_leaders(moves).await;
+            return self.transfer_leaders(moves).await;
         }
         let request = ClusterRequest::TransferLeaders { moves };
         match self.core.raft.cluster_call(node, request, TRANSFER).await {

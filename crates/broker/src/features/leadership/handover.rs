@@ -4,7 +4,7 @@ use floe_model::{NodeId, RaftGroupId};
 use floe_raft::{Member, RaftGroup};
 use futures::{StreamExt, stream};
 
-use crate::core::Core;
+use super::Leadership;
 use crate::features::replicas::reconfiguration::is_caught_up;
 
 /// How many leadership transfers run concurrently.
@@ -13,27 +13,29 @@ const TRANSFERS: usize = 64;
 /// Replaces `TRANSFERS` on a slow disk, where a transfer is known to have succeeded only after the successor's next beat.
 const TRANSFERS_SLOW_DISK: usize = 192;
 
-impl Core {
+impl Leadership {
     /// Transfers the leadership of Raft groups to reachable nodes, and returns how many transfers succeeded.
     pub(crate) async fn transfer_leaders(&self, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
-        let me = self.config.node_id;
+        let me = self.core.config.node_id;
         // A slow disk is better only than a full one.
-        let may_lead =
-            |node| self.is_alive(node) && (!self.has_slow_disk(node) || self.has_full_disk(me));
+        let may_lead = |node| {
+            self.core.is_alive(node)
+                && (!self.core.has_slow_disk(node) || self.core.has_full_disk(me))
+        };
         let moves = moves.into_iter().filter(|(_, node)| may_lead(*node));
-        let concurrent = match self.has_slow_disk(me) {
+        let concurrent = match self.core.has_slow_disk(me) {
             true => TRANSFERS_SLOW_DISK,
             false => TRANSFERS,
         };
         let transfers = stream::iter(moves).map(|(group, node)| async move {
-            let Some(raft) = self.raft.group(group) else {
+            let Some(raft) = self.core.raft.group(group) else {
                 return 0;
             };
             if self.is_far_behind(&raft, node) {
                 tracing::debug!(%group, %node, "not transferring leadership to a lagging replica");
                 return 0;
             }
-            self.leadership.chosen_groups.lock().remove(&group);
+            self.chosen_groups.lock().remove(&group);
             match raft.transfer_to(node).await {
                 Ok(()) => 1,
                 Err(error) => {
@@ -53,7 +55,7 @@ impl Core {
     ///
     /// The periodic report of lagging replicas can be a second old, so the replica's current progress is checked too.
     fn is_far_behind(&self, raft: &RaftGroup, node: NodeId) -> bool {
-        let lagging = self.health.report_of(self.config.node_id).lagging;
+        let lagging = self.core.health.report_of(self.core.config.node_id).lagging;
         let end = raft.log().last_log_id().unwrap_or_default().index;
         let is_behind =
             |member: &Member| member.replica.node_id == node && !is_caught_up(member, end);

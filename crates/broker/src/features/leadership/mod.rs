@@ -1,135 +1,45 @@
-//! Reacts to role changes of the local replicas, and reports to the controller which Raft groups this node leads.
-//!
-//! A group is reported once its leader can serve requests. Reports are batched: changes accumulate while one report
-//! is in flight. A failed report is retried if this node is still the leader.
+//! Leadership of Raft groups: reporting elections to the controller, and moving leadership to other nodes.
 
 mod elections;
 mod handover;
+mod metrics;
 mod preferred;
+pub(crate) mod reporting;
 pub(crate) mod transfer;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use floe_metadata::{Command, LeaderReport, State};
 use floe_model::RaftGroupId;
-use floe_raft::RoleState;
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 
-use crate::core::Core;
-use crate::error::NodeFailure;
-use crate::features::replicas::reconciler;
-use crate::metadata::METADATA_TIMEOUT;
+use self::metrics::Counters;
+use crate::core::{Core, Feature};
+use crate::features::replicas::Replicas;
+use crate::report::gauges::Scrape;
 
-/// The maximum number of Raft groups in one report.
-const REPORT_GROUPS_MAX: usize = 4096;
-/// The delay before a failed report is retried.
-const RETRY: Duration = Duration::from_millis(50);
+/// Reports and transfers the leadership of Raft groups.
+pub(crate) struct Leadership {
+    core: Arc<Core>,
+    replicas: Arc<Replicas>,
+    /// The Raft groups that this node leads because an operator explicitly chose this node as their leader.
+    pub(crate) chosen_groups: Mutex<BTreeSet<RaftGroupId>>,
+    metrics: Counters,
+}
 
-/// Runs until it is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
-    let mut unreported: BTreeSet<RaftGroupId> = BTreeSet::new();
-    // At most one leadership report to the controller is in flight at a time. This loop keeps handling Raft role
-    // changes during a report, so that no client request has to wait for the report.
-    let mut reporting = FuturesUnordered::new();
-    loop {
-        let is_waiting = !unreported.is_empty() && reporting.is_empty();
-        let changed = tokio::select! {
-            Some(again) = reporting.next() => again,
-            changed = core.raft.changed() => {
-                for &group in &changed {
-                    role_changed(&core, group);
-                }
-                changed
-            }
-            () = tokio::time::sleep(RETRY), if is_waiting => Vec::new(),
-        };
-        unreported.extend(changed);
-        let state = core.metadata.state();
-        if !reporting.is_empty() || state.formation().is_none() {
-            continue;
-        }
-        let leaders: Vec<_> = unreported
-            .iter()
-            .filter_map(|&group| Some((group, report(&core, &state, group)?)))
-            .take(REPORT_GROUPS_MAX)
-            .collect();
-        if leaders.is_empty() {
-            unreported.clear();
-            continue;
-        }
-        for (group, _) in &leaders {
-            unreported.remove(group);
-        }
-        reporting.push(report_all(&core, leaders));
+impl Leadership {
+    pub(crate) fn new(core: &Arc<Core>, replicas: &Arc<Replicas>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            replicas: Arc::clone(replicas),
+            chosen_groups: Mutex::default(),
+            metrics: Counters::default(),
+        })
     }
 }
 
-/// Reports to the controller, in one request, that this node leads the given Raft groups. If the request fails, returns
-/// the groups to report again.
-async fn report_all(core: &Core, leaders: Vec<(RaftGroupId, LeaderReport)>) -> Vec<RaftGroupId> {
-    let groups = leaders.iter().map(|(group, _)| *group).collect();
-    let command = Command::ReportLeaders { leaders };
-    match core.controller.propose(&command, METADATA_TIMEOUT).await {
-        Ok(_) => Vec::new(),
-        Err(error) => {
-            tracing::warn!(%error, "could not report leaders to the controller; retrying");
-            tokio::time::sleep(RETRY).await;
-            groups
-        }
+impl Feature for Leadership {
+    fn metrics(&self, scrape: &mut Scrape<'_>) {
+        self.metrics.register(scrape.registry);
     }
-}
-
-/// Handles a change of this node's role in a Raft group.
-///
-/// If this node has lost the leadership of a partition, the partition's pending appends fail, because their outcome may
-/// never be known.
-///
-/// If the replica has stopped because of an error, it is reopened, or replaced if it is damaged. The exception is the
-/// metadata replica: if that replica stops, the whole node fails.
-fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
-    let role = core.raft.group(group).map(|raft| raft.role());
-    if role.is_some_and(|role| role.state == RoleState::Stopped) && !core.stop.is_cancelled() {
-        let raft = core.raft.group(group);
-        let is_damaged = raft.is_some_and(|raft| raft.log().is_damaged().is_some());
-        if group == RaftGroupId::METADATA {
-            core.fail(match is_damaged {
-                true => NodeFailure::MetadataLost,
-                false => NodeFailure::MetadataStopped,
-            });
-        } else if is_damaged {
-            core.replicas.changed.notify_one();
-        } else {
-            core.spawn_until_stop(reconciler::reopen(Arc::clone(core), group));
-        }
-    }
-    let is_leader = role.is_some_and(|role| role.serving_epoch().is_some());
-    match role {
-        Some(_) => core.leadership.role_changes.note(group, is_leader),
-        None => core.leadership.role_changes.forget(group),
-    }
-    if is_leader {
-        core.metrics.leader_changes.inc();
-        if let Some(partition) = core.partitions.by_group(group) {
-            partition.note_elected();
-        }
-    } else if let Some(partition) = core.partitions.by_group(group) {
-        partition.fail_pending();
-    }
-}
-
-/// Builds the report that tells the controller that this node leads `group`. Returns `None` if this node is not the
-/// leader, or if the metadata already shows this leadership.
-fn report(core: &Core, state: &State, group: RaftGroupId) -> Option<LeaderReport> {
-    if group == RaftGroupId::METADATA {
-        return None;
-    }
-    let epoch = core.raft.group(group)?.role().serving_epoch()?;
-    let report = LeaderReport {
-        node_id: core.config.node_id,
-        epoch,
-    };
-    (state.replica_set(group)?.leader != Some(report)).then_some(report)
 }

@@ -3,22 +3,22 @@
 use floe_model::{NodeId, PartitionIndex, TopicName};
 use floe_rpc::PartitionKey;
 
-use crate::broker::Broker;
+use super::Leadership;
 use crate::error::Error;
 
-impl Broker {
+impl Leadership {
     /// Transfers the leadership of a partition to its preferred replica, and returns the leader afterwards.
     /// Returns `None` if the preferred replica was the leader already.
     ///
     /// # Errors
     /// The partition does not exist or has no leader.
-    pub async fn prefer_leader(
+    pub(crate) async fn prefer_leader(
         &self,
         topic: &TopicName,
         partition: PartitionIndex,
     ) -> Result<Option<NodeId>, Error> {
-        self.check_serving()?;
-        let topic_id = self.known_topic(topic).await?;
+        self.core.check_serving()?;
+        let topic_id = self.core.known_topic(topic).await?;
         let state = self.core.metadata.state();
         let key = PartitionKey {
             topic_id,
@@ -28,7 +28,11 @@ impl Broker {
             .partition(&key)
             .ok_or(Error::UnknownTopicOrPartition)?;
         let set = &found.replica_set;
-        let leader = || self.leader_of(&state, set.raft_group).map(|(node, _)| node);
+        let leader = || {
+            self.core
+                .leader_of(&state, set.raft_group)
+                .map(|(node, _)| node)
+        };
         if leader().is_some() && leader() == set.preferred_leader() {
             return Ok(None);
         }
@@ -48,8 +52,7 @@ impl Broker {
     }
 
     /// The preferred leader of a partition, and whether that node is alive.
-    #[must_use]
-    pub fn preferred_leader(
+    pub(crate) fn preferred_leader(
         &self,
         topic: &TopicName,
         partition: PartitionIndex,

@@ -18,6 +18,7 @@ use floe_model::{NodeId, RaftGroupId};
 use floe_raft::RaftGroup;
 use futures::future::join;
 
+use super::Leadership;
 use crate::core::Core;
 use crate::core::cluster::fitness::{Fitness, fitness};
 use crate::core::cluster::node_facts;
@@ -36,29 +37,30 @@ const ALL_MOVED_WITHIN: Duration = Duration::from_secs(3);
 const DRAINED_PER_CHECK: usize = 20;
 
 /// Runs until it is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(leadership: Arc<Leadership>) {
+    let core = &leadership.core;
     let mut before = Fitness::Fit;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let now = fitness(&core);
+        let now = fitness(core);
         if std::mem::replace(&mut before, now) != now {
             // Tell the peers first whether this node is able to lead. Otherwise they would transfer leadership back to
             // this node, based on its outdated status.
-            node_facts::broadcast(&core).await;
+            node_facts::broadcast(core).await;
         }
         if now != Fitness::Fit {
-            core.leadership.chosen_groups.lock().clear();
+            leadership.chosen_groups.lock().clear();
         }
-        let moves = moves(&core, now);
+        let moves = moves(&leadership, now);
         if moves.is_empty() {
             continue;
         }
         let count = moves.len();
         let moved = match now {
             Fitness::DiskSlow | Fitness::DiskFull | Fitness::Unfit => {
-                core.transfer_leaders(moves).await
+                leadership.transfer_leaders(moves).await
             }
-            Fitness::Fit | Fitness::Leaving => one_by_one(&core, now, moves).await,
+            Fitness::Fit | Fitness::Leaving => one_by_one(&leadership, now, moves).await,
         };
         tracing::info!(count, moved, fitness = ?now, "transferred leadership");
     }
@@ -66,16 +68,21 @@ pub(crate) async fn run(core: Arc<Core>) {
 
 /// Transfers the leadership of the Raft groups one at a time, so that only one group blocks its producers at any
 /// moment. Stops early if this node's ability to lead changes from the value in `begun`.
-async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
+async fn one_by_one(
+    leadership: &Leadership,
+    begun: Fitness,
+    moves: Vec<(RaftGroupId, NodeId)>,
+) -> u32 {
+    let core = &leadership.core;
     let count = u32::try_from(moves.len()).unwrap_or(u32::MAX);
     let pause = MOVE_PAUSE.min(ALL_MOVED_WITHIN / count);
     let mut moved = 0;
     for (group, _) in moves {
         // Choose the new leader again: the node chosen earlier may have fallen behind, or an operator may have elected
         // a leader in the meantime.
-        let node = target_leader(core, &core.metadata.state(), group, begun);
+        let node = target_leader(leadership, &core.metadata.state(), group, begun);
         let still_due = Vec::from_iter(node.map(|node| (group, node)));
-        let transfer = core.transfer_leaders(still_due);
+        let transfer = leadership.transfer_leaders(still_due);
         moved += join(transfer, tokio::time::sleep(pause)).await.0;
         if fitness(core) != begun {
             break;
@@ -85,7 +92,8 @@ async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId
 }
 
 /// The groups that this node should stop leading, each with its new leader.
-fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
+fn moves(leadership: &Leadership, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
+    let core = &leadership.core;
     let state = core.metadata.state();
     let groups: BTreeSet<RaftGroupId> = match fitness {
         // A healthy node gives up leadership only of the Raft groups whose preferred leader is another node.
@@ -102,8 +110,8 @@ fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
     };
     let groups = groups.into_iter().filter(|&id| id != RaftGroupId::METADATA);
     let groups = groups.chain([RaftGroupId::METADATA]);
-    let targets =
-        groups.filter_map(|group| Some((group, target_leader(core, &state, group, fitness)?)));
+    let targets = groups
+        .filter_map(|group| Some((group, target_leader(leadership, &state, group, fitness)?)));
     match fitness {
         Fitness::Leaving => targets.take(DRAINED_PER_CHECK).collect(),
         Fitness::Fit | Fitness::DiskSlow | Fitness::DiskFull | Fitness::Unfit => targets.collect(),
@@ -112,11 +120,12 @@ fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
 
 /// The node that should lead a group instead of this one, if any.
 fn target_leader(
-    core: &Core,
+    leadership: &Leadership,
     state: &State,
     group: RaftGroupId,
     fitness: Fitness,
 ) -> Option<NodeId> {
+    let core = &leadership.core;
     if group == RaftGroupId::METADATA {
         return next_controller(core, state, fitness);
     }
@@ -124,7 +133,7 @@ fn target_leader(
     raft.role().serving_epoch()?;
     let set = state.replica_set(group)?;
     match fitness {
-        Fitness::Fit => first_before_this(core, set, &raft),
+        Fitness::Fit => first_before_this(leadership, set, &raft),
         Fitness::Leaving | Fitness::Unfit => first_fit(core, set, &raft),
         Fitness::DiskSlow => {
             let is_drained = state.desired_state(core.config.node_id) != DesiredNodeState::Stay;
@@ -177,13 +186,14 @@ fn first_fit(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> 
 
 /// Returns the first node in the Raft group's replica list that comes before this node, is able to lead the group, and
 /// has been running long enough since its last restart.
-fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
+fn first_before_this(
+    leadership: &Leadership,
+    set: &ReplicaSet,
+    raft: &RaftGroup,
+) -> Option<NodeId> {
+    let core = &leadership.core;
     let me = core.config.node_id;
-    let is_chosen = core
-        .leadership
-        .chosen_groups
-        .lock()
-        .contains(&set.raft_group);
+    let is_chosen = leadership.chosen_groups.lock().contains(&set.raft_group);
     // With slow writes, a transfer would interrupt the group for seconds.
     if set.preferred_leader() == Some(me) || is_chosen || core.delays_elections(me) {
         return None;

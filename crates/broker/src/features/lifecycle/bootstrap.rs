@@ -8,18 +8,19 @@ use floe_metadata::{Command, MetadataRefusal, NodeRegistration};
 use floe_model::{Incarnation, NodeId, RaftGroupId};
 use floe_raft::OpenRaftGroupError;
 
+use super::Lifecycle;
 use crate::core::Core;
 use crate::core::cluster::node_facts;
 use crate::error::{Error, NodeFailure};
 use crate::features::cluster::listeners;
-use crate::features::leadership::transfer;
+use crate::features::leadership::{reporting, transfer};
 use crate::features::lifecycle::formation::{
     ask_for_replica, form_or_join, unfinished, watch_for_seekers,
 };
 use crate::features::lifecycle::restore::witness;
 use crate::features::lifecycle::{removal, restore, seeds};
 use crate::features::replicas::{reconciler, reconfiguration};
-use crate::features::{controller, healing, leadership};
+use crate::features::{controller, healing};
 use crate::metadata::{METADATA_TIMEOUT, MetadataMachine, MetadataPublisher, ProposalError};
 
 /// The interval between attempts to write the creation of a new cluster to the metadata log.
@@ -33,26 +34,27 @@ const REGISTER_FIRST: Duration = Duration::from_secs(2);
 const FOUNDING_AGE_MAX_MS: u64 = 60_000;
 
 /// Joins the cluster, then starts the background tasks that follow its metadata.
-pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
-    core.spawn_until_stop(restore::run(Arc::clone(&core), publisher.clone()));
-    let (joined, foreign) = tokio::join!(join(&core, publisher), foreign_disk(&core));
+pub(crate) async fn run(lifecycle: Arc<Lifecycle>, publisher: MetadataPublisher) {
+    let core = &lifecycle.core;
+    core.spawn_until_stop(restore::run(Arc::clone(&lifecycle), publisher.clone()));
+    let (joined, foreign) = tokio::join!(join(&lifecycle, publisher), foreign_disk(&lifecycle));
     if let Some(failure) = joined.err().or(foreign) {
         core.fail(failure);
         return;
     }
-    reconciler::follow_peers(&core);
-    witness::note_loaded(&core).await;
-    core.spawn_until_stop(complete_founding(Arc::clone(&core)));
-    core.spawn_until_stop(reconciler::run(Arc::clone(&core)));
-    core.spawn_until_stop(leadership::run(Arc::clone(&core)));
-    core.spawn_until_stop(reconfiguration::run(Arc::clone(&core)));
-    core.spawn_until_stop(transfer::run(Arc::clone(&core)));
-    core.spawn_until_stop(controller::run(Arc::clone(&core)));
-    core.spawn_until_stop(removal::watch(Arc::clone(&core)));
-    match register(&core).await {
+    reconciler::follow_peers(&lifecycle.replicas);
+    witness::note_loaded(&lifecycle).await;
+    core.spawn_until_stop(complete_founding(Arc::clone(&lifecycle)));
+    core.spawn_until_stop(reconciler::run(Arc::clone(&lifecycle.replicas)));
+    core.spawn_until_stop(reporting::run(Arc::clone(&lifecycle.leadership)));
+    core.spawn_until_stop(reconfiguration::run(Arc::clone(core)));
+    core.spawn_until_stop(transfer::run(Arc::clone(&lifecycle.leadership)));
+    core.spawn_until_stop(controller::run(Arc::clone(&lifecycle.controller)));
+    core.spawn_until_stop(removal::watch(Arc::clone(&lifecycle)));
+    match register(&lifecycle).await {
         Ok(()) => {
-            listeners::register(&core).await;
-            restore::trim_starts(&core).await;
+            listeners::register(core).await;
+            restore::trim_starts(core).await;
         }
         Err(failure) => core.fail(failure),
     }
@@ -61,15 +63,16 @@ pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
 /// Checks whether the seed nodes belong to a different cluster than this node's data directory does. The check must run
 /// before the metadata in the directory is used, because that metadata would make the node connect to the peers of the
 /// directory's cluster instead of to the seeds.
-async fn foreign_disk(core: &Core) -> Option<NodeFailure> {
-    core.lifecycle.identity.cluster_id?;
-    seeds::check(core).await
+async fn foreign_disk(lifecycle: &Lifecycle) -> Option<NodeFailure> {
+    lifecycle.core.process.identity.cluster_id?;
+    seeds::check(lifecycle).await
 }
 
-async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailure> {
+async fn join(lifecycle: &Lifecycle, publisher: MetadataPublisher) -> Result<(), NodeFailure> {
+    let core = &lifecycle.core;
     let spec = match core.raft.stored_spec(RaftGroupId::METADATA) {
         Some(spec) => Some(spec),
-        None => form_or_join(core).await?,
+        None => form_or_join(lifecycle).await?,
     };
     // An outdated replica is loaded for the addresses of the peers, but only until its successor is known.
     let starts = core.journal.starts();
@@ -95,22 +98,21 @@ async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailu
 
 /// If this node is the first controller of a new cluster, writes the creation of the cluster to the metadata log.
 /// Writing that entry requires a response from every seed node.
-async fn complete_founding(core: Arc<Core>) {
+async fn complete_founding(lifecycle: Arc<Lifecycle>) {
+    let core = &lifecycle.core;
     loop {
         if core.metadata.state().formation().is_some() {
-            note_shared_founding(&core).await;
-            unfinished::finish(&core).await;
+            note_shared_founding(&lifecycle).await;
+            unfinished::finish(core).await;
             return;
         }
         if core.controller.is_here()
-            && let Some(command) = founding_command(&core).await
+            && let Some(command) = founding_command(&lifecycle).await
         {
             match core.controller.propose(&command, METADATA_TIMEOUT).await {
                 Ok(_) => {
-                    core.lifecycle
-                        .founded_at
-                        .get_or_init(|| core.env.clock.now());
-                    core.spawn_until_stop(watch_for_seekers(Arc::clone(&core)));
+                    core.process.founded_at.get_or_init(|| core.env.clock.now());
+                    core.spawn_until_stop(watch_for_seekers(Arc::clone(core)));
                 }
                 Err(ProposalError::Refused(MetadataRefusal::AlreadyFormed)) => {}
                 Err(error) => {
@@ -137,9 +139,10 @@ async fn complete_founding(core: Arc<Core>) {
 
 /// Lets every founder treat the cluster as new, because the first controller may be replaced before it has raised the
 /// feature level. The exception is a cluster with a node that is meant to keep the level down.
-async fn note_shared_founding(core: &Core) {
-    let identity = &core.lifecycle.identity;
-    let founding = core.lifecycle.founding.lock().clone();
+async fn note_shared_founding(lifecycle: &Lifecycle) {
+    let core = &lifecycle.core;
+    let identity = &core.process.identity;
+    let founding = lifecycle.founding.lock().clone();
     let founders = founding.map(|one| one.founders).unwrap_or_default();
     let is_founder = founders
         .iter()
@@ -163,20 +166,19 @@ async fn note_shared_founding(core: &Core) {
             || heard.is_some_and(|heard| heard.facts.is_upgrade_manual)
     };
     if !core.peers().into_iter().any(keeps_level) {
-        core.lifecycle
-            .founded_at
-            .get_or_init(|| core.env.clock.now());
+        core.process.founded_at.get_or_init(|| core.env.clock.now());
     }
 }
 
-async fn founding_command(core: &Core) -> Option<Command> {
-    let mut seeds = vec![core.lifecycle.registration.clone()];
-    let configured = core.lifecycle.seeds.iter().map(|(seed, _)| *seed);
+async fn founding_command(lifecycle: &Lifecycle) -> Option<Command> {
+    let core = &lifecycle.core;
+    let mut seeds = vec![core.process.registration.clone()];
+    let configured = core.process.seeds.iter().map(|(seed, _)| *seed);
     let others: Vec<_> = configured
         .filter(|&seed| seed != core.config.node_id)
         .collect();
     for peer in others {
-        seeds.push(ask_registration(core, peer).await?);
+        seeds.push(ask_registration(lifecycle, peer).await?);
     }
     // The entry that records the creation of the cluster must name the disks that hold the initial metadata replicas.
     // If a seed node has had its disk replaced in the meantime, the metadata is updated when that node registers.
@@ -195,8 +197,8 @@ async fn founding_command(core: &Core) -> Option<Command> {
     })
 }
 
-async fn ask_registration(core: &Core, peer: NodeId) -> Option<NodeRegistration> {
-    let state = seeds::ask(core, peer).await?;
+async fn ask_registration(lifecycle: &Lifecycle, peer: NodeId) -> Option<NodeRegistration> {
+    let state = seeds::ask(lifecycle, peer).await?;
     match floe_metadata::decode(&state.registration) {
         Ok((_, Command::RegisterNode { node, .. })) => Some(node),
         Ok(_) => None,
@@ -208,7 +210,8 @@ async fn ask_registration(core: &Core, peer: NodeId) -> Option<NodeRegistration>
 }
 
 /// Registers this process and its disk with the controller, unless the metadata already has this registration.
-async fn register(core: &Core) -> Result<(), NodeFailure> {
+async fn register(lifecycle: &Lifecycle) -> Result<(), NodeFailure> {
+    let core = &lifecycle.core;
     core.metadata
         .wait_for(|view| view.state.formation().is_some())
         .await;
@@ -217,12 +220,12 @@ async fn register(core: &Core) -> Result<(), NodeFailure> {
         restore::until_released(core).await;
         let state = core.metadata.state();
         let recorded = state.node(core.config.node_id);
-        if recorded.is_some_and(|node| node.registration == core.lifecycle.registration) {
-            core.lifecycle.objections.forget();
+        if recorded.is_some_and(|node| node.registration == core.process.registration) {
+            lifecycle.objections.forget();
             return Ok(());
         }
         let command = Command::RegisterNode {
-            node: core.lifecycle.registration.clone(),
+            node: core.process.registration.clone(),
             at_ms: core.env.clock.wall_ms(),
         };
         // The registration overwrites the start that the controller knows, so the controller must check that first.
@@ -233,22 +236,22 @@ async fn register(core: &Core) -> Result<(), NodeFailure> {
         };
         match proposed {
             Ok(_) => {
-                core.lifecycle.objections.forget();
+                lifecycle.objections.forget();
                 return Ok(());
             }
-            Err(ProposalError::Refused(refusal)) => seeds::handle_refusal(core, refusal)?,
+            Err(ProposalError::Refused(refusal)) => seeds::handle_refusal(lifecycle, refusal)?,
             Err(ProposalError::NoOutcome(Error::NotController(_))) => {}
             Err(ProposalError::NoOutcome(failure)) => {
                 tracing::warn!(%failure, "could not register with the controller; retrying");
             }
         }
-        if let Some(failure) = seeds::check(core).await {
+        if let Some(failure) = seeds::check(lifecycle).await {
             return Err(failure);
         }
         // Also try to register through the seed nodes. If the cluster has replaced this node's disk with another, the
         // local metadata is no longer updated and may name no controller.
-        ask_for_replica(core).await?;
-        limit = match reaches_nobody(core) || core.lifecycle.objections.count() > 0 {
+        ask_for_replica(lifecycle).await?;
+        limit = match reaches_nobody(core) || lifecycle.objections.count() > 0 {
             true => REGISTER_FIRST,
             false => METADATA_TIMEOUT,
         };

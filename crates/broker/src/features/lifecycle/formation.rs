@@ -8,7 +8,7 @@
 //! - The cluster id is durable on the founder before any other node learns it.
 
 pub(crate) mod init;
-pub(crate) mod unfinished;
+pub(super) mod unfinished;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use floe_raft::{CallError, RaftGroupSpec, Voter};
 use floe_rpc::{ClusterReply, ClusterRequest, Founder, FoundingRecord, Payload, SeedState};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
+use super::Lifecycle;
 use crate::config::Bootstrap;
 use crate::core::Core;
 use crate::error::NodeFailure;
@@ -59,64 +60,72 @@ enum Seeds {
 
 /// Founds or joins the cluster, and returns this node's replica of the metadata group. Returns `None` if the disk was
 /// restored, because the node then needs a new replica.
-pub(crate) async fn form_or_join(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
+pub(crate) async fn form_or_join(
+    lifecycle: &Lifecycle,
+) -> Result<Option<RaftGroupSpec>, NodeFailure> {
+    let core = &lifecycle.core;
     if core.config.bootstrap != Bootstrap::Manual {
         wait_for_caller(core).await;
-        return rounds(core, POLL).await;
+        return rounds(lifecycle, POLL).await;
     }
-    if seeds::awaits_init(core) {
+    if seeds::awaits_init(lifecycle) {
         tracing::info!(
             "this node belongs to no cluster; it joins one that it finds, or waits for floe cluster init"
         );
     }
     let members = async {
         loop {
-            ask_possible_members(core).await;
+            ask_possible_members(lifecycle).await;
             tokio::time::sleep(MEMBERS_INTERVAL).await;
         }
     };
     tokio::select! {
-        joined = rounds(core, MANUAL_POLL) => joined,
+        joined = rounds(lifecycle, MANUAL_POLL) => joined,
         never = members => never,
     }
 }
 
-async fn rounds(core: &Core, pause: Duration) -> Result<Option<RaftGroupSpec>, NodeFailure> {
+async fn rounds(
+    lifecycle: &Lifecycle,
+    pause: Duration,
+) -> Result<Option<RaftGroupSpec>, NodeFailure> {
+    let core = &lifecycle.core;
     loop {
         let is_restored = core.journal.starts().outdated_below().is_some();
         if is_restored && core.journal.identity().cluster_id.is_some() {
             return Ok(None);
         }
-        if let Some(spec) = round(core).await? {
+        if let Some(spec) = round(lifecycle).await? {
             return Ok(Some(spec));
         }
         tokio::time::sleep(core.env.rng.jitter(pause, pause)).await;
     }
 }
 
-async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
+async fn round(lifecycle: &Lifecycle) -> Result<Option<RaftGroupSpec>, NodeFailure> {
+    let core = &lifecycle.core;
     let is_automatic = core.config.bootstrap != Bootstrap::Manual;
     if is_automatic {
-        ask_possible_members(core).await;
+        ask_possible_members(lifecycle).await;
     }
-    let _turn = core.lifecycle.formation_turn.lock().await;
-    if core.lifecycle.founding.lock().is_none() {
-        match survey(core).await? {
-            Seeds::InCluster { founding, .. } => return join(core, founding).await,
+    let _turn = lifecycle.formation_turn.lock().await;
+    if lifecycle.founding.lock().is_none() {
+        match survey(lifecycle).await? {
+            Seeds::InCluster { founding, .. } => return join(lifecycle, founding).await,
             Seeds::Empty(answers) if is_automatic && may_found(core) => {
-                found(core, &answers).await?;
+                found(lifecycle, &answers).await?;
             }
             Seeds::Empty(_) | Seeds::KnownMember(_) | Seeds::Missing(_) => {}
         }
     }
-    let Some(founding) = core.lifecycle.founding.lock().clone() else {
+    let Some(founding) = lifecycle.founding.lock().clone() else {
         return Ok(None);
     };
     // Wait until the other seed nodes have learned of the new cluster, which they do the next time they probe this
     // node. An election that starts before they can vote wastes one election timeout, so this wait is limited to that
     // same time.
-    drop(tokio::time::timeout(READY, others_ready(core, &founding)).await);
-    Ok(Some(spec(core, ReplicaId(1), &founding)))
+    drop(tokio::time::timeout(READY, others_ready(lifecycle, &founding)).await);
+    Ok(Some(spec(lifecycle, ReplicaId(1), &founding)))
 }
 
 /// An only seed that has begun to join a cluster must not found a second one with the same id after a restart.
@@ -126,32 +135,33 @@ fn may_found(core: &Core) -> bool {
         .identity()
         .cluster_id
         .is_some_and(|id| !is_own(core, id));
-    core.is_lowest_seed() && !(is_joining && core.lifecycle.seeds.len() == 1)
+    core.is_lowest_seed() && !(is_joining && core.process.seeds.len() == 1)
 }
 
 /// A new cluster id. Its first half comes from the id of this disk, so that the node recognizes it after a restart.
 fn new_cluster_id(core: &Core) -> ClusterId {
     let mut id = core.env.rng.bytes16();
-    id[..8].copy_from_slice(&core.lifecycle.identity.node_uuid.0[..8]);
+    id[..8].copy_from_slice(&core.process.identity.node_uuid.0[..8]);
     ClusterId(id)
 }
 
 /// Whether this node generated the cluster id.
 pub(crate) fn is_own(core: &Core, cluster_id: ClusterId) -> bool {
-    cluster_id.0[..8] == core.lifecycle.identity.node_uuid.0[..8]
+    cluster_id.0[..8] == core.process.identity.node_uuid.0[..8]
 }
 
-async fn survey(core: &Core) -> Result<Seeds, NodeFailure> {
+async fn survey(lifecycle: &Lifecycle) -> Result<Seeds, NodeFailure> {
+    let core = &lifecycle.core;
     let others = core.other_seeds();
-    let answers = probe(core, &others).await;
-    if let Some(failure) = seeds::verdict(core) {
+    let answers = probe(lifecycle, &others).await;
+    if let Some(failure) = seeds::verdict(lifecycle) {
         return Err(failure);
     }
     let missing = others
         .iter()
         .copied()
         .find(|seed| answers.iter().all(|(peer, _)| peer != seed));
-    if let Some(seed) = missing.filter(|_| core.lifecycle.objections.is_disk_unmarked()) {
+    if let Some(seed) = missing.filter(|_| lifecycle.objections.is_disk_unmarked()) {
         return Ok(Seeds::Missing(seed));
     }
     for (peer, answer) in &answers {
@@ -165,7 +175,7 @@ async fn survey(core: &Core) -> Result<Seeds, NodeFailure> {
     }
     if let Some((member, founding)) = agreed_founding(&answers)? {
         return Ok(
-            match core.lifecycle.objections.is_id_taken(core.config.node_id) {
+            match lifecycle.objections.is_id_taken(core.config.node_id) {
                 // Joining would replace the disk of a running node that has the same node id.
                 true => Seeds::KnownMember(member),
                 false => Seeds::InCluster { member, founding },
@@ -173,7 +183,7 @@ async fn survey(core: &Core) -> Result<Seeds, NodeFailure> {
         );
     }
     note_caller(core);
-    if let Some(&member) = core.lifecycle.discovered_members.lock().keys().next() {
+    if let Some(&member) = core.process.discovered_members.lock().keys().next() {
         return Ok(Seeds::KnownMember(member));
     }
     if let Some((peer, _)) = answers.iter().find(|(_, answer)| !answer.seeds_agree) {
@@ -186,7 +196,7 @@ async fn survey(core: &Core) -> Result<Seeds, NodeFailure> {
 pub(super) fn expects_callers(core: &Core) -> bool {
     match core.config.bootstrap {
         Bootstrap::AtOnce => {
-            core.other_seeds().is_empty() && !is_local(&core.lifecycle.registration.peer_addr)
+            core.other_seeds().is_empty() && !is_local(&core.process.registration.peer_addr)
         }
         Bootstrap::UnlessContacted | Bootstrap::Manual => true,
     }
@@ -198,11 +208,7 @@ pub(super) fn expects_callers(core: &Core) -> bool {
 /// at least once a second, so waiting lets the seeds rejoin instead of creating a second cluster.
 async fn wait_for_caller(core: &Core) {
     if expects_callers(core) && core.is_lowest_seed() {
-        let running_for = core
-            .env
-            .clock
-            .now()
-            .saturating_sub(core.lifecycle.started_at);
+        let running_for = core.env.clock.now().saturating_sub(core.process.started_at);
         let mut caller = core.raft.caller();
         let mut wait = async |limit| {
             // A timeout is expected here.
@@ -228,11 +234,11 @@ fn note_caller(core: &Core) {
 }
 
 fn note_member(core: &Core, node: NodeId, peer_addr: &str) {
-    if core.lifecycle.seeds.iter().any(|(seed, _)| *seed == node) {
+    if core.process.seeds.iter().any(|(seed, _)| *seed == node) {
         return;
     }
     let before = core
-        .lifecycle
+        .process
         .discovered_members
         .lock()
         .insert(node, peer_addr.to_owned());
@@ -243,7 +249,8 @@ fn note_member(core: &Core, node: NodeId, peer_addr: &str) {
 }
 
 /// Looks for an existing cluster whose members cannot contact this node, because DNS still has its previous address.
-async fn ask_possible_members(core: &Core) {
+async fn ask_possible_members(lifecycle: &Lifecycle) {
+    let core = &lifecycle.core;
     if !core.other_seeds().is_empty() || core.config.possible_members.is_empty() {
         return;
     }
@@ -257,7 +264,7 @@ async fn ask_possible_members(core: &Core) {
     let members =
         cluster_check::existing_members(&core.config, &core.env, own.unwrap_or_else(unused)).await;
     // A cluster that this node has founded meanwhile is no other cluster.
-    if core.lifecycle.founding.lock().is_none() {
+    if lifecycle.founding.lock().is_none() {
         for member in members {
             note_member(core, member.node_id, &member.peer_addr);
         }
@@ -324,10 +331,10 @@ fn agreed_founding(
 }
 
 /// Probes the given seeds, and returns the responses ordered by node id. Seeds that do not respond are omitted.
-async fn probe(core: &Core, others: &[NodeId]) -> Vec<(NodeId, SeedState)> {
+async fn probe(lifecycle: &Lifecycle, others: &[NodeId]) -> Vec<(NodeId, SeedState)> {
     let asked = others
         .iter()
-        .map(|&peer| async move { Some((peer, seeds::ask(core, peer).await?)) });
+        .map(|&peer| async move { Some((peer, seeds::ask(lifecycle, peer).await?)) });
     let mut answers: Vec<_> = asked
         .collect::<FuturesUnordered<_>>()
         .filter_map(std::future::ready)
@@ -338,8 +345,12 @@ async fn probe(core: &Core, others: &[NodeId]) -> Vec<(NodeId, SeedState)> {
 }
 
 /// Creates the cluster id and the record from which the other seeds learn of the new cluster.
-async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<ClusterId, NodeFailure> {
-    let mut disks = vec![(core.config.node_id, core.lifecycle.identity.node_uuid)];
+async fn found(
+    lifecycle: &Lifecycle,
+    answers: &[(NodeId, SeedState)],
+) -> Result<ClusterId, NodeFailure> {
+    let core = &lifecycle.core;
+    let mut disks = vec![(core.config.node_id, core.process.identity.node_uuid)];
     disks.extend(
         answers
             .iter()
@@ -365,11 +376,11 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<ClusterId
         cluster_id,
         founders,
     };
-    *core.lifecycle.founding.lock() = Some(founding);
+    *lifecycle.founding.lock() = Some(founding);
     Ok(cluster_id)
 }
 
-async fn others_ready(core: &Core, founding: &FoundingRecord) {
+async fn others_ready(lifecycle: &Lifecycle, founding: &FoundingRecord) {
     let others: Vec<_> = founding
         .founders
         .iter()
@@ -377,10 +388,10 @@ async fn others_ready(core: &Core, founding: &FoundingRecord) {
         .collect();
     let others: Vec<_> = others
         .into_iter()
-        .filter(|&id| id != core.config.node_id)
+        .filter(|&id| id != lifecycle.core.config.node_id)
         .collect();
     loop {
-        let answers = probe(core, &others).await;
+        let answers = probe(lifecycle, &others).await;
         if answers
             .iter()
             .filter(|(_, answer)| answer.founding.is_some())
@@ -393,29 +404,36 @@ async fn others_ready(core: &Core, founding: &FoundingRecord) {
     }
 }
 
-async fn join(core: &Core, founding: FoundingRecord) -> Result<Option<RaftGroupSpec>, NodeFailure> {
+async fn join(
+    lifecycle: &Lifecycle,
+    founding: FoundingRecord,
+) -> Result<Option<RaftGroupSpec>, NodeFailure> {
+    let core = &lifecycle.core;
     adopt(core, founding.cluster_id).await?;
     let me = |founder: &&Founder| {
         founder.node_id == core.config.node_id
-            && founder.node_uuid == core.lifecycle.identity.node_uuid
+            && founder.node_uuid == core.process.identity.node_uuid
     };
     if let Some(founder) = founding.founders.iter().find(me) {
-        return Ok(Some(spec(core, founder.replica_id, &founding)));
+        return Ok(Some(spec(lifecycle, founder.replica_id, &founding)));
     }
-    let Some(replica_id) = ask_for_replica(core).await? else {
+    let Some(replica_id) = ask_for_replica(lifecycle).await? else {
         return Ok(None);
     };
     let founding = FoundingRecord {
         founders: Vec::new(),
         ..founding
     };
-    Ok(Some(spec(core, replica_id, &founding)))
+    Ok(Some(spec(lifecycle, replica_id, &founding)))
 }
 
 /// Registers this node through the seeds, and returns the id of its replica in the metadata group.
-pub(crate) async fn ask_for_replica(core: &Core) -> Result<Option<ReplicaId>, NodeFailure> {
+pub(crate) async fn ask_for_replica(
+    lifecycle: &Lifecycle,
+) -> Result<Option<ReplicaId>, NodeFailure> {
+    let core = &lifecycle.core;
     let command = floe_metadata::Command::RegisterNode {
-        node: core.lifecycle.registration.clone(),
+        node: core.process.registration.clone(),
         at_ms: core.env.clock.wall_ms(),
     };
     let command = Payload::from(floe_metadata::encode(&command));
@@ -445,12 +463,12 @@ pub(crate) async fn ask_for_replica(core: &Core) -> Result<Option<ReplicaId>, No
                     .stored_spec(RaftGroupId::METADATA)
                     .map(|spec| spec.replica_id);
                 if stored.is_some_and(|stored| stored < metadata_replica) && !core.raft.is_held() {
-                    core.note_restored(Evidence::MetadataReplica);
+                    lifecycle.note_restored(Evidence::MetadataReplica);
                 }
                 return Ok(Some(metadata_replica));
             }
             Ok(Err(floe_metadata::MetadataRefusal::NotFormed)) => {}
-            Ok(Err(refusal)) => seeds::handle_refusal(core, refusal)?,
+            Ok(Err(refusal)) => seeds::handle_refusal(lifecycle, refusal)?,
             Ok(Ok(applied)) => tracing::error!(?applied, "unexpected result of a registration"),
             Err(error) => tracing::error!(%error, "could not decode the result of a registration"),
         }
@@ -477,13 +495,13 @@ async fn adopt(core: &Core, cluster_id: ClusterId) -> Result<(), NodeFailure> {
     }
 }
 
-fn spec(core: &Core, replica_id: ReplicaId, founding: &FoundingRecord) -> RaftGroupSpec {
+fn spec(lifecycle: &Lifecycle, replica_id: ReplicaId, founding: &FoundingRecord) -> RaftGroupSpec {
     let voter = |founder: &Founder| Voter {
         replica_id: founder.replica_id,
         node_id: founder.node_id,
         node_uuid: founder.node_uuid,
     };
-    *core.lifecycle.founding.lock() = Some(founding.clone());
+    *lifecycle.founding.lock() = Some(founding.clone());
     RaftGroupSpec {
         group: RaftGroupId::METADATA,
         kind: LogKind::State,

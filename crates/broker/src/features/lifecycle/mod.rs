@@ -1,9 +1,72 @@
-//! The life cycle of a node: start, cluster formation, shutdown, removal and disaster recovery.
+//! This node's membership in the cluster: forming or joining one, rebuilding after a restore, and removal.
 
 pub(crate) mod bootstrap;
 pub(crate) mod cluster_check;
+mod findings;
 pub(crate) mod formation;
-pub(crate) mod objections;
-pub(crate) mod removal;
+pub(crate) mod joining_peers;
+mod objections;
+mod removal;
 pub(crate) mod restore;
 pub(crate) mod seeds;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use floe_metadata::State;
+use floe_model::NodeId;
+use floe_rpc::{FindingReport, FoundingRecord};
+use parking_lot::Mutex;
+
+use self::objections::Objections;
+use self::restore::state::RestoreState;
+use self::seeds::MissingSeed;
+use crate::core::{Core, Feature};
+use crate::features::controller::Controller;
+use crate::features::leadership::Leadership;
+use crate::features::replicas::Replicas;
+
+/// Joins the cluster, and then starts the tasks that need its metadata.
+pub(crate) struct Lifecycle {
+    core: Arc<Core>,
+    replicas: Arc<Replicas>,
+    leadership: Arc<Leadership>,
+    controller: Arc<Controller>,
+    /// The record of the cluster's formation, which this node returns to peers that probe it.
+    founding: Mutex<Option<FoundingRecord>>,
+    /// Held while this node decides whether to create or join a cluster.
+    formation_turn: tokio::sync::Mutex<()>,
+    restore: RestoreState,
+    objections: Objections,
+    /// The seed nodes that did not answer this node's last probe.
+    missing_seeds: Mutex<BTreeMap<NodeId, MissingSeed>>,
+}
+
+impl Lifecycle {
+    pub(crate) fn new(
+        core: &Arc<Core>,
+        replicas: &Arc<Replicas>,
+        leadership: &Arc<Leadership>,
+        controller: &Arc<Controller>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            replicas: Arc::clone(replicas),
+            leadership: Arc::clone(leadership),
+            controller: Arc::clone(controller),
+            founding: Mutex::default(),
+            formation_turn: tokio::sync::Mutex::default(),
+            restore: RestoreState::default(),
+            objections: Objections::default(),
+            missing_seeds: Mutex::default(),
+        })
+    }
+}
+
+impl Feature for Lifecycle {
+    fn findings(&self, state: &State) -> Vec<FindingReport> {
+        let mut found = findings::check(self);
+        found.extend(restore::findings::check(self, state));
+        found
+    }
+}

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use floe_metadata::{DesiredNodeState, State};
 
+use super::Lifecycle;
 use crate::core::Core;
 use crate::error::NodeFailure;
 use crate::features::lifecycle::formation::ask_for_replica;
@@ -17,17 +18,18 @@ use crate::metadata::METADATA_TIMEOUT;
 const DECOMMISSIONED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
-pub(crate) async fn watch(core: Arc<Core>) {
+pub(crate) async fn watch(lifecycle: Arc<Lifecycle>) {
+    let core = &lifecycle.core;
     let failure = tokio::select! {
-        failure = removed_from_metadata(&core) => failure,
-        failure = registration_refused(&core) => failure,
+        failure = removed_from_metadata(core) => failure,
+        failure = registration_refused(&lifecycle) => failure,
     };
     core.fail(failure);
 }
 
 /// Waits until the metadata shows that this node was removed.
 async fn removed_from_metadata(core: &Core) -> NodeFailure {
-    let (node_id, node_uuid) = (core.config.node_id, core.lifecycle.identity.node_uuid);
+    let (node_id, node_uuid) = (core.config.node_id, core.process.identity.node_uuid);
     let is_removed = |state: &State| state.node(node_id).is_none() && state.is_retired(&node_uuid);
     let removed = core.metadata.wait_for(|view| is_removed(&view.state));
     drop(removed.await);
@@ -36,7 +38,8 @@ async fn removed_from_metadata(core: &Core) -> NodeFailure {
 
 /// Returns once the cluster refuses this node's registration. The node tries to register again whenever it fails to
 /// confirm with the controller that its local metadata is current.
-async fn registration_refused(core: &Core) -> NodeFailure {
+async fn registration_refused(lifecycle: &Lifecycle) -> NodeFailure {
+    let core = &lifecycle.core;
     let is_leaving =
         |state: &State| state.desired_state(core.config.node_id) == DesiredNodeState::Remove;
     loop {
@@ -46,7 +49,7 @@ async fn registration_refused(core: &Core) -> NodeFailure {
             tokio::time::sleep(DECOMMISSIONED_INTERVAL).await;
         }
         if core.confirmer.confirm(METADATA_TIMEOUT).await.is_err()
-            && let Err(failure) = ask_for_replica(core).await
+            && let Err(failure) = ask_for_replica(lifecycle).await
         {
             return failure;
         }

@@ -10,9 +10,10 @@
 //! - An outdated replica is discarded only after its Raft group has committed its removal (ADR 14).
 
 mod detection;
+pub(super) mod findings;
 mod rebuild;
 mod release;
-pub(crate) mod state;
+pub(super) mod state;
 pub(crate) mod witness;
 
 use std::convert::Infallible;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use floe_journal::StartHistory;
 
 use self::state::Evidence;
+use super::Lifecycle;
 use crate::core::Core;
 use crate::error::NodeFailure;
 use crate::metadata::MetadataPublisher;
@@ -32,36 +34,41 @@ const POLL: Duration = Duration::from_millis(5);
 const RETRY: Duration = Duration::from_millis(200);
 
 /// Runs until it is dropped, or until the node fails.
-pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
-    core.spawn_until_stop(release::follow_callers(Arc::clone(&core)));
+pub(crate) async fn run(lifecycle: Arc<Lifecycle>, publisher: MetadataPublisher) {
+    let core = &lifecycle.core;
+    core.spawn_until_stop(release::follow_callers(Arc::clone(&lifecycle)));
     loop {
         let evidence = tokio::select! {
             biased;
-            evidence = detection::find_evidence(&core) => evidence,
-            Err(failure) = recover(&core, &publisher) => return core.fail(failure),
+            evidence = detection::find_evidence(&lifecycle) => evidence,
+            Err(failure) = recover(&lifecycle, &publisher) => return core.fail(failure),
         };
         core.raft.set_held(true);
         tracing::error!(%evidence, "the data directory was restored from an older snapshot or backup; this node does not vote until its replicas are rebuilt");
-        record(&core, move |starts| starts.note_restore(evidence.start())).await;
-        core.lifecycle.restore.evidence.send_replace(None);
+        record(core, move |starts| starts.note_restore(evidence.start())).await;
+        lifecycle.restore.evidence.send_replace(None);
     }
 }
 
 /// Releases the node once that is safe, and replaces its outdated replicas.
-async fn recover(core: &Core, publisher: &MetadataPublisher) -> Result<Infallible, NodeFailure> {
+async fn recover(
+    lifecycle: &Lifecycle,
+    publisher: &MetadataPublisher,
+) -> Result<Infallible, NodeFailure> {
+    let core = &lifecycle.core;
     if core.journal.starts().is_all_outdated() {
-        rebuild::retire_metadata_replica(core).await?;
+        rebuild::retire_metadata_replica(lifecycle).await?;
     }
     let first_new = core.journal.starts().outdated_below();
     if let Some(first_new) = first_new {
-        rebuild::open_metadata_replica(core, publisher, first_new).await?;
+        rebuild::open_metadata_replica(lifecycle, publisher, first_new).await?;
     }
     if core.raft.is_held() {
-        release::until_checked(core).await;
+        release::until_checked(lifecycle).await;
         core.raft.set_held(false);
     }
     if first_new.is_some() {
-        rebuild::replace_other_replicas(core).await;
+        rebuild::replace_other_replicas(lifecycle).await;
     }
     std::future::pending().await
 }
@@ -91,9 +98,9 @@ pub(crate) async fn trim_starts(core: &Core) {
     }
 }
 
-impl Core {
+impl Lifecycle {
     /// Reports evidence of a restore to the task that handles it.
     pub(crate) fn note_restored(&self, evidence: Evidence) {
-        self.lifecycle.restore.evidence.send_replace(Some(evidence));
+        self.restore.evidence.send_replace(Some(evidence));
     }
 }

@@ -11,8 +11,9 @@ use floe_raft::CallError;
 use floe_rpc::{ClusterReply, ClusterRequest, Refusal, SeedState};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
+use super::Lifecycle;
 use crate::config::Bootstrap;
-use crate::core::{Core, MissingSeed};
+use crate::core::Core;
 use crate::error::NodeFailure;
 use crate::features::lifecycle::objections::Objection;
 use crate::features::lifecycle::restore::state::Evidence;
@@ -26,6 +27,14 @@ const REPLACED_LIMIT: Duration = Duration::from_secs(3);
 /// Missing seeds are logged only after this delay, because nodes that start together need a moment to connect.
 const MISSING_LOGGED_AFTER: Duration = Duration::from_secs(2);
 
+/// A seed that does not answer.
+pub(crate) struct MissingSeed {
+    /// When the first probe failed.
+    pub(crate) since: Duration,
+    /// The cause that was logged last.
+    pub(crate) logged: Option<String>,
+}
+
 /// A seed node whose response this node needs in order to create or join a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AwaitedSeed {
@@ -35,10 +44,11 @@ pub(crate) struct AwaitedSeed {
 }
 
 /// Probes a seed for its identity and cluster. Returns `None` if the seed is unreachable or refuses this node.
-pub(crate) async fn ask(core: &Core, seed: NodeId) -> Option<SeedState> {
+pub(crate) async fn ask(lifecycle: &Lifecycle, seed: NodeId) -> Option<SeedState> {
+    let core = &lifecycle.core;
     let request = ClusterRequest::ProbeSeed {
         cluster_name: core.config.cluster_name.clone(),
-        seeds: core.lifecycle.seeds.clone(),
+        seeds: core.process.seeds.clone(),
     };
     let answer = core.raft.cluster_call(seed, request, ANSWER).await;
     let (state, refusal) = match answer {
@@ -50,23 +60,24 @@ pub(crate) async fn ask(core: &Core, seed: NodeId) -> Option<SeedState> {
             (None, None)
         }
     };
-    core.lifecycle
+    lifecycle
         .objections
         .note(seed, refusal, core.env.clock.now());
-    note_answer(core, seed, state.is_some());
+    note_answer(lifecycle, seed, state.is_some());
     state
 }
 
 /// Records whether a seed node responded to a probe. While the creation of the cluster is waiting for that seed, each
 /// new reason for the missing response is logged once.
-fn note_answer(core: &Core, seed: NodeId, has_answered: bool) {
-    let missing_seeds = &core.health.missing_seeds;
+fn note_answer(lifecycle: &Lifecycle, seed: NodeId, has_answered: bool) {
+    let core = &lifecycle.core;
+    let missing_seeds = &lifecycle.missing_seeds;
     if has_answered {
         missing_seeds.lock().remove(&seed);
         return;
     }
     let now = core.env.clock.now();
-    let awaited = awaited(core).into_iter().find(|one| one.seed == seed);
+    let awaited = awaited(lifecycle).into_iter().find(|one| one.seed == seed);
     let mut missing_seeds = missing_seeds.lock();
     let missing = missing_seeds.entry(seed).or_insert(MissingSeed {
         since: now,
@@ -82,32 +93,29 @@ fn note_answer(core: &Core, seed: NodeId, has_answered: bool) {
 }
 
 /// The seed nodes that this node is still waiting for before it can create or join a cluster.
-pub(crate) fn awaited(core: &Core) -> Vec<AwaitedSeed> {
+pub(crate) fn awaited(lifecycle: &Lifecycle) -> Vec<AwaitedSeed> {
+    let core = &lifecycle.core;
     // The first controller of a new cluster needs one more response from every seed node before it can write the
     // creation of the cluster to the metadata log.
     let is_founding = core.controller.is_here() && core.metadata.state().formation().is_none();
     if core.journal.identity().cluster_id.is_some() && !is_founding {
         return Vec::new();
     }
-    let missing: Vec<NodeId> = core.health.missing_seeds.lock().keys().copied().collect();
+    let missing: Vec<NodeId> = lifecycle.missing_seeds.lock().keys().copied().collect();
     let describe = |(seed, address): &(NodeId, String), why| AwaitedSeed {
         seed: *seed,
         address: address.clone(),
         why,
     };
-    let has_waited = core
-        .env
-        .clock
-        .now()
-        .saturating_sub(core.lifecycle.started_at)
-        >= MISSING_LOGGED_AFTER;
-    if missing.is_empty() && has_waited && !core.is_lowest_seed() && !awaits_init(core) {
+    let has_waited =
+        core.env.clock.now().saturating_sub(core.process.started_at) >= MISSING_LOGGED_AFTER;
+    if missing.is_empty() && has_waited && !core.is_lowest_seed() && !awaits_init(lifecycle) {
         let why = "it founds the cluster once it reaches every other seed; see its log";
-        let founder = core.lifecycle.seeds.first();
+        let founder = core.process.seeds.first();
         return Vec::from_iter(founder.map(|founder| describe(founder, why.to_owned())));
     }
     let seeds = core
-        .lifecycle
+        .process
         .seeds
         .iter()
         .filter(|(seed, _)| missing.contains(seed));
@@ -117,14 +125,15 @@ pub(crate) fn awaited(core: &Core) -> Vec<AwaitedSeed> {
 }
 
 /// Whether this node has found no cluster, and creates one only on request.
-pub(crate) fn awaits_init(core: &Core) -> bool {
+pub(crate) fn awaits_init(lifecycle: &Lifecycle) -> bool {
+    let core = &lifecycle.core;
     core.config.bootstrap == Bootstrap::Manual
         && core
             .journal
             .group(floe_model::RaftGroupId::METADATA)
             .is_none()
-        && core.lifecycle.founding.lock().is_none()
-        && core.lifecycle.discovered_members.lock().is_empty()
+        && lifecycle.founding.lock().is_none()
+        && core.process.discovered_members.lock().is_empty()
         && core
             .journal
             .identity()
@@ -133,13 +142,14 @@ pub(crate) fn awaits_init(core: &Core) -> bool {
 }
 
 /// Probes the other seeds until it is clear whether a majority refuses this node.
-pub(crate) async fn check(core: &Core) -> Option<NodeFailure> {
+pub(crate) async fn check(lifecycle: &Lifecycle) -> Option<NodeFailure> {
+    let core = &lifecycle.core;
     let others = core.other_seeds().into_iter();
-    let mut asked: FuturesUnordered<_> = others.map(|seed| ask(core, seed)).collect();
+    let mut asked: FuturesUnordered<_> = others.map(|seed| ask(lifecycle, seed)).collect();
     while asked.next().await.is_some() {
-        let failure = verdict(core);
-        let may_refuse = core.lifecycle.objections.count() + asked.len();
-        if failure.is_some() || 2 * may_refuse <= core.lifecycle.seeds.len() {
+        let failure = verdict(lifecycle);
+        let may_refuse = lifecycle.objections.count() + asked.len();
+        if failure.is_some() || 2 * may_refuse <= core.process.seeds.len() {
             return failure;
         }
     }
@@ -148,9 +158,10 @@ pub(crate) async fn check(core: &Core) -> Option<NodeFailure> {
 
 /// Returns the error with which this node must stop, if a majority of the seed nodes refused this node in their latest
 /// responses.
-pub(crate) fn verdict(core: &Core) -> Option<NodeFailure> {
+pub(crate) fn verdict(lifecycle: &Lifecycle) -> Option<NodeFailure> {
+    let core = &lifecycle.core;
     let now = core.env.clock.now();
-    let by_seed = core.lifecycle.objections.all();
+    let by_seed = lifecycle.objections.all();
     let lasts = |objection: &Objection| match objection.refusal {
         Refusal::ForeignDisk { .. } | Refusal::DiskInUse { .. } => {
             now.saturating_sub(objection.since) >= REPLACED_LIMIT
@@ -161,25 +172,25 @@ pub(crate) fn verdict(core: &Core) -> Option<NodeFailure> {
     let mut failures: Vec<_> = lasting
         .filter_map(|(seed, objection)| failure(core, *seed, &objection.refusal))
         .collect();
-    let is_most = 2 * failures.len() > core.lifecycle.seeds.len();
+    let is_most = 2 * failures.len() > core.process.seeds.len();
     failures.pop().filter(|_| is_most)
 }
 
 /// The reasons why this node is not ready that concern seed nodes: seeds that refuse this node, and seeds that do not
 /// respond.
-pub(crate) fn reasons(core: &Core) -> Vec<NotReadyReason> {
-    let by_seed = core.lifecycle.objections.all();
+pub(crate) fn reasons(lifecycle: &Lifecycle) -> Vec<NotReadyReason> {
+    let by_seed = lifecycle.objections.all();
     let reason = |(seed, Objection { refusal, .. }): (NodeId, Objection)| {
-        let why = failure(core, seed, &refusal)
+        let why = failure(&lifecycle.core, seed, &refusal)
             .map_or_else(|| refusal.to_string(), |failure| failure.to_string());
         NotReadyReason::Refused { seed, why }
     };
     let waiting =
         |AwaitedSeed { seed, address, why }| NotReadyReason::WaitingForSeed { seed, address, why };
-    let mut awaited = awaited(core);
+    let mut awaited = awaited(lifecycle);
     awaited.retain(|one| !by_seed.contains_key(&one.seed));
     let refusals = by_seed.into_iter().map(reason);
-    let init = awaits_init(core).then_some(NotReadyReason::WaitingForInit);
+    let init = awaits_init(lifecycle).then_some(NotReadyReason::WaitingForInit);
     refusals
         .chain(awaited.into_iter().map(waiting))
         .chain(init)
@@ -212,10 +223,10 @@ fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> 
             node_id: of,
             expected,
             ..
-        } if *of == node_id => Some(match core.lifecycle.identity.cluster_id {
+        } if *of == node_id => Some(match core.process.identity.cluster_id {
             Some(_) => NodeFailure::DiskReplaced {
                 node_id,
-                ours: core.lifecycle.identity.node_uuid,
+                ours: core.process.identity.node_uuid,
                 theirs: *expected,
                 since_ms: None,
             },
@@ -249,21 +260,22 @@ fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> 
 
 /// Fails unless the refusal of this node's registration shows a restored disk, from which the node recovers.
 pub(crate) fn handle_refusal(
-    core: &Core,
+    lifecycle: &Lifecycle,
     refusal: floe_metadata::MetadataRefusal,
 ) -> Result<(), NodeFailure> {
+    let core = &lifecycle.core;
     let floe_metadata::MetadataRefusal::StaleIncarnation { known, .. } = refusal else {
         return Err(rejected(core, refusal));
     };
     if !core.journal.starts().remembers(known) {
-        core.note_restored(Evidence::Registration(known));
+        lifecycle.note_restored(Evidence::Registration(known));
     }
     Ok(())
 }
 
 /// Converts the controller's refusal of this node's registration into a node failure.
 pub(crate) fn rejected(core: &Core, refusal: floe_metadata::MetadataRefusal) -> NodeFailure {
-    let (node_id, node_uuid) = (core.config.node_id, core.lifecycle.identity.node_uuid);
+    let (node_id, node_uuid) = (core.config.node_id, core.process.identity.node_uuid);
     match refusal {
         floe_metadata::MetadataRefusal::DiskReplaced {
             current, since_ms, ..

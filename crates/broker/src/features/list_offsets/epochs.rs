@@ -8,7 +8,7 @@ use floe_model::{LeaderEpoch, Offset};
 use floe_raft::RoleState;
 use floe_rpc::PartitionKey;
 
-use crate::broker::Broker;
+use super::OffsetLookup;
 use crate::error::{Error, out_of_range};
 
 /// Where a leader epoch ended.
@@ -20,7 +20,7 @@ pub struct EpochEnd {
     pub end_offset: Offset,
 }
 
-impl Broker {
+impl OffsetLookup {
     /// Returns the end offset of the leader epoch `asked`, or `None` if `asked` is newer than the leader's epoch.
     ///
     /// The result is never below an offset that a consumer has received, because the leader has applied all earlier
@@ -28,14 +28,14 @@ impl Broker {
     ///
     /// # Errors
     /// This node is not the confirmed leader of the partition, or `current` is not its epoch.
-    pub async fn epoch_end(
+    pub(crate) async fn epoch_end(
         &self,
         key: PartitionKey,
         current: Option<LeaderEpoch>,
         asked: LeaderEpoch,
     ) -> Result<Option<EpochEnd>, Error> {
-        self.check_serving()?;
-        let (partition, epoch) = self.led_for_certain(key, current).await?;
+        self.core.check_serving()?;
+        let (partition, epoch) = self.core.led_for_certain(key, current).await?;
         let end = partition.log().high_watermark();
         Ok(end_of_epoch(&partition.epochs(), epoch, end, asked))
     }
@@ -48,14 +48,14 @@ impl Broker {
     ///
     /// # Errors
     /// This node is not the confirmed leader of the partition, or `last` is newer than its epoch.
-    pub async fn diverging_epoch(
+    pub(crate) async fn diverging_epoch(
         &self,
         key: PartitionKey,
         last: LeaderEpoch,
         offset: Offset,
     ) -> Result<Option<EpochEnd>, Error> {
-        self.check_serving()?;
-        let (partition, epoch) = self.led(key).await?;
+        self.core.check_serving()?;
+        let (partition, epoch) = self.core.led(key).await?;
         let end_of_last = || {
             let end = partition.log().high_watermark();
             end_of_epoch(&partition.epochs(), epoch, end, last)
@@ -79,8 +79,12 @@ impl Broker {
 
     /// Whether this node has a follower of the partition whose committed records confirm a consumer's position. `last`
     /// is the leader epoch of the consumer's last record before `offset`. In every other case the leader must decide.
-    #[must_use]
-    pub fn follower_confirms(&self, key: PartitionKey, last: LeaderEpoch, offset: Offset) -> bool {
+    pub(crate) fn follower_confirms(
+        &self,
+        key: PartitionKey,
+        last: LeaderEpoch,
+        offset: Offset,
+    ) -> bool {
         let Some(partition) = self.core.partitions.get(&key) else {
             return false;
         };

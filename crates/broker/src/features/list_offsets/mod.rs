@@ -6,12 +6,27 @@
 pub(crate) mod epochs;
 pub(crate) mod search;
 
+use std::sync::Arc;
+
 use floe_model::{LeaderEpoch, Offset};
 use floe_rpc::PartitionKey;
 
-use crate::broker::Broker;
+use crate::core::Core;
 use crate::error::Error;
 use crate::features::fetch::Isolation;
+
+/// Serves the requests for offsets and leader epochs. It has no state.
+pub(crate) struct OffsetLookup {
+    core: Arc<Core>,
+}
+
+impl OffsetLookup {
+    pub(crate) fn new(core: &Arc<Core>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+        })
+    }
+}
 
 /// A request for one offset of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,14 +65,19 @@ pub struct FoundOffset {
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-impl Broker {
+impl OffsetLookup {
     /// Finds an offset. Returns `None` if a search by timestamp matches no record.
     ///
     /// # Errors
     /// This node is not the confirmed leader of the partition, or the request names another leader epoch.
-    pub async fn list_offset(&self, request: ListOffset) -> Result<Option<FoundOffset>, Error> {
-        self.check_serving()?;
-        let leader = self.led_for_certain(request.key, request.current_epoch);
+    pub(crate) async fn list_offset(
+        &self,
+        request: ListOffset,
+    ) -> Result<Option<FoundOffset>, Error> {
+        self.core.check_serving()?;
+        let leader = self
+            .core
+            .led_for_certain(request.key, request.current_epoch);
         let (partition, epoch) = leader.await?;
         let stable_end = || {
             (request.isolation != Isolation::ReadUncommitted)

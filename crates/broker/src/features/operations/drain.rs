@@ -13,7 +13,8 @@ use floe_rpc::{
     CopyOf, Excerpt, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
 };
 
-use crate::broker::Broker;
+use super::Operations;
+use crate::config::listeners::ListenerId;
 use crate::core::cluster::node_facts;
 use crate::error::Error;
 use crate::features::cluster::inventory;
@@ -24,14 +25,14 @@ const MOVES_NAMED: usize = 10_000;
 /// The maximum number of unmovable replicas in one response.
 const STUCK_NAMED: usize = 100;
 
-impl Broker {
+impl Operations {
     /// The state of every node, as `floe node list` shows it.
     ///
     /// # Errors
     /// The controller did not respond. Stale metadata could wrongly show a node as empty, so it is not used.
-    pub async fn node_states(&self) -> Result<Vec<NodeState>, Error> {
+    pub(crate) async fn node_states(&self, listener: ListenerId) -> Result<Vec<NodeState>, Error> {
         let core = &self.core;
-        let state = self.confirmed_metadata().await?;
+        let state = self.core.confirmed_metadata().await?;
         let now = core.env.clock.now();
         let state_of = |info: floe_rpc::NodeInfo| {
             let node = info.node;
@@ -61,7 +62,12 @@ impl Broker {
                 votes: state.votes_on_metadata(node),
             }
         };
-        Ok(self.node_infos(&state).into_iter().map(state_of).collect())
+        Ok(self
+            .cluster
+            .node_infos(listener, &state)
+            .into_iter()
+            .map(state_of)
+            .collect())
     }
 
     /// Starts a node drain, a node removal or a cluster rebalance, and returns the planned reassignments. The operation
@@ -70,9 +76,9 @@ impl Broker {
     ///
     /// # Errors
     /// The node does not exist, or the controller did not respond.
-    pub async fn order_moves(&self, request: OrderMoves) -> Result<MovePlan, Error> {
+    pub(crate) async fn order_moves(&self, request: OrderMoves) -> Result<MovePlan, Error> {
         let core = &self.core;
-        let state = self.confirmed_metadata().await?;
+        let state = self.core.confirmed_metadata().await?;
         let command = match request.what {
             MoveOrder::Node { node, order } => Command::SetDesiredState {
                 node_id: node,
@@ -83,7 +89,7 @@ impl Broker {
         let mut wanted = State::clone(&state);
         apply(&mut wanted, command.clone())?;
         let wanted = Arc::new(wanted);
-        let mut forecast = inventory::plan(core, &wanted, plan::forecast).await?;
+        let mut forecast = inventory::plan(&self.cluster, &wanted, plan::forecast).await?;
         // A controller that runs an older version of Floe does not balance replica and leader counts. The controller
         // executes the plan, so in that case omit the balancing moves from the returned plan.
         let controller = core
@@ -115,9 +121,9 @@ impl Broker {
     ///
     /// # Errors
     /// The node is unknown, is running, or still has replicas or a vote, or the controller did not respond.
-    pub async fn unregister_node(&self, node_id: NodeId) -> Result<(), Error> {
+    pub(crate) async fn unregister_node(&self, node_id: NodeId) -> Result<(), Error> {
         let core = &self.core;
-        let state = self.confirmed_metadata().await?;
+        let state = self.core.confirmed_metadata().await?;
         let node = state.node(node_id);
         let node = node.ok_or(MetadataRefusal::UnknownNode { node_id })?;
         let instead = |why: &str| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use floe_metadata::{Command, MetadataRefusal, Partition, Topic};
 use floe_model::{NodeId, PartitionIndex, TopicIdPartition, TopicName};
 
-use crate::broker::Broker;
+use super::Operations;
 use crate::error::Error;
 use crate::features::topics::plan::{LIMIT_MAX, LIMIT_MIN};
 use crate::metadata::ProposalError;
@@ -26,29 +26,29 @@ pub struct PartitionMove {
     pub removing: Vec<NodeId>,
 }
 
-impl Broker {
+impl Operations {
     /// Reassigns a partition to `nodes`, preferred leader first, or cancels its reassignment if `nodes` is `None`.
     /// Returns once the metadata has recorded the target; the partition stays available while its replicas move.
     /// The result is `false` if there was no reassignment to cancel.
     ///
     /// # Errors
     /// The partition does not exist, the target is invalid, or the controller did not respond.
-    pub async fn move_replicas(
+    pub(crate) async fn move_replicas(
         &self,
         topic: &TopicName,
         partition: PartitionIndex,
         nodes: Option<Vec<NodeId>>,
         limit: Duration,
     ) -> Result<bool, Error> {
-        self.check_serving_metadata()?;
-        let topic_id = self.current_topic(topic).await?;
+        self.core.check_serving_metadata()?;
+        let topic_id = self.core.current_topic(topic).await?;
         let partition = TopicIdPartition {
             topic_id,
             partition,
         };
         let command = Command::MoveReplicas { partition, nodes };
         let limit = limit.clamp(LIMIT_MIN, LIMIT_MAX);
-        let proposed = self.propose_once(&command, limit);
+        let proposed = self.core.propose_once(&command, limit);
         match proposed.await {
             Ok(_) => Ok(true),
             Err(ProposalError::Refused(MetadataRefusal::NotMoving { .. })) => Ok(false),
@@ -60,8 +60,8 @@ impl Broker {
     ///
     /// # Errors
     /// The controller did not respond. Stale metadata could make a reassignment appear finished, so it is not used.
-    pub async fn moves(&self) -> Result<Vec<PartitionMove>, Error> {
-        let state = self.confirmed_metadata().await?;
+    pub(crate) async fn moves(&self) -> Result<Vec<PartitionMove>, Error> {
+        let state = self.core.confirmed_metadata().await?;
         let moves = state.topics_by_name().flat_map(|topic| {
             let partitions = topic.partitions.iter();
             partitions.filter_map(|partition| moving(topic, partition))

@@ -14,8 +14,7 @@ use floe_raft::{Member, RaftGroup};
 use floe_rpc::{ClusterReply, ClusterRequest, PeerIdentity, StopVerdict};
 use futures::future::join_all;
 
-use crate::broker::Broker;
-use crate::core::Core;
+use super::Operations;
 use crate::error::Error;
 use crate::features::operations::stop_turn::Turn;
 
@@ -29,18 +28,18 @@ const LAG_MAX: u64 = 100;
 /// stop. A smaller group becomes unavailable whenever one of its nodes stops, so waiting would not help.
 const REPLICAS_MIN: usize = 3;
 
-impl Broker {
+impl Operations {
     /// Asks the controller whether this node can stop now without making a partition unavailable. If `takes_turn` is
     /// set, a positive response also reserves the permission to stop for this node, so that other nodes that ask are
     /// refused.
     ///
     /// # Errors
     /// The controller is not known or did not answer, or this node would lose the identity provider's keys.
-    pub async fn may_stop(&self, takes_turn: bool) -> Result<StopVerdict, Error> {
+    pub(crate) async fn may_stop(&self, takes_turn: bool) -> Result<StopVerdict, Error> {
         let core = &self.core;
-        core.check_keys_survive_restart().await?;
+        self.security.check_keys_survive_restart().await?;
         let controller = core.live_controller().ok_or(Error::NotController(None))?;
-        if !core.understands_turns(controller) {
+        if !self.understands_turns(controller) {
             return Ok(StopVerdict {
                 unasked: vec![controller],
                 ..StopVerdict::default()
@@ -58,24 +57,23 @@ impl Broker {
     }
 }
 
-impl Core {
+impl Operations {
     /// Decides whether a node can stop. Only the controller serves this request.
     pub(crate) async fn judge_stop(
         &self,
         principal: &PeerIdentity,
         takes_turn: bool,
     ) -> Result<StopVerdict, Error> {
-        if !self.controller.is_here() {
+        if !self.core.controller.is_here() {
             return Err(Error::NotController(None));
         }
-        let now = self.env.clock.now();
+        let now = self.core.env.clock.now();
         let of_another = |node| StopVerdict {
             turn_of: Some(node),
             ..StopVerdict::default()
         };
         let still_runs = |node, incarnation| self.still_runs(node, incarnation);
         if let Some(other) = self
-            .cluster
             .stop_turn
             .of_another(principal.node_id, now, still_runs)
         {
@@ -88,41 +86,41 @@ impl Core {
         };
         // Reserve the permission to stop before querying the other nodes, so that only one of several concurrent
         // requests proceeds.
-        if takes_turn && let Err(other) = self.cluster.stop_turn.take(turn) {
+        if takes_turn && let Err(other) = self.stop_turn.take(turn) {
             return Ok(of_another(other));
         }
         let verdict = self.check_other_nodes(principal.node_id).await;
         if takes_turn && !verdict.is_yes() {
-            self.cluster.stop_turn.give_back(turn);
+            self.stop_turn.give_back(turn);
         }
         Ok(verdict)
     }
 
     fn still_runs(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        if node == self.config.node_id {
-            return incarnation == self.lifecycle.identity.incarnation;
+        if node == self.core.config.node_id {
+            return incarnation == self.core.process.identity.incarnation;
         }
-        let process = self.raft.process_at(node);
-        self.is_alive(node) && process.is_none_or(|process| process.incarnation == incarnation)
+        let process = self.core.raft.process_at(node);
+        self.core.is_alive(node) && process.is_none_or(|process| process.incarnation == incarnation)
     }
 
     fn understands_turns(&self, node: NodeId) -> bool {
-        let process = || self.raft.process_at(node);
-        node == self.config.node_id
+        let process = || self.core.raft.process_at(node);
+        node == self.core.config.node_id
             || process().is_some_and(|process| process.levels.newest >= Level::OPERATIONS)
     }
 
     /// Asks every leader whether all replicas on nodes other than `leaving` are in sync.
     async fn check_other_nodes(&self, leaving: NodeId) -> StopVerdict {
-        let state = self.metadata.state();
+        let state = self.core.metadata.state();
         let nodes = state.nodes().map(|node| node.registration.node_id);
-        let nodes: Vec<_> = nodes.filter(|&node| self.is_alive(node)).collect();
+        let nodes: Vec<_> = nodes.filter(|&node| self.core.is_alive(node)).collect();
         let asked = nodes.into_iter().map(|node| async move {
             if !self.understands_turns(node) {
                 return (node, None);
             }
             let request = ClusterRequest::NodesBehind;
-            match self.raft.cluster_call(node, request, ANSWER).await {
+            match self.core.raft.cluster_call(node, request, ANSWER).await {
                 Ok(ClusterReply::NodesBehind { nodes }) => (node, Some(nodes)),
                 Ok(_) | Err(_) => (node, None),
             }
@@ -137,7 +135,7 @@ impl Core {
         behind.remove(&leaving);
         let sets = state.replica_sets();
         let is_stuck = |set: &&floe_metadata::ReplicaSet| {
-            set.replicas.len() >= REPLICAS_MIN && self.live_leader(set).is_none()
+            set.replicas.len() >= REPLICAS_MIN && self.core.live_leader(set).is_none()
         };
         StopVerdict {
             turn_of: None,
@@ -150,16 +148,19 @@ impl Core {
     /// The nodes that have an out-of-sync replica in a Raft group that this node leads. The list also includes this
     /// node itself while it is opening replicas, has damaged replicas, or is stopping.
     pub(crate) fn nodes_behind(&self) -> Vec<NodeId> {
-        let state = self.metadata.state();
-        let groups = self.raft.groups().into_iter();
+        let state = self.core.metadata.state();
+        let groups = self.core.raft.groups().into_iter();
         let led = groups.filter(|group| group.role().serving_epoch().is_some());
         let mut behind: BTreeSet<_> = led
             .flat_map(|group| self.lacking_in(&state, &group))
             .collect();
         let is_opening =
-            *self.replicas.unopened.borrow() != Some(0) || self.outdated_count(&state) > 0;
-        if is_opening || self.draining.is_cancelled() || !self.journal.damaged_groups().is_empty() {
-            behind.insert(self.config.node_id);
+            *self.replicas.unopened.borrow() != Some(0) || self.core.outdated_count(&state) > 0;
+        if is_opening
+            || self.core.draining.is_cancelled()
+            || !self.core.journal.damaged_groups().is_empty()
+        {
+            behind.insert(self.core.config.node_id);
         }
         behind.into_iter().collect()
     }
@@ -186,14 +187,15 @@ impl Core {
         };
         // Also check this node's health report, which measures follower lag in time. A follower within `LAG_MAX`
         // entries of the leader can still be many seconds behind if the entries are large.
-        let lagging = self.health.report_of(self.config.node_id).lagging;
+        let lagging = self.core.health.report_of(self.core.config.node_id).lagging;
         let is_whole = |replica: ReplicaId, node: NodeId| {
             let member = members.iter().find(|one| one.replica.replica_id == replica);
             let matching = member.filter(|one| one.votes).and_then(|one| one.matching);
             let matching =
                 matching.filter(|at| at.index.0 >= end || !lagging.contains(&(group.id(), node)));
-            node == self.config.node_id
-                || (self.is_alive(node) && matching.is_some_and(|at| at.index.0 + LAG_MAX >= end))
+            node == self.core.config.node_id
+                || (self.core.is_alive(node)
+                    && matching.is_some_and(|at| at.index.0 + LAG_MAX >= end))
         };
         let lacking = wanted
             .into_iter()

@@ -18,7 +18,7 @@ use floe_metadata::{Command, State};
 use floe_model::{Level, NodeId};
 use floe_rpc::{ClusterLevel, ClusterReply, ClusterRequest, NodeLevel, UpgradeCluster};
 
-use crate::broker::Broker;
+use super::Operations;
 use crate::core::Core;
 use crate::error::{Error, NodeFailure};
 use crate::metadata::METADATA_TIMEOUT;
@@ -119,14 +119,17 @@ fn obstacle(core: &Core, node: NodeId, level: Level) -> Option<Obstacle> {
     (newest < level).then_some(Obstacle::Reads(newest))
 }
 
-impl Broker {
+impl Operations {
     /// Raises the cluster's feature level to the highest level that this node supports, and returns the resulting
     /// level. A dry run changes nothing.
     ///
     /// # Errors
     /// Some nodes prevent the upgrade. The error names them.
-    pub async fn upgrade_cluster(&self, request: UpgradeCluster) -> Result<ClusterLevel, Error> {
-        self.check_serving_metadata()?;
+    pub(crate) async fn upgrade_cluster(
+        &self,
+        request: UpgradeCluster,
+    ) -> Result<ClusterLevel, Error> {
+        self.core.check_serving_metadata()?;
         let core = &self.core;
         let newest = core.config.level_newest;
         let without: BTreeSet<NodeId> = request.without.into_iter().collect();

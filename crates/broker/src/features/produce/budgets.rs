@@ -32,7 +32,7 @@ const REFUSED_BATCHES: Budget = Budget {
 };
 
 pub(crate) fn all(core: &Core) -> [BudgetUsage; 3] {
-    let budgets = &core.produce.state_budgets;
+    let budgets = &core.state_budgets;
     let (usage, (refused, refused_max)) = (budgets.usage(), budgets.refused_batches());
     [
         PRODUCER_STATE.usage(

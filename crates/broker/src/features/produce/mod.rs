@@ -1,38 +1,89 @@
 //! Serves Produce: validates record batches, appends them to their partitions and returns their offsets.
 //!
-//! A request first waits until it fits into the node's memory budget ([`Broker::admit_produce`]). Then
-//! [`Broker::produce`] queues its batches and returns a future for the result.
+//! A request first waits until it fits into the node's memory budget (`admit_produce`). Then
+//! `produce` queues its batches and returns a future for the result.
 //!
 //! Invariant: there is no await between admission and the queue of each partition, so the requests of one
 //! connection are appended in the order in which they were sent.
 //!
 //! Futures for rare cases are boxed, because they would enlarge the future of every request.
 
-pub(crate) mod budgets;
+mod budgets;
+mod metrics;
 pub(crate) mod transactions;
-pub(crate) mod validation;
+mod validation;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use floe_metadata::State;
 use floe_model::{Acks, LeaderEpoch, Offset, TransactionError};
 use floe_record::BatchHeader;
-use floe_rpc::{PartitionKey, WaitTarget};
+use floe_rpc::{FrameBudget, PartitionKey, ReadGate, WaitTarget};
 use futures::FutureExt as _;
 
+use self::metrics::Counters;
 use self::transactions::ProduceTransaction;
 use self::validation::BatchValidator;
-use crate::broker::{Broker, Location};
+use crate::core::byte_budget::ByteBudget;
+use crate::core::locating::Location;
+use crate::core::{Core, Feature};
 use crate::error::{Error, timed_out};
+use crate::features::transactions::Transactions;
 use crate::partition::{
     BatchIdentity, NewBatch, Partition, PendingAppend, ProduceMemory, ProducerAccount, Verifier,
 };
+use crate::report::budget::BudgetUsage;
+use crate::report::gauges::Scrape;
 
 /// The upper limit on a request's timeout.
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
 /// The offset that is reported when the real one is not known, as with acks=0.
 const NO_OFFSET: Offset = Offset(-1);
+
+/// The state that all produce requests of a node share.
+pub(crate) struct Producing {
+    core: Arc<Core>,
+    transactions: Arc<Transactions>,
+    /// Limits the memory of produce requests in progress. A request counts against the limit from its arrival until its
+    /// last batch has succeeded or failed, even if the client disconnects earlier.
+    budget: ByteBudget,
+    /// If the node's memory is bounded, limits the native requests that are being read or are waiting for `budget` too.
+    frames: Option<FrameBudget>,
+    pub(crate) metrics: Counters,
+}
+
+impl Producing {
+    pub(crate) fn new(core: &Arc<Core>, transactions: &Arc<Transactions>) -> Arc<Self> {
+        let config = &core.config;
+        // A frame counts until its request is answered, so this budget covers the admitted requests and half as many more.
+        let frames = || FrameBudget::new(config.produce_bytes_max / 2 * 3);
+        Arc::new(Self {
+            core: Arc::clone(core),
+            transactions: Arc::clone(transactions),
+            budget: ByteBudget::new(config.produce_bytes_max),
+            frames: config.memory.total_bytes().map(|_| frames()),
+            metrics: Counters::default(),
+        })
+    }
+
+    /// Creates the gate that controls reading from a new native connection.
+    pub(crate) fn read_gate(&self) -> ReadGate {
+        let frames = self.frames.clone();
+        frames.map_or_else(ReadGate::default, ReadGate::within)
+    }
+}
+
+impl Feature for Producing {
+    fn metrics(&self, scrape: &mut Scrape<'_>) {
+        metrics::add(self, scrape.registry);
+    }
+
+    fn budgets(&self, _state: &State) -> Vec<BudgetUsage> {
+        budgets::all(&self.core).into()
+    }
+}
 
 /// A request to append record batches to partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,20 +158,20 @@ pub struct ProduceAdmission {
     waited: Duration,
 }
 
-impl Broker {
+impl Producing {
     /// Waits until a produce request of `size_bytes` fits into the node's memory budget, or until the request times
     /// out. During the wait, the caller must not start another request from the same connection.
     ///
     /// The caller may have a separate memory budget for requests. `free_elsewhere_bytes` returns how much of that
     /// budget is free.
-    pub async fn admit_produce(
+    pub(crate) async fn admit_produce(
         &self,
         account: &Arc<ProducerAccount>,
         size_bytes: usize,
         timeout_ms: u32,
         free_elsewhere_bytes: impl Fn() -> usize,
     ) -> ProduceAdmission {
-        let budget = &self.core.produce.budget;
+        let budget = &self.budget;
         let free_bytes =
             || (budget.bytes_max() - budget.bytes_in_use()).min(free_elsewhere_bytes());
         let taking = async {
@@ -157,8 +208,8 @@ impl Broker {
     }
 
     /// Counts the time that a produce request has waited for memory, in the node's budget or in the caller's own.
-    pub fn note_produce_wait(&self, waited: Duration) {
-        self.core.metrics.throttled.inc_by(waited.as_secs_f64());
+    pub(crate) fn note_produce_wait(&self, waited: Duration) {
+        self.metrics.throttled.inc_by(waited.as_secs_f64());
     }
 
     /// Appends record batches. Each part succeeds or fails on its own, and the replies are in request order.
@@ -166,8 +217,8 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping, or the request timed out while it waited for memory. Nothing was written.
-    pub fn produce(
-        &self,
+    pub(crate) fn produce(
+        self: &Arc<Self>,
         request: Produce,
         admission: ProduceAdmission,
     ) -> impl Future<Output = Result<Vec<ProducePartReply>, Error>> + Send + 'static + use<> {
@@ -176,8 +227,8 @@ impl Broker {
         let count = |failure: &Error| self.core.metrics.failed("produce", failure);
         let parts = self.start_parts(request, admission.memory);
         let parts = parts.inspect_err(count);
-        let broker = self.clone();
-        async move { Ok(broker.finish_parts(parts?, acks, limit).await) }
+        let producing = Arc::clone(self);
+        async move { Ok(producing.finish_parts(parts?, acks, limit).await) }
     }
 
     fn start_parts(
@@ -185,10 +236,10 @@ impl Broker {
         request: Produce,
         memory: Result<ProduceMemory, Error>,
     ) -> Result<Vec<(PartitionKey, PendingPart)>, Error> {
-        self.check_serving()?;
+        self.core.check_serving()?;
         let admitted = memory.map(Arc::new).inspect_err(|_| {
             for part in &request.parts {
-                if let Location::Here(partition) = self.locate(part.key) {
+                if let Location::Here(partition) = self.core.locate(part.key) {
                     partition.remember_refused(identities(&part.batches));
                 }
             }
@@ -204,7 +255,7 @@ impl Broker {
             verifier: request.transaction.map(|it| self.verifier(it)),
         };
         let start = |ProducePart { key, batches }| {
-            let part = match self.locate(key) {
+            let part = match self.core.locate(key) {
                 Location::Here(partition) => self.start_append(&partition, batches, &shared),
                 Location::Elsewhere(error) => PendingPart::Refused(error),
                 Location::Unknown => PendingPart::Unknown,
@@ -257,8 +308,8 @@ impl Broker {
                 }
             }
         }
-        self.core.metrics.produce_records.inc_by(records);
-        self.core.metrics.produce_bytes.inc_by(bytes);
+        self.metrics.produce_records.inc_by(records);
+        self.metrics.produce_bytes.inc_by(bytes);
         PendingPart::Appending {
             append: partition.append(valid, shared.verifier.clone()),
             batch_count,
@@ -328,7 +379,7 @@ impl Broker {
             }
             PendingPart::Refused(error) => Err(error),
             PendingPart::Unknown => {
-                Box::pin(self.resolve(key)).await?;
+                Box::pin(self.core.resolve(key)).await?;
                 // The partition was missing from the stale local metadata, but does exist. The request's batches for it
                 // were dropped, so the client must retry.
                 Err(Error::NotLeader(None))

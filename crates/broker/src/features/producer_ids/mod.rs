@@ -4,13 +4,16 @@
 //! back unnoticed, and a reused id would make new records look like duplicates. Each process therefore mixes a
 //! random prefix into the high bits.
 
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::{Command, MetadataEffect};
 use floe_model::{ProducerEpoch, ProducerId};
 use floe_rpc::ProducerIdentity;
+use parking_lot::Mutex;
 
-use crate::broker::Broker;
+use crate::core::Core;
 use crate::error::Error;
 
 /// How many ids are reserved at a time. Ids that are left when the node stops are never used.
@@ -20,14 +23,33 @@ const BLOCK: u32 = 1000;
 /// this timeout is shorter so that the client receives the reason for a failure.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(1500);
 
-impl Broker {
+/// The producer ids that this node can hand out.
+pub(crate) struct ProducerIds {
+    core: Arc<Core>,
+    /// The unused ids in the block of producer ids that this node reserved in the metadata.
+    producer_ids: Mutex<Range<i64>>,
+    /// The high bits of the producer ids that this process issues: random, positive and below 2^31.
+    producer_id_prefix: i64,
+}
+
+impl ProducerIds {
+    pub(crate) fn new(core: &Arc<Core>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            producer_ids: Mutex::default(),
+            producer_id_prefix: 1 + core.env.rng.below((1 << 31) - 1).cast_signed(),
+        })
+    }
+}
+
+impl ProducerIds {
     /// Issues a new producer id, with epoch 0.
     ///
     /// # Errors
     /// The controller did not answer, or no ids are left.
-    pub async fn init_producer(&self) -> Result<ProducerIdentity, Error> {
-        self.check_serving_metadata()?;
-        let ids = &self.core.produce.producer_ids;
+    pub(crate) async fn init_producer(&self) -> Result<ProducerIdentity, Error> {
+        self.core.check_serving_metadata()?;
+        let ids = &self.producer_ids;
         let taken = ids.lock().next();
         let id = match taken {
             Some(id) => id,
@@ -45,7 +67,7 @@ impl Broker {
             }
         };
         Ok(ProducerIdentity {
-            producer_id: ProducerId(id ^ (self.core.produce.producer_id_prefix << 32)),
+            producer_id: ProducerId(id ^ (self.producer_id_prefix << 32)),
             producer_epoch: ProducerEpoch(0),
         })
     }

@@ -2,5 +2,52 @@
 
 pub(crate) mod reconciler;
 pub(crate) mod reconfiguration;
-pub(crate) mod relocations;
-pub(crate) mod throttle;
+mod relocations;
+mod throttle;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, watch};
+
+use self::relocations::Relocations;
+use crate::core::Core;
+
+/// The memory of one read and its decoded entries, while a replica restores its state.
+const REPLAY_BYTES: usize = 4 << 20;
+
+/// How many replicas restore their state at the same time on a node without a memory bound.
+const REPLAYS_MAX: usize = 128;
+
+/// The state of the reconciler, which opens and deletes the replicas on this node.
+pub(crate) struct Replicas {
+    core: Arc<Core>,
+    /// How many replicas are assigned to this node but not open yet. `None` until the task that opens replicas (the
+    /// reconciler) has run once.
+    pub(crate) unopened: watch::Sender<Option<usize>>,
+    /// Wakes the task that opens and deletes replicas (the reconciler). Notified when a replica is damaged or must be
+    /// reopened, or when a peer has changed its address.
+    pub(crate) changed: Notify,
+    /// Limits how many replicas replay their logs at the same time, so that a restart stays within the memory bound.
+    replays: Semaphore,
+    /// Held while the list of peers is computed and applied, so that an older list never replaces a newer one.
+    peers_turn: Mutex<()>,
+    pub(crate) relocations: Relocations,
+}
+
+impl Replicas {
+    pub(crate) fn new(core: &Arc<Core>) -> Arc<Self> {
+        let replay_bytes = core
+            .config
+            .memory
+            .share_bytes(32, REPLAYS_MAX * REPLAY_BYTES);
+        Arc::new(Self {
+            core: Arc::clone(core),
+            unopened: watch::Sender::new(None),
+            changed: Notify::default(),
+            replays: Semaphore::new(replay_bytes / REPLAY_BYTES),
+            peers_turn: Mutex::default(),
+            relocations: Relocations::default(),
+        })
+    }
+}

@@ -18,9 +18,10 @@ use futures::stream::{self, StreamExt as _};
 
 pub(crate) use self::opening::reopen;
 use self::opening::{AssignedReplica, open, roll_of};
-use crate::core::Core;
+use super::Replicas;
 use crate::features::replicas::throttle;
 use crate::metadata::METADATA_TIMEOUT;
+use crate::partition::{PartitionEvent, PartitionListener};
 
 /// How many replicas are opened or deleted concurrently. Concurrent operations share writes to the journal.
 const CONCURRENT: usize = 128;
@@ -28,19 +29,19 @@ const CONCURRENT: usize = 128;
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(replicas: Arc<Replicas>) {
+    let core = &replicas.core;
     let mut reconciler = Reconciler {
-        core,
+        replicas: Arc::clone(&replicas),
         opened: BTreeMap::new(),
         reported_damaged: BTreeMap::new(),
         outdated_below: None,
     };
-    let node = Arc::clone(&reconciler.core);
-    let mut metadata = reconciler.core.metadata.clone();
+    let mut metadata = core.metadata.clone();
     let mut cursor = LayoutCursor::default();
     loop {
-        let state = reconciler.core.metadata.state();
-        follow_peers(&reconciler.core);
+        let state = core.metadata.state();
+        follow_peers(&replicas);
         if !cursor.is_at(&state) {
             let changes = cursor.advance(&state);
             if !reconciler.follow_layout(&state, changes).await {
@@ -63,7 +64,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             }
         };
         tokio::select! {
-            () = node.replicas.changed.notified() => cursor = LayoutCursor::default(),
+            () = replicas.changed.notified() => cursor = LayoutCursor::default(),
             () = changed => {}
         }
     }
@@ -74,13 +75,14 @@ type Roll = (Option<u64>, Option<i64>);
 
 /// The addresses of the other nodes. Each node has the address registered in the metadata. A node also has an
 /// alternative address if it has announced a new one, or if the configuration lists a different one.
-fn peers_of(core: &Core, state: &State) -> BTreeMap<NodeId, PeerAddr> {
+fn peers_of(replicas: &Replicas, state: &State) -> BTreeMap<NodeId, PeerAddr> {
+    let core = &replicas.core;
     let mut peers = core.seed_peers();
     let registrations = state.nodes().map(|node| &node.registration);
     for registration in registrations.filter(|one| one.node_id != core.config.node_id) {
         let addr = registration.peer_addr.clone();
         let configured = peers.remove(&registration.node_id).map(|peer| peer.addr);
-        let announced = core.lifecycle.relocations.of(registration);
+        let announced = replicas.relocations.of(registration);
         let peer = PeerAddr {
             other_addr: announced
                 .or(configured)
@@ -108,7 +110,7 @@ fn peers_of(core: &Core, state: &State) -> BTreeMap<NodeId, PeerAddr> {
 }
 
 struct Reconciler {
-    core: Arc<Core>,
+    replicas: Arc<Replicas>,
     opened: BTreeMap<RaftGroupId, ReplicaId>,
     /// The damaged replicas that this process has reported to the controller.
     reported_damaged: BTreeMap<RaftGroupId, ReplicaId>,
@@ -117,11 +119,12 @@ struct Reconciler {
 }
 
 /// Connects to the nodes that the metadata lists, and to the members that are connected to this node.
-pub(crate) fn follow_peers(core: &Core) {
-    let _turn = core.lifecycle.peers_turn.lock();
+pub(crate) fn follow_peers(replicas: &Replicas) {
+    let core = &replicas.core;
+    let _turn = replicas.peers_turn.lock();
     let state = core.metadata.state();
     if state.formation().is_some() {
-        core.raft.set_peers(peers_of(core, &state));
+        core.raft.set_peers(peers_of(replicas, &state));
         let ceiling = throttle::ceiling(&state, core.config.node_id);
         core.raft.set_recovery_limit(ceiling);
     }
@@ -140,16 +143,18 @@ impl Reconciler {
                 (topics.collect(), groups)
             }
         };
-        self.core.count_examined(topics.len() + groups.len());
+        self.replicas
+            .core
+            .count_examined(topics.len() + groups.len());
         self.follow_rolls(&topics);
         // Delete removed replicas first, because a new replica of the same group may be opened below.
         let all_left = self.delete_left(state, &groups).await;
         let wanted = self.wanted(state, &groups);
         let mut remaining = wanted.len();
-        self.core.replicas.unopened.send_replace(Some(remaining));
-        let core = &self.core;
+        self.replicas.unopened.send_replace(Some(remaining));
+        let replicas = &self.replicas;
         let mut openings = stream::iter(wanted)
-            .map(|assigned| async move { (assigned, open(core, state, assigned).await) })
+            .map(|assigned| async move { (assigned, open(replicas, state, assigned).await) })
             .buffer_unordered(CONCURRENT);
         let mut damaged = Vec::new();
         while let Some((assigned, opened)) = openings.next().await {
@@ -158,10 +163,10 @@ impl Reconciler {
                     self.opened.insert(assigned.group, assigned.replica);
                     self.reported_damaged.remove(&assigned.group);
                     remaining -= 1;
-                    core.replicas.unopened.send_replace(Some(remaining));
+                    self.replicas.unopened.send_replace(Some(remaining));
                     // Update the list of peers now. Opening many replicas takes a while, and nodes that have joined in
                     // the meantime need to connect.
-                    follow_peers(core);
+                    follow_peers(&self.replicas);
                 }
                 Err(OpenRaftGroupError::ShuttingDown) => return false,
                 Err(OpenRaftGroupError::Damaged { group, damage }) => {
@@ -180,23 +185,23 @@ impl Reconciler {
         }
         drop(openings);
         remaining -= self.report_damaged(damaged).await;
-        self.core.replicas.unopened.send_replace(Some(remaining));
+        self.replicas.unopened.send_replace(Some(remaining));
         self.delete_dead(state, &groups).await && all_left && remaining == 0
     }
 
     /// Every Raft group that this node stores, should store or must delete.
     fn all_groups(&self, state: &State) -> BTreeSet<RaftGroupId> {
-        let node_id = self.core.config.node_id;
+        let node_id = self.replicas.core.config.node_id;
         let hosted = state.hosted_by(node_id).map(|set| set.raft_group);
         let groups = hosted.chain(state.to_delete_on(node_id));
-        groups.chain(self.core.journal.groups()).collect()
+        groups.chain(self.replicas.core.journal.groups()).collect()
     }
 
     /// The replicas that are assigned to this node's disk but not open yet. A damaged replica that was already reported
     /// to the controller is omitted until the controller has assigned a new replica to replace it.
     fn wanted(&mut self, state: &State, groups: &BTreeSet<RaftGroupId>) -> Vec<AssignedReplica> {
-        let core = &self.core;
-        let (node_id, disk) = (core.config.node_id, core.lifecycle.identity.node_uuid);
+        let core = &self.replicas.core;
+        let (node_id, disk) = (core.config.node_id, core.process.identity.node_uuid);
         let starts = core.journal.starts();
         if std::mem::replace(&mut self.outdated_below, starts.outdated_below())
             != self.outdated_below
@@ -243,11 +248,11 @@ impl Reconciler {
         if damaged.is_empty() {
             return 0;
         }
-        let core = &self.core;
+        let core = &self.replicas.core;
         let command = Command::ReportDamaged {
             node_id: core.config.node_id,
-            node_uuid: core.lifecycle.identity.node_uuid,
-            incarnation: core.lifecycle.identity.incarnation,
+            node_uuid: core.process.identity.node_uuid,
+            incarnation: core.process.identity.incarnation,
             replicas: damaged.clone(),
         };
         match core.controller.propose(&command, METADATA_TIMEOUT).await {
@@ -270,11 +275,12 @@ impl Reconciler {
             let roll = roll_of(topic);
             for partition in &topic.partitions {
                 let group = partition.replica_set.raft_group;
-                if let Some(here) = self.core.partitions.by_group(group) {
+                if let Some(here) = self.replicas.core.partitions.by_group(group) {
                     here.log().set_roll(roll.0, roll.1);
-                    if topic.config.requires_keys() {
-                        self.core.due.watch_compaction(group);
-                    }
+                    self.replicas
+                        .core
+                        .hooks
+                        .publish(group, PartitionEvent::TopicChanged);
                 }
             }
         }

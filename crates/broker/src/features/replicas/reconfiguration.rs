@@ -47,7 +47,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     loop {
         // Collect the Raft groups that this node has begun to lead before reading the metadata, so that the metadata is
         // recent enough to contain all of those groups.
-        suspects.extend(core.leadership.role_changes.take_newly_led());
+        suspects.extend(core.cluster.role_changes.take_newly_led());
         let state = metadata.seen();
         match cursor.advance(&state) {
             LayoutChanges::Unknown => {
@@ -65,7 +65,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             let layout = metadata.wait_for(|view| view.state.layout_version() != layout_version);
             tokio::select! {
                 _ = layout => {}
-                () = core.leadership.role_changes.led() => tokio::time::sleep(ELECTION_BATCH_DELAY).await,
+                () = core.cluster.role_changes.led() => tokio::time::sleep(ELECTION_BATCH_DELAY).await,
             }
         };
         if done {

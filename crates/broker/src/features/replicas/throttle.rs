@@ -5,22 +5,20 @@
 use floe_metadata::{Command, MoveRate, State};
 use floe_model::NodeId;
 
-use crate::broker::Broker;
+use super::Replicas;
 use crate::error::Error;
 use crate::metadata::METADATA_TIMEOUT;
 
-impl Broker {
+impl Replicas {
     /// The lowest throttle that applies to any node, in bytes per second.
-    #[must_use]
-    pub fn replication_throttle(&self) -> Option<u64> {
+    pub(crate) fn replication_throttle(&self) -> Option<u64> {
         let state = self.core.metadata.state();
         let nodes = state.nodes().map(|node| node.registration.node_id);
         nodes.filter_map(|node| ceiling(&state, node)).min()
     }
 
     /// The throttles that are set for a node, or the cluster default if `node` is `None`.
-    #[must_use]
-    pub fn copy_rate(&self, node: Option<NodeId>) -> MoveRate {
+    pub(crate) fn copy_rate(&self, node: Option<NodeId>) -> MoveRate {
         configured_rate(&self.core.metadata.state(), node)
     }
 
@@ -29,13 +27,13 @@ impl Broker {
     ///
     /// # Errors
     /// The node does not exist, or the controller did not respond.
-    pub async fn edit_copy_rate(
+    pub(crate) async fn edit_copy_rate(
         &self,
         node: Option<NodeId>,
         edit: impl FnOnce(&mut MoveRate) + Send,
     ) -> Result<(), Error> {
         let core = &self.core;
-        let state = self.confirmed_metadata().await?;
+        let state = self.core.confirmed_metadata().await?;
         let before = configured_rate(&state, node);
         let mut rate = before;
         edit(&mut rate);

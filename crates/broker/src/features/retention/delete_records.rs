@@ -6,27 +6,27 @@ use floe_metadata::TopicConfig;
 use floe_model::{Offset, TopicId, TopicName};
 use floe_rpc::{PartitionKey, Trim};
 
-use crate::broker::Broker;
+use super::Retention;
 use crate::error::{Error, out_of_range};
 use crate::partition::Control;
 
 /// How long a request waits for the controller to confirm a topic's cleanup policy. The local metadata decides after that.
 const CONFIRM_LIMIT: Duration = Duration::from_millis(500);
 
-impl Broker {
+impl Retention {
     /// Moves the log start offset of a partition to `before`, or to the high watermark if that is `None`.
     /// Returns the new log start offset.
     ///
     /// # Errors
     /// This node does not lead the partition, `compact` is the only cleanup policy of the topic, or `before` is negative
     /// or above the high watermark.
-    pub async fn delete_records(
+    pub(crate) async fn delete_records(
         &self,
         key: PartitionKey,
         before: Option<Offset>,
     ) -> Result<Offset, Error> {
-        self.check_serving()?;
-        let (partition, _) = self.led(key).await?;
+        self.core.check_serving()?;
+        let (partition, _) = self.core.led(key).await?;
         Box::pin(self.check_deletable(key.topic_id)).await?;
         let end = partition.log().high_watermark();
         let before = before.unwrap_or(end);
@@ -35,7 +35,7 @@ impl Broker {
         }
         if before > partition.log_start_offset() {
             partition.control(Control::TrimBefore(before)).await?;
-            self.core.due.add(partition.group());
+            self.schedule.now(partition.group());
         }
         Ok(partition.log_start_offset())
     }
@@ -44,8 +44,8 @@ impl Broker {
     ///
     /// # Errors
     /// The error of the first partition that failed. The partitions before it have been trimmed.
-    pub async fn trim(&self, request: Trim) -> Result<(), Error> {
-        self.check_serving()?;
+    pub(crate) async fn trim(&self, request: Trim) -> Result<(), Error> {
+        self.core.check_serving()?;
         for (key, offset) in request.parts {
             self.delete_records(key, Some(offset.max(Offset::ZERO)))
                 .await?;
@@ -57,9 +57,9 @@ impl Broker {
     ///
     /// # Errors
     /// The topic does not exist, or `compact` is its only cleanup policy.
-    pub async fn trimmable_topic(&self, name: &TopicName) -> Result<TopicId, Error> {
-        let topic_id = self.known_topic(name).await?;
-        if let Some(config) = self.topic_config(name) {
+    pub(crate) async fn trimmable_topic(&self, name: &TopicName) -> Result<TopicId, Error> {
+        let topic_id = self.core.known_topic(name).await?;
+        if let Some(config) = self.core.topic_config(name) {
             refuse_compacted(&config)?;
         }
         Ok(topic_id)

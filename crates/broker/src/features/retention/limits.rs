@@ -2,10 +2,11 @@
 
 use floe_metadata::{LayoutChanges, LayoutCursor, Topic};
 
-use crate::core::Core;
+use super::Retention;
 
 /// Schedules an immediate retention check for the local replicas of every topic that has changed since the last call.
-pub(super) fn follow(core: &Core, cursor: &mut LayoutCursor) {
+pub(super) fn follow(retention: &Retention, cursor: &mut LayoutCursor) {
+    let core = &retention.core;
     let state = core.metadata.state();
     let topics: Vec<&Topic> = match cursor.advance(&state) {
         LayoutChanges::Unknown => state.topics().collect(),
@@ -17,5 +18,5 @@ pub(super) fn follow(core: &Core, cursor: &mut LayoutCursor) {
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let groups = partitions.map(|partition| partition.replica_set.raft_group);
     let here = groups.filter(|&group| core.partitions.by_group(group).is_some());
-    here.for_each(|group| core.due.add(group));
+    here.for_each(|group| retention.schedule.now(group));
 }

@@ -1,38 +1,96 @@
 //! Enforces `retention.ms` and `retention.bytes`, and serves DeleteRecords.
 //!
 //! The leader decides the new log start offset and replicates it as a trim entry. Each replica then deletes
-//! its own segments below that offset. Only partitions that are due are checked: see `partition/due_queue.rs`.
+//! its own segments below that offset. Only partitions that are due are checked: see `partition/schedule.rs`.
 //!
 //! Invariant: a replica deletes a segment only when it lies entirely below the committed log start offset.
 
 mod contents;
 mod delete_records;
+mod findings;
 pub(crate) mod forecast;
 mod limits;
-pub(crate) mod producers;
+mod producers;
 pub(crate) mod segments;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use floe_metadata::LayoutCursor;
+use floe_metadata::{LayoutCursor, State};
+use floe_model::RaftGroupId;
+use floe_rpc::FindingReport;
 
 use self::contents::{Contents, RetentionBounds};
-use crate::core::{Core, Moment};
+use crate::core::{Core, Feature, Moment};
 use crate::error::Error;
-use crate::partition::{Control, Partition};
+use crate::partition::{Control, Partition, PartitionEvent, Schedule};
+use crate::report::budget::BudgetUsage;
+
+/// Deletes old records and idle producers.
+pub(crate) struct Retention {
+    core: Arc<Core>,
+    /// When the oldest records of each partition expire, by the cluster's clock. An empty partition has no entry.
+    schedule: Schedule,
+    /// The latest count of the segments of this node's partition replicas.
+    segments: AtomicU64,
+}
+
+impl Retention {
+    pub(crate) fn new(core: &Arc<Core>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            schedule: Schedule::default(),
+            segments: AtomicU64::default(),
+        })
+    }
+}
+
+impl Feature for Retention {
+    fn start(self: Arc<Self>) {
+        let core = &self.core;
+        core.spawn_until_stop(run(Arc::clone(&self)));
+        core.spawn_until_stop(producers::run(Arc::clone(core)));
+        core.spawn_until_stop(segments::run(Arc::clone(&self)));
+    }
+
+    fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
+        match event {
+            PartitionEvent::Opened
+            | PartitionEvent::FirstEntry
+            | PartitionEvent::Command(
+                Control::TrimBefore(_) | Control::CleanBefore(_) | Control::ForgetProducers(_),
+            )
+            | PartitionEvent::CommandSkipped
+            | PartitionEvent::SnapshotTaken
+            | PartitionEvent::Restored => self.schedule.now(group),
+            // `limits.rs` follows the settings of topics.
+            PartitionEvent::TopicChanged => {}
+        }
+    }
+
+    fn budgets(&self, _state: &State) -> Vec<BudgetUsage> {
+        let used = self.segments.load(Ordering::Relaxed);
+        vec![segments::SEGMENTS.usage(used, self.core.config.state_limits.segments)]
+    }
+
+    fn findings(&self, _state: &State) -> Vec<FindingReport> {
+        Vec::from_iter(findings::check_dates(&self.core))
+    }
+}
 
 /// Periodically enforces retention on the partitions whose retention check is due. Runs until the future is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(retention: Arc<Retention>) {
+    let core = &retention.core;
     let (mut timer, mut layout) = (core.expiry_timer(), LayoutCursor::default());
     loop {
         let moment = timer.tick().await;
-        limits::follow(&core, &mut layout);
-        for group in core.due.take(moment.now_ms) {
+        limits::follow(&retention, &mut layout);
+        for group in retention.schedule.take_due(moment.now_ms) {
             let Some(partition) = core.partitions.by_group(group) else {
                 continue;
             };
-            if let Some(at_ms) = enforce(&core, &partition, moment).await {
-                core.due.postpone(group, at_ms);
+            if let Some(at_ms) = enforce(core, &partition, moment).await {
+                retention.schedule.at(group, at_ms);
             }
         }
     }

@@ -30,7 +30,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 }
 
 async fn report_pressure(core: &Core) {
-    let budgets = &core.produce.state_budgets;
+    let budgets = &core.state_budgets;
     let mut reported = pressures(&budgets.usage());
     let mut next_warning = Duration::ZERO;
     loop {
@@ -83,7 +83,7 @@ async fn evict(core: &Core) {
                 }
             }
         }
-        if !core.produce.state_budgets.is_pressed() {
+        if !core.state_budgets.is_pressed() {
             continue;
         }
         let (none, mut evictions) = (LogHistory::default(), Vec::new());

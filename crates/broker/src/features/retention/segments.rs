@@ -11,31 +11,42 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::Retention;
 use crate::core::Core;
 use crate::partition::Partition;
+use crate::report::budget::Budget;
 
 /// The interval at which the segments are counted.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The share of a replica always allows a closed segment beside the active one.
 const SHARE_MIN: usize = 2;
 
+pub(super) const SEGMENTS: Budget = Budget {
+    kind: "segments",
+    what: "segments",
+    is_cluster_wide: false,
+    at_limit: "partitions with many segments ignore a small segment.ms or segment.bytes, which delays their retention",
+    advice: "raise segment.ms and segment.bytes, shorten the retention, or raise limits.segments_per_node",
+};
+
 /// Counts the segments and limits the replicas. Runs until the future is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(retention: Arc<Retention>) {
+    let core = &retention.core;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let partitions = core.partitions.all();
         let count = partitions.iter().map(|one| count_of(one) as u64).sum();
-        let share = share_at(&core, count);
+        let share = share_at(core, count);
         for partition in &partitions {
             partition.log().limit_short_segments(share);
         }
-        core.health.segments.store(count, Ordering::Relaxed);
+        retention.segments.store(count, Ordering::Relaxed);
     }
 }
 
 /// Whether the node is at its budget, and the replica has more than an even share of it.
-pub(crate) fn exceeds_share(core: &Core, partition: &Partition) -> bool {
-    let share = share_at(core, core.health.segments.load(Ordering::Relaxed));
+pub(crate) fn exceeds_share(retention: &Retention, partition: &Partition) -> bool {
+    let share = share_at(&retention.core, retention.segments.load(Ordering::Relaxed));
     share.is_some_and(|share| count_of(partition) > share)
 }
 

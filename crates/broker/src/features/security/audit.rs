@@ -9,14 +9,13 @@ use std::sync::Arc;
 
 use floe_access::{Principal, Protocol};
 
-use crate::broker::Broker;
-use crate::core::Core;
+use super::Security;
 use crate::error::Error;
 use crate::features::security::audit_log::{AuditLine, Origin, Rejection};
 
 /// Periodically logs how many audit lines were suppressed by rate limits. Runs until the future is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
-    core.security.audit_log.run().await;
+pub(crate) async fn run(security: Arc<Security>) {
+    security.audit_log.run().await;
 }
 
 /// An authorized administrative change that is in progress. It is logged when the value is dropped.
@@ -137,9 +136,15 @@ impl Drop for AuditedChange {
     }
 }
 
-impl Broker {
+impl Security {
     /// Logs that a principal was denied an action.
-    pub fn audit_denial(&self, principal: &Principal, action: &str, resource: &str, reason: &str) {
+    pub(crate) fn audit_denial(
+        &self,
+        principal: &Principal,
+        action: &str,
+        resource: &str,
+        reason: &str,
+    ) {
         let line = AuditLine {
             origin: &principal.into(),
             action,
@@ -148,15 +153,12 @@ impl Broker {
             outcome: "denied",
             reason,
         };
-        self.core
-            .security
-            .audit_log
-            .write_rejection(Rejection::Denial, &line);
+        self.audit_log.write_rejection(Rejection::Denial, &line);
     }
 
     /// Logs a failed authentication. `claimed_user` is the user name that the client sent, if the client sent one
     /// before the failure.
-    pub fn audit_failed_authentication(
+    pub(crate) fn audit_failed_authentication(
         &self,
         protocol: Protocol,
         address: IpAddr,
@@ -175,7 +177,7 @@ impl Broker {
             outcome: "failure",
             reason,
         };
-        let log = &self.core.security.audit_log;
+        let log = &self.audit_log;
         log.write_rejection(Rejection::Authentication, &line);
     }
 }

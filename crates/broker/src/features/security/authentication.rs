@@ -17,7 +17,7 @@ use floe_access::{
 use floe_env::Tls;
 use floe_model::to_hex;
 
-use crate::broker::Broker;
+use super::Security;
 
 /// The minimum delay before a wrong password is rejected. A random delay of up to the same length is added.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -31,23 +31,22 @@ pub enum LoginRefusal {
     Unsure,
 }
 
-impl Broker {
+impl Security {
     /// Sets the local administrator's password, which grants full access through this node until it stops. Only the
     /// first call has an effect.
-    pub fn admit_local_administrator(&self, password: &Secret) {
+    pub(crate) fn admit_local_administrator(&self, password: &Secret) {
         let salt = self.core.env.rng.bytes16();
         let iterations = ScramRecord::ITERATIONS_MIN;
         let record = ScramRecord::derive(Mechanism::ScramSha256, password, &salt, iterations);
-        drop(self.core.security.logins.local.set(record));
+        drop(self.logins.local.set(record));
     }
 
     /// The secret with which this node's web console authenticates on behalf of users whose client certificates the
     /// console has verified. The secret never leaves this process: other nodes receive only the SCRAM record derived
     /// from it, over peer connections.
-    #[must_use]
-    pub fn console_secret(&self) -> &Secret {
+    pub(crate) fn console_secret(&self) -> &Secret {
         let rng = &self.core.env.rng;
-        let (secret, _) = self.core.security.logins.console.get_or_init(|| {
+        let (secret, _) = self.logins.console.get_or_init(|| {
             let secret = Secret::new([rng.bytes16(), rng.bytes16()].concat());
             let (salt, iterations) = (rng.bytes16(), ScramRecord::ITERATIONS_MIN);
             let record = ScramRecord::derive(Mechanism::ScramSha256, &secret, &salt, iterations);
@@ -58,32 +57,27 @@ impl Broker {
 
     /// Records that a user authenticated without TLS on a port that offers TLS. `floe access status` lists such users
     /// if requiring authentication (`floe access close`) would make TLS mandatory on that port.
-    pub fn note_plaintext_login(&self, principal: &Principal, port: &dyn Tls) {
+    pub(crate) fn note_plaintext_login(&self, principal: &Principal, port: &dyn Tls) {
         if port.is_required_when_closed() && self.access_phase() != Some(Phase::Closed) {
             let wall_ms = self.core.env.clock.wall_ms();
-            self.core
-                .security
-                .access_log
-                .note_plaintext(principal, wall_ms);
+            self.access_log.note_plaintext(principal, wall_ms);
         }
     }
 
     /// How long an authentication stays valid before the client must reauthenticate. `None` means no limit.
-    #[must_use]
-    pub fn session_lifetime(&self) -> Option<Duration> {
+    pub(crate) fn session_lifetime(&self) -> Option<Duration> {
         self.core.config.session_lifetime
     }
 
     /// A SCRAM nonce: 128 random bits in hexadecimal.
-    #[must_use]
-    pub fn login_nonce(&self) -> String {
+    pub(crate) fn login_nonce(&self) -> String {
         to_hex(&self.core.env.rng.bytes16())
     }
 
     /// Returns `true` if a SCRAM proof that failed against the credential `used` is definitely wrong. Returns `false`
     /// if a newer credential may exist; the caller should then close the connection, so that the client retries.
     /// The call sleeps to slow down password guessing.
-    pub async fn is_refused_for_sure(
+    pub(crate) async fn is_refused_for_sure(
         &self,
         user: &str,
         mechanism: Mechanism,
@@ -121,7 +115,7 @@ impl Broker {
     ///
     /// # Errors
     /// The password is wrong, or it could not be verified.
-    pub async fn log_in_plain(
+    pub(crate) async fn log_in_plain(
         &self,
         user: &str,
         password: Secret,
@@ -154,7 +148,7 @@ impl Broker {
         password: Secret,
     ) -> bool {
         let core = &self.core;
-        let Ok(_turn) = core.security.logins.hashing.acquire().await else {
+        let Ok(_turn) = self.logins.hashing.acquire().await else {
             return false;
         };
         let hashed = core

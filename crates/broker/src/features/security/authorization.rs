@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use floe_access::{Access, Operation, Phase, Principal, RequiredPermission, Resource};
 
-use crate::broker::Broker;
+use super::Security;
 use crate::error::Error;
 use crate::features::security::access_log::LetThroughRequest;
 
@@ -56,10 +56,9 @@ pub enum Authorization {
     },
 }
 
-impl Broker {
+impl Security {
     /// The users, ACLs and quotas in the local metadata.
-    #[must_use]
-    pub fn access(&self) -> Arc<Access> {
+    pub(crate) fn access(&self) -> Arc<Access> {
         Arc::clone(self.core.metadata.state().access())
     }
 
@@ -68,8 +67,7 @@ impl Broker {
     ///
     /// A node that has not joined a cluster counts as open, unless it is configured to start closed. Such a node has no
     /// data to protect, and being open lets it tell any client why it is not ready.
-    #[must_use]
-    pub fn access_phase(&self) -> Option<Phase> {
+    pub(crate) fn access_phase(&self) -> Option<Phase> {
         let core = &self.core;
         let is_without_cluster =
             || !core.config.starts_closed && core.journal.identity().cluster_id.is_none();
@@ -79,7 +77,7 @@ impl Broker {
 
     /// Waits until this node knows whether the cluster requires authentication and enforces ACLs, and returns that
     /// mode. Callers must apply a timeout.
-    pub async fn known_access_phase(&self) -> Phase {
+    pub(crate) async fn known_access_phase(&self) -> Phase {
         match self.access_phase() {
             Some(phase) => phase,
             None => self.core.metadata.known_access_phase().await,
@@ -90,7 +88,7 @@ impl Broker {
     ///
     /// # Errors
     /// The controller did not respond.
-    pub async fn newest_access(&self) -> Result<Arc<Access>, Error> {
+    pub(crate) async fn newest_access(&self) -> Result<Arc<Access>, Error> {
         let state = self.core.confirmer.confirm(CONFIRM_LIMIT).await?;
         Ok(Arc::clone(state.access()))
     }
@@ -100,7 +98,7 @@ impl Broker {
     ///
     /// # Errors
     /// The principal lacks the permission.
-    pub async fn authorize(
+    pub(crate) async fn authorize(
         &self,
         principal: &Principal,
         operation: Operation,
@@ -114,7 +112,7 @@ impl Broker {
     ///
     /// # Errors
     /// The principal has none of them; the denial names the first.
-    pub async fn authorize_one(
+    pub(crate) async fn authorize_one(
         &self,
         principal: &Principal,
         permissions: &[RequiredPermission<'_>],
@@ -155,7 +153,7 @@ impl Broker {
     }
 
     /// Checks each of these permissions separately.
-    pub async fn authorize_each(
+    pub(crate) async fn authorize_each(
         &self,
         principal: &Principal,
         permissions: &[RequiredPermission<'_>],
@@ -202,8 +200,11 @@ impl Broker {
     ///
     /// If the cluster checks ACLs but does not enforce them yet (`Phase::Prepared`), a missing permission is counted
     /// and the result is true.
-    #[must_use]
-    pub fn allows_for_now(&self, principal: &Principal, required: RequiredPermission<'_>) -> bool {
+    pub(crate) fn allows_for_now(
+        &self,
+        principal: &Principal,
+        required: RequiredPermission<'_>,
+    ) -> bool {
         match self.acls_in_force() {
             Some((access, is_closed)) if !self.is_granted_locally(&access, principal, required) => {
                 if !is_closed {
@@ -217,8 +218,7 @@ impl Broker {
 
     /// Whether a resource should appear in a listing for this principal. The check uses the local metadata, and a
     /// hidden resource is not recorded as a denied request.
-    #[must_use]
-    pub fn sees(
+    pub(crate) fn sees(
         &self,
         principal: &Principal,
         operation: Operation,
@@ -247,15 +247,13 @@ impl Broker {
     /// Whether anonymous clients may describe the cluster while this node cannot tell if authentication is currently
     /// required. The last known setting decides, because operators need the cluster status most when there is no
     /// controller.
-    #[must_use]
-    pub fn allows_anonymous_describe(&self) -> bool {
+    pub(crate) fn allows_anonymous_describe(&self) -> bool {
         self.access_phase().is_none() && !self.was_closed()
     }
 
     /// Whether the cluster requires authentication and enforces ACLs, according to the latest information that this
     /// node has.
-    #[must_use]
-    pub fn seems_closed(&self) -> bool {
+    pub(crate) fn seems_closed(&self) -> bool {
         self.access_phase()
             .map_or_else(|| self.was_closed(), |phase| phase == Phase::Closed)
     }
@@ -292,7 +290,7 @@ impl Broker {
         is_refused: bool,
     ) {
         let core = &self.core;
-        core.metrics.not_allowed(required.operation(), is_refused);
+        self.metrics.not_allowed(required.operation(), is_refused);
         if is_refused {
             self.audit_denial(
                 principal,
@@ -302,16 +300,13 @@ impl Broker {
             );
         } else {
             let (now, wall_ms) = (core.env.clock.now(), core.env.clock.wall_ms());
-            core.security
-                .access_log
-                .let_pass(principal, required, now, wall_ms);
+            self.access_log.let_pass(principal, required, now, wall_ms);
         }
     }
 
     /// The requests since this node started that the ACLs would have denied. The list has a size limit.
-    #[must_use]
-    pub fn let_through(&self) -> Vec<LetThroughRequest> {
-        self.core.security.access_log.let_through()
+    pub(crate) fn let_through(&self) -> Vec<LetThroughRequest> {
+        self.access_log.let_through()
     }
 }
 

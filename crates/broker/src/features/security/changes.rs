@@ -4,7 +4,6 @@
 //! metadata that the controller has confirmed.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use floe_access::{
     Access, AccessChange, AccessEdit, Acl, AclEdit, AclHost, Credential, NamePattern, Operation,
@@ -13,7 +12,7 @@ use floe_access::{
 use floe_metadata::Command;
 use floe_model::Level;
 
-use crate::broker::Broker;
+use super::Security;
 use crate::error::Error;
 use crate::features::security::audit::AuditedChange;
 use crate::features::security::authorization::CONFIRM_LIMIT;
@@ -21,17 +20,12 @@ use crate::features::security::enforcement::refused;
 use crate::features::security::sessions::SESSION_ENDED;
 use crate::metadata::METADATA_TIMEOUT;
 
-/// A cluster younger than this may still be raising its initial feature level.
-const NEW_CLUSTER_MS: i64 = 60_000;
-/// How long a change waits for a new cluster to raise its feature level.
-const FIRST_LEVEL_LIMIT: Duration = Duration::from_secs(5);
-
-impl Broker {
+impl Security {
     /// Changes users, ACLs and quotas atomically, together with any changes that the edits imply.
     ///
     /// # Errors
     /// The principal is not authorized, an edit is refused, or the controller did not respond.
-    pub async fn alter_access(
+    pub(crate) async fn alter_access(
         &self,
         principal: &Principal,
         edits: Vec<AccessEdit>,
@@ -43,8 +37,8 @@ impl Broker {
     /// Adds and removes ACLs atomically. ACLs for address ranges require feature level 6.
     ///
     /// # Errors
-    /// The same as for [`Broker::alter_access`].
-    pub async fn alter_acls(
+    /// The same as for `alter_access`.
+    pub(crate) async fn alter_acls(
         &self,
         principal: &Principal,
         edits: Vec<AclEdit>,
@@ -58,8 +52,8 @@ impl Broker {
         principal: &Principal,
         mut edits: Vec<AccessChange>,
     ) -> Result<(), Error> {
-        self.check_serving_metadata()?;
-        self.await_level(Level::ACCESS).await;
+        self.core.check_serving_metadata()?;
+        self.core.await_level(Level::ACCESS).await;
         let confirmed = self.confirmed_for(principal, &edits).await;
         let access = confirmed.inspect_err(|failure| {
             // Any client can cause this failure to confirm the metadata. The failure is therefore written to the audit
@@ -146,7 +140,7 @@ impl Broker {
     ///
     /// # Errors
     /// The ACL can never match a request.
-    pub fn check_acl(&self, acl: &Acl) -> Result<(), Error> {
+    pub(crate) fn check_acl(&self, acl: &Acl) -> Result<(), Error> {
         let checked = self
             .access()
             .check_acl(acl, self.core.config.tokens.is_some());
@@ -176,40 +170,26 @@ impl Broker {
                 seed,
             },
         };
-        self.await_level(command.level()).await;
-        self.propose_once(&command, METADATA_TIMEOUT).await?;
+        self.core.await_level(command.level()).await;
+        self.core.propose_once(&command, METADATA_TIMEOUT).await?;
         Ok(())
-    }
-
-    /// Waits briefly for a feature level if the cluster is new, because a new cluster raises its level within
-    /// moments.
-    pub(crate) async fn await_level(&self, level: Level) {
-        let core = &self.core;
-        let state = core.metadata.state();
-        let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);
-        let age_ms = core.env.clock.wall_ms().saturating_sub(formed_at_ms);
-        if state.level() < level && age_ms < NEW_CLUSTER_MS {
-            let has_risen = core.metadata.wait_for(|view| view.state.level() >= level);
-            // After a timeout, the proposal reports that the level is too low.
-            drop(tokio::time::timeout(FIRST_LEVEL_LIMIT, has_risen).await);
-        }
     }
 }
 
 /// Refuses to create a user with the name of a group, who would get the ACLs of that group, or with an invisible byte
 /// order mark in the name.
-fn check_new_user_names(broker: &Broker, edits: &[AccessChange]) -> Result<(), Error> {
+fn check_new_user_names(security: &Security, edits: &[AccessChange]) -> Result<(), Error> {
     let named = edits.iter().filter_map(|edit| match edit.plain()? {
         AccessEdit::SetPassword { user, .. } | AccessEdit::SetSuperuser { user, .. } => Some(user),
         _ => None,
     });
     for name in named {
-        if broker.is_reserved_for_group(name) {
+        if security.is_reserved_for_group(name) {
             return Err(refused(format!(
                 "'{name}' names a group in ACLs, and cannot be the name of a user"
             )));
         }
-        if name.as_str().contains('\u{feff}') && broker.access().user(name).is_none() {
+        if name.as_str().contains('\u{feff}') && security.access().user(name).is_none() {
             let name = name.as_str().escape_debug();
             return Err(refused(format!(
                 "remove the byte order mark from the user name '{name}'"

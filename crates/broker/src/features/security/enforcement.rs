@@ -18,7 +18,7 @@ use floe_rpc::{
     AccessQuestion, AccessReport, AclListing, LetThroughInfo, PeerGuard, QuotaInfo, UserInfo,
 };
 
-use crate::broker::Broker;
+use super::Security;
 use crate::core::Core;
 use crate::error::{Error, NodeFailure};
 use crate::features::security::audit::AuditedChange;
@@ -39,24 +39,25 @@ const RANGES_NOT_LISTED: &str = "the cluster has ACLs for address ranges, which 
 /// At startup, determines whether the cluster requires authentication, and creates the first user of a new cluster.
 /// Afterwards, stops the node if the cluster requires authentication while this node's peer port is unprotected. Runs
 /// until the future is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(security: Arc<Security>) {
+    let core = &security.core;
     let formed = core
         .metadata
         .wait_for(|view| view.state.formation().is_some());
     formed.await;
-    catch_up(&core).await;
-    let broker = Broker::new(Arc::clone(&core));
-    if is_founding(&core) {
-        set_up(&broker, true).await;
+    catch_up(core).await;
+
+    if is_founding(core) {
+        set_up(&security, true).await;
         core.metadata.trust_access();
     } else {
         core.metadata.trust_access();
         if !core.config.first_user.is_empty() {
-            set_up(&broker, false).await;
+            set_up(&security, false).await;
         }
     }
     if core.config.peer_guard == PeerGuard::Nothing {
-        broker.until_closed(true).await;
+        security.until_closed(true).await;
         core.fail(NodeFailure::Unguarded);
     }
 }
@@ -82,8 +83,8 @@ fn is_founding(core: &Core) -> bool {
 }
 
 /// Creates the first superuser. If `closes` is set, also turns on mandatory authentication and ACL enforcement.
-async fn set_up(broker: &Broker, closes: bool) {
-    let core = &broker.core;
+async fn set_up(security: &Security, closes: bool) {
+    let core = &security.core;
     let can_be_written = |level: Level| level >= Level::ACCESS;
     core.metadata
         .wait_for(|view| can_be_written(view.state.level()))
@@ -93,8 +94,8 @@ async fn set_up(broker: &Broker, closes: bool) {
     if closes {
         edits.push(AccessEdit::SetClosed { is_closed: true });
     }
-    while !broker.access().had_users() {
-        match broker.alter_access(&owner(), edits.clone()).await {
+    while !security.access().had_users() {
+        match security.alter_access(&owner(), edits.clone()).await {
             Ok(()) if closes => {
                 tracing::info!("the new cluster requires authentication and enforces ACLs");
                 return;
@@ -124,10 +125,10 @@ fn owner() -> Principal {
     }
 }
 
-impl Broker {
+impl Security {
     /// Waits until the cluster's access control matches `is_closed`. A closed cluster requires authentication and
     /// enforces ACLs, so `true` waits until enforcement is on and `false` waits until it is off.
-    pub async fn until_closed(&self, is_closed: bool) {
+    pub(crate) async fn until_closed(&self, is_closed: bool) {
         let metadata = &self.core.metadata;
         let holds = |phase: Phase| (phase == Phase::Closed) == is_closed;
         metadata
@@ -140,7 +141,10 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping.
-    pub async fn describe_access(&self, question: AccessQuestion) -> Result<AccessReport, Error> {
+    pub(crate) async fn describe_access(
+        &self,
+        question: AccessQuestion,
+    ) -> Result<AccessReport, Error> {
         self.access_report(question, None).await
     }
 
@@ -148,7 +152,7 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping.
-    pub async fn describe_user(&self, name: &UserName) -> Result<AccessReport, Error> {
+    pub(crate) async fn describe_user(&self, name: &UserName) -> Result<AccessReport, Error> {
         self.access_report(AccessQuestion::default(), Some(name))
             .await
     }
@@ -157,8 +161,8 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping.
-    pub async fn list_acls(&self) -> Result<AclListing, Error> {
-        self.check_serving()?;
+    pub(crate) async fn list_acls(&self) -> Result<AclListing, Error> {
+        self.core.check_serving()?;
         // A stale listing is better than none.
         let access = self.newest_access().await.unwrap_or_else(|_| self.access());
         Ok(AclListing {
@@ -172,7 +176,7 @@ impl Broker {
         question: AccessQuestion,
         only: Option<&UserName>,
     ) -> Result<AccessReport, Error> {
-        self.check_serving()?;
+        self.core.check_serving()?;
         // A stale response is better than none.
         let access = self.newest_access().await.unwrap_or_else(|_| self.access());
         let users: Vec<_> = match only {
@@ -210,7 +214,7 @@ impl Broker {
             rules,
             quotas,
             let_through: let_through.collect(),
-            unguarded: self.core.unguarded(),
+            unguarded: self.unguarded(),
         })
     }
 
@@ -218,7 +222,7 @@ impl Broker {
     /// mandatory authentication ("close" the cluster), so that the operator is not locked out.
     ///
     /// # Errors
-    /// The errors of [`Broker::alter_access`], or an unprotected peer port.
+    /// The errors of `alter_access`, or an unprotected peer port.
     pub(crate) async fn alter_or_close(
         &self,
         principal: &Principal,
@@ -230,7 +234,7 @@ impl Broker {
                 self.audit_denial(principal, "close_cluster", "the cluster", reason);
                 return Err(refused(reason));
             }
-            let guarded = self.core.check_guards();
+            let guarded = self.check_guards();
             if let Err(reason) = &guarded {
                 if self.access().is_superuser(principal) {
                     AuditedChange::begin(principal, "close_cluster", "the cluster").failed(reason);
@@ -259,13 +263,13 @@ pub(crate) fn refused(reason: impl Into<String>) -> Error {
     Error::invalid_request(reason)
 }
 
-impl Core {
+impl Security {
     /// How this node's peer port is protected from clients that are not cluster nodes. A certificate that other nodes
     /// would reject does not count as protection, because this node then communicates without TLS.
     pub(crate) fn peer_guard(&self) -> PeerGuard {
-        let tls = self.env.net.tls(Port::Peer);
+        let tls = self.core.env.net.tls(Port::Peer);
         let has_tls = tls.is_some_and(|tls| tls.is_offered());
-        match self.config.peer_guard {
+        match self.core.config.peer_guard {
             PeerGuard::Certificates if !has_tls => PeerGuard::Nothing,
             guard => guard,
         }
@@ -273,16 +277,16 @@ impl Core {
 
     /// The live nodes, each with the protection of its peer port.
     fn guards(&self) -> Vec<(NodeId, PeerGuard)> {
-        let state = self.metadata.state();
+        let state = self.core.metadata.state();
         let nodes = state.nodes().map(|node| node.registration.node_id);
-        let guard = |node: NodeId| match node == self.config.node_id {
+        let guard = |node: NodeId| match node == self.core.config.node_id {
             true => self.peer_guard(),
             false => {
-                let heard = self.cluster.peer_facts.get(node);
+                let heard = self.core.cluster.peer_facts.get(node);
                 heard.map_or(PeerGuard::Nothing, |heard| heard.facts.peer_guard)
             }
         };
-        let alive = nodes.filter(|&node| self.is_alive(node));
+        let alive = nodes.filter(|&node| self.core.is_alive(node));
         alive.map(|node| (node, guard(node))).collect()
     }
 

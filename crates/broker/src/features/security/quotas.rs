@@ -6,19 +6,23 @@ use std::time::Duration;
 
 use floe_access::{QuotaKey, QuotaRate, QuotaShare};
 
-use crate::broker::Broker;
+use super::Security;
 
-impl Broker {
+impl Security {
     /// Whether any quota is set.
-    #[must_use]
-    pub fn has_quotas(&self) -> bool {
+    pub(crate) fn has_quotas(&self) -> bool {
         self.core.metadata.has_quotas()
     }
 
     /// Charges usage to a client's quota: bytes, or CPU percent multiplied by seconds. Returns how long to stop
     /// reading from the client. An amount of 0 only queries that delay.
-    #[must_use]
-    pub fn charge(&self, key: QuotaKey, user: &str, client_id: &str, amount: f64) -> Duration {
+    pub(crate) fn charge(
+        &self,
+        key: QuotaKey,
+        user: &str,
+        client_id: &str,
+        amount: f64,
+    ) -> Duration {
         match self.access().client_quota(key, user, client_id) {
             Some(quota) => self.count(key, quota.share, amount, quota.rate),
             None => Duration::ZERO,
@@ -27,8 +31,7 @@ impl Broker {
 
     /// Limits the size of one fetch to one second of the client's quota. Throttling delays are capped, so a larger
     /// response would let the client exceed its quota.
-    #[must_use]
-    pub fn fetch_bytes_max(&self, user: &str, client_id: &str, bytes_max: u32) -> u32 {
+    pub(crate) fn fetch_bytes_max(&self, user: &str, client_id: &str, bytes_max: u32) -> u32 {
         if !self.has_quotas() {
             return bytes_max;
         }
@@ -41,7 +44,7 @@ impl Broker {
     }
 
     /// Runs a future and returns the time spent polling it, which approximates its CPU time.
-    pub async fn timed<R>(&self, work: impl Future<Output = R>) -> (R, Duration) {
+    pub(crate) async fn timed<R>(&self, work: impl Future<Output = R>) -> (R, Duration) {
         let clock = &self.core.env.clock;
         let (mut work, mut busy) = (pin!(work), Duration::ZERO);
         let outcome = std::future::poll_fn(|task| {
@@ -57,8 +60,7 @@ impl Broker {
     /// Counts a new connection against the connection rate quota of its IP address. Returns how long the connection
     /// must wait if the address exceeds the quota. A delayed connection is not counted, so that a client that keeps
     /// retrying is eventually accepted.
-    #[must_use]
-    pub fn charge_connection(&self, address: IpAddr) -> Duration {
+    pub(crate) fn charge_connection(&self, address: IpAddr) -> Duration {
         let share = QuotaShare {
             user: None,
             client_id: Some(address.to_canonical().to_string()),
@@ -83,9 +85,6 @@ impl Broker {
 
     fn count(&self, key: QuotaKey, share: QuotaShare, amount: f64, rate: QuotaRate) -> Duration {
         let now = self.core.env.clock.now();
-        self.core
-            .security
-            .quota_meters
-            .count((key, share), amount, rate, now)
+        self.quota_meters.count((key, share), amount, rate, now)
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use floe_access::{Credential, Mechanism, Principal, Session, VerifiedToken};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::broker::Broker;
+use super::Security;
 use crate::metadata::{MetadataWatch, TrackedSession};
 
 /// The error message for requests of a session that has ended.
@@ -58,14 +58,13 @@ impl Drop for OpenSession {
     }
 }
 
-impl Broker {
+impl Security {
     /// Opens a session for a principal that was authenticated against `credential`, by a certificate or by a token.
     ///
     /// The session ends, and `ended` is cancelled, when the user or the user's credential for `mechanism` is deleted.
     /// If `credential` was replaced during authentication, the returned session has already ended. A session without a
     /// user never ends. For a token, `ended` is cancelled at its expiry instead, unless the session was dropped before.
-    #[must_use]
-    pub fn open_session(
+    pub(crate) fn open_session(
         &self,
         mut principal: Principal,
         credential: Option<Credential>,

@@ -12,16 +12,17 @@
 mod tracker;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use floe_env::Clock as _;
 use floe_metadata::Command;
 use floe_model::{Level, NodeId};
 use floe_rpc::TokenFacts;
+use tokio::sync::{Notify, watch};
 
 use self::tracker::{Step, Tracker};
-use crate::broker::Broker;
+use super::Security;
 use crate::core::Core;
 use crate::core::cluster::node_facts;
 use crate::error::Error;
@@ -35,12 +36,26 @@ const STORE_WAIT: Duration = Duration::from_millis(300);
 /// How long a starting node waits for missing clocks. A running peer reports its clock within this time.
 const CLOCKS_WAIT: Duration = Duration::from_secs(10);
 
+/// The state of single sign-on. Only the task in `security/token_keys.rs` changes it.
+#[derive(Default)]
+pub(crate) struct TokenState {
+    /// Whether the node has compared its clock with the other nodes' clocks since it started.
+    pub(crate) is_time_known: watch::Sender<bool>,
+    /// Whether the node has had keys at any time since it started.
+    pub(crate) had_keys: AtomicBool,
+    /// When the node's latest download began, if the metadata has its keys or newer ones.
+    pub(crate) stored_download: watch::Sender<Option<Duration>>,
+    /// Wakes the task when a login has caused a download.
+    pub(crate) has_downloaded: Notify,
+}
+
 /// Runs until the future is dropped. It returns early on a node that downloads no keys.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(security: Arc<Security>) {
+    let core = &security.core;
     let Some(verifier) = &core.config.tokens else {
         return;
     };
-    let (shared, began_at) = (&core.security.tokens, core.clock.now());
+    let (shared, began_at) = (&security.tokens, core.clock.now());
     while core.confirmer.confirm(METADATA_TIMEOUT).await.is_err() {
         // Partitions can be available without a controller, and one other clock is enough to reveal a slow one.
         if core.clock.now() >= began_at + CLOCKS_WAIT && core.clock.knows_others() {
@@ -49,12 +64,12 @@ pub(crate) async fn run(core: Arc<Core>) {
         tokio::time::sleep(INTERVAL).await;
     }
     // After the timeout, the clocks that are known are all that the node can get.
-    let _has_all = tokio::time::timeout(CLOCKS_WAIT, learn_clocks(&core)).await;
+    let _has_all = tokio::time::timeout(CLOCKS_WAIT, learn_clocks(core)).await;
     shared.is_time_known.send_replace(true);
     let Some(downloader) = verifier.downloader() else {
         return;
     };
-    let (broker, source) = (Broker::new(Arc::clone(&core)), downloader.source_id());
+    let source = downloader.source_id();
     let mut tracker = Tracker::new(downloader.age_max());
     loop {
         let (own, state) = (downloader.latest(), core.metadata.state());
@@ -72,7 +87,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             Step::Store(keys) if state.level() >= Level::SAFETY => {
                 let command = Command::StoreTokenKeys { source, keys };
                 // The next round finds out from the metadata whether to try again.
-                drop(broker.propose_once(&command, METADATA_TIMEOUT).await);
+                drop(core.propose_once(&command, METADATA_TIMEOUT).await);
                 if core.metadata.state().token_keys(source) != stored {
                     continue;
                 }
@@ -103,10 +118,10 @@ async fn learn_clocks(core: &Core) {
     }
 }
 
-impl Core {
+impl Security {
     /// What this node reports to its peers about single sign-on.
     pub(crate) fn token_facts(&self) -> TokenFacts {
-        let verifier = self.config.tokens.as_ref();
+        let verifier = self.core.config.tokens.as_ref();
         verifier.map_or_else(TokenFacts::default, |verifier| TokenFacts {
             has_keys: verifier.has_keys(),
             settings: verifier.settings(),
@@ -115,7 +130,7 @@ impl Core {
 
     /// Why this node cannot verify tokens since it started, if a rolling restart should wait for that.
     pub(crate) fn token_readiness(&self) -> Option<NotReadyReason> {
-        let (verifier, shared) = (self.config.tokens.as_ref()?, &self.security.tokens);
+        let (verifier, shared) = (self.core.config.tokens.as_ref()?, &self.tokens);
         if !*shared.is_time_known.borrow() {
             return Some(NotReadyReason::ComparingClocks);
         }
@@ -124,24 +139,24 @@ impl Core {
         }
         // An older release does not report whether it has keys.
         let may_have_keys = |peer: NodeId| {
-            let heard = self.cluster.peer_facts.get(peer);
+            let heard = self.core.cluster.peer_facts.get(peer);
             let tokens = heard.and_then(|heard| heard.facts.tokens);
-            self.is_alive(peer) && tokens.is_none_or(|tokens| tokens.has_keys)
+            self.core.is_alive(peer) && tokens.is_none_or(|tokens| tokens.has_keys)
         };
-        let is_worse = self.peers().into_iter().any(may_have_keys);
+        let is_worse = self.core.peers().into_iter().any(may_have_keys);
         is_worse.then_some(NotReadyReason::WithoutTokenKeys)
     }
 
     /// When this node's latest download of keys began.
     pub(crate) fn latest_key_download(&self) -> Option<Duration> {
-        let download = self.config.tokens.as_ref()?.downloader()?.latest()?;
+        let download = self.core.config.tokens.as_ref()?.downloader()?.latest()?;
         Some(download.began_at)
     }
 
     /// Waits briefly until the latest download is stored, so that a key that was refused stays refused after a crash.
     pub(crate) async fn await_stored_keys(&self) {
-        if self.metadata.state().level() >= Level::SAFETY {
-            let (shared, latest) = (&self.security.tokens, self.latest_key_download());
+        if self.core.metadata.state().level() >= Level::SAFETY {
+            let (shared, latest) = (&self.tokens, self.latest_key_download());
             shared.has_downloaded.notify_one();
             let mut stored = shared.stored_download.subscribe();
             let waiting = stored.wait_for(|&stored| stored >= latest);
@@ -151,12 +166,16 @@ impl Core {
 
     /// Checks that this node would not lose its keys in a restart.
     pub(crate) async fn check_keys_survive_restart(&self) -> Result<(), Error> {
-        let verifier = self.config.tokens.as_ref().filter(|one| one.has_keys());
+        let verifier = self
+            .core
+            .config
+            .tokens
+            .as_ref()
+            .filter(|one| one.has_keys());
         let Some(downloader) = verifier.and_then(|verifier| verifier.downloader()) else {
             return Ok(());
         };
-        let is_stored =
-            || *self.security.tokens.stored_download.borrow() == self.latest_key_download();
+        let is_stored = || *self.tokens.stored_download.borrow() == self.latest_key_download();
         match is_stored() || downloader.is_provider_up().await || is_stored() {
             true => Ok(()),
             false => Err(Error::TokenKeysNotStored),

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use floe_access::{Principal, Secret, TokenError, UserName, VerifiedToken};
 
-use crate::broker::Broker;
+use super::Security;
 
 /// The longest session with one token. It bounds how long a token whose key was withdrawn stays in use, and keeps the
 /// lifetime within the range that clients can compute with.
@@ -21,12 +21,12 @@ const SESSION_MAX: Duration = Duration::from_secs(24 * 3600);
 /// How long a token waits for a node that has just started to learn the cluster's time.
 const TIME_WAIT: Duration = Duration::from_secs(1);
 
-impl Broker {
+impl Security {
     /// Checks that a client may send a token on a connection.
     ///
     /// # Errors
     /// The node has no identity provider, or requires TLS for tokens.
-    pub fn check_token_login(&self, is_encrypted: bool) -> Result<(), TokenError> {
+    pub(crate) fn check_token_login(&self, is_encrypted: bool) -> Result<(), TokenError> {
         match &self.core.config.tokens {
             None => Err(TokenError::NotConfigured),
             Some(verifier) if is_encrypted || verifier.allows_plaintext() => Ok(()),
@@ -36,8 +36,7 @@ impl Broker {
 
     /// Whether a name is reserved for a group, so that neither a new user nor a certificate may have it. Either would get
     /// the ACLs of that group. A user who already exists keeps the name.
-    #[must_use]
-    pub fn is_reserved_for_group(&self, name: &UserName) -> bool {
+    pub(crate) fn is_reserved_for_group(&self, name: &UserName) -> bool {
         name.is_group() && self.core.config.tokens.is_some() && self.access().user(name).is_none()
     }
 
@@ -45,7 +44,7 @@ impl Broker {
     ///
     /// # Errors
     /// The token is invalid, or cannot be verified at the moment.
-    pub async fn verify_token(
+    pub(crate) async fn verify_token(
         &self,
         token: &Secret,
         is_encrypted: bool,
@@ -53,15 +52,15 @@ impl Broker {
         self.check_token_login(is_encrypted)?;
         let verifier = self.core.config.tokens.as_ref();
         let verifier = verifier.ok_or(TokenError::NotConfigured)?;
-        let mut is_time_known = self.core.security.tokens.is_time_known.subscribe();
+        let mut is_time_known = self.tokens.is_time_known.subscribe();
         let waiting = tokio::time::timeout(TIME_WAIT, is_time_known.wait_for(|&is_known| is_known));
         if waiting.await.is_err() {
             return Err(TokenError::TimeUnknown);
         }
-        let download = self.core.latest_key_download();
+        let download = self.latest_key_download();
         let verified = verifier.verify(token).await;
-        if self.core.latest_key_download() != download {
-            self.core.await_stored_keys().await;
+        if self.latest_key_download() != download {
+            self.await_stored_keys().await;
         }
         let (verified, now) = (verified?, self.core.clock.bounds());
         match verified.check_time(now.latest_ms) {
@@ -74,8 +73,7 @@ impl Broker {
 
     /// How long a principal that has just authenticated may go on before it must authenticate again. `None` means no
     /// limit.
-    #[must_use]
-    pub fn session_lifetime_of(&self, principal: &Principal) -> Option<Duration> {
+    pub(crate) fn session_lifetime_of(&self, principal: &Principal) -> Option<Duration> {
         let token = principal.token.as_deref();
         let of_token = token.map(|token| self.token_time_left(token));
         of_token.into_iter().chain(self.session_lifetime()).min()

@@ -1,7 +1,7 @@
 //! The budgets of the key indexes on this node.
 
-use crate::core::Core;
-use crate::features::tables::WAITING_MAX;
+use super::Tables;
+use crate::features::tables::indexes::WAITING_MAX;
 use crate::report::budget::{Budget, BudgetUsage};
 
 const SUMMARIES: Budget = Budget {
@@ -20,13 +20,16 @@ const WAITING: Budget = Budget {
     advice: "watch several keys or a prefix with one watch, or add nodes",
 };
 
-pub(crate) fn budgets(core: &Core) -> [BudgetUsage; 2] {
-    let replicas = core.key_indexes.all();
+pub(crate) fn budgets(tables: &Tables) -> [BudgetUsage; 2] {
+    let replicas = tables.indexes.all();
     let wanted = replicas
         .iter()
         .map(|one| one.index.usage().summary_wanted_bytes);
-    let (wanted_bytes, limit_bytes) = (wanted.sum::<usize>(), core.config.key_summary_bytes_max);
-    let waiting = WAITING_MAX - core.key_indexes.waiting.available_permits();
+    let (wanted_bytes, limit_bytes) = (
+        wanted.sum::<usize>(),
+        tables.core.config.key_summary_bytes_max,
+    );
+    let waiting = WAITING_MAX - tables.indexes.waiting.available_permits();
     [
         SUMMARIES.usage(wanted_bytes as u64, limit_bytes as u64),
         WAITING.usage(waiting as u64, WAITING_MAX as u64),

@@ -4,11 +4,11 @@ use floe_key_index::Usage;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::core::Core;
+use super::Tables;
 use crate::report::gauges::value;
 
-pub(crate) fn add(core: &Core, to: &mut Registry) {
-    let replicas = core.key_indexes.all();
+pub(crate) fn add(tables: &Tables, to: &mut Registry) {
+    let replicas = tables.indexes.all();
     let usages: Vec<Usage> = replicas.iter().map(|one| one.index.usage()).collect();
     let disk_bytes: u64 = usages.iter().map(|usage| usage.disk_bytes).sum();
     let memory = usages.iter().map(|one| one.map_bytes + one.summary_bytes);
@@ -27,6 +27,6 @@ pub(crate) fn add(core: &Core, to: &mut Registry) {
     to.register(
         "storage_key_index_rebuilds",
         "Times that a read found a key file damaged, so that it was rebuilt from the log",
-        core.key_indexes.rebuilds.clone(),
+        tables.indexes.rebuilds.clone(),
     );
 }

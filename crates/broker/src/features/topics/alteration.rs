@@ -6,20 +6,20 @@ use floe_metadata::{Command, ConfigEdit, MetadataRefusal};
 use floe_model::{NodeId, TopicId, TopicName};
 use floe_rpc::{AlterTopic, TopicInfo, WaitTarget};
 
+use super::TopicCatalog;
 use super::plan::Intent;
-use crate::broker::Broker;
 use crate::error::{Error, timed_out};
 use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 
-impl Broker {
+impl TopicCatalog {
     /// Changes settings or adds partitions, and returns once every partition has a leader.
     ///
     /// # Errors
     /// The topic does not exist, the change is invalid, or the request timed out.
-    pub async fn alter_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
-        self.check_serving_metadata()?;
+    pub(crate) async fn alter_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
+        self.core.check_serving_metadata()?;
         self.await_level_of(&request.configs).await;
-        let topic_id = self.current_topic(&request.name).await?;
+        let topic_id = self.core.current_topic(&request.name).await?;
         let command = self.topic_alteration(topic_id, request.configs, request.partitions);
         let controller = &self.core.controller;
         controller
@@ -34,15 +34,15 @@ impl Broker {
     ///
     /// # Errors
     /// The topic does not exist, the change is refused, or the controller did not respond.
-    pub async fn add_partitions(
+    pub(crate) async fn add_partitions(
         &self,
         name: &TopicName,
         count: u32,
         nodes: Option<Vec<Vec<NodeId>>>,
         intent: Intent,
     ) -> Result<(), Error> {
-        self.check_serving_metadata()?;
-        let topic_id = self.current_topic(name).await?;
+        self.core.check_serving_metadata()?;
+        let topic_id = self.core.current_topic(name).await?;
         let command = match nodes {
             Some(nodes) => Command::AddPartitionsAt {
                 topic_id,
@@ -60,16 +60,16 @@ impl Broker {
     ///
     /// # Errors
     /// The topic does not exist, an edit is refused, or the controller did not respond.
-    pub async fn edit_topic_config(
+    pub(crate) async fn edit_topic_config(
         &self,
         name: &TopicName,
         replace: bool,
         edits: BTreeMap<String, ConfigEdit>,
         intent: Intent,
     ) -> Result<(), Error> {
-        self.check_serving_metadata()?;
+        self.core.check_serving_metadata()?;
         self.await_level_of(&edits).await;
-        let topic_id = self.current_topic(name).await?;
+        let topic_id = self.core.current_topic(name).await?;
         let command = Command::EditTopicConfig {
             topic_id,
             replace,
@@ -113,9 +113,9 @@ impl Broker {
     ///
     /// # Errors
     /// The topic does not exist, or the controller did not respond.
-    pub async fn delete_topic(&self, topic: TopicName) -> Result<TopicId, Error> {
-        self.check_serving_metadata()?;
-        let topic_id = self.current_topic(&topic).await?;
+    pub(crate) async fn delete_topic(&self, topic: TopicName) -> Result<TopicId, Error> {
+        self.core.check_serving_metadata()?;
+        let topic_id = self.core.current_topic(&topic).await?;
         self.delete_topic_with_id(topic_id).await?;
         Ok(topic_id)
     }
@@ -124,9 +124,9 @@ impl Broker {
     ///
     /// # Errors
     /// The topic does not exist, or the controller did not respond.
-    pub async fn delete_topic_with_id(&self, topic_id: TopicId) -> Result<TopicName, Error> {
-        self.check_serving_metadata()?;
-        let name = self.known_topic_name(&topic_id).await?;
+    pub(crate) async fn delete_topic_with_id(&self, topic_id: TopicId) -> Result<TopicName, Error> {
+        self.core.check_serving_metadata()?;
+        let name = self.core.known_topic_name(&topic_id).await?;
         let at_ms = self.core.clock.wall_ms();
         let command = Command::DeleteTopic { topic_id, at_ms };
         match self

@@ -10,9 +10,9 @@ use floe_metadata::{Command, MetadataEffect, NewTopic, State, TopicConfig};
 use floe_model::{NodeId, RequestId, TopicId, TopicName};
 use floe_rpc::{CreateTopic, TopicInfo, WaitTarget};
 
+use super::TopicCatalog;
 use super::plan::{Intent, LIMIT_MAX};
 use super::reserved_names::{OFFSETS_VIEW_ID, is_reserved, refuse_reserved};
-use crate::broker::Broker;
 use crate::error::{Error, timed_out};
 use crate::metadata::METADATA_TIMEOUT;
 
@@ -57,13 +57,13 @@ impl From<CreateTopic> for TopicPlan {
     }
 }
 
-impl Broker {
+impl TopicCatalog {
     /// Creates a topic, and returns once every partition has a leader.
     ///
     /// # Errors
     /// The topic exists, its layout or settings are invalid, or the request timed out. After a timeout the topic
     /// may still be created.
-    pub async fn create_topic(&self, request: CreateTopic) -> Result<TopicInfo, Error> {
+    pub(crate) async fn create_topic(&self, request: CreateTopic) -> Result<TopicInfo, Error> {
         let limit = Duration::from_millis(request.timeout_ms.into()).min(LIMIT_MAX);
         tokio::time::timeout(limit, self.create(request, limit))
             .await
@@ -97,7 +97,11 @@ impl Broker {
     ///
     /// # Errors
     /// The topic exists, its layout or settings are invalid, or the controller did not respond.
-    pub async fn make_topic(&self, plan: TopicPlan, intent: Intent) -> Result<PlannedTopic, Error> {
+    pub(crate) async fn make_topic(
+        &self,
+        plan: TopicPlan,
+        intent: Intent,
+    ) -> Result<PlannedTopic, Error> {
         let ours = TopicId(self.core.env.rng.bytes16());
         let command = self.creation(ours, plan, false).await?;
         let state = self.carry_out(&command, intent).await?;
@@ -111,7 +115,7 @@ impl Broker {
         plan: TopicPlan,
         if_not_exists: bool,
     ) -> Result<Command, Error> {
-        self.check_serving_metadata()?;
+        self.core.check_serving_metadata()?;
         refuse_reserved(&plan.name)?;
         if topic_id == OFFSETS_VIEW_ID {
             return Err(Error::invalid_request("the topic id is reserved"));
@@ -139,7 +143,7 @@ impl Broker {
     /// # Errors
     /// The node is stopping, or the topic could not be created.
     pub(crate) async fn create_for_kafka(&self, name: &TopicName) -> Result<(), Error> {
-        self.check_serving_metadata()?;
+        self.core.check_serving_metadata()?;
         let creates = self.core.config.creates_topics_for_kafka();
         self.find_missing(std::slice::from_ref(name), creates).await
     }

@@ -9,18 +9,18 @@ use floe_metadata::{Command, ConfigEdit, Effect, Setting, State, Topic, TopicDef
 use floe_model::Level;
 use floe_rpc::{StricterCleanup, TopicDefault};
 
-use crate::broker::Broker;
+use super::TopicCatalog;
 use crate::error::Error;
 use crate::features::topics::plan::Intent;
 use crate::metadata::ProposalError;
 
-impl Broker {
+impl TopicCatalog {
     /// The defaults of topic settings, sorted by name.
     ///
     /// # Errors
     /// The controller did not respond.
-    pub async fn topic_defaults(&self) -> Result<Vec<TopicDefault>, Error> {
-        let state = self.confirmed_metadata().await?;
+    pub(crate) async fn topic_defaults(&self) -> Result<Vec<TopicDefault>, Error> {
+        let state = self.core.confirmed_metadata().await?;
         Ok(self.defaults_in(&state))
     }
 
@@ -58,7 +58,7 @@ impl Broker {
     ///
     /// # Errors
     /// An edit is refused, the feature level is too low, or the controller did not respond.
-    pub async fn edit_topic_defaults(
+    pub(crate) async fn edit_topic_defaults(
         &self,
         replace: bool,
         edits: BTreeMap<String, ConfigEdit>,
@@ -66,9 +66,9 @@ impl Broker {
     ) -> Result<(), Error> {
         let only_removes = edits.values().all(|edit| *edit == ConfigEdit::Reset);
         if !only_removes {
-            self.await_level(Level::COMPATIBILITY).await;
+            self.core.await_level(Level::COMPATIBILITY).await;
         }
-        let state = self.confirmed_metadata().await?;
+        let state = self.core.confirmed_metadata().await?;
         // Tools remove settings that were never set, which succeeds at any level.
         if only_removes && state.level() < Level::COMPATIBILITY {
             return Ok(());
@@ -83,8 +83,8 @@ impl Broker {
         &self,
         edits: BTreeMap<String, ConfigEdit>,
     ) -> Result<Vec<StricterCleanup>, Error> {
-        self.await_level(Level::COMPATIBILITY).await;
-        let before = self.confirmed_metadata().await?;
+        self.core.await_level(Level::COMPATIBILITY).await;
+        let before = self.core.confirmed_metadata().await?;
         let (mut after, replace) = (State::clone(&before), false);
         apply(&mut after, Command::EditTopicDefaults { replace, edits })
             .map_err(ProposalError::from)?;

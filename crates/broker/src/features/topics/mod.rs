@@ -1,147 +1,40 @@
-//! Describes topics to clients. The submodules create, alter and delete topics, and elect partition leaders.
+//! Creates, describes, alters and deletes topics.
 
 mod alteration;
+mod budgets;
 pub(crate) mod creation;
 mod defaults;
-mod lookup;
+mod description;
 pub(crate) mod plan;
-pub(crate) mod replication_factor;
+mod replication_factor;
 pub(crate) mod reserved_names;
 mod settings;
 
-use floe_metadata::{State, Topic};
-use floe_model::{NodeId, RaftGroupId, TopicId};
-use floe_rpc::{PartitionInfo, TopicInfo, Topics, TopicsRequest};
+use std::sync::Arc;
 
-use crate::broker::Broker;
-use crate::core::cluster::availability::Availability;
-use crate::core::cluster::leaders::has_been_led;
-use crate::error::Error;
+use floe_metadata::State;
 
-impl Broker {
-    /// The partitions, replicas and leaders of some or all topics.
-    ///
-    /// # Errors
-    /// The node is stopping, or a missing topic could not be created.
-    pub async fn topics(&self, request: TopicsRequest) -> Result<Topics, Error> {
-        self.check_serving_metadata()?;
-        if let Some(names) = &request.names {
-            let creates = self.core.config.auto_create_topics.unwrap_or(false);
-            self.find_missing(names, request.auto_create && creates)
-                .await?;
-        }
-        let state = self.core.metadata.state();
-        let topics = match &request.names {
-            Some(names) => names
-                .iter()
-                .filter_map(|name| state.topic_named(name))
-                .collect(),
-            None => state.topics_by_name().collect::<Vec<_>>(),
-        };
-        Ok(Topics {
-            metadata_version: state.version(),
-            nodes: self.node_infos(&state),
-            topics: topics
-                .into_iter()
-                .map(|topic| self.native_topic_info(&state, topic))
-                .collect(),
+use crate::core::{Core, Feature};
+use crate::features::cluster::Cluster;
+use crate::report::budget::BudgetUsage;
+
+/// Serves the requests about topics, whose state is in the metadata.
+pub(crate) struct TopicCatalog {
+    core: Arc<Core>,
+    cluster: Arc<Cluster>,
+}
+
+impl TopicCatalog {
+    pub(crate) fn new(core: &Arc<Core>, cluster: &Arc<Cluster>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            cluster: Arc::clone(cluster),
         })
     }
+}
 
-    /// Waits until every partition of the topic has a leader. The caller bounds the time.
-    async fn when_led(&self, topic_id: TopicId) -> Result<TopicInfo, Error> {
-        let led = |topic: &Topic| topic.partitions.iter().all(|one| has_been_led(one));
-        let view = self
-            .core
-            .metadata
-            .wait_for(|view| view.state.topic(&topic_id).is_none_or(led));
-        let state = view.await.state;
-        // The topic may have been deleted in the meantime.
-        let topic = state
-            .topic(&topic_id)
-            .ok_or(Error::UnknownTopicOrPartition)?;
-        Ok(self.native_topic_info(&state, topic))
-    }
-
-    /// Describes a topic for clients of Floe's own protocol, omitting the replicas that a reassignment is still adding.
-    /// Those clients cannot list reassignments, so they would otherwise report the partition as under-replicated.
-    ///
-    /// Kafka clients do receive the added replicas, because Kafka's tools expect them in the metadata and subtract
-    /// them.
-    fn native_topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
-        let mut info = self.available_topic_info(state, topic);
-        for (partition, info) in topic.partitions.iter().zip(&mut info.partitions) {
-            let set = &partition.replica_set;
-            if set.moving.is_some() {
-                let current = self.core.current_replicas(set, info.leader);
-                info.replicas = current.map(|replica| replica.node_id).collect();
-                info.alive_replicas
-                    .retain(|node| info.replicas.contains(node));
-            }
-        }
-        info
-    }
-
-    /// Describes a topic for Kafka clients. Unlike native clients, they do not ask a second node, so a node that may be
-    /// isolated names the leaders that they can try.
-    pub(crate) fn topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
-        let mut info = self.available_topic_info(state, topic);
-        for (partition, info) in topic.partitions.iter().zip(&mut info.partitions) {
-            let presumed = || self.core.presumed_leader(state, &partition.replica_set);
-            info.leader = info.leader.or_else(presumed);
-        }
-        info
-    }
-
-    fn available_topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
-        TopicInfo {
-            name: topic.name.clone(),
-            topic_id: topic.topic_id,
-            metadata_version: state.version(),
-            configs: topic.config.for_clients(),
-            partitions: topic
-                .partitions
-                .iter()
-                .map(|one| self.partition_info(state, one))
-                .collect(),
-        }
-    }
-
-    fn partition_info(&self, state: &State, partition: &floe_metadata::Partition) -> PartitionInfo {
-        let core = &self.core;
-        let set = &partition.replica_set;
-        let here = core.partitions.by_group(set.raft_group);
-        let Availability {
-            leader,
-            elected,
-            epoch: leader_epoch,
-        } = core.availability(state, set);
-        let replicas: Vec<NodeId> = set.kept().map(|replica| replica.node_id).collect();
-        let alive = set
-            .kept()
-            .filter(|&replica| {
-                leader == Some(replica.node_id) || core.is_in_sync(set, replica, elected)
-            })
-            .map(|replica| replica.node_id)
-            .collect();
-        PartitionInfo {
-            partition: partition.index,
-            leader,
-            leader_epoch,
-            replicas,
-            alive_replicas: alive,
-            log_start_offset: here.as_ref().map(|partition| partition.log_start_offset()),
-            high_watermark: here.map(|partition| partition.log().high_watermark()),
-        }
-    }
-
-    /// The node to which requests for a Raft group are sent, and its epoch. The group may be unavailable.
-    pub(crate) fn leader_of(
-        &self,
-        state: &State,
-        group: RaftGroupId,
-    ) -> Option<(NodeId, floe_model::LeaderEpoch)> {
-        let (leader, epoch) = self.core.newest_leader(state.replica_set(group)?);
-        leader.map(|leader| (leader, epoch))
+impl Feature for TopicCatalog {
+    fn budgets(&self, state: &State) -> Vec<BudgetUsage> {
+        budgets::all(&self.core, state)
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use floe_metadata::{Command, MetadataEffect, State, apply, place_on_live_nodes, setting};
 use floe_model::{Level, NodeId, TopicId};
 
-use crate::broker::Broker;
+use super::TopicCatalog;
 use crate::error::Error;
 use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 
@@ -30,7 +30,7 @@ pub enum Intent {
     Check,
 }
 
-impl Broker {
+impl TopicCatalog {
     /// Lets a new cluster reach the feature level that these topic settings need, so that they are not refused.
     pub(super) async fn await_level_of<V: Sync>(&self, settings: &BTreeMap<String, V>) {
         let config = &self.core.config;
@@ -42,7 +42,7 @@ impl Broker {
         });
         let needed = levels.max().unwrap_or(Level::FIRST);
         if needed <= config.level_newest && !config.is_upgrade_manual {
-            self.await_level(needed).await;
+            self.core.await_level(needed).await;
         }
     }
 
@@ -86,7 +86,7 @@ impl Broker {
             }
             Intent::CarryOut { limit } => {
                 let limit = limit.clamp(LIMIT_MIN, LIMIT_MAX);
-                let proposed = self.propose_once(command, limit);
+                let proposed = self.core.propose_once(command, limit);
                 let applied = proposed.await?;
                 if let MetadataEffect::TopicCreated { topic_id, .. } = applied {
                     self.wait_for_leaders(topic_id, limit).await;

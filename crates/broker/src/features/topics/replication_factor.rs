@@ -4,20 +4,20 @@ use floe_metadata::{Command, MetadataRefusal, State, apply, replication};
 use floe_model::TopicIdPartition;
 use floe_rpc::SetReplication;
 
-use crate::broker::Broker;
+use super::TopicCatalog;
 use crate::error::Error;
 use crate::metadata::METADATA_TIMEOUT;
 
-impl Broker {
+impl TopicCatalog {
     /// Sets the replication factor by starting a reassignment for each partition that needs one. Returns the number
     /// of those partitions.
     ///
     /// # Errors
     /// The topic does not exist, too few nodes are reachable, a node would exceed its limit of replicas, or
     /// `min.insync.replicas` would exceed a majority of the replicas.
-    pub async fn set_replication(&self, request: SetReplication) -> Result<u32, Error> {
+    pub(crate) async fn set_replication(&self, request: SetReplication) -> Result<u32, Error> {
         let core = &self.core;
-        let state = self.confirmed_metadata().await?;
+        let state = self.core.confirmed_metadata().await?;
         let topic = state.topic_named(&request.topic);
         let topic = topic.ok_or(Error::UnknownTopicOrPartition)?;
         let alive = state
@@ -49,7 +49,7 @@ impl Broker {
         // All partitions are checked together, so that the limit does not stop the change halfway.
         core.controller.admission.check_replicas(&state, &next)?;
         for command in &commands {
-            self.propose_once(command, METADATA_TIMEOUT).await?;
+            self.core.propose_once(command, METADATA_TIMEOUT).await?;
         }
         Ok(commands.len() as u32)
     }

@@ -6,7 +6,7 @@ use floe_metadata::{Effect, SETTINGS, Setting, TopicConfig};
 use floe_model::Level;
 use floe_rpc::{TopicSetting, TopicSettingsRequest};
 
-use crate::broker::Broker;
+use super::TopicCatalog;
 use crate::error::Error;
 
 /// The defaults of topic settings that come from the node's configuration.
@@ -16,19 +16,19 @@ struct NodeDefaults {
     segment_ms: i64,
 }
 
-impl Broker {
+impl TopicCatalog {
     /// The effective settings of a topic, sorted by name.
     ///
     /// # Errors
     /// The topic does not exist, or this node's metadata is too old and the controller did not respond.
-    pub async fn effective_settings(
+    pub(crate) async fn effective_settings(
         &self,
         request: &TopicSettingsRequest,
     ) -> Result<Vec<TopicSetting>, Error> {
-        self.check_serving_metadata()?;
+        self.core.check_serving_metadata()?;
         let mut state = self.core.metadata.state();
         if state.version() < request.metadata_version {
-            state = self.confirmed_metadata().await?;
+            state = self.core.confirmed_metadata().await?;
         }
         let topic = state.topic_named(&request.topic);
         let topic = topic.ok_or(Error::UnknownTopicOrPartition)?;

@@ -21,12 +21,10 @@ use tokio::sync::mpsc;
 
 use super::tracker::Tracker;
 use super::waiting_requests::WaitingRequests;
-use super::{markers, waiting_requests};
-use crate::broker::Broker;
-use crate::core::Core;
+use super::{Transactions, markers, waiting_requests};
 use crate::error::{Error, StateKind};
 use crate::features::transactions::handle::{TransactionCoordinator, TransactionRequest};
-use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
+use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica, refuse_until};
 
 /// How many log entries may be in flight. Requests that arrive meanwhile share the next entry.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
@@ -39,11 +37,24 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the transaction coordinator of this node's replica of an offsets partition. The task runs until the node
 /// stops or the replica is reopened.
-pub(crate) fn start(core: &Arc<Core>, replica: Arc<OffsetsReplica>, state: OffsetsPartitionState) {
+pub(crate) fn start(
+    transactions: &Arc<Transactions>,
+    replica: Arc<OffsetsReplica>,
+    state: OffsetsPartitionState,
+) {
+    let core = &transactions.core;
     let replaced = replica.replaced.clone();
     let budget = core.budget(StateKind::Transactions);
-    let (coordinator, requests) = core.transactions.insert(replica, state, budget);
-    let running = run(Broker::new(Arc::clone(core)), coordinator, requests);
+    let (coordinator, requests) =
+        transactions
+            .coordinators
+            .insert(|mailbox| TransactionCoordinator {
+                replica,
+                state,
+                budget,
+                mailbox,
+            });
+    let running = run(Arc::clone(transactions), coordinator, requests);
     core.spawn_until_stop(async move {
         let _replaced = replaced.run_until_cancelled(running).await;
     });
@@ -51,24 +62,14 @@ pub(crate) fn start(core: &Arc<Core>, replica: Arc<OffsetsReplica>, state: Offse
 
 /// Coordinates while the local replica leads, and refuses requests at all other times.
 async fn run(
-    broker: Broker,
+    transactions: Arc<Transactions>,
     coordinator: Arc<TransactionCoordinator>,
     mut requests: mpsc::Receiver<TransactionRequest>,
 ) {
     let replica = &coordinator.replica;
-    loop {
-        let epoch = tokio::select! {
-            biased;
-            epoch = replica.leadership_begins() => epoch,
-            Some(request) = requests.recv() => {
-                request.answer(Err(Error::NotCoordinator(None)));
-                continue;
-            }
-        };
-        let Some(epoch) = epoch else {
-            return;
-        };
-        let active = ActiveCoordinator::new(broker.clone(), Arc::clone(&coordinator), epoch);
+    let refuse = |request: TransactionRequest, error| request.answer(Err(error));
+    while let Some(epoch) = refuse_until(replica.leadership_begins(), &mut requests, refuse).await {
+        let active = ActiveCoordinator::new(transactions.clone(), Arc::clone(&coordinator), epoch);
         tokio::select! {
             biased;
             () = replica.leadership_ends(epoch) => {}
@@ -85,7 +86,7 @@ struct ProposedEntry {
 }
 
 struct ActiveCoordinator {
-    broker: Broker,
+    transactions: Arc<Transactions>,
     coordinator: Arc<TransactionCoordinator>,
     epoch: LeaderEpoch,
     tracker: Tracker,
@@ -99,9 +100,13 @@ struct ActiveCoordinator {
 }
 
 impl ActiveCoordinator {
-    fn new(broker: Broker, coordinator: Arc<TransactionCoordinator>, epoch: LeaderEpoch) -> Self {
+    fn new(
+        transactions: Arc<Transactions>,
+        coordinator: Arc<TransactionCoordinator>,
+        epoch: LeaderEpoch,
+    ) -> Self {
         Self {
-            broker,
+            transactions,
             coordinator,
             epoch,
             tracker: Tracker::default(),
@@ -143,7 +148,7 @@ impl ActiveCoordinator {
     }
 
     fn now(&self) -> Duration {
-        self.broker.core.env.clock.now()
+        self.transactions.core.env.clock.now()
     }
 
     /// When the task must wake up even if nothing happens. A coordinator without transactional ids has no timer.
@@ -179,10 +184,10 @@ impl ActiveCoordinator {
             && let Some(marker) = record.marker(self.epoch)
         {
             let participants = record.participants().iter().copied().collect();
-            let (broker, id) = (self.broker.clone(), id.clone());
+            let (transactions, id) = (self.transactions.clone(), id.clone());
             let replica = Arc::clone(&self.coordinator.replica);
             self.markers.push(Box::pin(async move {
-                markers::write_all(&broker, &replica, marker, participants).await;
+                markers::write_all(&transactions, &replica, marker, participants).await;
                 (id, marker.number)
             }));
         }

@@ -8,20 +8,22 @@ use std::sync::Arc;
 use floe_group::offsets;
 use floe_transaction::Command;
 
+use super::Transactions;
 use crate::core::Core;
 use crate::features::groups::handle::Coordinator;
 use crate::features::transactions::handle::TransactionCoordinator;
 
 /// Periodically expires state in the offsets partitions that this node leads. Runs until it is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(transactions: Arc<Transactions>) {
+    let core = &transactions.core;
     let mut timer = core.expiry_timer();
     loop {
         let _moment = timer.tick().await;
-        for coordinator in core.transactions.all() {
-            expire_ids(&core, &coordinator).await;
+        for coordinator in transactions.coordinators.all() {
+            expire_ids(core, &coordinator).await;
         }
-        for coordinator in core.coordinators.all() {
-            expire_producers(&core, &coordinator).await;
+        for coordinator in transactions.groups.coordinators.all() {
+            expire_producers(core, &coordinator).await;
         }
     }
 }

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use floe_model::NodeId;
+use floe_rpc::FindingReport;
 
-use crate::features::health::findings::Finding;
 use crate::features::transactions::held_back::HeldBack;
-use crate::report::wording::Names;
+use crate::report::message::Message;
+use crate::report::wording::{Names, span};
 
 /// The age at which an open transaction is reported. Stream processors keep one open between two checkpoints.
 const OPEN_FOR_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// `held_back` lists the partitions that `node` leads, oldest transaction first.
-pub(crate) fn check(node: NodeId, held_back: &[HeldBack]) -> Option<Finding> {
+pub(crate) fn check(node: NodeId, held_back: &[HeldBack]) -> Option<FindingReport> {
     let (mut partitions, mut unstable_offsets) = (Names::default(), 0);
     for one in held_back.iter().filter(|one| one.open_for >= OPEN_FOR_MAX) {
         let name = &one.partition;
@@ -20,12 +21,25 @@ pub(crate) fn check(node: NodeId, held_back: &[HeldBack]) -> Option<Finding> {
         unstable_offsets += one.unstable_offsets;
     }
     let open_for_ms = u64::try_from(held_back.first()?.open_for.as_millis()).unwrap_or(u64::MAX);
-    (!partitions.is_empty()).then_some(Finding::LongTransaction {
-        node,
-        partitions,
-        open_for_ms,
-        unstable_offsets,
-    })
+    (!partitions.is_empty())
+        .then(|| long_transaction(node, &partitions, open_for_ms, unstable_offsets))
+}
+
+fn long_transaction(
+    node: NodeId,
+    partitions: &Names,
+    open_for_ms: u64,
+    unstable_offsets: i64,
+) -> FindingReport {
+    Message::new(
+        format!(
+            "an open transaction holds back read_committed consumers of {partitions}, so they cannot read the last \
+             {unstable_offsets} offsets; the oldest has been open for at least {}",
+            span(open_for_ms)
+        ),
+        "restart its producer, abort it or wait for its timeout; to find its transactional id",
+    )
+    .command("floe transaction list").warning("long_transaction", Some(node))
 }
 
 #[cfg(test)]
@@ -47,7 +61,7 @@ mod tests {
         assert_eq!(check(NodeId(1), &[]), None);
         assert_eq!(check(NodeId(1), &[held_back(0, 4)]), None);
         let partitions = [held_back(2, 9), held_back(1, 5), held_back(0, 4)];
-        let report = check(NodeId(1), &partitions).unwrap().report();
+        let report = check(NodeId(1), &partitions).unwrap();
         assert_eq!(
             report.what,
             "an open transaction holds back read_committed consumers of orders-2 and orders-1, so they cannot read \

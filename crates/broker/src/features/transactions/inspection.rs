@@ -10,7 +10,7 @@ use floe_raft::RoleState;
 use floe_rpc::{ListTransactions, TransactionInfo, TransactionPhase, TransactionsPage};
 use floe_transaction::{Phase, Record};
 
-use crate::broker::Broker;
+use super::Transactions;
 use crate::core::Core;
 use crate::error::Error;
 use crate::features::transactions::handle::TransactionCoordinator;
@@ -29,17 +29,17 @@ pub struct TransactionStats {
     pub unfinished: Vec<TransactionInfo>,
 }
 
-impl Broker {
+impl Transactions {
     /// Describes a transactional id, or returns `None` if the id is unknown.
     ///
     /// # Errors
     /// This node is not the coordinator.
-    pub async fn describe_transaction(
+    pub(crate) async fn describe_transaction(
         &self,
         id: &TransactionalId,
     ) -> Result<Option<TransactionInfo>, Error> {
-        self.check_serving()?;
-        let coordinator = self.core.transactions.of(id)?;
+        self.core.check_serving()?;
+        let coordinator = self.coordinator_for(id)?;
         coordinator.replica.read_index().await?;
         let state = coordinator.state.transactions.lock();
         Ok(state.get(id).map(|record| info(&self.core, id, record)))
@@ -50,7 +50,7 @@ impl Broker {
     /// # Errors
     /// `CoordinatorLoading` if the lists of all nodes together could be incomplete, because an offsets partition has no
     /// leader or its leader is changing.
-    pub async fn listed_transactions(
+    pub(crate) async fn listed_transactions(
         &self,
         keep: impl Fn(&TransactionInfo) -> bool + Send,
     ) -> Result<Vec<TransactionInfo>, Error> {
@@ -81,7 +81,7 @@ impl Broker {
     ///
     /// # Errors
     /// The leadership of one of this node's coordinators is changing.
-    pub async fn list_transactions(
+    pub(crate) async fn list_transactions(
         &self,
         request: ListTransactions,
     ) -> Result<TransactionsPage, Error> {
@@ -100,17 +100,15 @@ impl Broker {
     }
 
     /// A summary of the transactional ids that this node coordinates. It is read from memory without waiting.
-    #[must_use]
-    pub fn transaction_stats(&self) -> TransactionStats {
-        stats(&self.core)
+    pub(crate) fn transaction_stats(&self) -> TransactionStats {
+        stats(self)
     }
 
     /// Counts what the running offsets replicas on this node hold, including followers: the unfinished transactions,
     /// and the transactions that have staged offsets. Tests and the simulator use it to detect hanging transactions.
-    #[must_use]
-    pub fn transaction_backlog(&self) -> (usize, usize) {
+    pub(crate) fn transaction_backlog(&self) -> (usize, usize) {
         let (mut unfinished, mut staging) = (0, 0);
-        for coordinator in self.core.transactions.all() {
+        for coordinator in self.coordinators.all() {
             if coordinator.replica.raft.role().state != RoleState::Stopped {
                 let state = &coordinator.state;
                 unfinished += state.transactions.lock().unfinished().count();
@@ -122,9 +120,9 @@ impl Broker {
 
     /// The active coordinators of this node, once their state includes everything that was committed before the call.
     async fn confirmed_coordinators(&self) -> Result<Vec<Arc<TransactionCoordinator>>, Error> {
-        self.check_serving()?;
+        self.core.check_serving()?;
         let mut confirmed = Vec::new();
-        for coordinator in self.core.transactions.all() {
+        for coordinator in self.coordinators.all() {
             if coordinator.replica.is_taking_over() {
                 return Err(Error::CoordinatorLoading);
             }
@@ -138,14 +136,14 @@ impl Broker {
     }
 }
 
-/// See [`Broker::transaction_stats`].
-pub(crate) fn stats(core: &Core) -> TransactionStats {
+/// See `transaction_stats`.
+pub(crate) fn stats(transactions: &Transactions) -> TransactionStats {
     let mut stats = TransactionStats::default();
-    for coordinator in core.transactions.active() {
+    for coordinator in transactions.coordinators.active() {
         let state = coordinator.state.transactions.lock();
         stats.ids += state.len();
         let unfinished = state.unfinished();
-        let unfinished = unfinished.map(|(id, record)| info(core, id, record));
+        let unfinished = unfinished.map(|(id, record)| info(&transactions.core, id, record));
         stats.unfinished.extend(unfinished);
     }
     stats

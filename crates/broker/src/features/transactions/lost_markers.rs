@@ -17,26 +17,26 @@ use floe_model::{
 use floe_raft::survivor::is_after_loss;
 use floe_rpc::{TransactionCall, TransactionReply};
 
-use super::{markers, peers};
-use crate::broker::Broker;
-use crate::core::Core;
+use super::{Transactions, markers, peers};
 use crate::error::Error;
 
 /// Offsets that stay staged for this long are checked.
 const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Runs until it is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(transactions: Arc<Transactions>) {
     drop(
-        core.metadata
+        transactions
+            .core
+            .metadata
             .wait_for(|view| has_lost_entries(&view.state))
             .await,
     );
-    let (broker, mut earlier) = (Broker::new(Arc::clone(&core)), BTreeSet::new());
+    let mut earlier = BTreeSet::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let mut staged = BTreeSet::new();
-        for coordinator in core.coordinators.all() {
+        for coordinator in transactions.groups.coordinators.all() {
             if coordinator.replica.serving_epoch().is_ok() {
                 let (index, state) = (coordinator.replica.index, coordinator.state.lock());
                 staged.extend(
@@ -47,7 +47,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             }
         }
         for &(index, producer_id, number) in staged.intersection(&earlier) {
-            let Some(outcome) = final_outcome(&broker, producer_id, number).await else {
+            let Some(outcome) = final_outcome(&transactions, producer_id, number).await else {
                 continue;
             };
             let marker = TransactionMarker {
@@ -57,7 +57,8 @@ pub(crate) async fn run(core: Arc<Core>) {
                 outcome,
                 coordinator_epoch: LeaderEpoch(-1),
             };
-            let ended = markers::write_here(&broker, Participant::Offsets(index), marker).await;
+            let ended =
+                markers::write_here(&transactions, Participant::Offsets(index), marker).await;
             tracing::info!(%producer_id, ?outcome, ?ended, "ending staged offsets whose marker was lost");
         }
         earlier = staged;
@@ -72,13 +73,23 @@ fn has_lost_entries(state: &State) -> bool {
 
 /// The outcome of a transaction, or `None` if a coordinator may still send its markers.
 async fn final_outcome(
-    broker: &Broker,
+    transactions: &Transactions,
     producer_id: ProducerId,
     number: TransactionNumber,
 ) -> Option<TransactionOutcome> {
-    let count = broker.core.metadata.state().offsets_partitions().count();
+    let count = transactions
+        .core
+        .metadata
+        .state()
+        .offsets_partitions()
+        .count();
     for index in (0..).take(count) {
-        match peers::call(broker, TransactionCall::Inquire(index, producer_id, number)).await {
+        match peers::call(
+            transactions,
+            TransactionCall::Inquire(index, producer_id, number),
+        )
+        .await
+        {
             TransactionReply::Verified(_) => return Some(TransactionOutcome::Commit),
             TransactionReply::Refused(TransactionError::UnknownProducer) => {}
             TransactionReply::Refused(_)
@@ -91,12 +102,12 @@ async fn final_outcome(
 
 /// Serves an inquiry on the coordinator. It succeeds if the transaction is known to be committed.
 pub(super) async fn inquire_here(
-    broker: &Broker,
+    transactions: &Transactions,
     index: u32,
     producer_id: ProducerId,
     number: TransactionNumber,
 ) -> Result<(), Error> {
-    let mut coordinators = broker.core.transactions.all().into_iter();
+    let mut coordinators = transactions.coordinators.all().into_iter();
     let coordinator = coordinators.find(|one| one.replica.index == index);
     let coordinator = coordinator.ok_or(Error::NotCoordinator(None))?;
     coordinator.replica.read_index().await?;

@@ -13,8 +13,7 @@ use floe_model::{Participant, TopicIdPartition, TransactionMarker};
 use floe_rpc::{TransactionCall, TransactionReply};
 use futures::future::join_all;
 
-use super::peers;
-use crate::broker::Broker;
+use super::{Transactions, peers};
 use crate::error::Error;
 use crate::offsets_partition::OffsetsReplica;
 
@@ -26,25 +25,25 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// Returns when every participant has ended the transaction. The caller drops the future when its leadership ends.
 pub(super) async fn write_all(
-    broker: &Broker,
+    transactions: &Transactions,
     replica: &OffsetsReplica,
     marker: TransactionMarker,
     participants: Vec<Participant>,
 ) {
-    let mut pending = attempt(broker, marker, &participants).await;
+    let mut pending = attempt(transactions, marker, &participants).await;
     let mut pause = RETRY_MIN;
     while !pending.is_empty() {
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(RETRY_MAX);
         if replica.read_index().await.is_ok() {
-            pending = attempt(broker, marker, &pending).await;
+            pending = attempt(transactions, marker, &pending).await;
         }
     }
 }
 
 /// Sends the marker to each participant once, and returns the participants that have not confirmed it.
 async fn attempt(
-    broker: &Broker,
+    transactions: &Transactions,
     marker: TransactionMarker,
     participants: &[Participant],
 ) -> Vec<Participant> {
@@ -52,7 +51,7 @@ async fn attempt(
     for chunk in participants.chunks(MARKERS_IN_FLIGHT_MAX) {
         let mut sends = Vec::with_capacity(chunk.len());
         for &participant in chunk {
-            sends.push(send(broker, participant, marker));
+            sends.push(send(transactions, participant, marker));
         }
         let are_done = join_all(sends).await;
         let results = chunk.iter().zip(are_done);
@@ -62,33 +61,37 @@ async fn attempt(
 }
 
 /// Sends the marker to the leader of a participant, and returns whether the participant is done.
-async fn send(broker: &Broker, participant: Participant, marker: TransactionMarker) -> bool {
+async fn send(
+    transactions: &Transactions,
+    participant: Participant,
+    marker: TransactionMarker,
+) -> bool {
     if let Participant::Partition(key) = participant
-        && broker.core.metadata.state().partition(&key).is_none()
+        && transactions.core.metadata.state().partition(&key).is_none()
     {
-        return is_deleted(broker, key).await;
+        return is_deleted(transactions, key).await;
     }
     let call = TransactionCall::WriteMarker(participant, marker);
-    peers::call(broker, call).await == TransactionReply::Written
+    peers::call(transactions, call).await == TransactionReply::Written
 }
 
 /// The local metadata may lack a partition only because it is stale, so this asks the controller.
-async fn is_deleted(broker: &Broker, key: TopicIdPartition) -> bool {
-    let confirmed = broker.confirmed_metadata().await;
+async fn is_deleted(transactions: &Transactions, key: TopicIdPartition) -> bool {
+    let confirmed = transactions.core.confirmed_metadata().await;
     confirmed.is_ok_and(|state| state.partition(&key).is_none())
 }
 
 /// Writes a marker to a participant that this node leads, and returns once the marker is applied.
 pub(super) async fn write_here(
-    broker: &Broker,
+    transactions: &Transactions,
     participant: Participant,
     marker: TransactionMarker,
 ) -> Result<(), Error> {
     let index = match participant {
-        Participant::Partition(key) => return broker.write_marker(key, marker).await,
+        Participant::Partition(key) => return transactions.write_marker(key, marker).await,
         Participant::Offsets(index) => index,
     };
-    let (coordinator, epoch) = broker.core.coordinators.at(index)?;
+    let (coordinator, epoch) = transactions.groups.coordinator_at(index)?;
     let command = offsets::Command::EndTransaction {
         producer_id: marker.producer_id,
         number: marker.number,

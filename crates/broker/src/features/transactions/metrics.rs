@@ -5,13 +5,14 @@ use std::time::Duration;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::core::Core;
+use super::Transactions;
 use crate::features::transactions::held_back;
 use crate::features::transactions::inspection::stats;
 use crate::report::gauges::{seconds, value};
 
-pub(crate) fn add(core: &Core, to: &mut Registry) {
-    let coordinated = stats(core);
+pub(crate) fn add(transactions: &Transactions, to: &mut Registry) {
+    let core = &transactions.core;
+    let coordinated = stats(transactions);
     to.register(
         "transaction_ids",
         "Transactional ids that this node coordinates",

@@ -9,15 +9,17 @@
 //!   markers until all participants have confirmed them.
 //! - Nothing is proposed or sent to another node below feature level 8, because older releases cannot decode it.
 
-pub(crate) mod coordinator;
-pub(crate) mod expiry;
-pub(crate) mod findings;
-pub(crate) mod handle;
-pub(crate) mod held_back;
+mod budgets;
+mod coordinator;
+mod expiry;
+mod findings;
+mod handle;
+mod held_back;
 pub(crate) mod inspection;
-pub(crate) mod lost_markers;
+mod lost_markers;
 mod markers;
-pub(crate) mod metrics;
+mod metrics;
+mod partitions;
 pub(crate) mod peers;
 mod pending_commits;
 pub(crate) mod requests;
@@ -26,28 +28,96 @@ mod tracker;
 mod verification;
 mod waiting_requests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use floe_metadata::State;
 use floe_model::{Level, TransactionError};
+use floe_rpc::FindingReport;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
 
-use crate::broker::Broker;
+use self::handle::TransactionCoordinator;
+use self::peers::{OUTBOX, OutgoingCall};
+use crate::core::{Core, Feature};
 use crate::error::Error;
+use crate::features::groups::Groups;
+use crate::features::producer_ids::ProducerIds;
+use crate::offsets_partition::{Coordinators, OffsetsPartitionState, OffsetsReplica};
+use crate::report::budget::BudgetUsage;
+use crate::report::gauges::Scrape;
 
 /// How long a request waits for a new cluster to raise its level. The native client must get the refusal before its
 /// attempt times out, which takes two seconds.
 const NEW_CLUSTER_WAIT: Duration = Duration::from_millis(1500);
 
-impl Broker {
-    /// The cluster's feature level, according to the local metadata.
-    #[must_use]
-    pub fn feature_level(&self) -> Level {
-        self.core.metadata.state().level()
+/// The transaction coordinators of this node, and its calls to those of other nodes.
+pub(crate) struct Transactions {
+    core: Arc<Core>,
+    groups: Arc<Groups>,
+    producer_ids: Arc<ProducerIds>,
+    pub(crate) coordinators: Coordinators<TransactionCoordinator>,
+    outbox: mpsc::Sender<OutgoingCall>,
+    /// The receiving end of `outbox`, until the task that sends the calls takes it.
+    outgoing: Mutex<Option<mpsc::Receiver<OutgoingCall>>>,
+}
+
+impl Transactions {
+    pub(crate) fn new(
+        core: &Arc<Core>,
+        groups: &Arc<Groups>,
+        producer_ids: &Arc<ProducerIds>,
+    ) -> Arc<Self> {
+        let (outbox, outgoing) = mpsc::channel(OUTBOX);
+        Arc::new(Self {
+            core: Arc::clone(core),
+            groups: Arc::clone(groups),
+            producer_ids: Arc::clone(producer_ids),
+            coordinators: Coordinators::default(),
+            outbox,
+            outgoing: Mutex::new(Some(outgoing)),
+        })
+    }
+}
+
+impl Feature for Transactions {
+    fn start(self: Arc<Self>) {
+        let core = &self.core;
+        core.spawn_until_stop(expiry::run(Arc::clone(&self)));
+        core.spawn_until_stop(lost_markers::run(Arc::clone(&self)));
+        core.spawn_until_stop(peers::run(Arc::clone(&self)));
     }
 
+    fn on_offsets_replica(
+        self: Arc<Self>,
+        replica: &Arc<OffsetsReplica>,
+        state: &OffsetsPartitionState,
+    ) {
+        coordinator::start(&self, Arc::clone(replica), state.clone());
+    }
+
+    fn metrics(&self, scrape: &mut Scrape<'_>) {
+        metrics::add(self, scrape.registry);
+    }
+
+    fn budgets(&self, _state: &State) -> Vec<BudgetUsage> {
+        budgets::all(self)
+    }
+
+    fn findings(&self, _state: &State) -> Vec<FindingReport> {
+        let held_back = held_back::led_here(&self.core);
+        Vec::from_iter(findings::check(self.core.config.node_id, &held_back))
+    }
+
+    fn close(&self) {
+        self.coordinators.clear();
+    }
+}
+
+impl Transactions {
     /// Whether the cluster's feature level allows transactions, according to the local metadata.
-    #[must_use]
-    pub fn supports_transactions(&self) -> bool {
-        self.feature_level() >= Level::TRANSACTIONS
+    pub(crate) fn supports_transactions(&self) -> bool {
+        self.core.feature_level() >= Level::TRANSACTIONS
     }
 
     /// Checks that the node is serving and that the cluster supports transactions. Clients treat the refusal as fatal,
@@ -55,19 +125,19 @@ impl Broker {
     ///
     /// # Errors
     /// The feature level is too low, the controller did not confirm the level, or the node is stopping.
-    pub async fn require_transactions(&self) -> Result<(), Error> {
-        self.check_serving()?;
+    pub(crate) async fn require_transactions(&self) -> Result<(), Error> {
+        self.core.check_serving()?;
         if self.supports_transactions() {
             return Ok(());
         }
         let config = &self.core.config;
         if config.level_newest >= Level::TRANSACTIONS && !config.is_upgrade_manual {
             // Only confirmed metadata shows reliably when the cluster was formed.
-            self.confirmed_metadata().await?;
-            let raised = self.await_level(Level::TRANSACTIONS);
+            self.core.confirmed_metadata().await?;
+            let raised = self.core.await_level(Level::TRANSACTIONS);
             drop(tokio::time::timeout(NEW_CLUSTER_WAIT, raised).await);
         }
-        match self.confirmed_metadata().await?.level() >= Level::TRANSACTIONS {
+        match self.core.confirmed_metadata().await?.level() >= Level::TRANSACTIONS {
             true => Ok(()),
             false => Err(TransactionError::Unsupported.into()),
         }

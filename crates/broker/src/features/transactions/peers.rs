@@ -19,11 +19,9 @@ use futures::future::{BoxFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::oneshot;
 
-use super::{lost_markers, markers, pending_commits, verification};
-use crate::broker::Broker;
+use super::{Transactions, lost_markers, markers, pending_commits, verification};
 use crate::core::Core;
 use crate::error::Error;
-use crate::features::transactions::handle::OutgoingCall;
 
 /// How long the receiver works on one call.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,29 +34,42 @@ const REQUEST_CALLS_MAX: usize = 512;
 /// How many calls of one kind can wait for one node. Further calls fail at once.
 const QUEUED_CALLS_MAX: usize = 16_384;
 
+/// How many calls to other nodes can wait for the task that sends them. Further callers wait.
+pub(super) const OUTBOX: usize = 1024;
+
+/// A call that waits to be sent to another node. Dropping `reply` reports that the node is unavailable.
+pub(crate) struct OutgoingCall {
+    pub(crate) to: NodeId,
+    /// Whether `to` must pass the call on to the leader.
+    pub(crate) is_relayed: bool,
+    pub(crate) call: TransactionCall,
+    pub(crate) reply: oneshot::Sender<TransactionReply>,
+}
+
 /// Executes a call on the leader that must serve it, which may be this node.
-pub(super) async fn call(broker: &Broker, call: TransactionCall) -> TransactionReply {
-    if let Some(leader) = reachable_leader(broker, &call) {
-        return call_leader(broker, leader, call).await;
+pub(super) async fn call(transactions: &Transactions, call: TransactionCall) -> TransactionReply {
+    if let Some(leader) = reachable_leader(transactions, &call) {
+        return call_leader(transactions, leader, call).await;
     }
-    let Some(relay) = random_relay(&broker.core) else {
+    let Some(relay) = random_relay(&transactions.core) else {
         return TransactionReply::Unavailable;
     };
-    call_peer(broker, relay, true, call).await
+    call_peer(transactions, relay, true, call).await
 }
 
 /// Passes on the call of a node that cannot reach the leader.
-async fn relay(broker: &Broker, call: TransactionCall) -> TransactionReply {
-    let Some(leader) = reachable_leader(broker, &call) else {
+async fn relay(transactions: &Transactions, call: TransactionCall) -> TransactionReply {
+    let Some(leader) = reachable_leader(transactions, &call) else {
         return TransactionReply::Unavailable;
     };
-    let replied = tokio::time::timeout(SERVE_TIMEOUT, call_leader(broker, leader, call)).await;
+    let replied =
+        tokio::time::timeout(SERVE_TIMEOUT, call_leader(transactions, leader, call)).await;
     replied.unwrap_or(TransactionReply::Unavailable)
 }
 
 /// The leader that must serve a call, if it is known and this node can exchange messages with it.
-fn reachable_leader(broker: &Broker, call: &TransactionCall) -> Option<NodeId> {
-    let core = &broker.core;
+fn reachable_leader(transactions: &Transactions, call: &TransactionCall) -> Option<NodeId> {
+    let core = &transactions.core;
     let state = core.metadata.state();
     let group = match call {
         TransactionCall::Verify(asked) => {
@@ -71,7 +82,7 @@ fn reachable_leader(broker: &Broker, call: &TransactionCall) -> Option<NodeId> {
             state.partition(key)?.replica_set.raft_group
         }
     };
-    let (leader, _) = broker.leader_of(&state, group)?;
+    let (leader, _) = transactions.core.leader_of(&state, group)?;
     (leader == core.config.node_id || core.raft.reaches(leader)).then_some(leader)
 }
 
@@ -84,21 +95,25 @@ fn random_relay(core: &Core) -> Option<NodeId> {
     peers.get(usize::try_from(index).ok()?).copied()
 }
 
-async fn call_leader(broker: &Broker, leader: NodeId, call: TransactionCall) -> TransactionReply {
-    match leader == broker.core.config.node_id {
-        true => serve(broker, call).await,
-        false => call_peer(broker, leader, false, call).await,
+async fn call_leader(
+    transactions: &Transactions,
+    leader: NodeId,
+    call: TransactionCall,
+) -> TransactionReply {
+    match leader == transactions.core.config.node_id {
+        true => serve(transactions, call).await,
+        false => call_peer(transactions, leader, false, call).await,
     }
 }
 
 async fn call_peer(
-    broker: &Broker,
+    transactions: &Transactions,
     to: NodeId,
     is_relayed: bool,
     call: TransactionCall,
 ) -> TransactionReply {
     let (reply, response) = oneshot::channel();
-    let outbox = &broker.core.transactions.outbox;
+    let outbox = &transactions.outbox;
     let sent = async {
         outbox
             .send(OutgoingCall {
@@ -118,24 +133,23 @@ async fn call_peer(
 
 /// Executes the calls of a request from another node concurrently.
 pub(crate) async fn serve_all(
-    core: Arc<Core>,
+    transactions: &Transactions,
     calls: Vec<TransactionCall>,
     is_relayed: bool,
 ) -> Vec<TransactionReply> {
-    let broker = Broker::new(core);
     let mut served: Vec<BoxFuture<'_, TransactionReply>> = Vec::with_capacity(calls.len());
     for call in calls {
         served.push(match is_relayed {
-            true => Box::pin(relay(&broker, call)),
-            false => serve(&broker, call),
+            true => Box::pin(relay(transactions, call)),
+            false => serve(transactions, call),
         });
     }
     join_all(served).await
 }
 
-fn serve(broker: &Broker, call: TransactionCall) -> BoxFuture<'_, TransactionReply> {
+fn serve(transactions: &Transactions, call: TransactionCall) -> BoxFuture<'_, TransactionReply> {
     Box::pin(async move {
-        match tokio::time::timeout(SERVE_TIMEOUT, execute(broker, call)).await {
+        match tokio::time::timeout(SERVE_TIMEOUT, execute(transactions, call)).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(Error::Transaction(refusal))) => TransactionReply::Refused(refusal),
             Ok(Err(_)) | Err(_) => TransactionReply::Unavailable,
@@ -143,22 +157,25 @@ fn serve(broker: &Broker, call: TransactionCall) -> BoxFuture<'_, TransactionRep
     })
 }
 
-async fn execute(broker: &Broker, call: TransactionCall) -> Result<TransactionReply, Error> {
-    broker.check_serving()?;
+async fn execute(
+    transactions: &Transactions,
+    call: TransactionCall,
+) -> Result<TransactionReply, Error> {
+    transactions.core.check_serving()?;
     match call {
         TransactionCall::Verify(asked) => {
-            let number = verification::verify_here(broker, asked).await?;
+            let number = verification::verify_here(transactions, asked).await?;
             Ok(TransactionReply::Verified(number))
         }
         TransactionCall::WriteMarker(participant, marker) => {
-            markers::write_here(broker, participant, marker).await?;
+            markers::write_here(transactions, participant, marker).await?;
             Ok(TransactionReply::Written)
         }
         TransactionCall::IsCommitting(index, producer_id) => {
-            pending_commits::answer_here(broker, index, producer_id).await
+            pending_commits::answer_here(transactions, index, producer_id).await
         }
         TransactionCall::Inquire(index, producer_id, number) => {
-            lost_markers::inquire_here(broker, index, producer_id, number).await?;
+            lost_markers::inquire_here(transactions, index, producer_id, number).await?;
             Ok(TransactionReply::Verified(number))
         }
     }
@@ -179,8 +196,8 @@ struct RouteQueue {
 }
 
 /// Sends this node's calls to other nodes. Runs until it is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
-    let outgoing = core.transactions.outgoing.lock().take();
+pub(crate) async fn run(transactions: Arc<Transactions>) {
+    let outgoing = transactions.outgoing.lock().take();
     let Some(mut outgoing) = outgoing else {
         return;
     };
@@ -211,7 +228,7 @@ pub(crate) async fn run(core: Arc<Core>) {
                 let count = queue.calls.len().min(REQUEST_CALLS_MAX);
                 let calls = queue.calls.drain(..count).collect();
                 queue.requests_in_flight += 1;
-                requests.push(Box::pin(send(Arc::clone(&core), route, calls)));
+                requests.push(Box::pin(send(Arc::clone(&transactions.core), route, calls)));
             }
         }
         queues.retain(|_, queue| queue.requests_in_flight > 0);

@@ -10,17 +10,16 @@ use floe_model::{ProducerId, TransactionError};
 use floe_rpc::{TransactionCall, TransactionReply};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
-use super::peers;
-use crate::broker::Broker;
+use super::{Transactions, peers};
 use crate::error::Error;
 use crate::features::transactions::handle::TransactionCoordinator;
 
-impl Broker {
+impl Transactions {
     /// Whether the markers of a commit of this producer are being written, or `None` if its coordinator does not
     /// respond. Requires feature level 11.
     pub(crate) async fn is_committing(&self, producer_id: ProducerId) -> Option<bool> {
         // A partition does not know the transactional id. Unless a local replica does, all coordinators are asked.
-        let local = self.core.transactions.all();
+        let local = self.coordinators.all();
         let indexes = match local.iter().find(|one| look_up(one, producer_id).is_some()) {
             Some(known) => known.replica.index..known.replica.index + 1,
             None => 0..OFFSETS_PARTITIONS,
@@ -49,11 +48,11 @@ impl Broker {
 
 /// Serves the question on the coordinator.
 pub(super) async fn answer_here(
-    broker: &Broker,
+    transactions: &Transactions,
     index: u32,
     producer_id: ProducerId,
 ) -> Result<TransactionReply, Error> {
-    let (coordinator, _) = broker.core.transactions.at(index)?;
+    let (coordinator, _) = transactions.coordinator_at(index)?;
     coordinator.replica.read_index().await?;
     let unknown = TransactionReply::Refused(TransactionError::UnknownProducer);
     Ok(look_up(&coordinator, producer_id).unwrap_or(unknown))

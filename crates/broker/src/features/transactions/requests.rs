@@ -13,7 +13,8 @@ use floe_model::{
 };
 use floe_transaction::{Action, Effect, Record};
 
-use crate::broker::Broker;
+use super::Transactions;
+use crate::config::listeners::ListenerId;
 use crate::error::Error;
 
 /// How long a request waits for the markers of the previous transaction. Waiting here is faster than the back-off with
@@ -33,17 +34,19 @@ pub struct TransactionalProducer {
     pub identity: ProducerIdentity,
 }
 
-impl Broker {
+impl Transactions {
     /// The node that coordinates a transactional id, with the address at which it serves Floe's own protocol.
     ///
     /// # Errors
     /// No coordinator is known at the moment, or the cluster's feature level is too low.
-    pub async fn find_transaction_coordinator(
+    pub(crate) async fn find_transaction_coordinator(
         &self,
+        listener: ListenerId,
         id: &TransactionalId,
     ) -> Result<NodeAddress, Error> {
         self.require_transactions().await?;
-        self.offsets_leader(transaction_partition_of(id))
+        self.core
+            .offsets_leader(listener, transaction_partition_of(id))
     }
 
     /// Returns the producer id of a transactional id with a new epoch, after aborting the id's open transaction.
@@ -52,7 +55,7 @@ impl Broker {
     /// # Errors
     /// The timeout is out of range, `current` is fenced, the last transaction is still being completed, or this node is
     /// not the coordinator.
-    pub async fn init_transactions(
+    pub(crate) async fn init_transactions(
         &self,
         id: TransactionalId,
         timeout_ms: i64,
@@ -79,7 +82,7 @@ impl Broker {
     /// # Errors
     /// The producer is fenced or unknown, its last transaction is still being completed, or this node is not the
     /// coordinator.
-    pub async fn add_partitions_to_transaction(
+    pub(crate) async fn add_partitions_to_transaction(
         &self,
         producer: TransactionalProducer,
         partitions: Vec<TopicIdPartition>,
@@ -92,8 +95,8 @@ impl Broker {
     /// Adds the offsets partition of a consumer group to the producer's transaction.
     ///
     /// # Errors
-    /// See [`Broker::add_partitions_to_transaction`].
-    pub async fn add_group_to_transaction(
+    /// See `add_partitions_to_transaction`.
+    pub(crate) async fn add_group_to_transaction(
         &self,
         producer: TransactionalProducer,
         group: &GroupName,
@@ -110,7 +113,7 @@ impl Broker {
     ///
     /// # Errors
     /// The producer is fenced or unknown, it has no open transaction, or this node is not the coordinator.
-    pub async fn end_transaction(
+    pub(crate) async fn end_transaction(
         &self,
         producer: TransactionalProducer,
         outcome: TransactionOutcome,
@@ -133,9 +136,9 @@ impl Broker {
     ///
     /// # Errors
     /// This node is not the coordinator.
-    pub async fn abort_transaction(&self, id: TransactionalId) -> Result<bool, Error> {
+    pub(crate) async fn abort_transaction(&self, id: TransactionalId) -> Result<bool, Error> {
         self.require_transactions().await?;
-        let coordinator = self.core.transactions.of(&id)?;
+        let coordinator = self.coordinator_for(&id)?;
         coordinator.replica.read_index().await?;
         let transactions = &coordinator.state.transactions;
         let number = transactions.lock().get(&id).map(Record::number);
@@ -169,7 +172,7 @@ impl Broker {
         action: Action,
     ) -> Result<Effect, Error> {
         self.require_transactions().await?;
-        let coordinator = self.core.transactions.of(&id)?;
+        let coordinator = self.coordinator_for(&id)?;
         let until = self.core.env.clock.now() + MARKERS_WAIT;
         let is_new = matches!(action, Action::Init { .. })
             && coordinator.state.transactions.lock().get(&id).is_none();
@@ -180,7 +183,7 @@ impl Broker {
                 return Ok(effect);
             }
         }
-        let action = action.with_spare(self.init_producer().await?.producer_id);
+        let action = action.with_spare(self.producer_ids.init_producer().await?.producer_id);
         coordinator.submit(id, action, until).await
     }
 }

@@ -14,8 +14,8 @@ use floe_group::offsets::{
 use floe_model::{GroupName, Participant, TopicIdPartition, TransactionError, TransactionNumber};
 use floe_rpc::{CommitOffsets, Verification};
 
+use super::Transactions;
 use super::requests::TransactionalProducer;
-use crate::broker::Broker;
 use crate::error::Error;
 use crate::features::groups::handle::Coordinator;
 use crate::features::groups::lost_offsets::check_token_holder;
@@ -24,14 +24,14 @@ use crate::features::groups::offsets::{
 };
 use crate::features::groups::recreated_topics::rewind_old_positions;
 
-impl Broker {
+impl Transactions {
     /// Stages offsets of a classic or KIP-848 group in the producer's transaction. With `adds_group`, the group joins
     /// the transaction if it has not yet (KIP-890). Without a `member`, the group's membership is not checked.
     ///
     /// # Errors
     /// The producer or the member is fenced, the group is not part of the transaction, or this node is not the group's
     /// coordinator.
-    pub async fn stage_offsets(
+    pub(crate) async fn stage_offsets(
         &self,
         producer: TransactionalProducer,
         adds_group: bool,
@@ -39,8 +39,8 @@ impl Broker {
         member: Option<Claimant>,
         mut offsets: Vec<(TopicIdPartition, CommittedOffset)>,
     ) -> Result<(), Error> {
-        self.check_serving()?;
-        let (coordinator, epoch) = self.core.coordinators.of(&group)?;
+        self.core.check_serving()?;
+        let (coordinator, epoch) = self.groups.coordinator_for(&group)?;
         let producer_id = producer.identity.producer_id;
         rewind_old_positions(&self.core, &coordinator, &group, false, &mut offsets).await?;
         let number = self
@@ -75,13 +75,13 @@ impl Broker {
     ///
     /// # Errors
     /// The producer is fenced, a fencing token is outdated, or this node is not the group's coordinator.
-    pub async fn stage_member_offsets(
+    pub(crate) async fn stage_member_offsets(
         &self,
         producer: TransactionalProducer,
         commit: CommitOffsets,
     ) -> Result<(), Error> {
-        self.check_serving()?;
-        let (coordinator, epoch) = self.core.coordinators.of(&commit.group)?;
+        self.core.check_serving()?;
+        let (coordinator, epoch) = self.groups.coordinator_for(&commit.group)?;
         let producer_id = producer.identity.producer_id;
         let number = self.verify_group(producer, &coordinator, true).await?;
         let committer = if commit.member_id.is_empty() {

@@ -12,9 +12,8 @@ use floe_model::{Level, Participant, TransactionError, TransactionNumber};
 use floe_rpc::{TransactionCall, TransactionReply, Verification};
 use floe_transaction::{Action, Effect};
 
-use super::peers;
 use super::requests::{MARKERS_WAIT, unexpected};
-use crate::broker::Broker;
+use super::{Transactions, peers};
 use crate::error::Error;
 use crate::features::transactions::handle::TransactionCoordinator;
 
@@ -26,7 +25,7 @@ const ATTEMPT_WAIT: Duration = Duration::from_millis(50);
 /// The pause between two attempts.
 const RETRY: Duration = Duration::from_millis(10);
 
-impl Broker {
+impl Transactions {
     /// Asks the coordinator, on whichever node it is, for the number of the transaction that a write belongs to.
     pub(crate) async fn verify_transaction(
         &self,
@@ -69,13 +68,10 @@ impl Broker {
 
 /// Serves a verification on the coordinator.
 pub(super) async fn verify_here(
-    broker: &Broker,
+    transactions: &Transactions,
     verification: Verification,
 ) -> Result<TransactionNumber, Error> {
-    let coordinator = broker
-        .core
-        .transactions
-        .of(&verification.transactional_id)?;
+    let coordinator = transactions.coordinator_for(&verification.transactional_id)?;
     if let Ok(number) = look_up(&coordinator, &verification) {
         return Ok(number);
     }
@@ -91,7 +87,7 @@ pub(super) async fn verify_here(
             Err(TransactionError::NotInTransaction) => Action::Extend {
                 producer,
                 number: Box::pin(with_deleted_predecessor(
-                    broker,
+                    transactions,
                     &coordinator,
                     &verification,
                 ))
@@ -101,7 +97,7 @@ pub(super) async fn verify_here(
             verified => return Ok(verified?),
         }
     };
-    let until = broker.core.env.clock.now() + ATTEMPT_WAIT;
+    let until = transactions.core.env.clock.now() + ATTEMPT_WAIT;
     let submitted = coordinator.submit(verification.transactional_id, action, until);
     match submitted.await? {
         Effect::Added(number) => Ok(number),
@@ -114,7 +110,7 @@ pub(super) async fn verify_here(
 /// Producers add partitions by name, and do not add one again when its topic is re-created. The name of a deleted topic
 /// is not stored, so any deleted topic counts.
 async fn with_deleted_predecessor(
-    broker: &Broker,
+    transactions: &Transactions,
     coordinator: &TransactionCoordinator,
     verification: &Verification,
 ) -> Result<TransactionNumber, Error> {
@@ -133,10 +129,10 @@ async fn with_deleted_predecessor(
             candidates.push(added.topic_id);
         }
     }
-    if candidates.is_empty() || broker.core.metadata.state().level() < Level::COMPATIBILITY {
+    if candidates.is_empty() || transactions.core.metadata.state().level() < Level::COMPATIBILITY {
         return refusal;
     }
-    let state = broker.confirmed_metadata().await?;
+    let state = transactions.core.confirmed_metadata().await?;
     match candidates.iter().any(|id| state.topic(id).is_none()) {
         true => Ok(record.number()),
         false => refusal,

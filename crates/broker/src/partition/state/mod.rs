@@ -36,8 +36,13 @@ pub(crate) struct PartitionState {
 }
 
 impl PartitionState {
-    /// Applies a committed entry.
+    #[cfg(test)]
     pub(crate) fn apply(&mut self, entry: &Entry) {
+        self.apply_decoded(entry, Control::of(entry));
+    }
+
+    /// Applies a committed entry, whose command the caller has decoded with [`Control::of`].
+    pub(crate) fn apply_decoded(&mut self, entry: &Entry, command: Option<Control>) {
         let passed_ms = entry.appended_at_ms.saturating_sub(self.log_time_ms);
         if passed_ms > 0 {
             self.producers.postpone_expiry(passed_ms - IDLE_STEP_MAX_MS);
@@ -50,7 +55,7 @@ impl PartitionState {
                     self.apply_batch(batch);
                 }
             }
-            EntryBody::Control(bytes) => match Control::decode(bytes) {
+            EntryBody::Control(_) => match command {
                 Some(Control::TrimBefore(offset)) => self.trim_before(offset),
                 Some(Control::CleanBefore(marks)) => self.clean_before(marks),
                 Some(Control::ForgetProducers(since)) => self.forget_producers(since),

@@ -12,17 +12,19 @@ use floe_model::{GroupName, LeaderEpoch};
 use floe_raft::ProposeError;
 
 use crate::core::Core;
+use crate::features::groups::Groups;
 use crate::features::groups::handle::Coordinator;
 use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 
 /// Proposes a change of a consumer group to the metadata log: a new generation, new assignments, or the replacement of
 /// a member.
 pub(super) async fn propose(
-    core: &Core,
+    groups: &Groups,
     group: GroupName,
     coordinator_epoch: LeaderEpoch,
     proposal: Proposal,
 ) -> Event {
+    let core = &groups.core;
     let (command, former) = match proposal {
         Proposal::Rebalance {
             expected,
@@ -73,10 +75,10 @@ pub(super) async fn propose(
     };
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
         Ok(MetadataEffect::Rebalanced { generation, tokens }) => {
-            core.metrics.group_rebalances.inc();
+            groups.metrics.group_rebalances.inc();
             if let Command::CompleteRebalance(rebalance) = &command {
                 let now = core.env.clock.now();
-                core.health.rebalances.lock().note(&rebalance.group, now);
+                groups.rebalances.lock().note(&rebalance.group, now);
             }
             Event::ProposalCommitted(generation, tokens)
         }

@@ -1,11 +1,38 @@
 //! The budgets of a node's memory, segments and sockets, and of what its gateways keep for their clients.
 
-use std::sync::atomic::Ordering;
-
-use super::{Budget, BudgetUsage};
-use crate::broker::Broker;
-use crate::core::{Core, GatewayBudget, ResponseKind};
+use super::BudgetUsage;
+use crate::core::{Core, ResponseKind};
+use crate::features::health::Health;
+use crate::report::budget::Budget;
 use crate::report::process_usage::rss_bytes;
+
+const KAFKA_CONNECTIONS: Budget = Budget {
+    kind: "kafka_connections",
+    what: "Kafka connections",
+    is_cluster_wide: false,
+    at_limit: "new connections are closed",
+    advice: "find the clients that leak connections, add nodes, or raise limits.connections",
+};
+
+const NATIVE_CONNECTIONS: Budget = Budget {
+    kind: "native_connections",
+    what: "connections of Rust clients",
+    ..KAFKA_CONNECTIONS
+};
+
+/// Returns the usage and the limit of a budget.
+pub(crate) type ReadUsage = Box<dyn Fn() -> (usize, usize) + Send>;
+
+/// A budget that the Kafka gateway or the HTTP server enforces, and that the node reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GatewayBudget {
+    /// The fetch sessions in use.
+    FetchSessions,
+    /// The partitions of those sessions.
+    FetchSessionPartitions,
+    /// The watches over HTTP.
+    HttpWatches,
+}
 
 const MEMORY: Budget = Budget {
     kind: "resident_bytes",
@@ -13,14 +40,6 @@ const MEMORY: Budget = Budget {
     is_cluster_wide: false,
     at_limit: "the kernel can kill the node",
     advice: "give the node more memory and raise limits.memory, or add nodes; each busy replica needs 1 MiB",
-};
-
-const SEGMENTS: Budget = Budget {
-    kind: "segments",
-    what: "segments",
-    is_cluster_wide: false,
-    at_limit: "partitions with many segments ignore a small segment.ms or segment.bytes, which delays their retention",
-    advice: "raise segment.ms and segment.bytes, shorten the retention, or raise limits.segments_per_node",
 };
 
 const SOCKETS: Budget = Budget {
@@ -67,23 +86,23 @@ const HTTP_WATCHES: Budget = Budget {
     advice: "spread the watches over more nodes, and allow the process at least 20,000 open files",
 };
 
-impl Broker {
+impl Health {
     /// Includes a gateway's budget in the metrics and findings. `read` returns the usage and the limit. The node keeps
-    /// it, so it must not own a [`Broker`].
-    pub fn report_budget(
+    /// it, so it must not own a `Broker`.
+    pub(crate) fn report_budget(
         &self,
         budget: GatewayBudget,
         read: impl Fn() -> (usize, usize) + Send + 'static,
     ) {
-        let budgets = &self.core.health.gateway_budgets;
+        let budgets = &self.gateway_budgets;
         budgets.lock().insert(budget, Box::new(read));
     }
 }
 
-pub(super) fn all(core: &Core) -> Vec<BudgetUsage> {
+pub(crate) fn all(health: &Health) -> Vec<BudgetUsage> {
+    let core = &health.core;
     let config = &core.config;
-    let segments = core.health.segments.load(Ordering::Relaxed);
-    let mut all = vec![SEGMENTS.usage(segments, config.state_limits.segments)];
+    let mut all = Vec::from(connections(core));
     if let Some(limit) = config.memory.total_bytes() {
         all.extend(rss_bytes(core.env.vfs.as_ref()).map(|used| MEMORY.usage(used, limit)));
         let sockets = core.metrics.gateway.connection_count() + core.metrics.connections.get();
@@ -99,7 +118,7 @@ pub(super) fn all(core: &Core) -> Vec<BudgetUsage> {
         let memory = core.response_budgets.of(kind);
         add(budget, (memory.bytes_in_use(), memory.bytes_max()));
     }
-    for (kind, read) in core.health.gateway_budgets.lock().iter() {
+    for (kind, read) in health.gateway_budgets.lock().iter() {
         let budget = match kind {
             GatewayBudget::FetchSessions => &FETCH_SESSIONS,
             GatewayBudget::FetchSessionPartitions => &SESSION_PARTITIONS,
@@ -108,4 +127,16 @@ pub(super) fn all(core: &Core) -> Vec<BudgetUsage> {
         add(budget, read());
     }
     all
+}
+
+fn connections(core: &Core) -> [BudgetUsage; 2] {
+    let limit = core.config.client_connections_max as u64;
+    let (kafka, native) = (
+        core.metrics.gateway.connection_count(),
+        core.metrics.connections.get(),
+    );
+    [
+        KAFKA_CONNECTIONS.usage(kafka.unsigned_abs(), limit),
+        NATIVE_CONNECTIONS.usage(native.unsigned_abs(), limit),
+    ]
 }

@@ -1,13 +1,10 @@
-//! The kinds of findings, with their severities and their stable names.
+//! The findings about the cluster and the node as a whole, with their severities and their stable names.
 
 use floe_model::{Level, NodeId};
 use floe_rpc::{DiskSpeed, Severity};
 
-use super::access::TokenMismatch;
 use super::listeners::ListenerGap;
-use super::restore::RestoreStage;
-use crate::core::{ClockDifference, IneffectiveAcls, UnresolvedName};
-use crate::features::lifecycle::seeds::AwaitedSeed;
+use crate::core::{ClockDifference, UnresolvedName};
 use crate::report::budget::BudgetUsage;
 use crate::report::wording::Names;
 
@@ -20,17 +17,6 @@ pub(crate) enum Finding {
     WithoutLeader(Shortage),
     /// These groups have a leader, but it cannot commit until a lagging replica has caught up.
     CannotCommit(Shortage),
-    /// This node cannot create or join a cluster until a seed node answers.
-    WaitingForSeed {
-        /// The waiting node.
-        node: NodeId,
-        /// The seed.
-        awaited: AwaitedSeed,
-    },
-    /// This node has found no cluster, and creates one only on request.
-    WaitingForInit(NodeId),
-    /// This node's data directory was restored to an older state.
-    Restored { node: NodeId, stage: RestoreStage },
     /// Two running nodes, of which at least one cannot reach the other.
     LinkDown(NodeId, NodeId),
     /// This node cannot resolve the host name of a peer.
@@ -48,13 +34,6 @@ pub(crate) enum Finding {
         node: NodeId,
         /// The controller.
         controller: NodeId,
-    },
-    /// Consumer groups with a committed offset beyond the end of a log.
-    OffsetsBeyondEnd {
-        /// Their coordinator.
-        node: NodeId,
-        /// The consumer groups.
-        groups: Names,
     },
     /// Producers have been waiting for this node's disk or replication for many seconds.
     BackPressure(NodeId),
@@ -162,35 +141,6 @@ pub(crate) enum Finding {
         /// The groups.
         groups: Names,
     },
-    /// Replicas with damaged files that could not be healed from the other replicas.
-    RecordsUnreadable {
-        /// On which node.
-        node: NodeId,
-        /// The groups.
-        groups: Names,
-    },
-    /// The scrub has not checked every file within its period.
-    ScrubOverdue {
-        /// The node.
-        node: NodeId,
-        /// The time within which it has checked every file.
-        age_s: u64,
-    },
-    /// Topics with record timestamps in the future.
-    DatedAhead(Names),
-    /// Topics with the `compact` policy that keep every record, because they predate compaction and have not opted in.
-    NotCompacted(Names),
-    /// Partitions in which a transaction has been open for minutes.
-    LongTransaction {
-        /// Their leader.
-        node: NodeId,
-        /// The partitions.
-        partitions: Names,
-        /// The age of the oldest transaction.
-        open_for_ms: u64,
-        /// The number of offsets between the last stable offsets and the high watermarks.
-        unstable_offsets: i64,
-    },
     /// A node's clock differs from those of the other nodes.
     ClockOff {
         /// The node.
@@ -198,38 +148,6 @@ pub(crate) enum Finding {
         /// How far the node's clock is off, and whether a majority of the nodes agrees on which clock is wrong.
         difference: ClockDifference,
     },
-    /// A certificate has expired or expires soon.
-    CertificateEnds {
-        /// The node that presents it.
-        node: NodeId,
-        /// Its file.
-        file: String,
-        /// The number of days until the certificate expires. Negative if the certificate has already expired.
-        days_left: i64,
-    },
-    /// A renewed certificate cannot be used, so the node keeps the old one.
-    CertificateKept {
-        /// The node.
-        node: NodeId,
-        /// Why not.
-        fault: String,
-    },
-    /// The file of certificate revocation lists cannot be used, so the node keeps the earlier lists.
-    CrlReloadFailed(NodeId),
-    /// A certificate revocation list is past its next update time.
-    CrlOutdated(NodeId),
-    /// The identity provider's keys cannot be loaded.
-    JwksReloadFailed(NodeId),
-    /// The node has none of the identity provider's keys, so it accepts no token.
-    JwksUnavailable(NodeId),
-    /// Some nodes have other single sign-on settings than the rest.
-    TokenSettingsDiffer(TokenMismatch),
-    /// Stored ACLs that can never match a request.
-    IneffectiveAcls(IneffectiveAcls),
-    /// This node has a peer certificate but cannot use it, so its peer connections are unencrypted.
-    PeerUnencrypted(NodeId),
-    /// Any client that can reach this node's console can change topics, groups and records without authenticating.
-    ConsoleExposed(NodeId),
     /// Nodes whose older builds prevent raising the feature level.
     OldBuilds {
         /// The nodes.
@@ -243,22 +161,15 @@ impl Finding {
     /// How bad it is.
     pub(crate) fn severity(&self) -> Severity {
         match self {
-            Self::Restored { stage, .. } => stage.severity(),
             Self::WithoutController(_)
             | Self::WithoutLeader(_)
             | Self::CannotCommit(_)
-            | Self::WaitingForSeed { .. }
-            | Self::WaitingForInit(_)
             | Self::ControllerUnreachable { .. }
-            | Self::OffsetsBeyondEnd { .. }
             | Self::StoreFailed(_)
             | Self::DiskHangs { .. }
             | Self::RecordsLost { .. }
-            | Self::RecordsUnreadable { .. }
             | Self::DiskFull { leads: true, .. }
-            | Self::JournalFull { leads: true, .. }
-            | Self::JwksUnavailable(_)
-            | Self::CertificateEnds { days_left: ..0, .. } => Severity::Error,
+            | Self::JournalFull { leads: true, .. } => Severity::Error,
             Self::AtRisk(_)
             | Self::LinkDown(..)
             | Self::PeerUnresolved { .. }
@@ -268,12 +179,6 @@ impl Finding {
             | Self::DuplicateAddress { .. }
             | Self::ListenerMissing(_)
             | Self::DataInMemory(_)
-            | Self::PeerUnencrypted(_)
-            | Self::CrlReloadFailed(_)
-            | Self::CrlOutdated(_)
-            | Self::JwksReloadFailed(_)
-            | Self::TokenSettingsDiffer(_)
-            | Self::IneffectiveAcls(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)
             | Self::NodesUnreachable { .. }
@@ -283,14 +188,7 @@ impl Finding {
             | Self::DiskFilling { .. }
             | Self::DiskSlow { .. }
             | Self::ReplicasDamaged { .. }
-            | Self::ScrubOverdue { .. }
-            | Self::DatedAhead(_)
-            | Self::NotCompacted(_)
-            | Self::LongTransaction { .. }
             | Self::ClockOff { .. }
-            | Self::CertificateEnds { .. }
-            | Self::CertificateKept { .. }
-            | Self::ConsoleExposed(_)
             | Self::OldBuilds { .. } => Severity::Warning,
         }
     }
@@ -301,20 +199,15 @@ impl Finding {
             Self::WithoutController(_) => "without_controller",
             Self::WithoutLeader(_) => "without_leader",
             Self::CannotCommit(_) => "cannot_commit",
-            Self::WaitingForSeed { .. } => "waiting_for_seed",
-            Self::WaitingForInit(_) => "waiting_for_init",
-            Self::Restored { .. } => "node_restored",
             Self::LinkDown(..) => "link_down",
             Self::PeerUnresolved { .. } => "peer_unresolved",
             Self::ControllerUnreachable { .. } => "controller_unreachable",
-            Self::OffsetsBeyondEnd { .. } => "offsets_beyond_end",
             Self::BackPressure(_) => "back_pressure",
             Self::BudgetFilling { .. } => "budget_filling",
             Self::QuorumInOneRack { .. } => "quorum_in_one_rack",
             Self::DuplicateAddress { .. } => "duplicate_address",
             Self::ListenerMissing(_) => "listener_missing",
             Self::DataInMemory(_) => "data_in_memory",
-            Self::PeerUnencrypted(_) => "peer_unencrypted",
             Self::AtRisk(_) => "at_risk",
             Self::ReplicasMissing(_) => "replicas_missing",
             Self::MetadataAtRisk(_) => "metadata_at_risk",
@@ -327,22 +220,8 @@ impl Finding {
             Self::JournalFull { .. } => "journal_full",
             Self::ReplicasDamaged { .. } => "replicas_damaged",
             Self::RecordsLost { .. } => "records_lost",
-            Self::RecordsUnreadable { .. } => "records_unreadable",
-            Self::ScrubOverdue { .. } => "scrub_overdue",
-            Self::DatedAhead(_) => "dated_ahead",
-            Self::NotCompacted(_) => "not_compacted",
-            Self::LongTransaction { .. } => "long_transaction",
             Self::DiskFilling { .. } => "disk_filling",
             Self::ClockOff { .. } => "clock_off",
-            Self::CertificateEnds { .. } => "certificate_ends",
-            Self::CertificateKept { .. } => "certificate_kept",
-            Self::CrlReloadFailed(_) => "crl_reload_failed",
-            Self::CrlOutdated(_) => "crl_outdated",
-            Self::JwksReloadFailed(_) => "jwks_reload_failed",
-            Self::JwksUnavailable(_) => "jwks_unavailable",
-            Self::TokenSettingsDiffer(_) => "token_settings_differ",
-            Self::IneffectiveAcls(_) => "ineffective_acls",
-            Self::ConsoleExposed(_) => "console_exposed",
             Self::OldBuilds { .. } => "old_builds",
         }
     }
@@ -354,29 +233,14 @@ impl Finding {
             Self::StoreFailed(node)
             | Self::DiskHangs { node, .. }
             | Self::DiskSlow { node, .. }
-            | Self::WaitingForSeed { node, .. }
-            | Self::WaitingForInit(node)
-            | Self::Restored { node, .. }
             | Self::PeerUnresolved { node, .. }
             | Self::ControllerUnreachable { node, .. }
-            | Self::OffsetsBeyondEnd { node, .. }
             | Self::BackPressure(node)
             | Self::DataInMemory(node)
-            | Self::PeerUnencrypted(node)
-            | Self::CrlReloadFailed(node)
-            | Self::CrlOutdated(node)
-            | Self::JwksReloadFailed(node)
-            | Self::JwksUnavailable(node)
-            | Self::ConsoleExposed(node)
             | Self::DiskFull { node, .. }
             | Self::DiskFilling { node, .. }
-            | Self::LongTransaction { node, .. }
             | Self::ClockOff { node, .. }
-            | Self::CertificateEnds { node, .. }
-            | Self::CertificateKept { node, .. }
             | Self::JournalFull { node, .. }
-            | Self::RecordsUnreadable { node, .. }
-            | Self::ScrubOverdue { node, .. }
             | Self::ReplicasDamaged { node, .. }
             | Self::RecordsLost { node, .. } => Some(*node),
             Self::WithoutController(_)
@@ -386,15 +250,11 @@ impl Finding {
             | Self::QuorumInOneRack { .. }
             | Self::DuplicateAddress { .. }
             | Self::ListenerMissing(_)
-            | Self::TokenSettingsDiffer(_)
-            | Self::IneffectiveAcls(_)
             | Self::AtRisk(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)
             | Self::NodesUnreachable { .. }
             | Self::FewReplicas { .. }
-            | Self::DatedAhead(_)
-            | Self::NotCompacted(_)
             | Self::OldBuilds { .. } => None,
         }
     }

@@ -1,22 +1,16 @@
 //! The text of each finding: the problem, the advice, and a command that helps.
 
 mod budgets;
-mod security;
 mod storage;
 
 use floe_model::{Level, NodeId};
 
-use self::security::{
-    certificate_ends, certificate_kept, console_exposed, crl_outdated, crl_reload_failed,
-    jwks_reload_failed, jwks_unavailable, peer_unencrypted,
-};
 use self::storage::{
     data_in_memory, disk_filling, disk_full, disk_hangs, journal_full, records_lost,
     replicas_damaged, store_failed,
 };
 use super::finding::{Finding, MetadataVotes, Reason, Shortage};
 use crate::core::{ClockDifference, UnresolvedName};
-use crate::features::lifecycle::seeds::AwaitedSeed;
 use crate::report::message::Message;
 use crate::report::wording::{Names, choose, nodes, span};
 
@@ -24,19 +18,14 @@ use crate::report::wording::{Names, choose, nodes, span};
 const LIST_NODES: &str = "to list the nodes and their addresses";
 
 /// Returns the text of a finding.
-#[expect(clippy::too_many_lines, reason = "one arm for each kind of finding")]
 pub(super) fn of(finding: &Finding) -> Message {
     match finding {
         Finding::WithoutController(votes) => without_controller(votes),
         Finding::WithoutLeader(shortage) => without_leader(shortage),
         Finding::CannotCommit(shortage) => cannot_commit(shortage),
-        Finding::WaitingForSeed { node, awaited } => waiting_for_seed(*node, awaited),
-        Finding::WaitingForInit(node) => waiting_for_init(*node),
-        Finding::Restored { node, stage } => stage.message(*node),
         Finding::PeerUnresolved { node, peer, name } => peer_unresolved(*node, *peer, name),
         Finding::LinkDown(one, other) => link_down(*one, *other),
         Finding::ControllerUnreachable { node, controller } => cut_off(*node, *controller),
-        Finding::OffsetsBeyondEnd { groups, .. } => offsets_beyond_end(groups),
         Finding::BackPressure(node) => back_pressure(*node),
         Finding::BudgetFilling { node, usage } => budgets::budget_filling(*node, *usage),
         Finding::QuorumInOneRack {
@@ -50,7 +39,6 @@ pub(super) fn of(finding: &Finding) -> Message {
             nodes,
         } => duplicate_address(listener, address, nodes),
         Finding::ListenerMissing(gap) => gap.message(),
-        Finding::PeerUnencrypted(node) => peer_unencrypted(*node),
         Finding::DataInMemory(node) => data_in_memory(*node),
         Finding::AtRisk(Shortage { groups, reason }) => {
             let stops = format!("one more failure would make {groups} unavailable");
@@ -74,35 +62,12 @@ pub(super) fn of(finding: &Finding) -> Message {
         Finding::JournalFull { node, leads } => journal_full(*node, *leads),
         Finding::ReplicasDamaged { node, replicas } => replicas_damaged(*node, *replicas),
         Finding::RecordsLost { node, groups } => records_lost(*node, groups),
-        Finding::RecordsUnreadable { node, groups } => storage::records_unreadable(*node, groups),
-        Finding::ScrubOverdue { node, age_s } => storage::scrub_overdue(*node, *age_s),
-        Finding::DatedAhead(topics) => dated_ahead(topics),
-        Finding::NotCompacted(topics) => not_compacted(topics),
         Finding::DiskFilling {
             node,
             used_percent,
             free_bytes,
         } => disk_filling(*node, *used_percent, *free_bytes),
         Finding::ClockOff { node, difference } => clock_off(*node, *difference),
-        Finding::CertificateEnds {
-            node,
-            file,
-            days_left,
-        } => certificate_ends(*node, file, *days_left),
-        Finding::CrlReloadFailed(node) => crl_reload_failed(*node),
-        Finding::CrlOutdated(node) => crl_outdated(*node),
-        Finding::JwksReloadFailed(node) => jwks_reload_failed(*node),
-        Finding::JwksUnavailable(node) => jwks_unavailable(*node),
-        Finding::TokenSettingsDiffer(mismatch) => mismatch.message(),
-        Finding::IneffectiveAcls(acls) => super::access::ineffective_acls(acls),
-        Finding::CertificateKept { node, fault } => certificate_kept(*node, fault),
-        Finding::LongTransaction {
-            partitions,
-            open_for_ms,
-            unstable_offsets,
-            ..
-        } => long_transaction(partitions, *open_for_ms, *unstable_offsets),
-        Finding::ConsoleExposed(node) => console_exposed(*node),
         Finding::OldBuilds { nodes, level } => old_builds(nodes, *level),
     }
 }
@@ -118,20 +83,6 @@ fn cannot_commit(Shortage { groups, reason }: &Shortage) -> Message {
             .to_owned(),
         ..message.command("floe cluster partitions --unhealthy")
     }
-}
-
-fn waiting_for_seed(node: NodeId, AwaitedSeed { seed, address, why }: &AwaitedSeed) -> Message {
-    Message::new(
-        format!("node {node} is waiting for seed {seed} at {address}: {why}"),
-        "creating a new cluster needs every node in cluster.seeds; start that node, or correct its address",
-    )
-}
-
-fn waiting_for_init(node: NodeId) -> Message {
-    Message::new(
-        format!("node {node} belongs to no cluster, and cluster.bootstrap is manual"),
-        "if the cluster already exists, start its other nodes; only if it is new, create it:  floe cluster init",
-    )
 }
 
 fn peer_unresolved(node: NodeId, peer: NodeId, name: &UnresolvedName) -> Message {
@@ -156,18 +107,6 @@ fn cut_off(node: NodeId, controller: NodeId) -> Message {
         ),
         "repair the link between the two nodes",
     )
-}
-
-fn offsets_beyond_end(groups: &Names) -> Message {
-    let (group, has) = (
-        groups.choose("group", "groups"),
-        groups.choose("has", "have"),
-    );
-    Message::new(
-        format!("consumer {group} {groups} {has} committed an offset beyond the end of the log and may skip new records"),
-        "stop the consumers and reset the offset with floe group reset; see which partitions are affected",
-    )
-    .command("floe group describe GROUP")
 }
 
 fn back_pressure(node: NodeId) -> Message {
@@ -409,18 +348,6 @@ fn clock_off(node: NodeId, difference: ClockDifference) -> Message {
     Message::new(what, "synchronize the clock:  timedatectl set-ntp true")
 }
 
-fn long_transaction(partitions: &Names, open_for_ms: u64, unstable_offsets: i64) -> Message {
-    Message::new(
-        format!(
-            "an open transaction holds back read_committed consumers of {partitions}, so they cannot read the last \
-             {unstable_offsets} offsets; the oldest has been open for at least {}",
-            span(open_for_ms)
-        ),
-        "restart its producer, abort it or wait for its timeout; to find its transactional id",
-    )
-    .command("floe transaction list")
-}
-
 fn old_builds(older: &[NodeId], level: Level) -> Message {
     let (run, it) = (
         choose(older.len(), "runs", "run"),
@@ -434,28 +361,4 @@ fn old_builds(older: &[NodeId], level: Level) -> Message {
         format!("upgrade {it}; to see the version of each node"),
     )
     .command("floe cluster upgrade --dry-run")
-}
-
-fn dated_ahead(topics: &Names) -> Message {
-    let have = topics.choose("has", "have");
-    Message::new(
-        format!(
-            "{} {have} records with timestamps in the future",
-            topics.as_topics()
-        ),
-        "correct the producers' clocks, or configure the topic to reject such records",
-    )
-    .command(format!(
-        "floe topic alter {} --set message.timestamp.after.max.ms=3600000",
-        topics.or("TOPIC")
-    ))
-}
-
-fn not_compacted(topics: &Names) -> Message {
-    let (have, keep) = (topics.choose("has", "have"), topics.choose("keeps", "keep"));
-    Message::new(
-        format!("{} {have} cleanup.policy=compact but {keep} every record", topics.as_topics()),
-        "a topic from before feature level 7 is compacted only after an opt-in, which permanently removes superseded records",
-    )
-    .command(format!("floe topic alter {} --set compaction.opt.in=true", topics.or("TOPIC")))
 }

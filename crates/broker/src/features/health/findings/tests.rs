@@ -145,15 +145,6 @@ fn removal_is_suggested_only_if_the_replicas_can_be_replaced() {
 }
 
 #[test]
-fn topic_names_are_quoted_in_the_text_but_not_in_the_command() {
-    let mut topics = Names::default();
-    topics.add(|| "one".to_owned());
-    let report = Finding::DatedAhead(topics).report();
-    assert!(report.what.starts_with("topic 'one' has records"));
-    assert!(report.command.unwrap().starts_with("floe topic alter one "));
-}
-
-#[test]
 fn metadata_on_one_node_is_told_from_metadata_that_lacks_a_voter() {
     let votes = |voters: &[u32], unreachable: &[u32]| {
         let ids = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect();
@@ -177,23 +168,4 @@ fn metadata_on_one_node_is_told_from_metadata_that_lacks_a_voter() {
         "{text}"
     );
     assert!(text.contains("can tolerate 1 more node failure:"), "{text}");
-}
-
-#[test]
-fn the_troubleshooting_guide_has_one_section_for_each_finding() {
-    let (_, rest) = include_str!("finding.rs").split_once("fn name(").unwrap();
-    let (arms, _) = rest.split_once("\n    }\n").unwrap();
-    let mut names: Vec<_> = arms.split('"').skip(1).step_by(2).collect();
-    // `floe doctor` derives these findings itself, by comparing the responses of the nodes.
-    names.extend([
-        "node_cut_off",
-        "orphaned_transaction",
-        "keys_in_several_partitions",
-    ]);
-    let guide = include_str!("../../../../../docs/troubleshooting.md");
-    let headings = guide.lines().filter_map(|line| line.strip_prefix("### "));
-    let mut headings: Vec<_> = headings.map(|name| name.trim_matches('`')).collect();
-    names.sort_unstable();
-    headings.sort_unstable();
-    assert_eq!(headings, names);
 }

@@ -8,6 +8,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::core::Core;
+use crate::features::health::findings;
 use crate::features::health::findings::{MetadataVotes, Survey};
 use crate::report::gauges::{family, value};
 
@@ -17,10 +18,10 @@ struct SeverityLabel {
 }
 
 pub(super) fn add(core: &Core, state: &State, survey: &Survey, to: &mut Registry) {
-    let findings = core.findings(state, survey);
+    let findings = findings::all(core, state, survey);
     let counts = [(Severity::Error, "error"), (Severity::Warning, "warning")];
     let counts = counts.map(|(severity, name)| {
-        let same = findings.iter().filter(|one| one.severity() == severity);
+        let same = findings.iter().filter(|one| one.severity == severity);
         (SeverityLabel { severity: name }, value(same.count()))
     });
     to.register(

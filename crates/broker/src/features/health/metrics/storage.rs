@@ -44,7 +44,7 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
         "storage_recovery",
         "Time that opening and recovering the storage took at startup",
         Unit::Seconds,
-        seconds(core.lifecycle.recovered_in),
+        seconds(core.process.recovered_in),
     );
     let is_healthy = matches!(&*core.journal.status().borrow(), StoreStatus::Healthy);
     to.register(
@@ -67,11 +67,6 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
             "storage_queued",
             "Size of the log entries that are waiting to be written to the journal",
             journal.queued_bytes,
-        ),
-        (
-            "produce_in_progress",
-            "Size of the produce requests in progress",
-            core.produce.budget.bytes_in_use() as u64,
         ),
         (
             "fetch_in_progress",

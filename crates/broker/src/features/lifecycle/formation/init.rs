@@ -12,8 +12,8 @@ use floe_rpc::{ClusterReply, ClusterRequest, InitOutcome};
 
 use super::{Seeds, ask_possible_members, found, is_own, survey, wait_for_caller};
 use crate::core::Core;
-use crate::error::Error;
-use crate::node::peer_requests;
+use crate::error::{Error, NodeFailure};
+use crate::features::lifecycle::{Lifecycle, joining_peers};
 
 /// How long the founder waits for the first controller to record the new cluster.
 const FORMED_LIMIT: Duration = Duration::from_secs(15);
@@ -21,16 +21,17 @@ const FORMED_LIMIT: Duration = Duration::from_secs(15);
 const FOUNDER_LIMIT: Duration = Duration::from_secs(25);
 
 /// The outcome of every request if this node already belongs to a cluster.
-pub(crate) fn existing(core: &Core) -> Option<InitOutcome> {
-    let member = core.config.node_id;
-    peer_requests::founding(core).map(|_| InitOutcome::Exists { member })
+pub(crate) fn existing(lifecycle: &Lifecycle) -> Option<InitOutcome> {
+    let member = lifecycle.core.config.node_id;
+    joining_peers::founding(lifecycle).map(|_| InitOutcome::Exists { member })
 }
 
 /// Creates the cluster, or asks the seed node that may do so.
-pub(crate) async fn init(core: &Core) -> Result<InitOutcome, Error> {
-    let founder = core.lifecycle.seeds.first().map(|(seed, _)| *seed);
+pub(crate) async fn init(lifecycle: &Lifecycle) -> Result<InitOutcome, Error> {
+    let core = &lifecycle.core;
+    let founder = core.process.seeds.first().map(|(seed, _)| *seed);
     let Some(founder) = founder.filter(|_| !core.is_lowest_seed()) else {
-        return init_here(core).await;
+        return init_here(lifecycle).await;
     };
     let process = core.raft.process_at(founder);
     if process.is_some_and(|process| process.levels.newest < Level::SAFETY) {
@@ -55,22 +56,23 @@ pub(crate) async fn init(core: &Core) -> Result<InitOutcome, Error> {
 }
 
 /// Serves a request on the seed node with the lowest id.
-pub(crate) async fn init_here(core: &Core) -> Result<InitOutcome, Error> {
+pub(crate) async fn init_here(lifecycle: &Lifecycle) -> Result<InitOutcome, Error> {
+    let core = &lifecycle.core;
     if !core.is_lowest_seed() {
         return Err(Error::invalid_request(
             "the nodes have different lists in cluster.seeds",
         ));
     }
-    if let Some(exists) = existing(core) {
+    if let Some(exists) = existing(lifecycle) {
         return Ok(exists);
     }
-    tokio::join!(wait_for_caller(core), ask_possible_members(core));
-    let turn = core.lifecycle.formation_turn.lock().await;
-    if let Some(exists) = existing(core) {
+    tokio::join!(wait_for_caller(core), ask_possible_members(lifecycle));
+    let turn = lifecycle.formation_turn.lock().await;
+    if let Some(exists) = existing(lifecycle) {
         return Ok(exists);
     }
-    let refused = |failure: crate::NodeFailure| Error::invalid_request(failure.to_string());
-    let answers = match survey(core).await.map_err(refused)? {
+    let refused = |failure: NodeFailure| Error::invalid_request(failure.to_string());
+    let answers = match survey(lifecycle).await.map_err(refused)? {
         Seeds::InCluster { member, .. } | Seeds::KnownMember(member) => {
             return Ok(InitOutcome::Exists { member });
         }
@@ -80,7 +82,7 @@ pub(crate) async fn init_here(core: &Core) -> Result<InitOutcome, Error> {
     if let Some(member) = joining_seed(core) {
         return Ok(InitOutcome::Exists { member });
     }
-    let cluster_id = found(core, &answers).await.map_err(refused)?;
+    let cluster_id = found(lifecycle, &answers).await.map_err(refused)?;
     drop(turn);
     let formed = core
         .metadata

@@ -44,9 +44,7 @@ pub(crate) async fn finish(core: &Core) {
         Duration::from_millis(age_ms) < core.config.controller.upgrade_after
     });
     if is_recent {
-        core.lifecycle
-            .founded_at
-            .get_or_init(|| core.env.clock.now());
+        core.process.founded_at.get_or_init(|| core.env.clock.now());
         let newest = core.config.level_newest;
         let raised = core.metadata.wait_for(|view| view.state.level() >= newest);
         drop(tokio::time::timeout(RAISE_LIMIT, raised).await);

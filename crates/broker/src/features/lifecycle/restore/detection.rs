@@ -7,6 +7,7 @@ use floe_rpc::{ClusterReply, ClusterRequest};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use crate::core::Core;
+use crate::features::lifecycle::Lifecycle;
 use crate::features::lifecycle::restore::state::Evidence;
 use crate::metadata::MetadataView;
 
@@ -18,8 +19,9 @@ const ASK_AGAIN: Duration = Duration::from_millis(20);
 const LINK_POLL: Duration = Duration::from_millis(250);
 
 /// Resolves when there is evidence of a restore that the disk has not recorded yet.
-pub(super) async fn find_evidence(core: &Core) -> Evidence {
-    let mut reported = core.lifecycle.restore.evidence.subscribe();
+pub(super) async fn find_evidence(lifecycle: &Lifecycle) -> Evidence {
+    let core = &lifecycle.core;
+    let mut reported = lifecycle.restore.evidence.subscribe();
     let reported = async {
         let found = reported.wait_for(Option::is_some).await;
         found.ok().and_then(|evidence| *evidence)
@@ -48,7 +50,7 @@ async fn metadata_lost(core: &Core) {
 async fn follow_metadata(core: &Core) -> Evidence {
     let forgotten = |view: &MetadataView| {
         let known = &view.state.node(core.config.node_id)?.registration;
-        let is_this_disk = known.node_uuid == core.lifecycle.identity.node_uuid;
+        let is_this_disk = known.node_uuid == core.process.identity.node_uuid;
         Some(known.incarnation)
             .filter(|&start| is_this_disk && !core.journal.starts().remembers(start))
     };

@@ -19,7 +19,7 @@ use super::{RETRY, record, witness};
 use crate::core::Core;
 use crate::error::NodeFailure;
 use crate::features::lifecycle::restore::state::Evidence;
-use crate::features::lifecycle::seeds;
+use crate::features::lifecycle::{Lifecycle, seeds};
 use crate::metadata::terms::newest_term;
 use crate::metadata::{METADATA_TIMEOUT, MetadataMachine, MetadataPublisher};
 
@@ -35,8 +35,9 @@ const REPORT_REPLICAS_MAX: usize = 4096;
 const CONCURRENT: usize = 64;
 
 /// Stops all replicas, and waits until the metadata quorum has removed this node's replica and named its successor.
-pub(super) async fn retire_metadata_replica(core: &Core) -> Result<(), NodeFailure> {
-    witness::until_loaded(core).await;
+pub(super) async fn retire_metadata_replica(lifecycle: &Lifecycle) -> Result<(), NodeFailure> {
+    let core = &lifecycle.core;
+    witness::until_loaded(lifecycle).await;
     core.controller.set_group(None);
     for group in core.raft.groups() {
         core.partitions.remove(group.id());
@@ -45,14 +46,14 @@ pub(super) async fn retire_metadata_replica(core: &Core) -> Result<(), NodeFailu
     let (mut outdated, mut pause) = (None, RETRY / 4);
     let mut reminder_at = core.env.clock.now() + REPORT_INTERVAL_MAX;
     let successor = loop {
-        match (report_restored(core, outdated).await?, outdated) {
+        match (report_restored(lifecycle, outdated).await?, outdated) {
             (Some(current), Some(outdated)) if current != outdated => break current,
             (Some(current), None) => {
                 (outdated, pause) = (Some(current), RETRY / 4);
                 continue;
             }
             (Some(_), Some(_)) => {}
-            (None, _) => seeds::check(core).await.map_or(Ok(()), Err)?,
+            (None, _) => seeds::check(lifecycle).await.map_or(Ok(()), Err)?,
         }
         if core.env.clock.now() >= reminder_at {
             reminder_at = core.env.clock.now() + REMINDER_INTERVAL;
@@ -70,17 +71,18 @@ pub(super) async fn retire_metadata_replica(core: &Core) -> Result<(), NodeFailu
 
 /// Reports the restore to the controller through any peer, and returns this node's current metadata replica.
 async fn report_restored(
-    core: &Core,
+    lifecycle: &Lifecycle,
     outdated: Option<ReplicaId>,
 ) -> Result<Option<ReplicaId>, NodeFailure> {
+    let core = &lifecycle.core;
     // Every node marks its directory before the level rises, and a marked peer makes this node do so too.
     let is_below_level = core.journal.level() < Level::SAFETY;
-    *core.lifecycle.restore.is_below_level.lock() = is_below_level;
+    *lifecycle.restore.is_below_level.lock() = is_below_level;
     if is_below_level {
         return Ok(None);
     }
     let command = Payload::from(floe_metadata::encode(&Command::ReportRestored {
-        node: core.lifecycle.registration.clone(),
+        node: core.process.registration.clone(),
         forgotten_max: core.journal.starts().newest(),
         outdated,
     }));
@@ -96,7 +98,7 @@ async fn report_restored(
                 metadata_replica, ..
             })) => return Ok(Some(metadata_replica)),
             Ok(Err(MetadataRefusal::StaleIncarnation { known, .. })) => {
-                core.note_restored(Evidence::Registration(known));
+                lifecycle.note_restored(Evidence::Registration(known));
             }
             Ok(Err(refusal)) => return Err(seeds::rejected(core, refusal)),
             other => tracing::error!(?other, "unexpected result of the report of a restore"),
@@ -107,11 +109,12 @@ async fn report_restored(
 
 /// Replaces the outdated metadata replica with the empty replica `replica_id`, unless that has already happened.
 pub(super) async fn open_metadata_replica(
-    core: &Core,
+    lifecycle: &Lifecycle,
     publisher: &MetadataPublisher,
     replica_id: ReplicaId,
 ) -> Result<(), NodeFailure> {
-    witness::until_loaded(core).await;
+    let core = &lifecycle.core;
+    witness::until_loaded(lifecycle).await;
     let group = RaftGroupId::METADATA;
     while core.controller.group().is_none() {
         let spec = RaftGroupSpec {
@@ -144,14 +147,15 @@ pub(super) async fn open_metadata_replica(
 }
 
 /// Has the outdated replicas of partitions and offsets partitions replaced, and returns when none is left.
-pub(super) async fn replace_other_replicas(core: &Core) {
-    core.replicas.changed.notify_one();
+pub(super) async fn replace_other_replicas(lifecycle: &Lifecycle) {
+    let core = &lifecycle.core;
+    lifecycle.replicas.changed.notify_one();
     let mut has_found = false;
     loop {
         // Registering clears the damage marks of an earlier start.
         let registered = core.metadata.wait_for(|view| {
             let node = view.state.node(core.config.node_id);
-            node.is_some_and(|node| node.registration == core.lifecycle.registration)
+            node.is_some_and(|node| node.registration == core.process.registration)
         });
         registered.await;
         let Ok(state) = core.confirmer.confirm(METADATA_TIMEOUT).await else {
@@ -173,7 +177,7 @@ pub(super) async fn replace_other_replicas(core: &Core) {
         }
         let is_waiting = only.is_empty() && unreported.is_empty();
         report_damaged(core, &unreported).await;
-        keep_only_replicas(core, &state, only).await;
+        keep_only_replicas(lifecycle, &state, only).await;
         if is_waiting {
             let layout = state.layout_version();
             core.metadata
@@ -188,7 +192,7 @@ pub(super) async fn replace_other_replicas(core: &Core) {
 }
 
 async fn report_damaged(core: &Core, replicas: &[(RaftGroupId, ReplicaId)]) {
-    let me = &core.lifecycle.registration;
+    let me = &core.process.registration;
     for replicas in replicas.chunks(REPORT_REPLICAS_MAX) {
         let command = Command::ReportDamaged {
             node_id: me.node_id,
@@ -207,7 +211,12 @@ async fn report_damaged(core: &Core, replicas: &[(RaftGroupId, ReplicaId)]) {
 }
 
 /// Lets replicas continue that have no other replica to be rebuilt from, or to contradict.
-async fn keep_only_replicas(core: &Core, state: &State, only: Vec<(RaftGroupId, ReplicaId)>) {
+async fn keep_only_replicas(
+    lifecycle: &Lifecycle,
+    state: &State,
+    only: Vec<(RaftGroupId, ReplicaId)>,
+) {
+    let core = &lifecycle.core;
     let prepared = stream::iter(only).map(|(group, replica)| async move {
         let prepared = prepare_only_replica(core, state, group, replica).await;
         let report = |error: &io::Error| tracing::warn!(%group, %error, "could not prepare an only replica; retrying");
@@ -221,11 +230,11 @@ async fn keep_only_replicas(core: &Core, state: &State, only: Vec<(RaftGroupId, 
         return;
     }
     record(core, move |starts| starts.keep(replicas.clone())).await;
-    core.replicas.changed.notify_one();
+    lifecycle.replicas.changed.notify_one();
     for group in &groups {
         tracing::error!(%group, "the only replica continues from the restored state; any later records are lost");
     }
-    let mut rewound = core.lifecycle.restore.rewound.lock();
+    let mut rewound = lifecycle.restore.rewound.lock();
     let (_, rewound) = rewound.get_or_insert((core.env.clock.now(), Vec::new()));
     rewound.extend(groups);
 }

@@ -12,6 +12,7 @@ use floe_rpc::LinkState;
 
 use super::{POLL, witness};
 use crate::core::Core;
+use crate::features::lifecycle::Lifecycle;
 use crate::features::lifecycle::formation::{CALL_LIMIT, expects_callers};
 use crate::features::lifecycle::restore::state::Evidence;
 use crate::features::replicas::reconciler::follow_peers;
@@ -21,17 +22,18 @@ use crate::features::replicas::reconciler::follow_peers;
 const FIRST_CONTACT_LIMIT: Duration = Duration::from_secs(3);
 
 /// Makes every member that connects a peer, so that it checks this start. Runs until it is dropped.
-pub(super) async fn follow_callers(core: Arc<Core>) {
-    let mut caller = core.raft.caller();
-    witness::until_loaded(&core).await;
+pub(super) async fn follow_callers(lifecycle: Arc<Lifecycle>) {
+    let mut caller = lifecycle.core.raft.caller();
+    witness::until_loaded(&lifecycle).await;
     while caller.changed().await.is_ok() {
-        follow_peers(&core);
+        follow_peers(&lifecycle.replicas);
     }
 }
 
 /// Waits until every peer has checked this start or is unreachable.
-pub(super) async fn until_checked(core: &Core) {
-    while !witness::is_loaded(core) {
+pub(super) async fn until_checked(lifecycle: &Lifecycle) {
+    let core = &lifecycle.core;
+    while !witness::is_loaded(lifecycle) {
         tokio::time::sleep(POLL).await;
     }
     let clock = &core.env.clock;
@@ -47,7 +49,7 @@ pub(super) async fn until_checked(core: &Core) {
             .as_ref()
             .is_some_and(|group| is_led_elsewhere(core, group))
         {
-            core.note_restored(Evidence::MetadataEntries);
+            lifecycle.note_restored(Evidence::MetadataEntries);
             return std::future::pending().await;
         }
         // An only voter needs no peer to lead, so nothing else would make it wait for members that it does not know.
@@ -63,8 +65,8 @@ pub(super) async fn until_checked(core: &Core) {
 /// When every running member has had time to connect.
 fn callers_deadline(core: &Core) -> Duration {
     // A member's first attempt is refused if the disk has an old feature level.
-    let has_refused = *core.raft.level_met().borrow() > core.lifecycle.identity.levels.sealed;
-    core.lifecycle.started_at + CALL_LIMIT * if has_refused { 3 } else { 1 }
+    let has_refused = *core.raft.level_met().borrow() > core.process.identity.levels.sealed;
+    core.process.started_at + CALL_LIMIT * if has_refused { 3 } else { 1 }
 }
 
 /// A refused connection proves that the peer is not running.

@@ -14,6 +14,7 @@ use floe_rpc::PeerIdentity;
 
 use crate::core::Core;
 use crate::error::Error;
+use crate::features::lifecycle::Lifecycle;
 
 /// How long after its own start this node delays checks because it is still loading its metadata. The peer does not vote
 /// meanwhile, so a disk that hangs must not delay it forever.
@@ -25,17 +26,14 @@ const READ_BYTES: usize = 1 << 20;
 
 /// Returns the newest known start of `peer` that is not among those that it remembers.
 pub(crate) async fn check(
-    core: &Core,
+    lifecycle: &Lifecycle,
     peer: &PeerIdentity,
     remembered: &[(Incarnation, Incarnation)],
 ) -> Result<Option<Incarnation>, Error> {
-    let running_for = core
-        .env
-        .clock
-        .now()
-        .saturating_sub(core.lifecycle.started_at);
-    if !is_loaded(core) && running_for < LOADING_LIMIT {
-        let loaded = tokio::time::timeout(LOADING_WAIT, until_loaded(core)).await;
+    let core = &lifecycle.core;
+    let running_for = core.env.clock.now().saturating_sub(core.process.started_at);
+    if !is_loaded(lifecycle) && running_for < LOADING_LIMIT {
+        let loaded = tokio::time::timeout(LOADING_WAIT, until_loaded(lifecycle)).await;
         loaded.map_err(|_| Error::Timeout)?;
     }
     let registered = registrations(core).await;
@@ -44,7 +42,7 @@ pub(crate) async fn check(
         .filter(|one| one.node_uuid == peer.node_uuid);
     let mut known: BTreeSet<_> = of_peer.map(|one| one.incarnation).collect();
     let state = core.metadata.state();
-    let mut witnessed = core.lifecycle.restore.witnessed.lock();
+    let mut witnessed = lifecycle.restore.witnessed.lock();
     let seen = witnessed
         .get(&peer.node_id)
         .filter(|(disk, _)| *disk == peer.node_uuid);
@@ -61,9 +59,9 @@ pub(crate) async fn check(
 
 /// Keeps the registrations that this disk had at startup. A majority that is unaware of a restore can overwrite them
 /// before the restored node asks.
-pub(crate) async fn note_loaded(core: &Core) {
-    let registered = registrations(core).await;
-    let mut witnessed = core.lifecycle.restore.witnessed.lock();
+pub(crate) async fn note_loaded(lifecycle: &Lifecycle) {
+    let registered = registrations(&lifecycle.core).await;
+    let mut witnessed = lifecycle.restore.witnessed.lock();
     for one in registered {
         let (disk, starts) = witnessed
             .entry(one.node_id)
@@ -72,17 +70,21 @@ pub(crate) async fn note_loaded(core: &Core) {
             starts.insert(one.incarnation);
         }
     }
-    core.lifecycle.restore.has_loaded.send_replace(true);
+    lifecycle.restore.has_loaded.send_replace(true);
 }
 
 /// Whether the metadata on this disk, if there is any, is loaded.
-pub(super) fn is_loaded(core: &Core) -> bool {
-    *core.lifecycle.restore.has_loaded.borrow()
-        || core.journal.group(RaftGroupId::METADATA).is_none()
+pub(super) fn is_loaded(lifecycle: &Lifecycle) -> bool {
+    *lifecycle.restore.has_loaded.borrow()
+        || lifecycle
+            .core
+            .journal
+            .group(RaftGroupId::METADATA)
+            .is_none()
 }
 
-pub(super) async fn until_loaded(core: &Core) {
-    let mut has_loaded = core.lifecycle.restore.has_loaded.subscribe();
+pub(super) async fn until_loaded(lifecycle: &Lifecycle) {
+    let mut has_loaded = lifecycle.restore.has_loaded.subscribe();
     // The channel cannot close, because `core` owns the sender.
     drop(has_loaded.wait_for(|&has_loaded| has_loaded).await);
 }

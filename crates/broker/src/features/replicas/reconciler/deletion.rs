@@ -23,7 +23,7 @@ impl Reconciler {
     ) -> bool {
         // Skip replicas whose deletion the controller is waiting for as part of a topic deletion. `delete_dead` deletes
         // those replicas and confirms their deletion to the controller.
-        let is_dead = |group| state.must_delete(self.core.config.node_id, group);
+        let is_dead = |group| state.must_delete(self.replicas.core.config.node_id, group);
         let groups = groups.iter().copied();
         let left = groups.filter(|&group| !is_dead(group) && self.has_left(state, group));
         let left: Vec<RaftGroupId> = left.collect();
@@ -35,7 +35,7 @@ impl Reconciler {
     }
 
     fn has_left(&self, state: &State, group: RaftGroupId) -> bool {
-        let core = &self.core;
+        let core = &self.replicas.core;
         let set = state.replica_set(group);
         let placed = set.and_then(|set| set.kept_on(core.config.node_id));
         let placed = placed.map(|replica| replica.replica_id);
@@ -57,7 +57,7 @@ impl Reconciler {
         state: &State,
         groups: &BTreeSet<RaftGroupId>,
     ) -> bool {
-        let node_id = self.core.config.node_id;
+        let node_id = self.replicas.core.config.node_id;
         let is_dead = |group: &RaftGroupId| state.must_delete(node_id, *group);
         let dead: Vec<RaftGroupId> = groups.iter().copied().filter(is_dead).collect();
         if dead.is_empty() {
@@ -68,10 +68,10 @@ impl Reconciler {
             return false;
         }
         let all = deleted.len() == dead.len();
-        let core = &self.core;
+        let core = &self.replicas.core;
         let command = Command::ConfirmDeleted {
             node_id,
-            node_uuid: core.lifecycle.identity.node_uuid,
+            node_uuid: core.process.identity.node_uuid,
             raft_groups: deleted,
         };
         match core.controller.propose(&command, METADATA_TIMEOUT).await {
@@ -85,7 +85,7 @@ impl Reconciler {
 
     /// Stops and deletes these replicas, and returns those that are gone.
     async fn delete(&mut self, groups: &[RaftGroupId]) -> Vec<RaftGroupId> {
-        let core = &self.core;
+        let core = &self.replicas.core;
         for group in groups {
             core.partitions.remove(*group);
         }

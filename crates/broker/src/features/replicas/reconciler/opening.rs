@@ -11,11 +11,10 @@ use parking_lot::Mutex;
 
 use super::Roll;
 use crate::core::Core;
-use crate::features::groups::coordinator;
-use crate::features::transactions;
+use crate::features::replicas::Replicas;
 use crate::metadata::METADATA_TIMEOUT;
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
-use crate::partition::{CompactionMarks, Partition, PartitionMachine};
+use crate::partition::{Partition, PartitionEvent, PartitionListener, PartitionMachine};
 
 /// The delay before a replica that stopped because of an error is reopened.
 const REOPEN: Duration = Duration::from_secs(5);
@@ -35,10 +34,11 @@ pub(super) fn roll_of(topic: &Topic) -> Roll {
 
 /// Opens one replica, unless the metadata no longer assigns it to this disk.
 pub(super) async fn open(
-    core: &Arc<Core>,
+    replicas: &Arc<Replicas>,
     state: &State,
     assigned: AssignedReplica,
 ) -> Result<(), OpenRaftGroupError> {
+    let core = &replicas.core;
     let group = assigned.group;
     let Some(set) = state.replica_set(group) else {
         return Ok(());
@@ -53,15 +53,12 @@ pub(super) async fn open(
             };
             spec.base_term = state.base_term(&key.topic_id);
             let applied = Arc::new(Mutex::default());
-            let account = core.produce.state_budgets.account();
-            let machine = PartitionMachine::new(
-                group,
-                Arc::clone(&applied),
-                core.due.clone(),
-                core.metadata.clone(),
-            );
-            let machine = machine.charged_to(Arc::clone(&account));
-            let raft = run_unless_outdated(core, assigned, spec, Box::new(machine)).await?;
+            let account = core.state_budgets.account();
+            let machine = PartitionMachine::new(group, Arc::clone(&applied), core.metadata.clone());
+            let machine = machine
+                .charged_to(Arc::clone(&account))
+                .observed_by(core.hooks.clone());
+            let raft = run_unless_outdated(replicas, assigned, spec, Box::new(machine)).await?;
             let (segment_bytes, segment_ms) = roll_of(topic);
             raft.log().set_roll(segment_bytes, segment_ms);
             let name = topic.name.clone();
@@ -77,15 +74,10 @@ pub(super) async fn open(
                 tasks,
                 append_seconds,
             );
-            let was_compacted = partition.compaction_marks() != CompactionMarks::default();
             core.partitions.insert(Arc::clone(&partition));
             // An election that ended before the insertion was not noted.
             partition.note_elected();
-            if was_compacted || topic.config.requires_keys() {
-                core.due.watch_compaction(group);
-            }
-            // Schedule a retention check for the segments that the replica already has.
-            core.due.add(group);
+            core.hooks.publish(group, PartitionEvent::Opened);
             Ok(())
         }
         Some(RaftGroupOwner::Offsets(index)) => {
@@ -94,10 +86,11 @@ pub(super) async fn open(
             };
             let applied = OffsetsPartitionState::default();
             let machine = OffsetsMachine::new(applied.clone(), core.metadata.clone());
-            let raft = run_unless_outdated(core, assigned, spec, Box::new(machine)).await?;
+            let raft = run_unless_outdated(replicas, assigned, spec, Box::new(machine)).await?;
             let replica = core.offsets_partitions.insert(index, raft);
-            coordinator::start(core, Arc::clone(&replica), &applied);
-            transactions::coordinator::start(core, replica, applied);
+            for feature in core.hooks.features() {
+                feature.on_offsets_replica(&replica, &applied);
+            }
             Ok(())
         }
         Some(RaftGroupOwner::Metadata) | None => Ok(()),
@@ -106,14 +99,15 @@ pub(super) async fn open(
 
 /// Like `run`, but stops the replica again if the disk turns out to be restored meanwhile.
 async fn run_unless_outdated(
-    core: &Core,
+    replicas: &Replicas,
     assigned: AssignedReplica,
     spec: RaftGroupSpec,
     machine: Box<dyn StateMachine>,
 ) -> Result<RaftGroup, OpenRaftGroupError> {
+    let core = &replicas.core;
     let is_outdated = || core.journal.starts().is_outdated(assigned.replica);
     if !is_outdated() {
-        let raft = run(core, assigned, spec, machine).await?;
+        let raft = run(replicas, assigned, spec, machine).await?;
         if !is_outdated() {
             return Ok(raft);
         }
@@ -124,11 +118,12 @@ async fn run_unless_outdated(
 
 /// Starts the Raft group of a replica. Fails if the replica is damaged.
 async fn run(
-    core: &Core,
+    replicas: &Replicas,
     assigned: AssignedReplica,
     spec: RaftGroupSpec,
     machine: Box<dyn StateMachine>,
 ) -> Result<RaftGroup, OpenRaftGroupError> {
+    let core = &replicas.core;
     if assigned.succeeds || comes_back(core, assigned).await {
         return core.raft.open_successor(spec, machine).await;
     }
@@ -141,7 +136,7 @@ async fn run(
     let has_log = core.journal.group(group).is_some();
     // The semaphore is never closed.
     let _turn = match has_log {
-        true => core.replicas.replays.acquire().await.ok(),
+        true => replicas.replays.acquire().await.ok(),
         false => None,
     };
     let opened = core.raft.open_group(spec, machine).await;
@@ -168,7 +163,8 @@ async fn comes_back(core: &Core, assigned: AssignedReplica) -> bool {
 }
 
 /// Reopens a replica whose Raft group stopped because of an error.
-pub(crate) async fn reopen(core: Arc<Core>, group: RaftGroupId) {
+pub(crate) async fn reopen(replicas: Arc<Replicas>, group: RaftGroupId) {
+    let core = &replicas.core;
     loop {
         tokio::time::sleep(REOPEN).await;
         tracing::warn!(%group, "reopening a replica that stopped because of an error");
@@ -183,12 +179,12 @@ pub(crate) async fn reopen(core: Arc<Core>, group: RaftGroupId) {
             replica: mine.replica_id,
             succeeds: false,
         };
-        match open(&core, &state, assigned).await {
+        match open(&replicas, &state, assigned).await {
             Ok(()) | Err(OpenRaftGroupError::ShuttingDown) => return,
             // This replica cannot run again. The reconciler task will open the new replica that the controller assigns
             // as its replacement.
             Err(OpenRaftGroupError::Damaged { .. } | OpenRaftGroupError::OtherReplica { .. }) => {
-                core.replicas.changed.notify_one();
+                replicas.changed.notify_one();
                 return;
             }
             Err(error) => tracing::error!(%group, %error, "could not open the replica"),
@@ -199,7 +195,7 @@ pub(crate) async fn reopen(core: Arc<Core>, group: RaftGroupId) {
 /// The Raft configuration of this node's replica, or `None` if the replica is assigned to a different disk.
 fn spec(core: &Core, set: &ReplicaSet, kind: LogKind) -> Option<RaftGroupSpec> {
     let mine = set.kept_on(core.config.node_id)?;
-    if mine.node_uuid != core.lifecycle.identity.node_uuid {
+    if mine.node_uuid != core.process.identity.node_uuid {
         return None;
     }
     let founding = set.founding.iter().map(|replica| Voter {

@@ -21,9 +21,9 @@ use tokio::sync::{Notify, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
 use super::merger;
-use crate::core::Core;
-use crate::features::tables::IndexedReplica;
+use crate::features::tables::Tables;
 use crate::features::tables::decoding::{KeyedRecord, inline_limit_bytes, keyed_records};
+use crate::features::tables::replica::IndexedReplica;
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 use crate::partition::{Partition, read_failure};
 
@@ -64,14 +64,14 @@ pub(super) enum IndexerError {
 
 /// Opens the index in `dir` and maintains it until `stop` is cancelled.
 pub(super) async fn run(
-    core: Arc<Core>,
+    tables: Arc<Tables>,
     partition: Arc<Partition>,
     dir: PathBuf,
     stop: CancellationToken,
 ) {
     let mut retry = Retry::new(&partition, &stop);
     let index = loop {
-        match open(&core, &partition, dir.clone()).await {
+        match open(&tables, &partition, dir.clone()).await {
             Ok(index) => break index,
             Err(_) if stop.is_cancelled() => return,
             Err(error) => retry.pause(&error).await,
@@ -82,10 +82,10 @@ pub(super) async fn run(
         index,
         stop.clone(),
     ));
-    core.key_indexes.insert(Arc::clone(&replica));
+    tables.indexes.insert(Arc::clone(&replica));
     let flushed = Notify::new();
     let mut indexer = Indexer {
-        core: &core,
+        tables: &tables,
         replica: &replica,
         flushed: &flushed,
         unflushed_log_bytes: 0,
@@ -99,14 +99,19 @@ pub(super) async fn run(
             }
         }
     };
-    futures::join!(following, merger::run(&core, &replica, &flushed));
-    core.key_indexes.remove(partition.group());
+    futures::join!(following, merger::run(&tables, &replica, &flushed));
+    tables.indexes.remove(partition.group());
 }
 
-async fn open(core: &Core, partition: &Partition, dir: PathBuf) -> Result<KeyIndex, IndexerError> {
+async fn open(
+    tables: &Tables,
+    partition: &Partition,
+    dir: PathBuf,
+) -> Result<KeyIndex, IndexerError> {
+    let core = &tables.core;
     let log = partition.log_start_offset()..partition.log().next_offset();
     let vfs = Arc::clone(&core.env.vfs);
-    let memory = core.key_indexes.summary_memory.clone();
+    let memory = tables.indexes.summary_memory.clone();
     let opening = move || KeyIndex::open(vfs, dir, &log, memory);
     Ok(core.env.spawn.blocking(opening).await??)
 }
@@ -143,7 +148,7 @@ impl<'a> Retry<'a> {
 }
 
 struct Indexer<'a> {
-    core: &'a Core,
+    tables: &'a Tables,
     replica: &'a Arc<IndexedReplica>,
     /// Wakes the merger.
     flushed: &'a Notify,
@@ -178,7 +183,9 @@ impl Indexer<'_> {
 
     /// Whether the key map keeps growing instead of being flushed. Reads then work although the disk is full.
     fn must_defer_flush(&self) -> bool {
-        self.core.has_full_disk(self.core.config.node_id)
+        self.tables
+            .core
+            .has_full_disk(self.tables.core.config.node_id)
             && self.replica.index.map_bytes() < 2 * self.map_bytes_max()
     }
 
@@ -187,7 +194,13 @@ impl Indexer<'_> {
         work: impl FnOnce(&IndexedReplica) -> T + Send + 'static,
     ) -> Result<T, IndexerError> {
         let replica = Arc::clone(self.replica);
-        Ok(self.core.env.spawn.blocking(move || work(&replica)).await?)
+        Ok(self
+            .tables
+            .core
+            .env
+            .spawn
+            .blocking(move || work(&replica))
+            .await?)
     }
 
     async fn wait(&mut self) -> Result<(), IndexerError> {
@@ -215,12 +228,12 @@ impl Indexer<'_> {
     }
 
     fn map_bytes_max(&self) -> usize {
-        let indexes = self.core.key_indexes.count().max(1);
-        MAP_BYTES_MAX.min(self.core.config.key_map_bytes_max / indexes)
+        let indexes = self.tables.indexes.count().max(1);
+        MAP_BYTES_MAX.min(self.tables.core.config.key_map_bytes_max / indexes)
     }
 
     fn is_map_full(&self) -> bool {
-        let indexes = self.core.key_indexes.count().max(1);
+        let indexes = self.tables.indexes.count().max(1);
         self.replica.index.map_bytes() > self.map_bytes_max()
             || self.unflushed_log_bytes > LOG_BYTES_MAX.min(NODE_LOG_BYTES_MAX / indexes)
     }
@@ -238,7 +251,7 @@ impl Indexer<'_> {
         let (partition, from) = (&self.replica.partition, self.replica.index.end());
         let (topic, partition) = (&partition.topic, partition.key.partition);
         tracing::warn!(%topic, %partition, %from, "a key file is damaged; rebuilding the key index from the log");
-        self.core.key_indexes.rebuilds.inc();
+        self.tables.indexes.rebuilds.inc();
         self.unflushed_log_bytes = 0;
         self.replica
             .progress
@@ -259,13 +272,13 @@ impl Indexer<'_> {
             return Ok(());
         }
         let upto = partition.last_stable_offset();
-        let (core, is_slow) = (
-            self.core,
+        let (tables, is_slow) = (
+            self.tables,
             upto - from > REBUILDING_RECORDS || !self.has_read,
         );
         let reading = async {
             let turn = match is_slow {
-                true => rebuilding_turn(core, replica).await,
+                true => rebuilding_turn(tables, replica).await,
                 false => None,
             };
             (turn, partition.read_committed(from, READ_BYTES, upto).await)
@@ -281,8 +294,8 @@ impl Indexer<'_> {
         if batches.is_empty() {
             return Err(IndexerError::NoBatch(from));
         }
-        if !self.core.config.indexing_delay.is_zero() {
-            tokio::time::sleep(self.core.config.indexing_delay).await;
+        if !self.tables.core.config.indexing_delay.is_zero() {
+            tokio::time::sleep(self.tables.core.config.indexing_delay).await;
         }
         let size_bytes: usize = batches.iter().map(StampedBatch::size_bytes).sum();
         self.unflushed_log_bytes += size_bytes;
@@ -300,18 +313,18 @@ impl Indexer<'_> {
 
 /// Waits for a permit to read old records. An index that a request waits for overtakes the others.
 async fn rebuilding_turn<'a>(
-    core: &'a Core,
+    tables: &'a Tables,
     replica: &IndexedReplica,
 ) -> Option<SemaphorePermit<'a>> {
     let awaited = async {
         while replica.progress.receiver_count() == 0 {
             replica.awaited.notified().await;
         }
-        core.key_indexes.rebuilding_awaited.acquire().await
+        tables.indexes.rebuilding_awaited.acquire().await
     };
     tokio::select! {
         biased;
-        turn = core.key_indexes.rebuilding.acquire() => turn.ok(),
+        turn = tables.indexes.rebuilding.acquire() => turn.ok(),
         turn = awaited => turn.ok(),
     }
 }

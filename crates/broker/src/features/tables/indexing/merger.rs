@@ -9,22 +9,23 @@ use tokio::sync::Notify;
 
 use super::indexer::{IndexerError, Retry};
 use crate::core::Core;
-use crate::features::tables::IndexedReplica;
+use crate::features::tables::Tables;
+use crate::features::tables::replica::IndexedReplica;
 
 /// Runs until the index is closed. `flushed` signals a new key file.
-pub(super) async fn run(core: &Core, replica: &Arc<IndexedReplica>, flushed: &Notify) {
+pub(super) async fn run(tables: &Tables, replica: &Arc<IndexedReplica>, flushed: &Notify) {
     let mut retry = Retry::new(&replica.partition, &replica.closed);
     loop {
         let turn = async {
             while !replica.index.needs_merge() {
                 flushed.notified().await;
             }
-            core.key_indexes.merging.acquire().await
+            tables.indexes.merging.acquire().await
         };
         let Some(turn) = replica.closed.run_until_cancelled(turn).await else {
             return;
         };
-        let merged = merge(core, replica).await;
+        let merged = merge(&tables.core, replica).await;
         drop(turn);
         match merged {
             Ok(()) => retry.reset(),

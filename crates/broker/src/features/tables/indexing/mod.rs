@@ -24,7 +24,7 @@ use floe_model::{RaftGroupId, ReplicaId, TopicId};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::scrub::check_key_files;
-use crate::core::Core;
+use super::Tables;
 use crate::metadata::METADATA_TIMEOUT;
 use crate::partition::Partition;
 
@@ -64,7 +64,7 @@ struct RunningIndexer {
 }
 
 struct Supervisor {
-    core: Arc<Core>,
+    tables: Arc<Tables>,
     cursor: LayoutCursor,
     indexed_topics: BTreeSet<TopicId>,
     /// By directory name.
@@ -74,7 +74,8 @@ struct Supervisor {
 }
 
 /// Runs until the node stops.
-pub(crate) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(tables: Arc<Tables>) {
+    let core = &tables.core;
     let (vfs, dir) = (
         Arc::clone(&core.env.vfs),
         core.config.data_dir.join(KEYS_DIR),
@@ -83,7 +84,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     // The folder does not exist until an index writes its first file.
     let stored = listed.ok().and_then(Result::ok).unwrap_or_default();
     let mut supervisor = Supervisor {
-        core: Arc::clone(&core),
+        tables: Arc::clone(&tables),
         cursor: LayoutCursor::default(),
         indexed_topics: BTreeSet::new(),
         running: BTreeMap::new(),
@@ -129,8 +130,12 @@ impl Supervisor {
         self.follow_topics(state);
         let topics = self.indexed_topics.iter().filter_map(|id| state.topic(id));
         let groups = topics.flat_map(|topic| &topic.partitions);
-        let open =
-            groups.filter_map(|one| self.core.partitions.by_group(one.replica_set.raft_group));
+        let open = groups.filter_map(|one| {
+            self.tables
+                .core
+                .partitions
+                .by_group(one.replica_set.raft_group)
+        });
         let named = open.map(|one| (dir_name(one.group(), one.raft().replica_id()), one));
         let wanted: BTreeMap<_, _> = named.collect();
         let mut stopped = Vec::new();
@@ -172,12 +177,17 @@ impl Supervisor {
     }
 
     fn start(&mut self, name: String, partition: Arc<Partition>) {
-        let core = Arc::clone(&self.core);
+        let core = &self.tables.core;
         let dir = core.config.data_dir.join(KEYS_DIR).join(&name);
         let (stop, ended) = (core.stop.child_token(), CancellationToken::new());
-        let indexing = indexer::run(core, Arc::clone(&partition), dir, stop.clone());
+        let indexing = indexer::run(
+            Arc::clone(&self.tables),
+            Arc::clone(&partition),
+            dir,
+            stop.clone(),
+        );
         let has_ended = ended.clone().drop_guard();
-        self.core.spawn(async move {
+        self.tables.core.spawn(async move {
             Box::pin(indexing).await;
             drop(has_ended);
         });
@@ -192,7 +202,7 @@ impl Supervisor {
 
     /// Removes the unused directories, except those of replicas that are still to be opened.
     async fn sweep(&mut self, confirmed: &State) {
-        let core = &self.core;
+        let core = &self.tables.core;
         let topics = confirmed.topics().filter(|topic| is_indexed(topic));
         let needed = topics
             .flat_map(|topic| &topic.partitions)

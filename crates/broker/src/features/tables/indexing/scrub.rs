@@ -3,15 +3,16 @@
 use floe_model::RaftGroupId;
 use futures::stream::{self, BoxStream, StreamExt as _};
 
-use crate::core::Core;
+use crate::features::tables::Tables;
 
 /// Verifies one part of the key files for each item, which is the number of bytes read.
-pub(crate) fn check_key_files(core: &Core, group: RaftGroupId) -> BoxStream<'_, u64> {
-    let Some(replica) = core.key_indexes.get(group) else {
+pub(crate) fn check_key_files(tables: &Tables, group: RaftGroupId) -> BoxStream<'_, u64> {
+    let core = &tables.core;
+    let Some(replica) = tables.indexes.get(group) else {
         return stream::empty().boxed();
     };
     let steps = stream::unfold(replica.index.begin_check(), move |mut check| async move {
-        let replica = core.key_indexes.get(group)?;
+        let replica = tables.indexes.get(group)?;
         let step = move || {
             let read_bytes = replica.index.continue_check(&mut check)?;
             if replica.index.is_damaged() {

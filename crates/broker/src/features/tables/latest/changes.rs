@@ -18,7 +18,7 @@ use floe_rpc::{KeySelection, Latest, LatestRecord, Payload};
 use super::{behind, catch_up, records};
 use crate::core::Core;
 use crate::error::Error;
-use crate::features::tables::IndexedReplica;
+use crate::features::tables::replica::IndexedReplica;
 
 /// The changes of a prefix are read from the log if they span at most this many offsets and bytes.
 const RECENT_OFFSETS_MAX: i64 = 4096;

@@ -15,10 +15,10 @@ use futures::future::try_join_all;
 use super::changes::Found;
 use super::tail::{TailKeys, TailSearch};
 use super::{CATCH_UP_LIMIT, changes, confirm_leadership};
-use crate::broker::Broker;
 use crate::core::Core;
 use crate::error::Error;
-use crate::features::tables::IndexedReplica;
+use crate::features::tables::Tables;
+use crate::features::tables::replica::IndexedReplica;
 
 /// How many open transactions one request asks about at a time.
 const CONCURRENT_QUESTIONS: usize = 64;
@@ -30,30 +30,30 @@ fn has_tail(replica: &IndexedReplica) -> bool {
 
 /// Finds the keys of one page.
 pub(super) async fn find(
-    broker: &Broker,
+    tables: &Tables,
     replica: &Arc<IndexedReplica>,
     request: &Latest,
 ) -> Result<Found, Error> {
-    let core = &broker.core;
     if !has_tail(replica) {
-        changes::find(core, replica, request).await
+        changes::find(&tables.core, replica, request).await
     } else if request.from.is_some() && !request.is_linearizable {
-        Box::pin(find_stable_changes(core, replica, request)).await
+        Box::pin(find_stable_changes(tables, replica, request)).await
     } else {
-        Box::pin(find_after_commits(broker, replica, request)).await
+        Box::pin(find_after_commits(tables, replica, request)).await
     }
 }
 
 /// Like [`find`] for named keys, but returns `None` if it would have to ask a coordinator.
 pub(super) async fn find_locally(
-    core: &Core,
+    tables: &Tables,
     replica: &Arc<IndexedReplica>,
     request: &Latest,
 ) -> Option<Found> {
+    let core = &tables.core;
     if !has_tail(replica) {
         return changes::find(core, replica, request).await.ok();
     }
-    let search = Box::pin(TailSearch::plan(core, replica, request))
+    let search = Box::pin(TailSearch::plan(tables, replica, request))
         .await
         .ok()?;
     match search.open_writers().is_empty() {
@@ -63,18 +63,17 @@ pub(super) async fn find_locally(
 }
 
 async fn find_after_commits(
-    broker: &Broker,
+    tables: &Tables,
     replica: &Arc<IndexedReplica>,
     request: &Latest,
 ) -> Result<Found, Error> {
-    let core = &broker.core;
-    let mut search = TailSearch::plan(core, replica, request).await?;
+    let mut search = TailSearch::plan(tables, replica, request).await?;
     let writers = search.open_writers();
-    if !writers.is_empty() && broker.feature_level() >= Level::COMPATIBILITY {
+    if !writers.is_empty() && tables.core.feature_level() >= Level::COMPATIBILITY {
         for chunk in writers.chunks(CONCURRENT_QUESTIONS) {
             let mut waits = Vec::with_capacity(chunk.len());
             for &(id, first) in chunk {
-                waits.push(await_commit(broker, replica, id, first));
+                waits.push(await_commit(tables, replica, id, first));
             }
             try_join_all(waits).await?;
         }
@@ -82,14 +81,14 @@ async fn find_after_commits(
         if request.is_linearizable {
             confirm_leadership(replica).await?;
         }
-        search = TailSearch::plan(core, replica, request).await?;
+        search = TailSearch::plan(tables, replica, request).await?;
     }
-    combine(core, replica, request, search).await
+    combine(&tables.core, replica, request, search).await
 }
 
 /// Waits for the marker of the transaction that begins at `first`, if its coordinator has committed it.
 async fn await_commit(
-    broker: &Broker,
+    tables: &Tables,
     replica: &IndexedReplica,
     id: ProducerId,
     first: Offset,
@@ -97,7 +96,7 @@ async fn await_commit(
     let partition = &replica.partition;
     let mut high_watermark = partition.log().watch_high_watermark();
     let waiting = async {
-        let is_committing = broker.is_committing(id).await?;
+        let is_committing = tables.transactions.is_committing(id).await?;
         while is_committing && partition.open_since(id) == Some(first) {
             high_watermark.changed().await.ok()?;
         }
@@ -110,10 +109,11 @@ async fn await_commit(
 /// Finds the keys that have changed below the last stable offset. Each has its newest committed record, because the
 /// watch may have received that record when it began, and must not go back to an older one.
 async fn find_stable_changes(
-    core: &Core,
+    tables: &Tables,
     replica: &Arc<IndexedReplica>,
     request: &Latest,
 ) -> Result<Found, Error> {
+    let core = &tables.core;
     let mut found = changes::find(core, replica, request).await?;
     if found.keys.is_empty() {
         return Ok(found);
@@ -123,7 +123,7 @@ async fn find_stable_changes(
         from: Some(found.end),
         ..Latest::new(request.key, KeySelection::Keys(keys.collect()))
     };
-    let search = TailSearch::plan(core, replica, &query).await?;
+    let search = TailSearch::plan(tables, replica, &query).await?;
     let newer = combine(core, replica, &query, search).await?;
     let keys: BTreeMap<_, _> = found.keys.drain(..).chain(newer.keys).collect();
     Ok(found.with_keys(keys, newer.resume_after))

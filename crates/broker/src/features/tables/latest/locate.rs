@@ -11,22 +11,21 @@ use floe_rpc::{KeySelection, Latest, LocateKeys, PartitionKey, Payload};
 use futures::future::join_all;
 
 use super::{committed, normalize};
-use crate::broker::Broker;
-use crate::core::Core;
 use crate::error::Error;
+use crate::features::tables::Tables;
 
 /// How many partitions are searched at a time.
 const CONCURRENT_PARTITIONS: usize = 16;
 /// The partitions that have not been searched after this time are left to the client.
 const SEARCH_LIMIT: Duration = Duration::from_secs(1);
 
-impl Broker {
+impl Tables {
     /// For each partition, returns the positions of the keys that may have a record there, or `None` if that is unknown.
     pub(crate) async fn locate_keys(
         &self,
         request: LocateKeys,
     ) -> Result<Vec<Option<Vec<u16>>>, Error> {
-        self.check_serving()?;
+        self.core.check_serving()?;
         let LocateKeys {
             topic_id,
             partitions,
@@ -49,7 +48,7 @@ impl Broker {
             for chunk in partitions.chunks(CONCURRENT_PARTITIONS) {
                 let mut searches = Vec::with_capacity(chunk.len());
                 for &partition in chunk {
-                    searches.push(search(&self.core, key_of(partition), &query, &keys));
+                    searches.push(search(self, key_of(partition), &query, &keys));
                 }
                 located.extend(join_all(searches).await);
             }
@@ -61,16 +60,16 @@ impl Broker {
 }
 
 async fn search(
-    core: &Core,
+    tables: &Tables,
     key: PartitionKey,
     query: &Latest,
     keys: &[Payload],
 ) -> Option<Vec<u16>> {
-    let partition = core.partitions.get(&key)?;
+    let partition = tables.core.partitions.get(&key)?;
     partition.serving_epoch().ok()?;
-    let replica = core.key_indexes.get(partition.group());
+    let replica = tables.indexes.get(partition.group());
     let replica = replica.filter(|replica| Arc::ptr_eq(&replica.partition, &partition))?;
-    let found = committed::find_locally(core, &replica, query).await?.keys;
+    let found = committed::find_locally(tables, &replica, query).await?.keys;
     let is_found = |key: &Payload| found.binary_search_by(|(one, _)| one.cmp(&key.0)).is_ok();
     let positions = (0..).zip(keys).filter(|(_, key)| is_found(key));
     Some(positions.map(|(position, _)| position).collect())

@@ -20,10 +20,10 @@ use std::time::Duration;
 use floe_model::Offset;
 use floe_rpc::{KeySelection, Latest, LatestPage};
 
-use crate::broker::Broker;
+use super::Tables;
 use crate::error::Error;
 use crate::features::fetch::WAIT_MAX;
-use crate::features::tables::IndexedReplica;
+use crate::features::tables::replica::IndexedReplica;
 use crate::metadata::METADATA_TIMEOUT;
 use crate::partition::Partition;
 
@@ -31,15 +31,15 @@ use crate::partition::Partition;
 /// client receives the progress.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
 
-impl Broker {
+impl Tables {
     /// Returns one page of the newest records of the selected keys, waiting up to `wait_ms_max` if there is none.
     ///
     /// # Errors
     /// This node does not lead the partition, the topic has no key index, or the index is still being built.
-    pub async fn latest(&self, mut request: Latest) -> Result<LatestPage, Error> {
-        self.check_serving()?;
+    pub(crate) async fn latest(&self, mut request: Latest) -> Result<LatestPage, Error> {
+        self.core.check_serving()?;
         normalize(&mut request)?;
-        let (partition, _) = self.led(request.key).await?;
+        let (partition, _) = self.core.led(request.key).await?;
         let replica = self.indexed(&partition, request.partition_count).await?;
         let is_beyond_log = || request.from > Some(partition.log().high_watermark());
         // Only a confirmed leader can tell that an offset does not exist.
@@ -69,18 +69,18 @@ impl Broker {
         }
     }
 
-    /// Like [`Broker::latest`], for a client whose offsets belong to the partition's `history`. Also returns the current
+    /// Like `latest`, for a client whose offsets belong to the partition's `history`. Also returns the current
     /// history. If that is another one, the page is expired.
     ///
     /// # Errors
-    /// The same as [`Broker::latest`].
-    pub async fn latest_in_history(
+    /// The same as `latest`.
+    pub(crate) async fn latest_in_history(
         &self,
         request: Latest,
         history: u32,
     ) -> Result<(LatestPage, u32), Error> {
-        self.check_serving()?;
-        let (partition, _) = self.led(request.key).await?;
+        self.core.check_serving()?;
+        let (partition, _) = self.core.led(request.key).await?;
         let current = || {
             partition
                 .serving_epoch()
@@ -103,7 +103,7 @@ impl Broker {
         partition: &Arc<Partition>,
         partition_count: u32,
     ) -> Result<Arc<IndexedReplica>, Error> {
-        let (indexes, topic_id) = (&self.core.key_indexes, partition.key.topic_id);
+        let (indexes, topic_id) = (&self.indexes, partition.key.topic_id);
         let mut state = self.core.metadata.state();
         if !state
             .topic(&topic_id)
@@ -148,7 +148,7 @@ impl Broker {
         selection: &KeySelection,
         from: Offset,
     ) -> Result<(), Error> {
-        let waiting = &self.core.key_indexes.waiting;
+        let waiting = &self.indexes.waiting;
         let _permit = waiting.try_acquire().map_err(|_| Error::Busy)?;
         let mut role = replica.partition.raft().watch_role();
         role.mark_unchanged();

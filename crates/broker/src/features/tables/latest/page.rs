@@ -14,10 +14,10 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::records::RecordReader;
 use super::{committed, expired};
-use crate::broker::Broker;
 use crate::core::Core;
 use crate::error::Error;
-use crate::features::tables::IndexedReplica;
+use crate::features::tables::Tables;
+use crate::features::tables::replica::IndexedReplica;
 
 /// A page ends after its records were read for this long, because each of them can need a disk read.
 const READ_LIMIT: Duration = Duration::from_millis(500);
@@ -27,12 +27,12 @@ const UNRESERVED_BYTES_MAX: usize = 16 << 10;
 const RECORD_BYTES_MAX: usize = LEGACY_FRAME_BYTES_MAX - (64 << 10);
 
 pub(super) async fn read(
-    broker: &Broker,
+    tables: &Tables,
     replica: &Arc<IndexedReplica>,
     request: &Latest,
 ) -> Result<LatestPage, Error> {
-    let core = &broker.core;
-    let mut found = committed::find(broker, replica, request).await?;
+    let core = &tables.core;
+    let mut found = committed::find(tables, replica, request).await?;
     let mut reader = RecordReader::new(core, replica, request, &mut found);
     let mut page = PageBuilder::new(core, request);
     let (mut resume_after, mut last_key) = (found.resume_after, None);

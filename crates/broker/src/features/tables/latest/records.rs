@@ -17,10 +17,10 @@ use super::changes;
 use super::changes::Found;
 use crate::core::Core;
 use crate::error::Error;
-use crate::features::tables::IndexedReplica;
 use crate::features::tables::decoding::{
     INLINE_DECOMPRESSED_BYTES_MAX, KeyedRecord, inline_limit_bytes, keyed_records,
 };
+use crate::features::tables::replica::IndexedReplica;
 use crate::partition::produce_policy::DECOMPRESSED_BYTES_MAX;
 use crate::partition::read_failure;
 

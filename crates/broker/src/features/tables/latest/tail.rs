@@ -20,10 +20,10 @@ use floe_rpc::{KeySelection, Latest};
 use tokio::sync::SemaphorePermit;
 
 use super::{CATCH_UP_LIMIT, records};
-use crate::core::Core;
 use crate::error::Error;
-use crate::features::tables::IndexedReplica;
+use crate::features::tables::Tables;
 use crate::features::tables::decoding::KeyedRecord;
+use crate::features::tables::replica::IndexedReplica;
 use crate::features::tables::tail::{Run, TailSummary, WINDOW_BYTES, hash_of};
 use crate::partition::{StableView, read_failure};
 
@@ -63,7 +63,7 @@ impl TailKeys {
 }
 
 pub(super) struct TailSearch<'a> {
-    core: &'a Core,
+    tables: &'a Tables,
     replica: &'a IndexedReplica,
     request: Arc<Latest>,
     deadline: Duration,
@@ -81,11 +81,11 @@ pub(super) struct TailSearch<'a> {
 impl<'a> TailSearch<'a> {
     /// Brings the summary up to the high watermark, and selects what must be read. Named keys must be sorted.
     pub(super) async fn plan(
-        core: &'a Core,
+        tables: &'a Tables,
         replica: &'a IndexedReplica,
         request: &Latest,
     ) -> Result<Self, Error> {
-        let deadline = core.env.clock.now() + CATCH_UP_LIMIT;
+        let deadline = tables.core.env.clock.now() + CATCH_UP_LIMIT;
         let mut summary = replica.tail.lock().await;
         let (view, open) = replica.partition.view_with_open();
         summary.forget_before(view.last_stable_offset);
@@ -94,7 +94,7 @@ impl<'a> TailSearch<'a> {
             KeySelection::Prefix(_) => (Vec::new(), true),
         };
         let mut search = Self {
-            core,
+            tables,
             replica,
             request: Arc::new(request.clone()),
             deadline,
@@ -176,9 +176,9 @@ impl<'a> TailSearch<'a> {
                 let (producer, size_bytes) = (producer_of(&batch), batch.size_bytes());
                 let offsets = batch.base_offset()..batch.next_offset();
                 let records =
-                    records::decode(self.core, batch, offsets.clone(), |_, _| true).await?;
+                    records::decode(&self.tables.core, batch, offsets.clone(), |_, _| true).await?;
                 let hashes = records.iter().map(|record| hash_of(&record.key)).collect();
-                let memory = &self.core.key_indexes.tail_memory;
+                let memory = &self.tables.indexes.tail_memory;
                 if !summary.push(Run::new(producer, offsets, hashes), size_bytes, memory) {
                     return Ok(());
                 }
@@ -201,7 +201,8 @@ impl<'a> TailSearch<'a> {
                 }
                 let request = Arc::clone(&self.request);
                 let is_selected = move |_, key: &[u8]| selects(&request, key);
-                for record in records::decode(self.core, batch, wanted, is_selected).await? {
+                for record in records::decode(&self.tables.core, batch, wanted, is_selected).await?
+                {
                     found.insert(&record);
                 }
             }
@@ -216,9 +217,9 @@ impl<'a> TailSearch<'a> {
             Error::BehindTransaction(self.view.last_stable_offset),
         );
         floe_env::yield_to_ready_tasks().await;
-        let turn = self.core.key_indexes.tail_reads.acquire().await;
+        let turn = self.tables.indexes.tail_reads.acquire().await;
         let turn = turn.map_err(|_| Error::ShuttingDown)?;
-        if self.core.env.clock.now() > self.deadline {
+        if self.tables.core.env.clock.now() > self.deadline {
             return Err(unfinished);
         }
         match Box::pin(partition.read(from, WINDOW_BYTES, self.view.high_watermark)).await {

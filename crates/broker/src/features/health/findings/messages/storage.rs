@@ -95,30 +95,6 @@ pub(super) fn records_lost(node: NodeId, groups: &Names) -> Message {
     )
 }
 
-pub(super) fn records_unreadable(node: NodeId, groups: &Names) -> Message {
-    Message::new(
-        format!(
-            "a part of node {node}'s replica of {groups} is unreadable and could not be healed from another replica"
-        ),
-        "start the nodes with the other replicas, and free disk space if it is short; if no replica has that part, \
-         stop this node and give it up:  floe log repair DIR --accept-loss",
-    )
-}
-
-pub(super) fn scrub_overdue(node: NodeId, age_s: u64) -> Message {
-    let age = match age_s {
-        0..7_200 => format!("{} minutes", age_s / 60),
-        7_200..172_800 => format!("{} hours", age_s / 3_600),
-        _ => format!("{} days", age_s / 86_400),
-    };
-    Message::new(
-        format!(
-            "node {node} has not verified some of its files for {age}, so damage may go unnoticed"
-        ),
-        "the scrub catches up after downtime; if the disk is too slow or too busy for it, raise storage.scrub_period",
-    )
-}
-
 /// The text that tells the operator how a full disk or a full journal (write-ahead log) affects producers.
 fn refusing(leads: bool) -> &'static str {
     match leads {

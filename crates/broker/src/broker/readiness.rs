@@ -1,0 +1,134 @@
+//! Decides whether the node should receive traffic, and reports its status.
+
+use floe_metadata::State;
+use floe_model::Offset;
+use floe_raft::RaftGroup;
+use floe_rpc::StoreHealth;
+
+use super::Broker;
+use crate::core::Core;
+use crate::features::lifecycle::seeds;
+use crate::features::replicas::reconfiguration;
+use crate::partition::Partition;
+use crate::report::status::{NodeStatus, NotReadyReason, PartitionStatus};
+
+impl Broker {
+    /// The reasons why the node should not receive traffic. Empty if the node is ready.
+    #[must_use]
+    pub fn readiness(&self) -> Vec<NotReadyReason> {
+        let core = self.core();
+        let mut reasons = Vec::new();
+        // Compare the node's whole registration, because metadata that is still being replayed may contain the
+        // registration from an earlier start of this node.
+        let state = core.metadata.state();
+        let recorded = state.node(core.config.node_id);
+        if recorded.is_none_or(|node| node.registration != core.process.registration)
+            || core.is_registering_listeners(&state)
+        {
+            reasons.push(NotReadyReason::NotJoined);
+        } else {
+            reasons.extend(lacks_controller(core));
+        }
+        reasons.extend(seeds::reasons(&self.features.lifecycle));
+        match core.outdated_count(&state) {
+            0 => {}
+            remaining => reasons.push(NotReadyReason::Restored { remaining }),
+        }
+        match *self.features.replicas.unopened.borrow() {
+            Some(0) => {}
+            Some(remaining) => reasons.push(NotReadyReason::OpeningReplicas { remaining }),
+            None if reasons.is_empty() => reasons.push(NotReadyReason::NotJoined),
+            None => {}
+        }
+        match core.journal.damaged_groups().len() {
+            0 => {}
+            remaining => reasons.push(NotReadyReason::DamagedReplicas { remaining }),
+        }
+        let recovering = match *self.features.health.recovering_replicas.lock() {
+            Some(replicas) => replicas,
+            None if reasons.is_empty() => state.hosted_by(core.config.node_id).count(),
+            None => 0,
+        };
+        match recovering.max(reconfiguration::not_voting_yet(&state, core.config.node_id)) {
+            0 => {}
+            remaining => reasons.push(NotReadyReason::CatchingUp { remaining }),
+        }
+        reasons.extend(lacks_leaders(core, &state));
+        reasons.extend(self.features.security.token_readiness());
+        match core.store_health() {
+            StoreHealth::Healthy => {}
+            // A full disk refuses writes only for the partitions that this node leads.
+            StoreHealth::Full if core.led_partitions() == 0 => {}
+            StoreHealth::Full => reasons.push(NotReadyReason::DiskFull),
+            StoreHealth::Failed => reasons.push(NotReadyReason::StoreFailed),
+        }
+        if core.is_disk_hanging() {
+            reasons.push(NotReadyReason::DiskHangs);
+        }
+        if core.draining.is_cancelled() {
+            reasons.push(NotReadyReason::Draining);
+        }
+        reasons
+    }
+
+    /// Whether the node is running without a fatal error, such as a failed store. This is the liveness check.
+    #[must_use]
+    pub fn is_alive(&self) -> bool {
+        self.core().failure.borrow().is_none()
+    }
+
+    /// The node's readiness, its controller and the state of its partition replicas.
+    #[must_use]
+    pub fn status(&self) -> NodeStatus {
+        let partitions = self.core().partitions.all();
+        NodeStatus {
+            node_id: self.core().config.node_id,
+            controller: self.core().live_controller(),
+            partitions: partitions
+                .iter()
+                .map(|partition| status_of(self.core(), partition))
+                .collect(),
+            not_ready: self.readiness(),
+        }
+    }
+}
+
+fn lacks_controller(core: &Core) -> Option<NotReadyReason> {
+    let voters = core.controller.group().as_ref().map(RaftGroup::voters);
+    let voters = voters.unwrap_or_default();
+    let alive = voters.iter().filter(|voter| core.is_alive(voter.node_id));
+    let (voters, voters_alive) = (voters.len(), alive.count());
+    let is_led = core.live_controller().is_some() && 2 * voters_alive > voters;
+    (!is_led).then_some(NotReadyReason::NoController {
+        voters,
+        voters_alive,
+    })
+}
+
+/// Returns a reason for this node to report itself as not ready if all of the partitions that it hosts lack a
+/// leader. A node that can serve at least some partitions should still receive traffic for those partitions.
+fn lacks_leaders(core: &Core, state: &State) -> Option<NotReadyReason> {
+    let partitions = core.partitions.all();
+    let sets = partitions.iter().map(|partition| partition.group());
+    let sets: Vec<_> = sets.filter_map(|group| state.replica_set(group)).collect();
+    let is_led = sets.iter().any(|set| core.live_leader(set).is_some());
+    let partitions = sets.len();
+    (partitions > 0 && !is_led).then_some(NotReadyReason::WithoutLeaders { partitions })
+}
+
+fn status_of(core: &Core, partition: &Partition) -> PartitionStatus {
+    let state = core.metadata.state();
+    let set = state.replica_set(partition.group());
+    let availability = set.map(|set| core.availability(&state, set));
+    let high_watermark: Offset = partition.log().high_watermark();
+    PartitionStatus {
+        topic: partition.topic.clone(),
+        partition: partition.key.partition,
+        raft_group: partition.group(),
+        leader: availability.and_then(|it| it.leader),
+        leader_epoch: availability.map_or(partition.role().epoch, |it| it.epoch),
+        log_start_offset: partition.log_start_offset(),
+        high_watermark,
+        size_bytes: partition.log().size_bytes(),
+    }
+}

@@ -1,0 +1,81 @@
+//! The interface through which the node calls its features without knowing them.
+//!
+//! Invariants:
+//! - Features are called in the order of their registration. A call never waits, and at most schedules work.
+//! - The references are weak, because every feature holds the `Core` that holds them.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use floe_metadata::State;
+use floe_model::RaftGroupId;
+use floe_rpc::{FindingReport, NodeFacts};
+
+use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
+use crate::partition::{PartitionEvent, PartitionListener};
+use crate::report::budget::BudgetUsage;
+use crate::report::gauges::Scrape;
+
+/// A part of the broker with its own state. It implements the calls that it needs.
+pub(crate) trait Feature: Send + Sync {
+    /// Spawns the feature's tasks. The node may not have joined a cluster yet.
+    fn start(self: Arc<Self>) {}
+
+    /// Reacts to an event of a partition replica. This may run inside Raft's state machine.
+    fn on_partition(&self, _group: RaftGroupId, _event: PartitionEvent) {}
+
+    /// Reacts to a newly opened replica of an offsets partition.
+    fn on_offsets_replica(
+        self: Arc<Self>,
+        _replica: &Arc<OffsetsReplica>,
+        _state: &OffsetsPartitionState,
+    ) {
+    }
+
+    /// Fills in the feature's part of what the node tells its peers.
+    fn facts(&self, _facts: &mut NodeFacts) {}
+
+    fn metrics(&self, _scrape: &mut Scrape<'_>) {}
+
+    /// The usage of the budgets that the feature enforces. Every scrape calls this, so it must only read counters.
+    fn budgets(&self, _state: &State) -> Vec<BudgetUsage> {
+        Vec::new()
+    }
+
+    /// The problems that `floe doctor` reports.
+    fn findings(&self, _state: &State) -> Vec<FindingReport> {
+        Vec::new()
+    }
+
+    /// Releases the feature's replicas, after the node has stopped its tasks and before it closes the Raft groups.
+    fn close(&self) {}
+}
+
+/// The registered features.
+#[derive(Default)]
+pub(crate) struct Hooks {
+    features: OnceLock<Vec<Weak<dyn Feature>>>,
+}
+
+impl Hooks {
+    /// Registers all features, before any task starts. Later calls have no effect.
+    pub(crate) fn register(&self, features: &[Arc<dyn Feature>]) {
+        self.features
+            .get_or_init(|| features.iter().map(Arc::downgrade).collect());
+    }
+
+    pub(crate) fn features(&self) -> impl Iterator<Item = Arc<dyn Feature>> {
+        self.features
+            .get()
+            .into_iter()
+            .flatten()
+            .filter_map(Weak::upgrade)
+    }
+}
+
+impl PartitionListener for Hooks {
+    fn publish(&self, group: RaftGroupId, event: PartitionEvent) {
+        for feature in self.features() {
+            feature.on_partition(group, event);
+        }
+    }
+}

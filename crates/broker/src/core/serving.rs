@@ -1,0 +1,88 @@
+//! The checks that requests of all kinds share: whether the node serves, and at which feature level.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::{Command, MetadataEffect, State};
+use floe_model::{Level, NodeId, RequestId};
+
+use super::Core;
+use crate::error::Error;
+use crate::metadata::{METADATA_TIMEOUT, ProposalError};
+
+/// A cluster younger than this may still be raising its initial feature level.
+const NEW_CLUSTER_MS: i64 = 60_000;
+
+/// How long a change waits for a new cluster to raise its feature level.
+const FIRST_LEVEL_LIMIT: Duration = Duration::from_secs(5);
+
+impl Core {
+    /// Fails if the node is stopping or has failed.
+    pub(crate) fn check_serving(&self) -> Result<(), Error> {
+        if self.draining.is_cancelled() {
+            return Err(Error::ShuttingDown);
+        }
+        if self.failure.borrow().is_some() {
+            return Err(Error::StorageFailed);
+        }
+        Ok(())
+    }
+
+    /// Whether clients must get their metadata from another node. This is the case when this node's disk hangs and a
+    /// healthy peer is reachable. A node whose disk hangs cannot follow the metadata log, so it would report outdated
+    /// leaders until the disk recovers.
+    pub(crate) fn is_metadata_frozen(&self) -> bool {
+        let can_answer = |node: NodeId| {
+            let known = self.cluster.peer_facts.get(node);
+            self.is_alive(node) && known.is_some_and(|known| known.facts.is_fit)
+        };
+        self.is_disk_hanging() && self.peers().into_iter().any(can_answer)
+    }
+
+    /// Like [`Self::check_serving`], for a request that any node can answer from its metadata. The error makes
+    /// the client try another node.
+    pub(crate) fn check_serving_metadata(&self) -> Result<(), Error> {
+        self.check_serving()?;
+        match self.is_metadata_frozen() {
+            true => Err(Error::StorageFailed),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks that the node is serving, and returns metadata that includes every change that the controller
+    /// acknowledged before this call. Admin operations call this method first.
+    pub(crate) async fn confirmed_metadata(&self) -> Result<Arc<State>, Error> {
+        self.check_serving_metadata()?;
+        self.confirmer.confirm(METADATA_TIMEOUT / 4).await
+    }
+
+    /// Proposes a metadata command under a new request id, so that it takes effect at most once. Without
+    /// the id, a delayed retry could undo a later change.
+    pub(crate) async fn propose_once(
+        &self,
+        command: &Command,
+        timeout: Duration,
+    ) -> Result<MetadataEffect, ProposalError> {
+        let id = RequestId(self.env.rng.bytes16());
+        let controller = &self.controller;
+        controller.propose_request(id, command, timeout).await
+    }
+
+    /// The cluster's feature level, according to the local metadata.
+    pub(crate) fn feature_level(&self) -> Level {
+        self.metadata.state().level()
+    }
+
+    /// Waits briefly for a feature level if the cluster is new, because a new cluster raises its level within
+    /// moments.
+    pub(crate) async fn await_level(&self, level: Level) {
+        let state = self.metadata.state();
+        let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);
+        let age_ms = self.env.clock.wall_ms().saturating_sub(formed_at_ms);
+        if state.level() < level && age_ms < NEW_CLUSTER_MS {
+            let has_risen = self.metadata.wait_for(|view| view.state.level() >= level);
+            // After a timeout, the proposal reports that the level is too low.
+            drop(tokio::time::timeout(FIRST_LEVEL_LIMIT, has_risen).await);
+        }
+    }
+}

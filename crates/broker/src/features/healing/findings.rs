@@ -1,0 +1,52 @@
+//! Reports files that could not be healed, and a scrub that is behind.
+
+use std::time::Duration;
+
+use floe_metadata::State;
+use floe_model::NodeId;
+use floe_rpc::FindingReport;
+
+use crate::core::Core;
+use crate::report::message::Message;
+use crate::report::wording::{Names, name_of};
+
+/// How far the scrub may exceed its period. A period of seconds would otherwise be missed at every restart.
+const SCRUB_GRACE: Duration = Duration::from_secs(120);
+
+pub(super) fn check_unreadable(core: &Core, state: &State) -> Option<FindingReport> {
+    let (node, mut groups) = (core.config.node_id, Names::default());
+    for (group, _) in core.journal.unreadable_files() {
+        groups.add(|| name_of(state, group));
+    }
+    (!groups.is_empty()).then(|| records_unreadable(node, &groups))
+}
+
+pub(super) fn check_scrub(core: &Core) -> Option<FindingReport> {
+    let age = core.journal.scrub_age()?;
+    (age > core.config.scrub_period + SCRUB_GRACE)
+        .then(|| scrub_overdue(core.config.node_id, age.as_secs()))
+}
+
+fn records_unreadable(node: NodeId, groups: &Names) -> FindingReport {
+    Message::new(
+        format!(
+            "a part of node {node}'s replica of {groups} is unreadable and could not be healed from another replica"
+        ),
+        "start the nodes with the other replicas, and free disk space if it is short; if no replica has that part, \
+         stop this node and give it up:  floe log repair DIR --accept-loss",
+    ).error("records_unreadable", Some(node))
+}
+
+fn scrub_overdue(node: NodeId, age_s: u64) -> FindingReport {
+    let age = match age_s {
+        0..7_200 => format!("{} minutes", age_s / 60),
+        7_200..172_800 => format!("{} hours", age_s / 3_600),
+        _ => format!("{} days", age_s / 86_400),
+    };
+    Message::new(
+        format!(
+            "node {node} has not verified some of its files for {age}, so damage may go unnoticed"
+        ),
+        "the scrub catches up after downtime; if the disk is too slow or too busy for it, raise storage.scrub_period",
+    ).warning("scrub_overdue", Some(node))
+}

@@ -1,0 +1,133 @@
+//! Describes topics and their partitions to clients.
+
+use floe_metadata::{State, Topic};
+use floe_model::{NodeId, TopicId};
+use floe_rpc::{PartitionInfo, TopicInfo, Topics, TopicsRequest};
+
+use super::TopicCatalog;
+use crate::config::listeners::ListenerId;
+use crate::core::cluster::availability::Availability;
+use crate::core::cluster::leaders::has_been_led;
+use crate::error::Error;
+
+impl TopicCatalog {
+    /// The partitions, replicas and leaders of some or all topics.
+    ///
+    /// # Errors
+    /// The node is stopping, or a missing topic could not be created.
+    pub(crate) async fn topics(
+        &self,
+        listener: ListenerId,
+        request: TopicsRequest,
+    ) -> Result<Topics, Error> {
+        self.core.check_serving_metadata()?;
+        if let Some(names) = &request.names {
+            let creates = self.core.config.auto_create_topics.unwrap_or(false);
+            self.find_missing(names, request.auto_create && creates)
+                .await?;
+        }
+        let state = self.core.metadata.state();
+        let topics = match &request.names {
+            Some(names) => names
+                .iter()
+                .filter_map(|name| state.topic_named(name))
+                .collect(),
+            None => state.topics_by_name().collect::<Vec<_>>(),
+        };
+        Ok(Topics {
+            metadata_version: state.version(),
+            nodes: self.cluster.node_infos(listener, &state),
+            topics: topics
+                .into_iter()
+                .map(|topic| self.native_topic_info(&state, topic))
+                .collect(),
+        })
+    }
+
+    /// Waits until every partition of the topic has a leader. The caller bounds the time.
+    pub(super) async fn when_led(&self, topic_id: TopicId) -> Result<TopicInfo, Error> {
+        let led = |topic: &Topic| topic.partitions.iter().all(|one| has_been_led(one));
+        let view = self
+            .core
+            .metadata
+            .wait_for(|view| view.state.topic(&topic_id).is_none_or(led));
+        let state = view.await.state;
+        // The topic may have been deleted in the meantime.
+        let topic = state
+            .topic(&topic_id)
+            .ok_or(Error::UnknownTopicOrPartition)?;
+        Ok(self.native_topic_info(&state, topic))
+    }
+
+    /// Describes a topic for clients of Floe's own protocol, omitting the replicas that a reassignment is still adding.
+    /// Those clients cannot list reassignments, so they would otherwise report the partition as under-replicated.
+    ///
+    /// Kafka clients do receive the added replicas, because Kafka's tools expect them in the metadata and subtract
+    /// them.
+    fn native_topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
+        let mut info = self.available_topic_info(state, topic);
+        for (partition, info) in topic.partitions.iter().zip(&mut info.partitions) {
+            let set = &partition.replica_set;
+            if set.moving.is_some() {
+                let current = self.core.current_replicas(set, info.leader);
+                info.replicas = current.map(|replica| replica.node_id).collect();
+                info.alive_replicas
+                    .retain(|node| info.replicas.contains(node));
+            }
+        }
+        info
+    }
+
+    /// Describes a topic for Kafka clients. Unlike native clients, they do not ask a second node, so a node that may be
+    /// isolated names the leaders that they can try.
+    pub(crate) fn topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
+        let mut info = self.available_topic_info(state, topic);
+        for (partition, info) in topic.partitions.iter().zip(&mut info.partitions) {
+            let presumed = || self.core.presumed_leader(state, &partition.replica_set);
+            info.leader = info.leader.or_else(presumed);
+        }
+        info
+    }
+
+    fn available_topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
+        TopicInfo {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            metadata_version: state.version(),
+            configs: topic.config.for_clients(),
+            partitions: topic
+                .partitions
+                .iter()
+                .map(|one| self.partition_info(state, one))
+                .collect(),
+        }
+    }
+
+    fn partition_info(&self, state: &State, partition: &floe_metadata::Partition) -> PartitionInfo {
+        let core = &self.core;
+        let set = &partition.replica_set;
+        let here = core.partitions.by_group(set.raft_group);
+        let Availability {
+            leader,
+            elected,
+            epoch: leader_epoch,
+        } = core.availability(state, set);
+        let replicas: Vec<NodeId> = set.kept().map(|replica| replica.node_id).collect();
+        let alive = set
+            .kept()
+            .filter(|&replica| {
+                leader == Some(replica.node_id) || core.is_in_sync(set, replica, elected)
+            })
+            .map(|replica| replica.node_id)
+            .collect();
+        PartitionInfo {
+            partition: partition.index,
+            leader,
+            leader_epoch,
+            replicas,
+            alive_replicas: alive,
+            log_start_offset: here.as_ref().map(|partition| partition.log_start_offset()),
+            high_watermark: here.map(|partition| partition.log().high_watermark()),
+        }
+    }
+}
