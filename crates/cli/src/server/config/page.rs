@@ -70,6 +70,8 @@ id = 1
 [cluster]
 name = \"orders\"
 seeds = [\"1@db1:9292\", \"2@db2:9292\", \"3@db3:9292\"]
+# Create the cluster once with `floe cluster init`.
+bootstrap = \"manual\"
 
 [listeners]
 client = \"0.0.0.0:9192\"
