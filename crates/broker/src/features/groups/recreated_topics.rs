@@ -12,7 +12,7 @@ use std::time::Duration;
 use floe_group::offsets::CommittedOffset;
 use floe_model::{GroupName, NodeId, Offset, RaftGroupId, Term, TopicIdPartition};
 use floe_rpc::{ClusterReply, ClusterRequest};
-use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use crate::core::Core;
 use crate::error::Error;
@@ -62,25 +62,32 @@ pub(crate) async fn rewind_old_positions(
             }
         }
     }
-    let asked = wanted
-        .into_iter()
-        .map(|(node, groups)| log_ends(core, node, groups));
-    let answers: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
-    for (committed, set) in doubtful {
-        let ends = || {
-            answers
-                .values()
-                .filter_map(|ends| ends.get(&set.raft_group))
-        };
-        if ends().flatten().any(|end| committed.offset <= *end) {
+    let mut asked = FuturesUnordered::new();
+    for (node, groups) in wanted {
+        asked.push(log_ends(core, node, groups));
+    }
+    // A deposed leader reports an outdated end, so every node gets its time to respond before an offset is replaced.
+    let mut answers = BTreeMap::new();
+    while !doubtful.is_empty()
+        && let Some(answer) = asked.next().await
+    {
+        let Some((node, ends)) = answer else {
             continue;
-        }
-        // A deposed leader reports an outdated end, so every possible successor must have answered.
-        let all_answered = set
-            .replicas
-            .iter()
-            .all(|one| answers.contains_key(&one.node_id));
-        if !all_answered || ends().next().is_none() || ends().any(Option::is_none) {
+        };
+        doubtful.retain(|(committed, set)| {
+            ends.get(&set.raft_group).copied().flatten() < Some(committed.offset)
+        });
+        answers.insert(node, ends);
+    }
+    for (committed, set) in doubtful {
+        let answered = || {
+            set.replicas
+                .iter()
+                .filter_map(|one| answers.get(&one.node_id))
+        };
+        let ends = || answered().filter_map(|ends| ends.get(&set.raft_group));
+        let has_majority = answered().count() > set.replicas.len() / 2;
+        if !has_majority || ends().next().is_none() || ends().any(Option::is_none) {
             return Err(Error::CoordinatorLoading);
         }
         rewind(committed);
