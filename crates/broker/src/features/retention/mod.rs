@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use floe_metadata::{LayoutCursor, State};
 use floe_model::RaftGroupId;
 use floe_rpc::FindingReport;
+use futures::stream::{self, StreamExt as _};
 
 use self::contents::{Contents, RetentionBounds};
 use crate::core::{Core, Feature, Moment};
@@ -78,6 +79,9 @@ impl Feature for Retention {
     }
 }
 
+/// How many partitions are checked at a time. A busy partition can take seconds to accept a trim entry.
+const CONCURRENT_PARTITIONS: usize = 32;
+
 /// Periodically enforces retention on the partitions whose retention check is due. Runs until the future is dropped.
 pub(crate) async fn run(retention: Arc<Retention>) {
     let core = &retention.core;
@@ -85,14 +89,20 @@ pub(crate) async fn run(retention: Arc<Retention>) {
     loop {
         let moment = timer.tick().await;
         limits::follow(&retention, &mut layout);
-        for group in retention.schedule.take_due(moment.now_ms) {
-            let Some(partition) = core.partitions.by_group(group) else {
-                continue;
-            };
-            if let Some(at_ms) = enforce(core, &partition, moment).await {
-                retention.schedule.at(group, at_ms);
-            }
-        }
+        stream::iter(retention.schedule.take_due(moment.now_ms))
+            .for_each_concurrent(CONCURRENT_PARTITIONS, |group| {
+                check(&retention, group, moment)
+            })
+            .await;
+    }
+}
+
+async fn check(retention: &Retention, group: RaftGroupId, moment: Moment) {
+    let core = &retention.core;
+    if let Some(partition) = core.partitions.by_group(group)
+        && let Some(at_ms) = enforce(core, &partition, moment).await
+    {
+        retention.schedule.at(group, at_ms);
     }
 }
 
