@@ -7,6 +7,7 @@ mod get;
 mod list;
 mod list_cursor;
 mod locate;
+mod outages;
 mod oversized;
 mod resolver;
 mod tracker;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_model::{ErrorCode, PartitionIndex, TopicId, TopicName};
+use floe_model::{PartitionIndex, TopicId, TopicName};
 use floe_record::Header;
 use floe_rpc::{KeySelection, Latest, LatestRecord, PartitionKey, Payload};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -144,53 +145,27 @@ impl Table {
     }
 
     /// Asks partitions for keys. If several partitions have a key, keeps the record with the latest timestamp.
-    /// If `skipped` is given, an unavailable partition is added to it instead of causing an error.
+    /// Returns those of the `optional` partitions that are unavailable. Any other one causes an error.
     async fn look_up(
         &self,
         questions: impl Iterator<Item = (u32, Vec<Payload>)> + Send,
         newest: &mut BTreeMap<Bytes, Message>,
-        mut skipped: Option<&mut BTreeSet<u32>>,
-    ) -> Result<(), Error> {
-        let may_skip = skipped.is_some();
-        let asked = stream::iter(questions)
-            .map(|(partition, keys)| self.read_or_skip(partition, keys, may_skip));
+        optional: BTreeSet<u32>,
+    ) -> Result<Vec<u32>, Error> {
+        let asked = stream::iter(questions).map(|(partition, keys)| {
+            self.read_or_skip(partition, keys, optional.contains(&partition))
+        });
         let mut answers = asked.buffer_unordered(CONCURRENT_PARTITIONS).boxed();
+        let mut skipped = Vec::new();
         while let Some((partition, messages)) = answers.try_next().await? {
-            if let (None, Some(skipped)) = (&messages, &mut skipped) {
-                skipped.insert(partition);
+            if messages.is_none() {
+                skipped.push(partition);
             }
             for message in messages.unwrap_or_default() {
                 keep_newest(newest, message);
             }
         }
-        Ok(())
-    }
-
-    async fn read_or_skip(
-        &self,
-        partition: u32,
-        keys: Vec<Payload>,
-        may_skip: bool,
-    ) -> Result<(u32, Option<Vec<Message>>), Error> {
-        if !may_skip || keys.is_empty() {
-            return Ok((partition, Some(self.all_pages(partition, keys).await?)));
-        }
-        let table = self.clone().timeout(self.outage_after());
-        let messages = match table.all_pages(partition, keys.clone()).await {
-            // The partition has a leader, which needs more time.
-            Err(error)
-                if matches!(
-                    error.code(),
-                    Some(ErrorCode::Busy | ErrorCode::OffsetNotAvailable)
-                ) =>
-            {
-                let rest = self.clone().timeout(self.timeout - table.timeout);
-                Some(Box::pin(rest.all_pages(partition, keys)).await?)
-            }
-            Err(error) if error.is_retriable() => None,
-            read => Some(read?),
-        };
-        Ok((partition, messages))
+        Ok(skipped)
     }
 
     async fn all_pages(&self, partition: u32, keys: Vec<Payload>) -> Result<Vec<Message>, Error> {

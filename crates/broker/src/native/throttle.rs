@@ -75,7 +75,7 @@ pub(crate) async fn answer(
             hold(wait).await;
             asked.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, asked.bytes_max);
             if wait > HOLD_MAX {
-                if asked.from.is_some() {
+                if asked.from.is_some() && asked.wait_ms_max > 0 {
                     return Ok(latest_above_quota(&request));
                 }
                 // An empty page is still served. A client needs it from the other partitions before it can deliver
@@ -88,13 +88,13 @@ pub(crate) async fn answer(
     }
     let answering = Box::pin(service.clone().serve().serve(context, request));
     let (answer, busy) = broker.timed(answering).await;
+    let wait = charge(QuotaKey::RequestPercentage, busy.as_secs_f64() * 100.0);
     if let bytes @ 1.. = answer.as_ref().map_or(0, consumed_bytes) {
         if let Some(refusal) = refusal {
             return Ok(refusal);
         }
         let _of_the_next = charge(QuotaKey::ConsumerByteRate, bytes as f64);
     }
-    let wait = charge(QuotaKey::RequestPercentage, busy.as_secs_f64() * 100.0);
     hold(wait.max(answer_at.saturating_sub(clock.now()))).await;
     answer
 }

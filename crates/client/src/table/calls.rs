@@ -5,11 +5,12 @@
 //!
 //! Invariant: no connection has so many requests in progress that the node stops reading from it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use floe_model::ErrorCode;
+use floe_model::{ErrorCode, TopicId};
 use floe_rpc::{Latest, LatestPage};
 use parking_lot::Mutex;
 
@@ -30,6 +31,8 @@ pub(crate) struct TableConnections {
     sets: Mutex<Vec<Arc<Connections>>>,
     /// Whether a node has ever responded, which proves that the cluster's release supports tables.
     is_supported: AtomicBool,
+    /// The partitions that a get has found unavailable, and until when that is remembered.
+    pub(super) outages: Mutex<BTreeMap<(TopicId, u32), Duration>>,
 }
 
 impl TableConnections {

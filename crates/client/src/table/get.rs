@@ -4,7 +4,6 @@
 //! found in its default partition and in no other, so that nothing suggests a second partitioner.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
 use floe_model::PartitionIndex;
@@ -13,9 +12,6 @@ use floe_rpc::Payload;
 use super::locate::PlacedKey;
 use super::{Table, check_key_count, copied, keep_newest};
 use crate::{Error, Message, partition_for_key};
-
-/// How long a get retries a partition that it can do without. An election takes less time.
-const OUTAGE_AFTER: Duration = Duration::from_secs(3);
 
 /// The result of [`Table::get_checked`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,9 +64,9 @@ impl Table {
                 .push(key.clone().into());
         }
         let (mut newest, mut skipped) = (BTreeMap::new(), BTreeSet::new());
-        let usual = Box::pin(self.look_up(by_partition.into_iter(), &mut newest, None));
+        let usual = Box::pin(self.look_up(by_partition.into_iter(), &mut newest, BTreeSet::new()));
         let others = Box::pin(self.search_elsewhere(&placed, may_skip.then_some(&mut skipped)));
-        let ((), mut elsewhere) = futures::future::try_join(usual, others).await?;
+        let (_, mut elsewhere) = futures::future::try_join(usual, others).await?;
         // Librdkafka spreads the records of the empty key over all partitions.
         let is_usual = |key: &Bytes| !key.is_empty() && newest.contains_key(key);
         let are_all_usual = elsewhere.is_empty() && keys.iter().all(is_usual);
@@ -91,16 +87,12 @@ impl Table {
                 keys.retain(|key| partition_for_key(key, count) != partition);
                 (partition, keys)
             });
-            self.look_up(others, &mut newest, None).await?;
+            self.look_up(others, &mut newest, BTreeSet::new()).await?;
         }
         let live = |key| newest.get(key).filter(|message| message.value.is_some());
         Ok(Lookup {
             records: keys.iter().map(|key| live(key).cloned()).collect(),
             unavailable_partitions: skipped.into_iter().map(PartitionIndex).collect(),
         })
-    }
-
-    pub(super) fn outage_after(&self) -> Duration {
-        OUTAGE_AFTER.min(self.timeout / 2)
     }
 }

@@ -165,10 +165,17 @@ impl ListBuilder {
         let mut messages: Vec<_> = live.map(|one| table.message(partition, one)).collect();
         // A key is listed only in the partition that has its newest record.
         let rivals = table.rivals_of(&messages).await?;
-        messages.retain(|one| {
-            rivals
+        messages.retain_mut(|one| {
+            let Some(rival) = rivals
                 .get(&key_of(one))
-                .is_none_or(|rival| rank(rival) < rank(one))
+                .filter(|rival| rank(rival) > rank(one))
+            else {
+                return true;
+            };
+            // The pages of the other partition omit a record that is far behind an open transaction.
+            let start = self.cursor.start_of(rival.partition.0);
+            one.clone_from(rival);
+            rival.value.is_some() && start.is_some_and(|start| rival.offset >= start)
         });
         // A page can have more records than are wanted, so that a run of hidden ones does not take a request each.
         self.has_hidden |= !rivals.is_empty();
@@ -186,7 +193,7 @@ impl Table {
             .await
     }
 
-    async fn end_of(&self, partition: u32) -> Result<Offset, Error> {
+    pub(super) async fn end_of(&self, partition: u32) -> Result<Offset, Error> {
         let request = Latest {
             is_linearizable: false,
             ..self.request(partition, KeySelection::Keys(Vec::new()))
@@ -199,7 +206,8 @@ impl Table {
 /// error. A key that is in several partitions and changes during the listing follows at the end, and can be repeated.
 ///
 /// Each page of up to 1,000 records is linearizable, but the whole listing is not a snapshot. Use a
-/// [`Watch`](super::Watch) to get the current records and then all changes.
+/// [`Watch`](super::Watch) to get the current records and then all changes. A page reflects only the last stable
+/// offset if more than 50,000 offsets follow the start of an open transaction.
 #[must_use = "streams do nothing unless polled"]
 pub struct Listing {
     records: BoxStream<'static, Result<(Message, ListCursor), Error>>,

@@ -39,6 +39,10 @@ impl Table {
         }
         for chunk in request_chunks(placed) {
             let located = self.locate(&chunk).await;
+            // A partition that is known to have one of the keys is never skipped.
+            let optional = (0..self.partition_count)
+                .filter(|one| skipped.is_some() && !located.contains_key(one))
+                .collect();
             let questions = (0..self.partition_count).map(move |partition| {
                 let candidates: Vec<_> = match located.get(&partition) {
                     Some(positions) => positions
@@ -55,8 +59,10 @@ impl Table {
                     unread.map(|(_, key)| Payload(key.clone())).collect(),
                 )
             });
-            self.look_up(questions, &mut newest, skipped.as_deref_mut())
-                .await?;
+            let unavailable = self.look_up(questions, &mut newest, optional).await?;
+            if let Some(skipped) = &mut skipped {
+                skipped.extend(unavailable);
+            }
         }
         Ok(newest)
     }
@@ -82,6 +88,7 @@ impl Table {
                 partition,
             };
             if placed.iter().any(|(read, _)| *read != partition.0)
+                && !self.has_outage(partition.0)
                 && let Some((_, _, addr)) = self.client.core.layouts.leader(key)
             {
                 by_node.entry(addr).or_default().push(partition);

@@ -211,6 +211,7 @@ impl Watch {
             match ready!(response) {
                 Some(Ok((partition, Ok((page, history))))) => self.accept(partition, page, history),
                 Some(Ok((partition, Err(error)))) if error.is_retriable() => {
+                    self.tracker.skip(partition);
                     self.due.push((partition, Duration::ZERO));
                     self.failure = Some(error);
                 }

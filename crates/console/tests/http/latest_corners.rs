@@ -346,5 +346,12 @@ async fn a_get_names_an_unavailable_partition_or_fails_if_the_key_may_be_there()
     assert_eq!(checked.unwrap().unavailable_partitions, [partition]);
     assert_eq!(plain.unwrap(), complete.records[0]);
     assert!(scattered.unwrap_err().is_retriable() && absent.unwrap_err().is_retriable());
+
+    let mut watch = hasty.watch().keys([&usual]).start();
+    assert!(watch.next().await.unwrap().unwrap_err().is_retriable());
+    floe_test_cluster::eventually("the watch reports the key", async || {
+        matches!(watch.next().await, Some(Ok(Change::Record(_))))
+    })
+    .await;
     cluster.stop().await;
 }

@@ -10,6 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Notify, Semaphore};
 
 use super::replica::IndexedReplica;
+use super::searches::PausedSearches;
 
 /// The maximum number of requests on a node that wait for a key to change.
 pub(crate) const WAITING_MAX: usize = 50_000;
@@ -34,6 +35,7 @@ pub(crate) struct KeyIndexes {
     pub(crate) tail_memory: Arc<Semaphore>,
     /// Limits how many requests read beyond a last stable offset at once, and thereby the memory of those reads.
     pub(crate) tail_reads: Semaphore,
+    pub(crate) paused_searches: PausedSearches,
 }
 
 impl KeyIndexes {
@@ -49,6 +51,7 @@ impl KeyIndexes {
             summary_memory: SummaryMemory::new(summary_bytes_max),
             tail_memory: Arc::new(Semaphore::new(tail_bytes_max)),
             tail_reads: Semaphore::new(2),
+            paused_searches: PausedSearches::default(),
         }
     }
 

@@ -10,6 +10,7 @@ mod latest;
 mod metrics;
 mod read_index;
 mod replica;
+mod searches;
 mod tail;
 mod waiters;
 

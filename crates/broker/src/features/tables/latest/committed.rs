@@ -4,28 +4,43 @@
 //! - The log is searched before the index, so a record that becomes stable meanwhile is found in one of them.
 //! - The end of a result is that of the index. A watch therefore never passes a transaction that may still commit.
 //! - A read waits for the marker of a committed transaction, but not for a transaction that is still running.
+//! - A linearizable read of named keys is complete or fails. Other reads use the index alone if the scan would be long.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_model::{Level, Offset, ProducerId};
 use floe_rpc::{KeySelection, Latest, Payload};
 use futures::future::try_join_all;
 
 use super::changes::Found;
-use super::tail::{TailKeys, TailSearch};
+use super::tail::TailSearch;
 use super::{CATCH_UP_LIMIT, changes, confirm_leadership};
 use crate::core::Core;
 use crate::error::Error;
 use crate::features::tables::Tables;
 use crate::features::tables::replica::IndexedReplica;
+use crate::features::tables::searches::TailKeys;
 
 /// How many open transactions one request asks about at a time.
 const CONCURRENT_QUESTIONS: usize = 64;
+/// How long a read that is not linearizable waits for coordinators before it treats their transactions as open.
+const OPTIONAL_QUESTIONS_LIMIT: Duration = Duration::from_millis(500);
+/// The most offsets that are scanned for each page of a prefix, or for a read that is not linearizable.
+const SCANNED_OFFSETS_MAX: i64 = 50_000;
 
-fn has_tail(replica: &IndexedReplica) -> bool {
+fn searches_tail(replica: &IndexedReplica, request: &Latest) -> bool {
     let view = replica.partition.stable_view();
-    view.last_stable_offset < view.high_watermark
+    let offsets = view.high_watermark - view.last_stable_offset;
+    match &request.selection {
+        KeySelection::Keys(keys) => offsets > 0 && !keys.is_empty(),
+        KeySelection::Prefix(_) => (1..=SCANNED_OFFSETS_MAX).contains(&offsets),
+    }
+}
+
+fn is_too_long(request: &Latest, search: &TailSearch<'_>) -> bool {
+    !request.is_linearizable && search.unsummarized_offsets() > SCANNED_OFFSETS_MAX
 }
 
 /// Finds the keys of one page.
@@ -34,7 +49,7 @@ pub(super) async fn find(
     replica: &Arc<IndexedReplica>,
     request: &Latest,
 ) -> Result<Found, Error> {
-    if !has_tail(replica) {
+    if !searches_tail(replica, request) {
         changes::find(&tables.core, replica, request).await
     } else if request.from.is_some() && !request.is_linearizable {
         Box::pin(find_stable_changes(tables, replica, request)).await
@@ -50,7 +65,7 @@ pub(super) async fn find_locally(
     request: &Latest,
 ) -> Option<Found> {
     let core = &tables.core;
-    if !has_tail(replica) {
+    if !searches_tail(replica, request) {
         return changes::find(core, replica, request).await.ok();
     }
     let search = Box::pin(TailSearch::plan(tables, replica, request))
@@ -68,12 +83,17 @@ async fn find_after_commits(
     request: &Latest,
 ) -> Result<Found, Error> {
     let mut search = TailSearch::plan(tables, replica, request).await?;
+    if is_too_long(request, &search) {
+        return changes::find(&tables.core, replica, request).await;
+    }
     let writers = search.open_writers();
     if !writers.is_empty() && tables.core.feature_level() >= Level::COMPATIBILITY {
+        let give_up_at = (!request.is_linearizable)
+            .then(|| tables.core.env.clock.now() + OPTIONAL_QUESTIONS_LIMIT);
         for chunk in writers.chunks(CONCURRENT_QUESTIONS) {
             let mut waits = Vec::with_capacity(chunk.len());
             for &(id, first) in chunk {
-                waits.push(await_commit(tables, replica, id, first));
+                waits.push(await_commit(tables, replica, id, first, give_up_at));
             }
             try_join_all(waits).await?;
         }
@@ -86,17 +106,26 @@ async fn find_after_commits(
     combine(&tables.core, replica, request, search).await
 }
 
-/// Waits for the marker of the transaction that begins at `first`, if its coordinator has committed it.
+/// Waits for the marker of the transaction that begins at `first`, if its coordinator has committed it. With
+/// `give_up_at`, the transaction counts as open if the coordinator has not responded by then.
 async fn await_commit(
     tables: &Tables,
     replica: &IndexedReplica,
     id: ProducerId,
     first: Offset,
+    give_up_at: Option<Duration>,
 ) -> Result<(), Error> {
     let partition = &replica.partition;
     let mut high_watermark = partition.log().watch_high_watermark();
     let waiting = async {
-        let is_committing = tables.transactions.is_committing(id).await?;
+        let asking = Box::pin(tables.transactions.is_committing(id));
+        let is_committing = match give_up_at {
+            None => asking.await?,
+            Some(at) => {
+                let left = at.saturating_sub(tables.core.env.clock.now());
+                tokio::time::timeout(left, asking).await == Ok(Some(true))
+            }
+        };
         while is_committing && partition.open_since(id) == Some(first) {
             high_watermark.changed().await.ok()?;
         }
@@ -124,6 +153,9 @@ async fn find_stable_changes(
         ..Latest::new(request.key, KeySelection::Keys(keys.collect()))
     };
     let search = TailSearch::plan(tables, replica, &query).await?;
+    if is_too_long(request, &search) {
+        return Ok(found);
+    }
     let newer = combine(core, replica, &query, search).await?;
     let keys: BTreeMap<_, _> = found.keys.drain(..).chain(newer.keys).collect();
     Ok(found.with_keys(keys, newer.resume_after))

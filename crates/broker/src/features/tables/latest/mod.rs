@@ -3,6 +3,7 @@
 //! Invariants:
 //! - A returned record is the newest of its key that this leader had committed when the request arrived, or a later one.
 //!   Open and aborted transactions do not count. For a linearizable request, a majority first confirms the leadership.
+//!   Far behind an open transaction, this holds only for linearizable requests for named keys: see `committed.rs`.
 //! - `next_offset` never passes a record that was not looked at.
 //! - If a tombstone at or after `from` may have been removed, the response says so instead of omitting the deletion.
 

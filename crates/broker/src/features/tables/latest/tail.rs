@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A search sees the open and the aborted transactions of one moment.
-//! - A search is complete, or fails with a retriable error at its deadline. A retry keeps what was summarized.
+//! - A search is complete, or fails with a retriable error at its deadline. A retry continues where it stopped.
 //! - A search holds one read of the log and the keys of one page.
 
 use std::cmp::Reverse;
@@ -11,9 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use floe_journal::ReadError;
-use floe_key_index::Position;
 use floe_model::{Offset, ProducerId};
 use floe_record::StampedBatch;
 use floe_rpc::{KeySelection, Latest};
@@ -22,45 +20,10 @@ use tokio::sync::SemaphorePermit;
 use super::{CATCH_UP_LIMIT, records};
 use crate::error::Error;
 use crate::features::tables::Tables;
-use crate::features::tables::decoding::KeyedRecord;
 use crate::features::tables::replica::IndexedReplica;
+use crate::features::tables::searches::{SearchProgress, TailKeys};
 use crate::features::tables::tail::{Run, TailSummary, WINDOW_BYTES, hash_of};
 use crate::partition::{StableView, read_failure};
-
-/// The newest committed record of the first selected keys.
-#[derive(Default)]
-pub(super) struct TailKeys {
-    pub(super) keys: BTreeMap<Bytes, Position>,
-    /// The last key, if later ones were left out.
-    pub(super) resume_after: Option<Bytes>,
-    key_bytes: usize,
-}
-
-impl TailKeys {
-    fn insert(&mut self, record: &KeyedRecord) {
-        let position = Position {
-            offset: record.offset,
-            is_tombstone: record.is_tombstone(),
-        };
-        if let Some(known) = self.keys.get_mut(&record.key) {
-            *known = std::cmp::max_by_key(*known, position, |one| one.offset);
-        } else if self
-            .resume_after
-            .as_ref()
-            .is_none_or(|last| record.key < *last)
-        {
-            self.key_bytes += record.key.len();
-            self.keys
-                .insert(Bytes::copy_from_slice(&record.key), position);
-        }
-        while self.keys.len() > Latest::KEYS_MAX
-            || (self.keys.len() > 1 && self.key_bytes > Latest::BYTES_MAX)
-        {
-            self.key_bytes -= self.keys.pop_last().map_or(0, |(key, _)| key.len());
-            self.resume_after = self.keys.last_key_value().map(|(key, _)| key.clone());
-        }
-    }
-}
 
 pub(super) struct TailSearch<'a> {
     tables: &'a Tables,
@@ -123,24 +86,47 @@ impl<'a> TailSearch<'a> {
             .collect()
     }
 
-    /// Reads the selected runs, newest first, and skips those whose keys have a later record.
+    /// How many offsets the summary does not cover.
+    pub(super) fn unsummarized_offsets(&self) -> i64 {
+        self.rest.end - self.rest.start
+    }
+
+    /// Finds the keys. If that fails, it keeps the progress for a retry.
     pub(super) async fn finish(mut self) -> Result<TailKeys, Error> {
-        let mut found = TailKeys::default();
-        self.scan(self.rest.clone(), &mut found).await?;
+        let (paused, partition) = (
+            &self.tables.indexes.paused_searches,
+            &self.replica.partition,
+        );
+        let mut progress = paused.get(partition, &self.request);
+        progress.set_open(&self.open);
         self.runs.sort_by_key(|run| Reverse(run.offsets.end));
+        let scanned = self.scan_all(&mut progress).await;
+        paused.remove(partition, &self.request);
+        if let Err(error) = scanned {
+            paused.insert(partition, self.request, progress);
+            return Err(error);
+        }
+        Ok(progress.found)
+    }
+
+    /// Reads the selected runs, newest first, and skips those whose keys have a later record.
+    async fn scan_all(&self, progress: &mut SearchProgress) -> Result<(), Error> {
+        self.scan(self.rest.clone(), progress).await?;
         // The runs of different producers overlap, and a scan covers all producers.
         let mut scanned_from = self.rest.start;
         for run in &self.runs {
-            if !self.is_open(run.producer, run.offsets.start) && self.may_be_newer(run, &found) {
+            if !self.is_open(run.producer, run.offsets.start)
+                && self.may_be_newer(run, &progress.found)
+            {
                 self.scan(
                     run.offsets.start..run.offsets.end.min(scanned_from),
-                    &mut found,
+                    progress,
                 )
                 .await?;
                 scanned_from = scanned_from.min(run.offsets.start);
             }
         }
-        Ok(found)
+        Ok(())
     }
 
     fn may_be_newer(&self, run: &Run, found: &TailKeys) -> bool {
@@ -187,9 +173,14 @@ impl<'a> TailSearch<'a> {
         Ok(())
     }
 
-    async fn scan(&self, offsets: Range<Offset>, found: &mut TailKeys) -> Result<(), Error> {
+    async fn scan(
+        &self,
+        offsets: Range<Offset>,
+        progress: &mut SearchProgress,
+    ) -> Result<(), Error> {
         let from = self.request.from.unwrap_or_default();
-        let mut next = offsets.start.max(self.view.last_stable_offset).max(from);
+        let start = offsets.start.max(self.view.last_stable_offset).max(from);
+        let mut next = progress.skip_scanned(start);
         while next < offsets.end {
             let (mut batches, _turn) = self.read(next).await?;
             self.view.aborted.hide_in(&mut batches);
@@ -203,9 +194,11 @@ impl<'a> TailSearch<'a> {
                 let is_selected = move |_, key: &[u8]| selects(&request, key);
                 for record in records::decode(&self.tables.core, batch, wanted, is_selected).await?
                 {
-                    found.insert(&record);
+                    progress.found.insert(&record);
                 }
             }
+            next = progress.skip_scanned(next.min(offsets.end));
+            progress.mark_scanned(start..next);
         }
         Ok(())
     }

@@ -159,3 +159,26 @@ async fn a_commit_returns_while_its_table_is_down_and_the_first_get_sees_it() {
     assert_eq!(values(&cluster, get(key, &["a"])).await, ["a=1"]);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_linearizable_get_scans_far_behind_an_open_transaction() {
+    let cluster = Cluster::start_with(1, |config| config.key_map_bytes_max = 256).await;
+    let key = create_table(&cluster, 1).await;
+    cluster.produce(key, &keyed(&["a=0"]).build()).await;
+    let mut writer = Writer::init(&cluster, "long", key).await;
+    writer.write(&cluster, &["a=open"]).await;
+    for _ in 0..6 {
+        cluster
+            .produce(key, &keyed(&["b=1"].repeat(10_000)).build())
+            .await;
+    }
+    cluster.produce(key, &keyed(&["a=1"]).build()).await;
+    let committed = Latest {
+        is_linearizable: false,
+        ..get(key, &["a"])
+    };
+    assert_eq!(values(&cluster, committed).await, ["a=0"]);
+    assert_eq!(values(&cluster, list(key)).await, ["a=0"]);
+    assert_eq!(values(&cluster, get(key, &["a"])).await, ["a=1"]);
+    cluster.stop().await;
+}
