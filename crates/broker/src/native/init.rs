@@ -25,13 +25,6 @@ impl ClientService {
             broker.audit_denial(principal, "init_cluster", "the cluster", DENIED);
             return Err(Error::Denied(DENIED.to_owned()));
         }
-        let change = self.audit("init_cluster", "the cluster");
-        let outcome = Box::pin(init::init(&broker.features.lifecycle)).await;
-        match &outcome {
-            Ok(InitOutcome::Created { .. }) | Err(_) => change.record_ref(&outcome),
-            Ok(InitOutcome::Exists { .. }) => change.failed("a node already belongs to a cluster"),
-            Ok(_) => change.failed("a seed node did not respond"),
-        }
-        outcome
+        self.admin(broker).init_cluster().await
     }
 }

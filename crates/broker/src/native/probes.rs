@@ -17,13 +17,7 @@ impl ClientService {
             return broker.may_stop(false).await;
         }
         let broker = self.with(Operation::Alter, Resource::Cluster).await?;
-        let claim = self.audit("stop_node", format!("node {}", broker.node_id()));
-        let verdict = broker.may_stop(true).await;
-        match &verdict {
-            Ok(refusal) if !refusal.is_yes() => claim.failed("the node may not stop now"),
-            Ok(_) | Err(_) => claim.record_ref(&verdict),
-        }
-        verdict
+        self.admin(broker).claim_stop().await
     }
 
     pub(super) async fn not_ready_reasons(&self) -> Result<Vec<String>, Error> {

@@ -10,6 +10,7 @@
 
 mod cluster;
 mod groups;
+mod lifecycle;
 mod topics;
 mod transactions;
 
