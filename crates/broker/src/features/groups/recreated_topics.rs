@@ -87,7 +87,10 @@ pub(crate) async fn rewind_old_positions(
         };
         let ends = || answered().filter_map(|ends| ends.get(&set.raft_group));
         let has_majority = answered().count() > set.replicas.len() / 2;
-        if !has_majority || ends().next().is_none() || ends().any(Option::is_none) {
+        // Otherwise the reported end may be that of a deposed leader.
+        let leader = core.leader_of(&core.metadata.state(), set.raft_group);
+        let has_leader = leader.is_some_and(|(node, _)| answers.contains_key(&node));
+        if !has_majority || !has_leader || ends().next().is_none() || ends().any(Option::is_none) {
             return Err(Error::CoordinatorLoading);
         }
         rewind(committed);
