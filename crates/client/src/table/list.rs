@@ -3,10 +3,12 @@
 //! A key that moves to a partition that was already read would be missed. A second pass therefore reads what has changed
 //! since the listing began, and returns the current record of each changed key that is in several partitions.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use floe_model::{Offset, PartitionIndex};
 use floe_rpc::{KeySelection, Latest, Payload};
 use futures::stream::{self, BoxStream, Stream, StreamExt as _, TryStreamExt as _};
@@ -164,7 +166,13 @@ impl ListBuilder {
         let live = page.records.into_iter().filter(|one| one.value.is_some());
         let mut messages: Vec<_> = live.map(|one| table.message(partition, one)).collect();
         // A key is listed only in the partition that has its newest record.
-        let rivals = table.rivals_of(&messages).await?;
+        let mut rivals = table.rivals_of(&messages).await?;
+        if self.cursor.starts.is_empty() && !rivals.is_empty() {
+            // This listing must stay in order, so it keeps the last stable record instead of one that no page has.
+            for key in table.unlisted(&rivals).await? {
+                rivals.remove(&key);
+            }
+        }
         messages.retain_mut(|one| {
             let Some(rival) = rivals
                 .get(&key_of(one))
@@ -184,6 +192,26 @@ impl ListBuilder {
 }
 
 impl Table {
+    /// The keys whose records are too far behind an open transaction to be in the pages of their partitions.
+    async fn unlisted(&self, records: &BTreeMap<Bytes, Message>) -> Result<Vec<Bytes>, Error> {
+        let (ends, mut unlisted) = (self.ends().await?, Vec::new());
+        for (key, record) in records {
+            let partition = record.partition.0;
+            if record.value.is_none() || Some(&record.offset) < ends.get(partition as usize) {
+                continue;
+            }
+            let request = Latest {
+                records_max: 1,
+                ..self.request(partition, KeySelection::Prefix(Payload(key.clone())))
+            };
+            let first = self.ask(&request).await?.records.into_iter().next();
+            if first.is_none_or(|one| one.key.0 != key || one.value.is_none()) {
+                unlisted.push(key.clone());
+            }
+        }
+        Ok(unlisted)
+    }
+
     /// For each partition, an offset that no later change lies below.
     async fn ends(&self) -> Result<Vec<Offset>, Error> {
         let ends = stream::iter(0..self.partition_count).map(|partition| self.end_of(partition));

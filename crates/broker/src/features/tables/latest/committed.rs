@@ -136,7 +136,8 @@ async fn await_commit(
 }
 
 /// Finds the keys that have changed below the last stable offset. Each has its newest committed record, because the
-/// watch may have received that record when it began, and must not go back to an older one.
+/// watch may have received that record when it began, and should not go back to an older one. Behind a very long
+/// transaction, only the client's memory of delivered keys prevents that.
 async fn find_stable_changes(
     tables: &Tables,
     replica: &Arc<IndexedReplica>,
