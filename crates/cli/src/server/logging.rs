@@ -11,7 +11,7 @@ const QUIET: &str = "tarpc=off,openraft=off,hyper=warn,";
 
 /// Starts logging with `filter`, which is a level or a list of directives. Later calls have no effect.
 pub(crate) fn start(filter: &str) {
-    let filter = EnvFilter::new(format!("{QUIET}{filter}"));
+    let filter = EnvFilter::new(directives(filter));
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(|| Stderr);
@@ -22,4 +22,26 @@ pub(crate) fn start(filter: &str) {
         lines.json().flatten_event(true).with_ansi(false).try_init()
     };
     drop(started);
+}
+
+/// Lets a directive such as `floe_broker::groups=debug` name a feature without its folder.
+fn directives(filter: &str) -> String {
+    let features = filter.replace("floe_broker::", "floe_broker::features::");
+    format!("{QUIET}{features},{filter}")
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::{Level, enabled};
+
+    #[test]
+    fn a_filter_can_name_a_feature_without_its_folder() {
+        let filter = super::directives("warn,floe_broker::groups=debug,floe_broker::core=info");
+        let subscriber = tracing_subscriber::fmt().with_env_filter(filter).finish();
+        tracing::subscriber::with_default(subscriber, || {
+            assert!(enabled!(target: "floe_broker::features::groups", Level::DEBUG));
+            assert!(enabled!(target: "floe_broker::core", Level::INFO));
+            assert!(!enabled!(target: "floe_broker::features::fetch", Level::INFO));
+        });
+    }
 }
