@@ -22,7 +22,7 @@ pub struct RaftConfig {
     pub suspect_after: Duration,
     /// A leader that has not reached a majority of its voters for this long stops serving.
     pub fence_after: Duration,
-    /// If a write to the node's journal (write-ahead log) hangs for this long, the node stops leading every Raft group
+    /// If a write to the node's journal hangs for this long, the node stops leading every Raft group
     /// that can elect another leader. The default leaves the broker time to transfer those leaderships gracefully
     /// first, which interrupts clients less.
     pub disk_hangs_after: Duration,

@@ -1,4 +1,4 @@
-//! Recovers a node's whole storage from its last checkpoint, its journal (write-ahead log) and its partition
+//! Recovers a node's whole storage from its last checkpoint, its journal and its partition
 //! segments.
 //!
 //! Recovery loads the newest valid checkpoint file (the image), which names the journal segment at which replay

@@ -106,7 +106,7 @@ pub(crate) fn slow_disks(speeds: impl Iterator<Item = (NodeId, DiskSpeed)>) -> S
     disks
 }
 
-/// Converts the storage status to a health value. A full journal (write-ahead log) counts as healthy, because the
+/// Converts the storage status to a health value. A full journal counts as healthy, because the
 /// journal frees space by itself without any action by an operator.
 fn health_of(status: &StoreStatus) -> StoreHealth {
     match status {

@@ -95,7 +95,7 @@ pub(super) fn records_lost(node: NodeId, groups: &Names) -> Message {
     )
 }
 
-/// The text that tells the operator how a full disk or a full journal (write-ahead log) affects producers.
+/// The text that tells the operator how a full disk or a full journal affects producers.
 fn refusing(leads: bool) -> &'static str {
     match leads {
         true => ", so the partitions that it leads cannot accept records",
