@@ -20,6 +20,9 @@ pub(crate) trait Feature: Send + Sync {
     /// Spawns the feature's tasks. The node may not have joined a cluster yet.
     fn start(self: Arc<Self>) {}
 
+    /// Spawns the tasks that need the cluster's metadata, once the node has joined.
+    fn on_joined(self: Arc<Self>) {}
+
     /// Reacts to an event of a partition replica. This may run inside Raft's state machine.
     fn on_partition(&self, _group: RaftGroupId, _event: PartitionEvent) {}
 

@@ -92,7 +92,7 @@ impl Features {
         let leadership = Leadership::new(&core, &replicas);
         let operations = Operations::new(&core, &cluster, &security, &replicas);
         let controller = Controller::new(&core, &cluster);
-        let lifecycle = Lifecycle::new(&core, &replicas, &leadership, &controller);
+        let lifecycle = Lifecycle::new(&core, &replicas);
         let health = Health::new(&core, &producing, &fetching, &replicas);
         let advice = Advice::new(&core, &groups);
         let registered: Vec<Arc<dyn Feature>> = vec![
@@ -109,7 +109,9 @@ impl Features {
             security.clone(),
             topics.clone(),
             producing.clone(),
+            replicas.clone(),
             leadership.clone(),
+            controller,
             lifecycle.clone(),
         ];
         core.hooks.register(&registered);

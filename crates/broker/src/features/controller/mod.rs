@@ -14,7 +14,7 @@ mod voters;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::Core;
+use crate::core::{Core, Feature};
 use crate::features::cluster::Cluster;
 
 /// The minimum interval between two steps of the controller loop. `STEP_MAX` is the maximum interval, which applies
@@ -37,8 +37,14 @@ impl Controller {
     }
 }
 
+impl Feature for Controller {
+    fn on_joined(self: Arc<Self>) {
+        self.core.spawn_until_stop(run(Arc::clone(&self)));
+    }
+}
+
 /// Runs until it is dropped.
-pub(crate) async fn run(controller: Arc<Controller>) {
+async fn run(controller: Arc<Controller>) {
     let core = &controller.core;
     loop {
         while !core.controller.is_here() {

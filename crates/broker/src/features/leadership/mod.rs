@@ -39,6 +39,12 @@ impl Leadership {
 }
 
 impl Feature for Leadership {
+    fn on_joined(self: Arc<Self>) {
+        let core = &self.core;
+        core.spawn_until_stop(reporting::run(Arc::clone(&self)));
+        core.spawn_until_stop(transfer::run(Arc::clone(&self)));
+    }
+
     fn metrics(&self, scrape: &mut Scrape<'_>) {
         self.metrics.register(scrape.registry);
     }

@@ -13,14 +13,13 @@ use crate::core::Core;
 use crate::core::cluster::node_facts;
 use crate::error::{Error, NodeFailure};
 use crate::features::cluster::listeners;
-use crate::features::leadership::{reporting, transfer};
+use crate::features::healing;
 use crate::features::lifecycle::formation::{
     ask_for_replica, form_or_join, unfinished, watch_for_seekers,
 };
 use crate::features::lifecycle::restore::witness;
 use crate::features::lifecycle::{removal, restore, seeds};
-use crate::features::replicas::{reconciler, reconfiguration};
-use crate::features::{controller, healing};
+use crate::features::replicas::reconciler;
 use crate::metadata::{METADATA_TIMEOUT, MetadataMachine, MetadataPublisher, ProposalError};
 
 /// The interval between attempts to write the creation of a new cluster to the metadata log.
@@ -45,11 +44,9 @@ pub(crate) async fn run(lifecycle: Arc<Lifecycle>, publisher: MetadataPublisher)
     reconciler::follow_peers(&lifecycle.replicas);
     witness::note_loaded(&lifecycle).await;
     core.spawn_until_stop(complete_founding(Arc::clone(&lifecycle)));
-    core.spawn_until_stop(reconciler::run(Arc::clone(&lifecycle.replicas)));
-    core.spawn_until_stop(reporting::run(Arc::clone(&lifecycle.leadership)));
-    core.spawn_until_stop(reconfiguration::run(Arc::clone(core)));
-    core.spawn_until_stop(transfer::run(Arc::clone(&lifecycle.leadership)));
-    core.spawn_until_stop(controller::run(Arc::clone(&lifecycle.controller)));
+    for feature in core.hooks.features() {
+        feature.on_joined();
+    }
     core.spawn_until_stop(removal::watch(Arc::clone(&lifecycle)));
     match register(&lifecycle).await {
         Ok(()) => {

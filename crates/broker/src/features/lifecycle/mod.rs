@@ -22,16 +22,12 @@ use self::objections::Objections;
 use self::restore::state::RestoreState;
 use self::seeds::MissingSeed;
 use crate::core::{Core, Feature};
-use crate::features::controller::Controller;
-use crate::features::leadership::Leadership;
 use crate::features::replicas::Replicas;
 
 /// Joins the cluster, and then starts the tasks that need its metadata.
 pub(crate) struct Lifecycle {
     core: Arc<Core>,
     replicas: Arc<Replicas>,
-    leadership: Arc<Leadership>,
-    controller: Arc<Controller>,
     /// The record of the cluster's formation, which this node returns to peers that probe it.
     founding: Mutex<Option<FoundingRecord>>,
     /// Held while this node decides whether to create or join a cluster.
@@ -43,17 +39,10 @@ pub(crate) struct Lifecycle {
 }
 
 impl Lifecycle {
-    pub(crate) fn new(
-        core: &Arc<Core>,
-        replicas: &Arc<Replicas>,
-        leadership: &Arc<Leadership>,
-        controller: &Arc<Controller>,
-    ) -> Arc<Self> {
+    pub(crate) fn new(core: &Arc<Core>, replicas: &Arc<Replicas>) -> Arc<Self> {
         Arc::new(Self {
             core: Arc::clone(core),
             replicas: Arc::clone(replicas),
-            leadership: Arc::clone(leadership),
-            controller: Arc::clone(controller),
             founding: Mutex::default(),
             formation_turn: tokio::sync::Mutex::default(),
             restore: RestoreState::default(),

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use self::relocations::Relocations;
-use crate::core::Core;
+use crate::core::{Core, Feature};
 
 /// The memory of one read and its decoded entries, while a replica restores its state.
 const REPLAY_BYTES: usize = 4 << 20;
@@ -49,5 +49,13 @@ impl Replicas {
             peers_turn: Mutex::default(),
             relocations: Relocations::default(),
         })
+    }
+}
+
+impl Feature for Replicas {
+    fn on_joined(self: Arc<Self>) {
+        let core = &self.core;
+        core.spawn_until_stop(reconciler::run(Arc::clone(&self)));
+        core.spawn_until_stop(reconfiguration::run(Arc::clone(core)));
     }
 }
