@@ -173,6 +173,16 @@ impl ListBuilder {
                 rivals.remove(&key);
             }
         }
+        let is_recent = |rival: &Message| {
+            self.cursor
+                .start_of(rival.partition.0)
+                .is_some_and(|start| rival.offset >= start)
+        };
+        let has_recent = rivals.values().any(is_recent);
+        let stable_ends = match has_recent {
+            true => table.ends().await?,
+            false => Vec::new(),
+        };
         messages.retain_mut(|one| {
             let Some(rival) = rivals
                 .get(&key_of(one))
@@ -181,9 +191,9 @@ impl ListBuilder {
                 return true;
             };
             // The pages of the other partition omit a record that is far behind an open transaction.
-            let start = self.cursor.start_of(rival.partition.0);
+            let stable_end = stable_ends.get(rival.partition.0 as usize);
             one.clone_from(rival);
-            rival.value.is_some() && start.is_some_and(|start| rival.offset >= start)
+            rival.value.is_some() && stable_end.is_some_and(|end| rival.offset >= *end)
         });
         // A page can have more records than are wanted, so that a run of hidden ones does not take a request each.
         self.has_hidden |= !rivals.is_empty();
