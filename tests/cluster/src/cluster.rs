@@ -317,7 +317,9 @@ impl Cluster {
     /// Stops all nodes and deletes their data.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            for (_, node) in self.nodes {
+            // Using only a field would drop the others, including the directory, before this future runs.
+            let cluster = self;
+            for (_, node) in cluster.nodes {
                 node.shutdown(SHUTDOWN_LIMIT).await.unwrap();
             }
         })
