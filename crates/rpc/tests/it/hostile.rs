@@ -248,9 +248,35 @@ fn produce(id: u32, padding: &[u8]) -> Vec<u8> {
     frame(&body)
 }
 
-fn node_stats(id: u32) -> Vec<u8> {
-    let [b0, b1, b2, b3] = id.to_le_bytes();
-    frame(&[0, 252, b0, b1, b2, b3, 251, 0xff, 0xff, NODE_STATS])
+/// Long requests and replies fill the sockets well before TCP gives up on the stalled connection, even on a busy machine.
+fn long_request(id: u32) -> Vec<u8> {
+    produce(id, &[0; 4096])
+}
+
+async fn answer_at_length(
+    context: Context,
+    request: ClientApiRequest,
+) -> Result<ClientApiResponse, ServerError> {
+    match request {
+        ClientApiRequest::Produce { .. } => Ok(fetched(Bytes::from_static(&[7; 4096]))),
+        request => answer(context, request).await,
+    }
+}
+
+fn fetched(records: Bytes) -> ClientApiResponse {
+    ClientApiResponse::Fetch(Ok(vec![FetchPartReply {
+        key: PartitionKey {
+            topic_id: TopicId([5; 16]),
+            partition: PartitionIndex(0),
+        },
+        log_start_offset: Offset(0),
+        high_watermark: Offset(0),
+        leader_epoch: LeaderEpoch(1),
+        outcome: Ok(vec![WireBatch {
+            prefix: Payload::default(),
+            body: Payload(records),
+        }]),
+    }]))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -289,11 +315,11 @@ async fn who_does_not_read_replies_is_not_read_from() {
     let counted = Arc::clone(&asked);
     let node = client_node(ServerLimits::default(), move |context, request| {
         counted.fetch_add(1, Ordering::Relaxed);
-        answer(context, request)
+        answer_at_length(context, request)
     })
     .await;
     let mut stream = shaken(&node).await;
-    let sent = flood(&mut stream, node_stats).await;
+    let sent = flood(&mut stream, long_request).await;
     let answered = asked.load(Ordering::Relaxed);
     assert!(answered <= sent as usize);
     // It goes on as soon as the replies are read.
@@ -315,10 +341,10 @@ async fn who_takes_no_replies_is_let_go_once_others_want_their_memory() {
         ..ServerLimits::default()
     };
     let crowded = CancellationToken::new();
-    let mut node = crowded_node(limits, crowded.clone(), answer).await;
+    let mut node = crowded_node(limits, crowded.clone(), answer_at_length).await;
     let bystander = bystander(&node).await;
     let mut idler = shaken(&node).await;
-    flood(&mut idler, node_stats).await;
+    flood(&mut idler, long_request).await;
     let early = tokio::time::timeout(limits.taking_limit * 3, node.ended.recv()).await;
     assert!(early.is_err(), "nobody wants it yet");
     crowded.cancel();
@@ -351,20 +377,7 @@ async fn payloads_of_a_reply_end_when_the_client_took_it_and_not_before() {
             bytes: vec![7; 12 << 20],
             _owner: Arc::clone(&owned),
         };
-        let reply = FetchPartReply {
-            key: PartitionKey {
-                topic_id: TopicId([5; 16]),
-                partition: PartitionIndex(0),
-            },
-            log_start_offset: Offset(0),
-            high_watermark: Offset(0),
-            leader_epoch: LeaderEpoch(1),
-            outcome: Ok(vec![WireBatch {
-                prefix: Payload::default(),
-                body: Payload(Bytes::from_owner(records)),
-            }]),
-        };
-        async move { Ok(ClientApiResponse::Fetch(Ok(vec![reply]))) }
+        async move { Ok(fetched(Bytes::from_owner(records))) }
     })
     .await;
     let mut stream = shaken(&node).await;
