@@ -114,6 +114,10 @@ impl Configuration {
 
 /// Searches for an order of `calls`, which come in the order of their invocations.
 pub(super) fn search(calls: &[Call]) -> Outcome {
+    search_within(calls, CONFIGURATIONS_MAX)
+}
+
+fn search_within(calls: &[Call], configurations_max: usize) -> Outcome {
     let calls = without_unseen(calls);
     // Each event as its index, its call, and whether it is the invocation.
     let mut events: Vec<(u64, usize, bool)> = Vec::new();
@@ -125,7 +129,7 @@ pub(super) fn search(calls: &[Call]) -> Outcome {
     let mut open: Vec<usize> = Vec::new();
     let mut last_fitting: Option<OperationIndex> = None;
     let mut configurations = BTreeSet::from([Configuration::default()]);
-    let mut left = CONFIGURATIONS_MAX;
+    let mut left = configurations_max;
     for (_, place, is_begin) in events {
         if is_begin {
             open.push(place);

@@ -80,7 +80,7 @@ fn many_accesses_that_may_have_happened_are_no_burden_unless_seen() {
         call.completed = Some(index);
     }
     calls.push(call(600, Some(601), read(99)));
-    assert_eq!(search(&calls), Outcome::Exhausted);
+    assert_eq!(super::search_within(&calls, 5_000), Outcome::Exhausted);
 }
 
 #[test]
