@@ -11,6 +11,7 @@ mod outages;
 mod oversized;
 mod resolver;
 mod tracker;
+mod unchecked;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};

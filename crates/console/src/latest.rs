@@ -188,6 +188,10 @@ async fn list(
         cursor = Some(listing.cursor().clone());
     }
     let next = next.map(|cursor| cursor.to_string());
-    let page = json!({ "records": records, "next": next });
+    let mut page = json!({ "records": records, "next": next });
+    let unavailable = listing.unavailable_partitions();
+    if !unavailable.is_empty() {
+        page["unavailable_partitions"] = json!(unavailable);
+    }
     Ok(Document::json(StatusCode::OK, &page))
 }

@@ -162,15 +162,19 @@ impl<'a> Session<'a> {
             .then_some(PARTITIONER_HINT)
     }
 
-    async fn get(&mut self, limit: usize) -> Result<(), CommandError> {
-        let found = self.table.get_checked(&self.keys).await;
-        let found = found.map_err(|error| self.explain(&error))?;
-        for partition in found.unavailable_partitions {
+    fn warn_of(unavailable: &[floe_client::PartitionIndex]) {
+        for partition in unavailable {
             say(format_args!(
                 "warning: partition {partition} is unavailable and was not searched; \
                  it may have a newer record if producers use different partitioners"
             ));
         }
+    }
+
+    async fn get(&mut self, limit: usize) -> Result<(), CommandError> {
+        let found = self.table.get_checked(&self.keys).await;
+        let found = found.map_err(|error| self.explain(&error))?;
+        Self::warn_of(&found.unavailable_partitions);
         let found = found.records;
         for message in found.iter().flatten().take(limit) {
             self.print(message)?;
@@ -194,6 +198,7 @@ impl<'a> Session<'a> {
             let message = message.map_err(|error| self.explain(&error))?;
             self.print(&message)?;
         }
+        Self::warn_of(&listing.unavailable_partitions());
         Ok(())
     }
 

@@ -3,15 +3,17 @@
 //! A key that moves to a partition that was already read would be missed. A second pass therefore reads what has changed
 //! since the listing began, and returns the current record of each changed key that is in several partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use floe_model::{Offset, PartitionIndex};
 use floe_rpc::{KeySelection, Latest, Payload};
 use futures::stream::{self, BoxStream, Stream, StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
 
 use super::resolver::find_winners;
 use super::{CONCURRENT_PARTITIONS, ListCursor, Table, key_of, rank};
@@ -28,6 +30,8 @@ pub struct ListBuilder {
     remaining: usize,
     /// Whether a key was found in several partitions.
     has_hidden: bool,
+    /// The partitions that could not be searched, shared with the [`Listing`].
+    skipped: Arc<Mutex<BTreeSet<u32>>>,
 }
 
 impl ListBuilder {
@@ -38,6 +42,7 @@ impl ListBuilder {
             cursor: ListCursor::default(),
             includes_moved: false,
             has_hidden: false,
+            skipped: Arc::default(),
             remaining: usize::MAX,
         }
     }
@@ -78,11 +83,12 @@ impl ListBuilder {
     /// Returns the stream of records. Nothing is read until the stream is polled.
     pub fn start(mut self) -> Listing {
         self.includes_moved |= self.remaining == usize::MAX;
-        let cursor = self.cursor.clone();
+        let (cursor, skipped) = (self.cursor.clone(), Arc::clone(&self.skipped));
         let pages = stream::try_unfold(self, Self::next_page);
         let messages = pages.map_ok(|page| stream::iter(page.into_iter().map(Ok::<_, Error>)));
         Listing {
             records: messages.try_flatten().fuse().boxed(),
+            skipped,
             cursor,
         }
     }
@@ -93,7 +99,7 @@ impl ListBuilder {
         }
         if self.includes_moved && self.cursor.starts.is_empty() && self.table.searches_partitions()
         {
-            self.cursor.starts = self.table.ends().await?.into();
+            self.cursor.starts = self.table.starts().await?.into();
         }
         let (step, count) = (self.cursor.step, self.table.partition_count);
         let partition = step % count;
@@ -148,6 +154,28 @@ impl ListBuilder {
         Ok((winners.into_values().flatten().collect(), page.resume_after))
     }
 
+    /// The records of these keys in other partitions. It does without unavailable partitions if the rest have none.
+    async fn reachable_rivals(
+        &self,
+        messages: &[Message],
+    ) -> Result<BTreeMap<Bytes, Message>, Error> {
+        let (table, mut skipped) = (&self.table, BTreeSet::new());
+        let placed: Vec<_> = messages
+            .iter()
+            .map(|one| (one.partition.0, key_of(one)))
+            .collect();
+        let rivals = table.search_elsewhere(&placed, Some(&mut skipped)).await?;
+        if !skipped.is_empty() && !rivals.is_empty() {
+            return table.rivals_of(messages).await;
+        }
+        for partition in skipped {
+            if self.skipped.lock().insert(partition) {
+                tracing::warn!(topic = %table.topic, partition, "an unavailable partition was not searched for newer records");
+            }
+        }
+        Ok(rivals)
+    }
+
     /// One page of the keys whose newest record is in this partition.
     async fn current_keys(
         &mut self,
@@ -166,7 +194,7 @@ impl ListBuilder {
         let live = page.records.into_iter().filter(|one| one.value.is_some());
         let mut messages: Vec<_> = live.map(|one| table.message(partition, one)).collect();
         // A key is listed only in the partition that has its newest record.
-        let mut rivals = table.rivals_of(&messages).await?;
+        let mut rivals = Box::pin(self.reachable_rivals(&messages)).await?;
         if self.cursor.starts.is_empty() && !rivals.is_empty() {
             // This listing must stay in order, so it keeps the last stable record instead of one that no page has.
             for key in table.unlisted(&rivals).await? {
@@ -231,6 +259,22 @@ impl Table {
             .await
     }
 
+    /// Like [`Table::ends`], but with 0 for an unavailable partition, so that all its keys count as changed.
+    async fn starts(&self) -> Result<Vec<Offset>, Error> {
+        let hasty = &self.clone().timeout(self.outage_after());
+        let starts = stream::iter(0..self.partition_count).map(|partition| async move {
+            match hasty.end_of(partition).await {
+                Err(error) if error.is_retriable() => Ok(Offset::ZERO),
+                end => end,
+            }
+        });
+        starts
+            .buffered(CONCURRENT_PARTITIONS)
+            .boxed()
+            .try_collect()
+            .await
+    }
+
     pub(super) async fn end_of(&self, partition: u32) -> Result<Offset, Error> {
         let request = Latest {
             is_linearizable: false,
@@ -249,6 +293,7 @@ impl Table {
 #[must_use = "streams do nothing unless polled"]
 pub struct Listing {
     records: BoxStream<'static, Result<(Message, ListCursor), Error>>,
+    skipped: Arc<Mutex<BTreeSet<u32>>>,
     cursor: ListCursor,
 }
 
@@ -256,6 +301,17 @@ impl Listing {
     /// Returns the next record, or `None` at the end. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Message, Error>> {
         std::future::poll_fn(|context| self.poll_next_unpin(context)).await
+    }
+
+    /// The partitions that could not be searched for newer records of the keys that were returned so far.
+    #[must_use]
+    pub fn unavailable_partitions(&self) -> Vec<PartitionIndex> {
+        self.skipped
+            .lock()
+            .iter()
+            .copied()
+            .map(PartitionIndex)
+            .collect()
     }
 
     /// The position after the records that were returned so far, for [`ListBuilder::resume`].

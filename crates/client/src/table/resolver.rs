@@ -5,9 +5,9 @@
 //!
 //! Invariants:
 //! - A watch runs one lookup at a time, so a later report is never based on an earlier read.
-//! - A lookup begins only when the watch follows every partition, so each later change causes another lookup.
+//! - A lookup is final only if the watch follows every partition, so each later change causes another lookup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use floe_model::{Offset, PartitionIndex};
@@ -21,6 +21,9 @@ const REPORTED_BYTES_MAX: usize = 4 << 20;
 /// The memory of one remembered report, without its key.
 const ENTRY_BYTES: usize = 96;
 
+/// Stands for the partition of a key that must be looked up in all partitions.
+pub(super) const NO_PARTITION: u32 = u32::MAX;
+
 /// The current value of each key that is in several partitions.
 pub(super) type Winners = BTreeMap<Bytes, Option<Message>>;
 
@@ -33,8 +36,33 @@ pub(super) async fn find_winners(
     let rivals = table.newest_elsewhere(&changed).await?;
     changed.retain(|(_, key)| rivals.contains_key(key));
     drop(rivals);
+    get_winners(&table, &changed).await
+}
+
+/// Like [`find_winners`], but does without unavailable partitions, and returns them together with `missing`.
+pub(super) async fn find_reachable_winners(
+    mut table: Table,
+    mut changed: Vec<PlacedKey>,
+    mut missing: BTreeSet<u32>,
+) -> Result<(Winners, BTreeSet<u32>), Error> {
+    table.is_linearizable = true;
+    let rivals = table.search_elsewhere(&changed, Some(&mut missing)).await?;
+    changed.retain(|(_, key)| rivals.contains_key(key));
+    drop(rivals);
+    if missing.is_empty() {
+        return Ok((get_winners(&table, &changed).await?, missing));
+    }
+    for (partition, _) in &mut changed {
+        *partition = NO_PARTITION;
+    }
+    let newest = table.search_elsewhere(&changed, Some(&mut missing)).await?;
+    let live = |(key, one): (Bytes, Message)| (key, one.value.is_some().then_some(one));
+    Ok((newest.into_iter().map(live).collect(), missing))
+}
+
+async fn get_winners(table: &Table, changed: &[PlacedKey]) -> Result<Winners, Error> {
     let mut winners = Winners::new();
-    for chunk in request_chunks(&changed) {
+    for chunk in request_chunks(changed) {
         let keys: Vec<_> = chunk.into_iter().map(|(_, key)| key).collect();
         let found = table.get_keys(keys.clone(), false).await?.records;
         winners.extend(keys.into_iter().zip(found));

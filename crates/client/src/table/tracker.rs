@@ -27,6 +27,8 @@ pub(super) enum Step {
     Record(u32, LatestRecord),
     /// Report that the key has no value in this partition.
     Deleted(u32, Bytes),
+    /// Report the key again if it is also in another partition than this one.
+    Recheck(u32, Bytes),
     /// Report a restart, and forget all positions.
     Restart,
     /// All changes of this partition below this offset have been reported.
@@ -38,7 +40,9 @@ impl Step {
     pub(super) fn change(&self) -> Option<(u32, &Bytes)> {
         match self {
             Self::Record(partition, record) => Some((*partition, &record.key.0)),
-            Self::Deleted(partition, key) => Some((*partition, key)),
+            Self::Deleted(partition, key) | Self::Recheck(partition, key) => {
+                Some((*partition, key))
+            }
             Self::Restart | Self::Advance(..) => None,
         }
     }
@@ -203,14 +207,19 @@ impl Tracker {
         self.accept(partition, expired)
     }
 
+    /// Makes a watch of a prefix start again.
+    pub(super) fn restart(&mut self) {
+        self.partitions.fill_with(PartitionState::default);
+        self.steps.clear();
+        self.steps.push_back(Step::Restart);
+    }
+
     /// Processes the response to a partition's question. Returns true if the watch starts again, in which case the
     /// responses to all earlier questions must be ignored.
     pub(super) fn accept(&mut self, partition: u32, page: LatestPage) -> bool {
         let state = &mut self.partitions[partition as usize];
         if page.is_expired && self.prefix.is_some() {
-            self.partitions.fill_with(PartitionState::default);
-            self.steps.clear();
-            self.steps.push_back(Step::Restart);
+            self.restart();
             return true;
         }
         if page.is_expired {

@@ -6,8 +6,9 @@
 //! - A watch holds at most one page per partition, and asks for the next page only after the application has taken
 //!   the changes of the previous one.
 //! - Requests run in their own tasks, so a watch that is not polled does not block the shared connections.
+//! - The public cursor never passes a change that has not been compared with every partition.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -16,11 +17,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_rpc::{KeySelection, Latest, LatestPage, Payload};
 use futures::stream::{FuturesUnordered, Stream, StreamExt as _};
+use tokio::time::Sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::locate::PlacedKey;
-use super::resolver::{Resolver, Winners, find_winners};
+use super::resolver::{NO_PARTITION, Resolver, Winners, find_reachable_winners};
 use super::tracker::{Step, Tracker};
+use super::unchecked::Unchecked;
 use super::{Table, WatchCursor, check_key_count, copied};
 use crate::error::Cause;
 use crate::{Error, Message};
@@ -112,6 +115,10 @@ impl WatchBuilder {
             due: (0..count).map(|one| (one, Duration::ZERO)).collect(),
             resolver: Resolver::default(),
             lookup: None,
+            unchecked: Unchecked::default(),
+            checked_cursor: None,
+            start_timer: None,
+            unconfirmed: (0..count).collect(),
             resolved: VecDeque::new(),
             requests: FuturesUnordered::new(),
             interval: self.interval,
@@ -126,6 +133,8 @@ impl WatchBuilder {
 }
 
 type Response = (u32, Result<(LatestPage, u32), Error>);
+/// The winners of a lookup, and the partitions that it has lacked.
+type LookupOutcome = Result<(Winners, BTreeSet<u32>), Error>;
 
 /// The current record of each watched key, followed by changes as they are committed.
 ///
@@ -135,13 +144,23 @@ type Response = (u32, Result<(LatestPage, u32), Error>);
 ///
 /// The watch follows leader changes. If a partition stays unavailable for the table's timeout, the stream yields an
 /// error for which [`Error::is_retriable`] is true, and continues. Any other error ends the stream.
+///
+/// The changes of the other partitions continue after about 3 seconds. If the unavailable partition has a newer record
+/// of one of their keys, that record follows when the partition returns. The cursor does not advance until then.
 #[must_use = "streams do nothing unless polled"]
 pub struct Watch {
     table: Table,
     tracker: Tracker,
     resolver: Resolver,
     /// The lookup of the tracker's steps in the other partitions. No response is accepted while it runs.
-    lookup: Option<AbortOnDropHandle<Result<Winners, Error>>>,
+    lookup: Option<AbortOnDropHandle<LookupOutcome>>,
+    unchecked: Unchecked,
+    /// The cursor before the first unchecked key, while there is one.
+    checked_cursor: Option<WatchCursor>,
+    /// Limits how long a lookup waits for the first response of every partition.
+    start_timer: Option<Pin<Box<Sleep>>>,
+    /// The partitions that have not responded yet. A deposed leader could lack records reported after a resumed cursor.
+    unconfirmed: BTreeSet<u32>,
     /// The steps that can be reported.
     resolved: VecDeque<Step>,
     cursor: WatchCursor,
@@ -165,7 +184,7 @@ impl Watch {
     /// The position after the changes that were returned so far, for [`WatchBuilder::resume`].
     #[must_use]
     pub fn cursor(&self) -> &WatchCursor {
-        &self.cursor
+        self.checked_cursor.as_ref().unwrap_or(&self.cursor)
     }
 
     fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Change, Error>>> {
@@ -180,12 +199,16 @@ impl Watch {
                 let outcome = ready!(Pin::new(lookup).poll(context));
                 self.lookup = None;
                 match outcome.unwrap_or_else(|_| Err(Cause::Closed.into())) {
-                    Ok(winners) => self.release(winners),
+                    Ok((winners, missing)) => {
+                        self.note_missing(missing);
+                        self.release(winners);
+                    }
                     Err(error) if error.is_retriable() => self.failure = Some(error),
                     Err(error) => self.end(error),
                 }
                 continue;
             }
+            self.recheck();
             let has_steps = !self.tracker.steps.is_empty();
             if has_steps && self.doubtful_keys().next().is_none() {
                 self.release(Winners::new());
@@ -199,11 +222,9 @@ impl Watch {
             }
             let response = self.requests.poll_next_unpin(context);
             // All responses that have arrived share one lookup.
-            if has_steps
-                && !matches!(response, Poll::Ready(Some(_)))
-                && (0..self.table.partition_count).all(|one| self.tracker.is_following(one))
-            {
-                let lookup = find_winners(self.table.clone(), self.doubtful_keys().collect());
+            if has_steps && !matches!(response, Poll::Ready(Some(_))) && self.may_look_up(context) {
+                let (keys, missing) = (self.doubtful_keys().collect(), self.unfollowed().collect());
+                let lookup = find_reachable_winners(self.table.clone(), keys, missing);
                 let task = self.table.client.core.env.spawn.task(lookup);
                 self.lookup = Some(AbortOnDropHandle::new(task));
                 continue;
@@ -222,6 +243,55 @@ impl Watch {
         }
     }
 
+    fn unfollowed(&self) -> impl Iterator<Item = u32> {
+        (0..self.table.partition_count).filter(|&one| !self.tracker.is_following(one))
+    }
+
+    /// Whether every partition has responded, or the wait for that is over.
+    fn may_look_up(&mut self, context: &mut Context<'_>) -> bool {
+        if self.unfollowed().next().is_none() {
+            self.start_timer = None;
+            return true;
+        }
+        let start = || Box::pin(tokio::time::sleep(self.table.outage_after()));
+        let timer = self.start_timer.get_or_insert_with(start);
+        timer.as_mut().poll(context).is_ready()
+    }
+
+    /// Remembers the keys of a lookup if it has lacked partitions.
+    fn note_missing(&mut self, partitions: BTreeSet<u32>) {
+        if partitions.is_empty() {
+            return;
+        }
+        if !partitions.is_subset(&self.unchecked.missing) {
+            let topic = &self.table.topic;
+            tracing::warn!(%topic, ?partitions, "a watch continues without unavailable partitions");
+        }
+        self.checked_cursor
+            .get_or_insert_with(|| self.cursor.clone());
+        self.unchecked.missing.extend(partitions);
+        let keys = self.doubtful_keys().collect();
+        self.unchecked.extend(keys);
+    }
+
+    /// Queues unchecked keys for another lookup once the missing partitions have responded.
+    fn recheck(&mut self) {
+        if !self.tracker.steps.is_empty() || !self.unchecked.missing.is_empty() {
+            return;
+        }
+        if self.unchecked.is_empty() {
+            self.checked_cursor = None;
+        } else if self.unchecked.has_overflowed {
+            self.tracker.restart();
+            self.start_again();
+        } else {
+            let page = self.unchecked.take_page();
+            self.tracker
+                .steps
+                .extend(page.map(|(partition, key)| Step::Recheck(partition, key)));
+        }
+    }
+
     /// The keys of the tracker's steps that may have a record in another partition.
     fn doubtful_keys(&self) -> impl Iterator<Item = PlacedKey> {
         let is_unique = self.tracker.unique_keys();
@@ -230,7 +300,11 @@ impl Watch {
             self.table.searches_partitions()
                 && (!is_unique(key) || self.resolver.is_duplicated(key))
         });
-        doubtful.map(|(partition, key)| (partition, key.clone()))
+        // An earlier lookup may have reported a later record than the step has, so a duplicated key is always read again.
+        doubtful.map(|(partition, key)| match self.resolver.is_duplicated(key) {
+            true => (NO_PARTITION, key.clone()),
+            false => (partition, key.clone()),
+        })
     }
 
     fn release(&mut self, winners: Winners) {
@@ -253,12 +327,14 @@ impl Watch {
                     let found = Change::Record(self.table.message(partition, record));
                     change = self.resolver.resolve(key, found, is_initial);
                 }
-                Step::Deleted(_, key) => {
+                Step::Recheck(_, key) if !self.resolver.winners.contains_key(&key) => {}
+                Step::Deleted(_, key) | Step::Recheck(_, key) => {
                     change = self
                         .resolver
                         .resolve(key.clone(), Change::Deleted(key), false);
                 }
                 Step::Restart => {
+                    self.checked_cursor = None;
                     self.cursor.offsets.clear();
                     self.cursor.histories.clear();
                     change = Some(Change::Restart);
@@ -292,9 +368,19 @@ impl Watch {
             bytes_max: (PAGES_BYTES_MAX / table.partition_count).max(PAGE_BYTES_MIN),
             ..table.request(partition, question.selection)
         };
+        let is_resumed = request.from.is_some() && self.unconfirmed.contains(&partition);
         let task = self.table.client.core.env.spawn.task(async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
+            }
+            if is_resumed {
+                let confirmation = Latest {
+                    is_linearizable: true,
+                    ..table.request(partition, KeySelection::Keys(Vec::new()))
+                };
+                if let Err(error) = table.ask(&confirmation).await {
+                    return (partition, Err(error));
+                }
             }
             (
                 partition,
@@ -305,6 +391,8 @@ impl Watch {
     }
 
     fn accept(&mut self, partition: u32, page: LatestPage, history: u32) {
+        self.unchecked.missing.remove(&partition);
+        self.unconfirmed.remove(&partition);
         let ends_changes = page.resume_after.is_none() && !page.records.is_empty();
         let delay = if ends_changes {
             self.interval
@@ -320,13 +408,18 @@ impl Watch {
             }
         };
         if starts_again {
-            self.resolver = Resolver::default();
-            self.requests.clear();
-            let all = 0..self.table.partition_count;
-            self.due = all.map(|one| (one, self.interval)).collect();
+            self.start_again();
         } else {
             self.due.push((partition, delay));
         }
+    }
+
+    fn start_again(&mut self) {
+        (self.unchecked, self.start_timer) = (Unchecked::default(), None);
+        self.resolver = Resolver::default();
+        self.requests.clear();
+        let all = 0..self.table.partition_count;
+        self.due = all.map(|one| (one, self.interval)).collect();
     }
 
     fn end(&mut self, error: Error) {

@@ -31,8 +31,6 @@ use crate::snapshot::Poller;
 const KEYS_MAX: usize = 100_000;
 /// A request costs time for each of its keys, so a large group waits this long per key between two requests.
 const INTERVAL_PER_KEY: Duration = Duration::from_micros(250);
-/// After its timeout, a watch goes on without an unavailable partition. A stream cannot warn of that, so it waits.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Keys without a stream are looked for at every n-th tick.
 const PRUNE_TICKS: u64 = 10;
 
@@ -154,7 +152,9 @@ impl SharedWatches {
             };
             match change {
                 Some((group, Ok(change))) => self.publish(topic, group, &change),
-                Some((_, Err(error))) if error.is_retriable() => {}
+                Some((_, Err(error))) if error.is_retriable() => {
+                    tracing::warn!(%error, "event streams continue without a partition");
+                }
                 Some((_, Err(error))) => return Err(error),
                 None => {
                     ticks += 1;
@@ -218,12 +218,7 @@ impl SharedWatches {
         }
         for keys in Vec::from_iter(keys).chunks(Table::KEYS_MAX) {
             // Resuming from no position also reports the keys that are absent.
-            let builder = table
-                .clone()
-                .timeout(WATCH_TIMEOUT)
-                .watch()
-                .keys(keys)
-                .resume(WatchCursor::default());
+            let builder = table.watch().keys(keys).resume(WatchCursor::default());
             let interval = INTERVAL.max(INTERVAL_PER_KEY * keys.len() as u32);
             groups.push(Group {
                 number: cells.assign_to_new_group(keys),

@@ -293,9 +293,9 @@ async fn a_list_has_the_keys_that_move_to_a_partition_that_it_has_passed() {
     served.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_get_names_an_unavailable_partition_or_fails_if_the_key_may_be_there() {
-    let mut cluster = floe_test_cluster::Cluster::start(3).await;
+/// Starts three nodes with the table `t` of three unreplicated partitions, and also returns the host of partition 2.
+async fn unreplicated_table() -> (floe_test_cluster::Cluster, Client, floe_model::NodeId) {
+    let cluster = floe_test_cluster::Cluster::start(3).await;
     cluster.at_newest_level().await;
     let seeds: Vec<_> = cluster
         .ids()
@@ -314,6 +314,20 @@ async fn a_get_names_an_unavailable_partition_or_fails_if_the_key_may_be_there()
         .await
         .unwrap();
     let topic_id = client.admin().describe_topic("t").await.unwrap().topic_id;
+    let partition = PartitionIndex(2);
+    let host = cluster
+        .leader(PartitionKey {
+            topic_id,
+            partition,
+        })
+        .await
+        .0;
+    (cluster, client, host)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_get_names_an_unavailable_partition_or_fails_if_the_key_may_be_there() {
+    let (mut cluster, client, host) = unreplicated_table().await;
     let mut keys = (0..1000)
         .map(|n| n.to_string())
         .filter(|key| floe_client::partition_for_key(key.as_bytes(), 3) == 0);
@@ -328,13 +342,6 @@ async fn a_get_names_an_unavailable_partition_or_fails_if_the_key_may_be_there()
     assert!(complete.records[0].is_some() && complete.unavailable_partitions.is_empty());
 
     let partition = PartitionIndex(2);
-    let host = cluster
-        .leader(PartitionKey {
-            topic_id,
-            partition,
-        })
-        .await
-        .0;
     cluster.kill_node(host).await;
     let hasty = table.clone().timeout(Duration::from_secs(3));
     let (checked, plain, scattered, absent) = tokio::join!(
@@ -347,11 +354,82 @@ async fn a_get_names_an_unavailable_partition_or_fails_if_the_key_may_be_there()
     assert_eq!(plain.unwrap(), complete.records[0]);
     assert!(scattered.unwrap_err().is_retriable() && absent.unwrap_err().is_retriable());
 
+    let mut listing = hasty
+        .list()
+        .limit(1)
+        .include_moved_keys()
+        .prefix(&usual)
+        .start();
+    assert_eq!(listing.next().await.unwrap().ok(), complete.records[0]);
+    assert_eq!(listing.unavailable_partitions(), [partition]);
+
     let mut watch = hasty.watch().keys([&usual]).start();
-    assert!(watch.next().await.unwrap().unwrap_err().is_retriable());
-    floe_test_cluster::eventually("the watch reports the key", async || {
-        matches!(watch.next().await, Some(Ok(Change::Record(_))))
+    let (mut has_record, mut has_error) = (false, false);
+    floe_test_cluster::eventually("the watch reports the key and the outage", async || {
+        match watch.next().await.unwrap() {
+            Ok(change) => has_record |= matches!(change, Change::Record(_)),
+            Err(error) => has_error |= error.is_retriable(),
+        }
+        has_record && has_error
     })
     .await;
+    cluster.stop().await;
+}
+
+/// Follows all watches through outages until each has exactly these keys and values.
+async fn converge(watches: &mut [(Watch, View)], expected: &[(&'static str, &'static str)]) {
+    let expected: &View = &expected
+        .iter()
+        .map(|&(key, value)| (key.into(), value.into()))
+        .collect();
+    let all = watches.iter_mut().map(|(watch, view)| async move {
+        while view != expected {
+            match watch.next().await.unwrap() {
+                Ok(Change::Record(message)) => view.extend([pair(message)]),
+                Ok(Change::Deleted(key)) => drop(view.remove(&key)),
+                Ok(_) => view.clear(),
+                Err(error) => assert!(error.is_retriable(), "{error}"),
+            }
+        }
+    });
+    let outcome = tokio::time::timeout(LIMIT, futures::future::join_all(all)).await;
+    assert!(outcome.is_ok(), "{watches:?} instead of {expected:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_continue_without_a_partition_and_are_corrected_when_it_returns() {
+    let (mut cluster, client, host) = unreplicated_table().await;
+    let producer = client.producer("t").build().await.unwrap();
+    let put = async |record: Record, partition| {
+        producer.send(record.partition(partition)).await.unwrap();
+    };
+    put(Record::new("winner").key("a"), 2).await;
+    put(Record::tombstone("b"), 2).await;
+    put(Record::new("old").key("c"), 0).await;
+    let table = client.table("t").await.unwrap();
+    let earlier_ms = table.get("a").await.unwrap().unwrap().timestamp_ms - 1000;
+    let builders = || [table.watch(), table.watch().keys(["a", "b", "c"])];
+    let start = || builders().map(|one| (one.start(), View::new()));
+    let mut watches = Vec::from(start());
+    converge(&mut watches, &[("a", "winner"), ("c", "old")]).await;
+
+    cluster.kill_node(host).await;
+    watches.extend(start());
+    for key in ["a", "b"] {
+        put(Record::new("loser").key(key).timestamp_ms(earlier_ms), 0).await;
+    }
+    put(Record::new("new").key("c"), 1).await;
+    converge(
+        &mut watches,
+        &[("a", "loser"), ("b", "loser"), ("c", "new")],
+    )
+    .await;
+    for (at, builder) in builders().into_iter().chain(builders()).enumerate() {
+        let (cursor, view) = (watches[at].0.cursor().clone(), watches[at].1.clone());
+        watches.push((builder.resume(cursor).start(), view));
+    }
+
+    cluster.start_node(host).await;
+    converge(&mut watches, &[("a", "winner"), ("c", "new")]).await;
     cluster.stop().await;
 }

@@ -39,6 +39,7 @@ fn steps(tracker: &mut Tracker) -> String {
     let steps = tracker.steps.drain(..).map(|step| match step {
         Step::Record(_, record) => format!("{}@{}", text(&record.key), record.offset),
         Step::Deleted(_, key) => format!("-{}", text(&key)),
+        Step::Recheck(_, key) => format!("?{}", text(&key)),
         Step::Restart => "restart".to_owned(),
         Step::Advance(partition, offset) => format!("{partition}:{offset}"),
     });
