@@ -193,7 +193,7 @@ async fn a_client_finds_a_key_in_any_partition_while_hundreds_of_watches_wait() 
     let strict = table.clone().assume_default_partitioner();
     assert_eq!(strict.get("a").await.unwrap(), None);
     assert!(table.get_many([""; 0]).await.unwrap().is_empty());
-    let refusal = table.get_many(["a"; 1001]).await.unwrap_err();
+    let refusal = table.get_many(vec!["a"; 1001]).await.unwrap_err();
     assert_eq!(
         refusal.to_string(),
         "the number of keys must be between 1 and 1000"

@@ -106,14 +106,8 @@ async fn an_index_that_follows_added_partitions_has_the_new_values_and_is_report
             .await
             .unwrap();
         for key in &keys {
-            producer
-                .send(
-                    Record::new(value)
-                        .key(key.clone())
-                        .timestamp_ms(timestamp_ms),
-                )
-                .await
-                .unwrap();
+            let record = Record::new(value).timestamp_ms(timestamp_ms);
+            producer.send(record.key(key.clone())).await.unwrap();
         }
     };
     write("old", now_ms - 1).await;

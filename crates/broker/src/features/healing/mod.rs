@@ -69,7 +69,7 @@ pub(crate) async fn run(healing: Arc<Healing>) {
     let core = &healing.core;
     let peers = OtherReplicas {
         started_at: core.env.clock.now(),
-        core: core,
+        core,
     };
     let journal = &core.journal;
     let key_files = |group| check_key_files(&healing.tables, group);
