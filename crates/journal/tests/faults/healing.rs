@@ -193,6 +193,24 @@ fn the_state_at_the_log_start_is_rebuilt_from_a_peer_that_has_other_segments() {
 }
 
 #[test]
+fn a_partition_with_a_damaged_snapshot_stays_closed_and_takes_one_beyond_its_log() {
+    life(&disk(), async |env| {
+        let [one, two, _] = three(env, LogKind::Data).await;
+        trim(&one, 15);
+        two.fill(ENTRIES + 60).await;
+        trim(&two, ENTRIES.cast_signed() + 40);
+        until(|| one.files(".log").len() == one.log.segments().len()).await;
+        let one = one.restart(env, |one| one.flip(".state", 0, 66)).await;
+        assert!(!one.log.can_open().await);
+        let opens = floe_testkit::eventually_within(PERIOD, "a snapshot", async || {
+            one.log.can_open().await
+        });
+        healing(&[&one, &two], opens).await;
+        assert_eq!(one.log.state_at_log_start(), two.log.state_at_log_start());
+    });
+}
+
+#[test]
 fn a_lost_snapshot_is_replaced_by_an_older_or_newer_one_of_a_peer() {
     for peer_index in [20, 40, ENTRIES + 5] {
         life(&disk(), async |env| {

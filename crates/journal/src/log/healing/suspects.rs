@@ -19,7 +19,7 @@ use crate::log::start::newest_state;
 use crate::segment::format::{FileKind, file_name};
 use crate::segment::survey::Hole;
 use crate::shared::Node;
-use crate::{Damage, Journal, RaftGroupLog, ReadError};
+use crate::{Damage, Journal, LogKind, RaftGroupLog, ReadError};
 
 /// A file of a group. Files are healed in this order, because a state is rebuilt from entries and earlier states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -199,6 +199,10 @@ impl RaftGroupLog {
         }
         if self.awaits_healing() {
             return false;
+        }
+        if self.kind() == LogKind::Data {
+            // Opening reads the snapshot too, and only a closed replica can take a peer's later one instead.
+            drop(self.state_at_log_start());
         }
         let mut next = next_index(self.latest_state().map(|(id, _)| id));
         let (end, mut is_readable) = (next_index(self.applied_floor()), !self.lacks_state());
