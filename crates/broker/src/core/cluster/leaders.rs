@@ -80,7 +80,10 @@ impl Core {
         // On a slow disk, the local replica records a new controller long after the election.
         let claim = self.claimant(RaftGroupId::METADATA);
         let successor = claim.filter(|&(_, epoch)| epoch > role.epoch);
-        let leader = successor.map(|(node, _)| node).or(role.leader);
+        // A repaired replica that waits for its peers still names the leader from before the repair.
+        let is_held = self.raft.held_groups().contains(&RaftGroupId::METADATA);
+        let known = role.leader.filter(|_| !is_held);
+        let leader = successor.map(|(node, _)| node).or(known);
         leader.filter(|&leader| self.is_running(leader))
     }
 }
