@@ -294,8 +294,18 @@ pub(crate) fn body<T: DeserializeOwned>(request: &Request) -> Result<T, ApiError
 
 /// Refuses the preview of a deletion, which would otherwise ignore its body and delete.
 pub(crate) fn check_preview(request: &Request) -> Result<(), ApiError> {
-    let is_preview = |body: serde_json::Value| body["preview"] == true;
-    match request.method() == Method::DELETE && body(request).is_ok_and(is_preview) {
+    const NAMES: [&str; 2] = ["preview", "dry_run"];
+    let is_in_body = |name: &str| match body::<serde_json::Value>(request) {
+        Ok(body) => body.get(name).is_some_and(|value| *value != false),
+        Err(_) => String::from_utf8_lossy(request.body()).contains(name),
+    };
+    let is_in_query = |name: &str| {
+        request
+            .parameter(name)
+            .is_some_and(|value| value != "false")
+    };
+    let is_asked = |name: &str| is_in_body(name) || is_in_query(name);
+    match request.method() == Method::DELETE && NAMES.into_iter().any(is_asked) {
         true => Err(ApiError::invalid(
             "a deletion has no preview; remove the field to delete",
         )),

@@ -55,8 +55,15 @@ async fn a_topic_is_made_changed_trimmed_and_deleted() {
         .await;
     assert_eq!(status, 200);
     assert_eq!(served.get(path).await["records"], 2 - deleted);
-    let (status, _) = served.ask("DELETE", path, r#"{"preview":true}"#).await;
-    assert_eq!(status, 400);
+    for (query, body) in [
+        ("", r#"{"preview":true}"#),
+        ("", r#"{"dry_run":"true"}"#),
+        ("", r#"{"preview":true"#),
+        ("?preview=true", ""),
+    ] {
+        let (status, _) = served.ask("DELETE", &format!("{path}{query}"), body).await;
+        assert_eq!(status, 400, "{query}{body}");
+    }
     let (status, _) = served.ask("DELETE", path, "").await;
     assert_eq!(status, 200);
     assert_eq!(served.ask("GET", path, "").await.0, 404);
