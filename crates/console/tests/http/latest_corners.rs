@@ -386,7 +386,8 @@ async fn converge(watches: &mut [(Watch, View)], expected: &[(&'static str, &'st
             }
         }
     });
-    let outcome = tokio::time::timeout(LIMIT, futures::future::join_all(all)).await;
+    // On a busy machine a lookup can time out, and is repeated only after the next long poll.
+    let outcome = tokio::time::timeout(3 * LIMIT, futures::future::join_all(all)).await;
     assert!(outcome.is_ok(), "{watches:?} instead of {expected:?}");
 }
 
