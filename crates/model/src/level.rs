@@ -34,8 +34,10 @@ impl Level {
     pub const SAFETY: Self = Self(10);
     /// Adds cluster-wide topic defaults, batches of up to 16 MiB, and leader epochs that continue in a re-created topic.
     pub const COMPATIBILITY: Self = Self(11);
+    /// Large entries are written only to their segment, and the journal refers to them.
+    pub const WRITE_ONCE: Self = Self(12);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::COMPATIBILITY;
+    pub const NEWEST: Self = Self::WRITE_ONCE;
 }
 
 impl Default for Level {
