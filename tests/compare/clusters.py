@@ -3,14 +3,16 @@
 All systems have the same methods. `delete` stops what `start` has started, even after an interruption.
 """
 
+import contextlib
+import http.client
 import shutil
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Protocol
 
-from launcher import ScriptCluster
+from launcher import LISTENERS, ScriptCluster, address
 
 from .interruption import held_back
 
@@ -38,10 +40,18 @@ class Cluster(Protocol):
         """Ends the nodes and removes their data."""
 
 
-def running_nodes(cluster: Cluster) -> list[int]:
-    """The process ids of all three nodes."""
+def wait_until(condition: Callable[[], bool], what: str, limit_s: float = SCRIPT_LIMIT_S) -> None:
+    deadline = time.monotonic() + limit_s
+    while not condition():
+        if time.monotonic() > deadline:
+            raise RuntimeError(f"timed out after {limit_s:.0f} s while waiting until {what}")
+        time.sleep(0.1)
+
+
+def running_nodes(cluster: Cluster, stopped: int = 0) -> list[int]:
+    """The process ids of all nodes, of which only `stopped` may be missing."""
     running = cluster.processes()
-    if len(running) < len(NODES):
+    if len(running) < len(NODES) - stopped:
         raise RuntimeError(f"only nodes {sorted(running)} are running; see their logs")
     return list(running.values())
 
@@ -82,6 +92,22 @@ class Children:
     def _home(self, node: int) -> Path:
         return self.directory / f"node-{node}"
 
+    def _stored_bytes(self, node: int, pattern: str) -> int:
+        total = 0
+        for file in (self._home(node) / "data").glob(pattern):
+            with contextlib.suppress(FileNotFoundError):
+                total += file.stat().st_size
+        return total
+
+    def place_data(self, node: int, directory: Path) -> None:
+        """Makes the node keep its data in another directory. It must precede `prepare`."""
+        self._home(node).mkdir(parents=True)
+        (self._home(node) / "data").symlink_to(directory)
+
+    def stop(self, node: int) -> None:
+        self.nodes[node].terminate()
+        self.nodes[node].wait(SCRIPT_LIMIT_S)
+
     def _launch(self, node: int, command: Sequence[str]) -> None:
         with open(self._home(node) / "log", "ab") as log:
             self.nodes[node] = subprocess.Popen(
@@ -109,6 +135,42 @@ class Children:
             process.wait()
         self.nodes = {}
         shutil.rmtree(self.directory, ignore_errors=True)
+
+
+class DefaultFloe(Children):
+    """Floe with its default settings, whereas scripts/cluster shrinks the journals of nodes that share a disk."""
+
+    def __init__(self, name: str, binary: Path, directory: Path, base_port: int) -> None:
+        super().__init__(directory, base_port)
+        self.name, self.binary, self.base_port = name, binary, base_port
+        self.bootstrap = ",".join(address(base_port, node, "kafka") for node in NODES)
+
+    def prepare(self) -> None:
+        for node in NODES:
+            self._home(node).mkdir(parents=True, exist_ok=True)
+
+    def start(self) -> None:
+        """Waits only for a new cluster, so that the caller can observe the recovery of a restarted node."""
+        is_new = not self.nodes
+        seeds = ",".join(f"{node}@{address(self.base_port, node, 'peer')}" for node in NODES)
+        for node in set(NODES) - set(self.processes()):
+            settings = [f"node.id={node}", f"cluster.seeds={seeds}", f"storage.data_dir={self._home(node)}/data"]
+            settings += [f"listeners.{name}={address(self.base_port, node, name)}" for name in LISTENERS]
+            self._launch(node, [str(self.binary), "serve", *(f"--set={setting}" for setting in settings)])
+        if is_new:
+            wait_until(lambda: bool(running_nodes(self)) and all(map(self._is_ready, NODES)), "the nodes are ready")
+
+    def _is_ready(self, node: int) -> bool:
+        with contextlib.closing(http.client.HTTPConnection(address(self.base_port, node, "http"), timeout=5)) as link:
+            try:
+                link.request("GET", "/readyz")
+                return link.getresponse().status == http.HTTPStatus.OK
+            except (OSError, http.client.HTTPException):
+                return False
+
+    def has_caught_up(self, node: int, mb: float) -> bool:
+        """Whether the node stores all `mb` of records. A ready node may have yet to copy them from its journal."""
+        return self._stored_bytes(node, "p/*/*.log") >= mb * 1e6 and self._is_ready(node)
 
 
 class Kafka(Children):
@@ -149,7 +211,7 @@ min.insync.replicas=2
         voters = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in self.ports.items())
         for node, port in self.ports.items():
             home = self._home(node)
-            home.mkdir(parents=True)
+            home.mkdir(parents=True, exist_ok=True)
             settings = home / "server.properties"
             settings.write_text(
                 self.SETTINGS.format(node=node, voters=voters, port=port, controller_port=port + 1, home=home)
@@ -162,6 +224,11 @@ min.insync.replicas=2
         for node in set(NODES) - set(self.processes()):
             settings = self._home(node) / "server.properties"
             self._launch(node, ["java", *self.JVM, "-cp", self.classpath, "kafka.Kafka", str(settings)])
+
+    def has_caught_up(self, node: int, mb: float) -> bool:
+        """Whether the node stores all `mb` of the load generator's records. Complete replicas have equal sizes."""
+        sizes = {each: self._stored_bytes(each, "load-*/*.log") for each in NODES}
+        return sizes[node] >= max(mb * 1e6, *sizes.values())
 
 
 class Nats(Children):

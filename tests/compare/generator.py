@@ -11,10 +11,23 @@ from .tools import ToolFailed
 LIMIT_S = 900
 
 
+class ThreadGroup(TypedDict):
+    threads: int
+    cores: float
+    busiest_cores: float
+
+
 class Result(TypedDict):
     """The fields in use. load/result.go describes all of them."""
 
     records_per_s: float
+    mb_per_s: float
+    requests_per_s: float
+    written_mb_per_s: float
+    acknowledged_mb: float
+    longest_wait_s: float
+    elections: int
+    threads: dict[str, ThreadGroup]
     p50_ms: float | None
     p99_ms: float | None
     read_p50_ms: float | None

@@ -7,11 +7,12 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import median
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from . import cells
 from .generator import Result
 from .systems import LABELS
+from .threads import Costs, ThreadRow
 
 
 @dataclass(frozen=True)
@@ -45,6 +46,7 @@ class Measurement:
     system: str
     figures: Sequence[Figure]
     requests: Requests
+    threads: Costs = field(default_factory=dict)
 
 
 class Cell(TypedDict):
@@ -72,6 +74,9 @@ class LoadReport(TypedDict):
     seconds: float
     discarded: int
     abandoned: int
+    # Reports of earlier versions lack these.
+    warm_seconds: NotRequired[float | None]
+    threads: NotRequired[list[ThreadRow]]
 
 
 def _cell(name: str, measurements: Sequence[Measurement]) -> Cell:
@@ -115,6 +120,8 @@ def _text(cell: Cell | None, rounds: int) -> str:
     words = [cells.number(middle)]
     if middle and len(values) > 1:
         words.append(f"±{(max(values) - min(values)) / 2 / abs(middle):.0%}")
+    elif not middle and any(values):
+        words.append(f"(up to {cells.number(max(values))})")
     if len(values) < rounds:
         words.append(f"[{len(values)} of {rounds} rounds]")
     if cell["ratio"]:

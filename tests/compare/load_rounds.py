@@ -4,22 +4,29 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from . import cells
+from . import cells, threads
 from .clusters import Cluster
 from .load_report import LoadReport, Measurement, rows
 from .load_turn import Attempt
 from .load_workloads import LoadWorkload, schedule, warm_up_kafka
 from .steal import Discards
-from .systems import in_turns
+from .systems import FLOES, in_turns
 from .testbed import FAILURES, Testbed, say
 from .turn import Findings
+from .volumes import Volume
 
 
 class LoadRounds:
     def __init__(
-        self, testbed: Testbed, workloads: Sequence[LoadWorkload], seconds: float, findings: Findings
+        self,
+        testbed: Testbed,
+        workloads: Sequence[LoadWorkload],
+        seconds: float,
+        findings: Findings,
+        warm: float | None = None,
     ) -> None:
         self.testbed, self.workloads, self.seconds, self.findings = testbed, workloads, seconds, findings
+        self.warm = warm
         self.systems = [system for system in testbed.systems if any(system in one.systems for one in workloads)]
         self.measurements: list[Measurement] = []
         self.discards = Discards()
@@ -50,14 +57,21 @@ class LoadRounds:
             self._record(f"{title}, {workload.key}", partial(self._measure_on_new_cluster, workload, system))
 
     def _attempt(self, cluster: Cluster) -> Attempt:
-        return Attempt(cluster, self.testbed.load, self.seconds, self.findings.records_missing_or_double)
+        return Attempt(cluster, self.testbed.load, self.seconds, self.findings.records_missing_or_double, self.warm)
 
-    def _measure(self, workload: LoadWorkload, cluster: Cluster) -> tuple[Measurement, float]:
+    def _measure(
+        self, workload: LoadWorkload, cluster: Cluster, volumes: dict[int, Volume] | None = None
+    ) -> tuple[Measurement, float]:
         attempt = self._attempt(cluster)
+        attempt.volumes = volumes or {}
         figures = workload.measure(attempt)
-        return Measurement(workload.key, workload.title, cluster.name, figures, attempt.requests), attempt.stolen_share
+        found = Measurement(workload.key, workload.title, cluster.name, figures, attempt.requests, attempt.threads)
+        return found, attempt.stolen_share
 
     def _measure_on_new_cluster(self, workload: LoadWorkload, system: str) -> tuple[Measurement, float]:
+        if workload.needs_volumes:
+            with self.testbed.started_on_volumes(system) as (cluster, volumes):
+                return self._measure(workload, cluster, volumes)
         with self.testbed.started(system) as cluster:
             return self._measure(workload, cluster)
 
@@ -79,6 +93,10 @@ class LoadRounds:
         self.findings.failures.append(f"{title}: {error}")
         say(self.findings.failures[-1])
 
+    def _threads(self, workload: LoadWorkload, system: str) -> list[threads.ThreadRow]:
+        rounds = [one.threads for one in self.measurements if (one.key, one.system) == (workload.key, system)]
+        return threads.rows(workload.title, system, rounds)
+
     def report(self) -> LoadReport:
         planned = {one.key: [system for system in self.systems if system in one.systems] for one in self.workloads}
         return {
@@ -88,4 +106,6 @@ class LoadRounds:
             "seconds": self.seconds,
             "discarded": self.discards.discarded,
             "abandoned": self.discards.abandoned,
+            "warm_seconds": self.warm,
+            "threads": [row for one in self.workloads for system in FLOES for row in self._threads(one, system)],
         }

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
-from . import machine
+from . import machine, threads
 from .load_report import Figure
 from .load_turn import Attempt
 from .systems import BROKERS, FLOES, NATS
@@ -32,6 +32,8 @@ class LoadWorkload:
     needs_new_cluster: bool = False
     # Many disks accept only a burst of some gigabytes at full speed, which an earlier workload would have used up.
     writes_gigabytes: bool = False
+    # Each node of its new cluster has a slow volume.
+    needs_volumes: bool = False
 
     def has_own_cluster(self, system: str) -> bool:
         """Kafka keeps its cluster, because it does not wait for the disk and would lose its JIT compiler's work."""
@@ -49,6 +51,7 @@ def flood(key: str, title: str, partitions: int, options: str, systems: Sequence
             # Creates the topic in a separate run, so that the nodes can finish that work before the measurement.
             attempt.load(f"{_topic(partitions)} -conns 1 -rate 1", warm=0, seconds=0.1, is_timed=False)
         result = attempt.load(f"{_topic(partitions)} {options}")
+        attempt.threads = threads.costs(result)
         return [
             Figure("throughput", "records/s", result["records_per_s"]),
             Figure("CPU", "µs/batch", result["cpu_us_per_batch"]),

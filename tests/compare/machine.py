@@ -43,6 +43,11 @@ def stolen_s() -> float:
     return int(Path("/proc/stat").read_text().split()[8]) / TICKS_PER_S
 
 
+def stolen_share(stolen_before_s: float, seconds: float) -> float:
+    """The share of the last `seconds`. It counts at least one, in which a single stolen tick is negligible."""
+    return (stolen_s() - stolen_before_s) / (max(1, seconds) * (os.cpu_count() or 1))
+
+
 def children_cpu_s() -> float:
     """Processor time of the tools that this program has run to their end."""
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)

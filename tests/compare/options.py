@@ -8,15 +8,19 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
+from .disk_workloads import DISK_WORKLOADS
 from .install import Unavailable, floe_version
 from .load_workloads import LOAD_WORKLOADS, LoadWorkload
 from .report import Report, markdown
 from .systems import FLOES, LABELS
+from .volumes import MB_PER_S
 from .workloads import ON_REQUEST, QUICK, WORKLOADS, Workload
 
 NAME = "scripts/compare"
-LOAD_ROUNDS, JAVA_ROUNDS = 3, 2
+LOAD_ROUNDS, JAVA_ROUNDS, DISK_ROUNDS = 3, 2, 1
 SECONDS = 4
+# The warm-up must fill the page cache and outlast the creation of Floe's journal. A measurement spans two checkpoints.
+DISK_WARM_S, DISK_SECONDS = 90, 60
 
 
 class Parser(argparse.ArgumentParser):
@@ -61,16 +65,20 @@ def saved_report(path: str) -> Report:
 
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
     load_keys, java_keys = [one.key for one in LOAD_WORKLOADS], [one.key for one in WORKLOADS]
-    keys = load_keys + java_keys
+    disk_keys = [one.key for one in DISK_WORKLOADS]
+    keys = load_keys + java_keys + disk_keys
     parser = Parser(
         prog=NAME,
         allow_abbrev=False,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         description="Measures Floe and other systems in turns, each with three nodes on loopback and replication factor 3.\n"
         "The table 'load' uses a cheap load generator and compares Floe with Apache Kafka, NATS JetStream and\n"
-        "the floor, a minimal replicated log. The table 'java' uses Kafka's Java client.",
-        epilog=f"{_listed('workloads of the table load', load_keys)}\n{_listed('workloads of the table java', java_keys)}\n\n"
-        "The table 'load' takes about 25 minutes. docs/benchmarks.md lists the required tools and disk space.\n"
+        "the floor, a minimal replicated log. The table 'java' uses Kafka's Java client. The table 'disk' gives\n"
+        f"each node of Floe and Kafka its own volume of {MB_PER_S} MB/s, and needs root.",
+        epilog=f"{_listed('workloads of the table load', load_keys)}\n{_listed('workloads of the table java', java_keys)}\n"
+        f"{_listed('workloads of the table disk', disk_keys)}\n\n"
+        "The tables 'load' and 'disk' take about 25 minutes each.\n"
+        "docs/benchmarks.md lists the required tools and disk space.\n"
         "The other systems are downloaded or built into target/compare, which also keeps the last results\n"
         "(results.json, compare.svg) and logs. Exit codes: 0 measured, 1 a workload failed or records were\n"
         "missing or duplicated, 2 invalid usage. Failed requests are reported in the table.",
@@ -79,7 +87,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     what.add_argument(
         "--quick", action="store_true", help=f"measure only {', '.join(QUICK)}, without synced Kafka"
     )
-    what.add_argument("--table", choices=("load", "java"), help="measure only this table (default: both)")
+    what.add_argument("--table", choices=("load", "java", "disk"), help="measure only this (default: load and java)")
     what.add_argument("--only", nargs="+", metavar="WORKLOAD", choices=keys, help="measure only these workloads")
     what.add_argument(
         "--from",
@@ -96,14 +104,26 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         "--rounds",
         type=positive,
         metavar="N",
-        help=f"rounds per system (default: {LOAD_ROUNDS} for load, {JAVA_ROUNDS} for java, 1 with --quick)",
+        help=f"rounds per system (default: {LOAD_ROUNDS} for load, {JAVA_ROUNDS} for java, {DISK_ROUNDS} for disk, "
+        "1 with --quick)",
     )
     parser.add_argument(
         "--seconds",
         type=positive,
-        default=SECONDS,
         metavar="N",
-        help=f"the length of a measurement in the table load (default: {SECONDS})",
+        help=f"the length of a measurement (default: {SECONDS} for load, {DISK_SECONDS} for disk)",
+    )
+    parser.add_argument(
+        "--warm-up",
+        type=positive,
+        default=DISK_WARM_S,
+        metavar="N",
+        help=f"seconds of load before a measurement in the table disk (default: {DISK_WARM_S})",
+    )
+    parser.add_argument(
+        "--threads",
+        action="store_true",
+        help="also print the CPU time of Floe's threads in the throughput workloads of the table load",
     )
     parser.add_argument(
         "--base-port", type=base_port, metavar="P", help="the first of 30 ports for the nodes (default: from 24000)"
@@ -133,7 +153,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         parser.error("the system baseline needs --baseline-bin")
     options.systems = [name for name in LABELS if name in names]
     options.rounds = options.rounds or (1 if options.quick else None)
-    if not options.saved and not chosen(options) and not chosen_load(options):
+    if not options.saved and not (chosen(options) or chosen_load(options) or chosen_disk(options)):
         parser.error("none of the chosen workloads runs on the chosen systems")
     return options
 
@@ -145,7 +165,7 @@ def java_systems(options: argparse.Namespace) -> list[str]:
 
 def chosen(options: argparse.Namespace) -> list[Workload]:
     """The workloads of the Java client."""
-    if options.table == "load" or not java_systems(options):
+    if options.table in ("load", "disk") or not java_systems(options):
         return []
     usual = [workload.key for workload in WORKLOADS if workload.key not in ON_REQUEST]
     keys = set(QUICK if options.quick else options.only or usual) - set(options.skip)
@@ -157,7 +177,16 @@ def chosen(options: argparse.Namespace) -> list[Workload]:
 
 def chosen_load(options: argparse.Namespace) -> list[LoadWorkload]:
     """The workloads of the load generator."""
-    if options.table == "java" or options.quick:
+    if options.table in ("java", "disk") or options.quick:
         return []
-    keys = set(options.only or (one.key for one in LOAD_WORKLOADS)) - set(options.skip)
-    return [one for one in LOAD_WORKLOADS if one.key in keys and set(one.systems) & set(options.systems)]
+    return _among(LOAD_WORKLOADS, options)
+
+
+def chosen_disk(options: argparse.Namespace) -> list[LoadWorkload]:
+    """The workloads on slow volumes. They need root, so they run only on request."""
+    return _among(DISK_WORKLOADS, options) if options.table == "disk" or options.only else []
+
+
+def _among(workloads: Sequence[LoadWorkload], options: argparse.Namespace) -> list[LoadWorkload]:
+    keys = set(options.only or (one.key for one in workloads)) - set(options.skip)
+    return [one for one in workloads if one.key in keys and set(one.systems) & set(options.systems)]

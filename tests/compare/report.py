@@ -6,14 +6,21 @@ In that table, a ratio above 1 means that Floe is better, whatever the unit.
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from statistics import median
-from typing import NotRequired, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
-from . import cells, load_report, steal
+from . import cells, load_report, steal, volumes
 from .load_report import LoadReport
 
 PRODUCTS = {"floe": "Floe", "baseline": "baseline Floe", "kafka": "Apache Kafka", "nats": "NATS", "nats_synced": "NATS"}
 # Of all other units less is better.
 MORE_IS_BETTER = ("records/s", "transactions/s")
+# The tables that the load generator measures, and what their nodes run on.
+LoadTable = Literal["load", "disk"]
+HARDWARE: dict[LoadTable, str] = {
+    "load": "All nodes and the load generator share these processors and one disk.",
+    "disk": "All nodes and the load generator share these processors. "
+    f"Each node has its own volume of {volumes.MB_PER_S} MB/s, with {volumes.WRITE_DELAY_MS} ms per write.",
+}
 
 
 @dataclass(frozen=True)
@@ -70,6 +77,7 @@ class Report(TypedDict):
     discarded: NotRequired[int]
     abandoned: NotRequired[int]
     load: NotRequired[LoadReport]
+    disk: NotRequired[LoadReport]
 
 
 def ratio(unit: str, floe: float | None, kafka: float | None) -> float | None:
@@ -182,14 +190,15 @@ def java_markdown(report: Report) -> str:
     return f"{table}\n\n{' '.join([*sentences, *_problems(report)])}\n"
 
 
-def load_markdown(report: Report) -> str:
-    load = report["load"]
+def load_markdown(report: Report, table: LoadTable) -> str:
+    load = report[table]
+    warm_up = f" after a warm-up of {warm:g} s" if (warm := load.get("warm_seconds")) else ""
     times = "1 round" if load["rounds"] == 1 else f"median of {load['rounds']} rounds ± half of their range"
     sentences = [
-        _setting(report, load["versions"], f"{times}; {load['seconds']:g} s per measurement"),
-        "All nodes and the load generator share these processors and one disk.",
+        _setting(report, load["versions"], f"{times}; {load['seconds']:g} s per measurement{warm_up}"),
+        HARDWARE[table],
         "A factor in parentheses is Floe's figure divided by that column's.",
-        steal.sentence(load["discarded"], load["abandoned"]),
+        *([steal.sentence(load["discarded"], load["abandoned"])] if table == "load" else []),
         *_problems(report),
     ]
     return f"{load_report.table(load)}\n\n{' '.join(sentences)}\n"
@@ -197,9 +206,10 @@ def load_markdown(report: Report) -> str:
 
 def markdown(report: Report) -> str:
     """The tables that the report contains."""
-    if "load" not in report:
-        return java_markdown(report)
-    return load_markdown(report) + (f"\n{java_markdown(report)}" if report["rows"] else "")
+    tables = [load_markdown(report, table) for table in HARDWARE if table in report]
+    if report["rows"] or not tables:
+        tables.append(java_markdown(report))
+    return "\n".join(tables)
 
 
 def _setting(report: Report, versions: dict[str, str], times: str) -> str:

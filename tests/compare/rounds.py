@@ -4,17 +4,27 @@ import contextlib
 import datetime
 import fcntl
 import json
-import os
 import time
 from argparse import Namespace
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-from . import install, interruption, machine, plot
+from . import install, interruption, machine, plot, volumes
 from .load_rounds import LoadRounds
 from .load_workloads import COURIERS
-from .options import JAVA_ROUNDS, LOAD_ROUNDS, NAME, chosen, chosen_load, java_systems
+from .options import (
+    DISK_ROUNDS,
+    DISK_SECONDS,
+    JAVA_ROUNDS,
+    LOAD_ROUNDS,
+    NAME,
+    SECONDS,
+    chosen,
+    chosen_disk,
+    chosen_load,
+    java_systems,
+)
 from .report import Report, Sample, rows
 from .systems import in_turns
 from .testbed import FAILURES, Testbed, say
@@ -61,9 +71,7 @@ def measure_once(turn: Turn, workload: Workload, title: str) -> tuple[list[Sampl
     known, began, stolen = len(samples), time.monotonic(), machine.stolen_s()
     attempt(turn, f"{title}, {workload.key}", workload.measure)
     new, samples[known:] = samples[known:], []
-    # Some workloads only read a figure. Over so short a time, one stolen tick would exceed the limit.
-    available = max(1, time.monotonic() - began) * (os.cpu_count() or 1)
-    return new, (machine.stolen_s() - stolen) / available
+    return new, machine.stolen_share(stolen, time.monotonic() - began)
 
 
 def measure(turn: Turn, todo: Sequence[tuple[Workload, bool]], title: str) -> None:
@@ -82,12 +90,15 @@ def measure(turn: Turn, todo: Sequence[tuple[Workload, bool]], title: str) -> No
 
 
 class Comparison:
-    """The rounds of both tables, in a directory that only one run uses at a time."""
+    """The rounds of all tables, in a directory that only one run uses at a time."""
 
     def __init__(self, root: Path, home: Path, options: Namespace) -> None:
         self.home, self.options, self.findings = home, options, Findings()
         self.testbed = Testbed(root, home, options)
-        self.load = LoadRounds(self.testbed, chosen_load(options), options.seconds, self.findings)
+        self.load = LoadRounds(self.testbed, chosen_load(options), options.seconds or SECONDS, self.findings)
+        self.disk = LoadRounds(
+            self.testbed, chosen_disk(options), options.seconds or DISK_SECONDS, self.findings, options.warm_up
+        )
         self.rounds = 0
 
     def run(self) -> None:
@@ -97,10 +108,15 @@ class Comparison:
             raise install.Unavailable(f"{self.home} needs {disk_gb} GB of free space")
         if machine.raise_open_files_limit() < OPEN_FILES and self.load.workloads:
             raise install.Unavailable(f"the hard limit of open files (ulimit -Hn) must be at least {OPEN_FILES}")
+        if self.disk.workloads:
+            volumes.check_requirements()
+            self.testbed.install(self.disk.systems, with_load=True, with_java=False)
         self.testbed.install(self.load.systems, with_load=bool(self.load.workloads), with_java=bool(workloads))
         (self.home / RESULTS).unlink(missing_ok=True)
         if self.load.workloads:
             self.load.run(self.options.rounds or LOAD_ROUNDS, self.save)
+        if self.disk.workloads:
+            self.disk.run(self.options.rounds or DISK_ROUNDS, self.save)
         if workloads:
             self._run_java(workloads)
 
@@ -134,6 +150,8 @@ class Comparison:
         }
         if self.load.workloads:
             report["load"] = self.load.report()
+        if self.disk.workloads:
+            report["disk"] = self.disk.report()
         return report
 
     def save(self) -> None:

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from . import install, interruption, plot
+from . import install, interruption, plot, threads
 from .options import NAME, parse
 from .report import Report, java_markdown, load_markdown, markdown
 from .rounds import PLOT, RESULTS, Comparison, alone
@@ -14,6 +14,7 @@ from .testbed import FAILURES, say
 
 JAVA_MARKS = ("<!-- scripts/compare --write fills this in -->", "<!-- end of scripts/compare -->")
 LOAD_MARKS = ("<!-- scripts/compare --table load --write fills this in -->", "<!-- end of the load generator's table -->")
+DISK_MARKS = ("<!-- scripts/compare --table disk --write fills this in -->", "<!-- end of the slow volumes' table -->")
 
 
 def _replace(text: str, marks: tuple[str, str], content: str) -> str:
@@ -26,11 +27,13 @@ def _replace(text: str, marks: tuple[str, str], content: str) -> str:
 
 
 def write_docs(root: Path, report: Report) -> None:
-    """Replaces the tables for which the report has rows, and keeps the other."""
+    """Replaces the tables for which the report has rows, and keeps the others."""
     page = root / "docs" / "benchmarks.md"
     text = page.read_text()
     if "load" in report and report["load"]["rows"]:
-        text = _replace(text, LOAD_MARKS, load_markdown(report))
+        text = _replace(text, LOAD_MARKS, load_markdown(report, "load"))
+    if "disk" in report and report["disk"]["rows"]:
+        text = _replace(text, DISK_MARKS, load_markdown(report, "disk"))
     if report["rows"]:
         text = _replace(text, JAVA_MARKS, f"{java_markdown(report)}\n![The ratios as bars]({PLOT})\n")
         (root / "docs" / PLOT).write_text(plot.svg(report["rows"]))
@@ -60,6 +63,8 @@ def main(arguments: Sequence[str]) -> int:
         say(f"{NAME}: interrupted" + (f"; what was measured: {NAME} --from {saved}" if saved.exists() else ""))
         return interrupted.exit_code
     print(json.dumps(report, indent=1) if options.output == "json" else markdown(report).rstrip())
+    if options.threads and options.output == "table":
+        print("\n" + threads.markdown(report["load"].get("threads", []) if "load" in report else []).rstrip())
     return 1 if report["failures"] or any(report["records_missing_or_double"].values()) else 0
 
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from launcher import LaunchError, free_base_port
 
-from . import install, interruption, machine
-from .clusters import Cluster, Floe, Floor, Kafka, Nats
+from . import install, interruption, machine, volumes
+from .clusters import Children, Cluster, DefaultFloe, Floe, Floor, Kafka, Nats
 from .systems import FLOES, NATS
 from .tools import ToolFailed
 
@@ -67,10 +67,10 @@ class Testbed:
     def versions(self, systems: Sequence[str]) -> dict[str, str]:
         return {system: self._versions[system] for system in systems if system in self._versions}
 
-    def _new(self, system: str, port: int) -> Cluster:
+    def _new(self, system: str, port: int, on_volumes: bool = False) -> Cluster:
         directory = self.home / system
         if system in FLOES:
-            return Floe(system, self.floes[system], directory, port)
+            return (DefaultFloe if on_volumes else Floe)(system, self.floes[system], directory, port)
         if system in NATS:
             return Nats(system, self.nats, directory, port)
         if system == "floor":
@@ -78,12 +78,12 @@ class Testbed:
         return Kafka(self.classpath, directory, port)
 
     @contextlib.contextmanager
-    def cluster(self, system: str) -> Iterator[Cluster]:
+    def cluster(self, system: str, on_volumes: bool = False) -> Iterator[Cluster]:
         """A cluster that is not started yet. Only the logs of its nodes remain afterwards."""
         # A run that was killed may have left nodes and data.
         self._new(system, self.base_ports[0]).delete()
         try:
-            cluster = self._new(system, free_base_port(self.base_ports))
+            cluster = self._new(system, free_base_port(self.base_ports), on_volumes)
         except LaunchError as error:
             raise install.Unavailable(f"{error}; choose others with --base-port") from error
         try:
@@ -102,3 +102,13 @@ class Testbed:
             cluster.prepare()
             cluster.start()
             yield cluster
+
+    @contextlib.contextmanager
+    def started_on_volumes(self, system: str) -> Iterator[tuple[Cluster, dict[int, volumes.Volume]]]:
+        with volumes.mounted(self.home) as mounted, self.cluster(system, on_volumes=True) as cluster:
+            assert isinstance(cluster, Children)
+            for node, volume in mounted.items():
+                cluster.place_data(node, volume.data)
+            cluster.prepare()
+            cluster.start()
+            yield cluster, mounted

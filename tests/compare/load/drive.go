@@ -87,6 +87,7 @@ func drive(one producer, index int, begin time.Duration, acks *latencies, counts
 		if lost {
 			counts.unanswered.Add(1)
 		}
+		acks.endRequest(sent.due, now())
 		<-slots
 	}
 }

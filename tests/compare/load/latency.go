@@ -37,6 +37,21 @@ type latencies struct {
 	mutex   sync.Mutex
 	batches int
 	all     []time.Duration
+	// The requests that ended in the interval, and the longest wait of any that overlapped it, even if it failed.
+	requests int
+	longest  time.Duration
+}
+
+// endRequest records a request that was acknowledged, refused or given up.
+func (l *latencies) endRequest(due, ended time.Duration) {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	if l.contains(ended) {
+		l.requests++
+	}
+	if ended >= l.from() {
+		l.longest = max(l.longest, ended-due)
+	}
 }
 
 func (l *latencies) add(due time.Duration, batches int) {

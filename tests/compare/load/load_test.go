@@ -25,6 +25,28 @@ func TestPatchedCRCEqualsComputedCRC(t *testing.T) {
 	}
 }
 
+func TestLongestWaitIncludesRequestsThatOverlapTheInterval(t *testing.T) {
+	waits := &latencies{interval: &interval{}}
+	waits.set(100, 10)
+	for _, step := range []struct{ due, ended, longest time.Duration }{{0, 99, 0}, {80, 101, 21}, {109, 139, 30}} {
+		if waits.endRequest(step.due, step.ended); waits.longest != step.longest {
+			t.Errorf("the longest wait is %d after %v", waits.longest, step)
+		}
+	}
+	if waits.requests != 1 {
+		t.Errorf("%d requests ended in the interval", waits.requests)
+	}
+}
+
+func TestThreadsAreGroupedByName(t *testing.T) {
+	started := parseStat("7 (a (b)-12) S 1 1 1 0 -1 0 0 0 0 0 150 50 0 0")
+	first := map[string]thread{"1": {"a (b)-1", 5}, "2": {"idle", 3}, "3": {"exited", 1}}
+	last := map[string]thread{"1": {"a (b)-1", 6}, "2": {"idle", 3}, "7": started}
+	if groups := groupThreads(first, last, 4); len(groups) != 1 || groups["a (b)"] != (threadGroup{2, 0.75, 0.5}) {
+		t.Errorf("wrong groups: %v", groups)
+	}
+}
+
 func TestVerifyAllowsOnlyBatchesWithUnknownOutcome(t *testing.T) {
 	counts := newLedger(1)
 	counts.partitions[0].sent.Store(10)

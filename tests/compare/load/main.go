@@ -118,6 +118,9 @@ func main() {
 
 	out.addMeasurements(acks, first, last)
 	out.addCounts(counts, before, to.endOffsets())
+	if !*isNats && !*isFloor {
+		out.Elections = kafka.elections()
+	}
 	out.BacklogMBPerS = float64(readBytes) / 1e6 / out.Seconds
 	if *readers > 0 {
 		groups.await(counts.acknowledged() * int64(*records))

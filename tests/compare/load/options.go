@@ -16,8 +16,8 @@ const (
 	// A paced connection sends regardless of responses, up to this number of requests in flight.
 	pacedWindow = 256
 	setupLimit  = 90 * time.Second
-	// After the run, a request counts as unanswered if its response takes longer than this.
-	drainLimit = 20 * time.Second
+	// After the run, a request counts as unanswered if its response takes longer than a client's default timeout.
+	drainLimit = 30 * time.Second
 )
 
 var (
@@ -40,6 +40,7 @@ var (
 	warm       = flag.Float64("warm", 3, "seconds of load before the measurement")
 	seconds    = flag.Float64("seconds", 10, "seconds of measurement; the time limit with -fill or -catch-up")
 	pids       = flag.String("pids", "", "comma-separated ids of the processes whose CPU time and memory are reported")
+	devices    = flag.String("devices", "", "comma-separated names of the block devices whose writes are reported")
 
 	keys     = flag.Int("keys", 0, "use this many distinct keys in an existing topic, with one connection per partition")
 	writes   = flag.Int("writes", 0, "with -keys: end before the write with this number")

@@ -18,6 +18,13 @@ type result struct {
 	NodeCores     float64  `json:"node_cores"`
 	ClientCores   float64  `json:"client_cores"`
 	StolenShare   float64  `json:"stolen_share"`
+	RequestsPerS  float64  `json:"requests_per_s"`
+	// Unlike Max, this includes requests that failed or began during the warm-up.
+	LongestWait float64 `json:"longest_wait_s"`
+	// The totals of all -devices.
+	WrittenMBPerS float64                `json:"written_mb_per_s"`
+	WritesPerS    float64                `json:"writes_per_s"`
+	Threads       map[string]threadGroup `json:"threads"`
 
 	// These include the warm-up. A request has failed if the response reports an error for any of its batches.
 	Requests        int64            `json:"requests"`
@@ -28,6 +35,9 @@ type result struct {
 	Verified        bool             `json:"offsets_verified"`
 	Missing         int64            `json:"records_missing"`
 	Surplus         int64            `json:"records_surplus"`
+	AcknowledgedMB  float64          `json:"acknowledged_mb"`
+	// The growth of the partitions' leader epochs, which includes transfers of leadership.
+	Elections int `json:"elections"`
 
 	// The nodes' resident bytes before the topic is created, before the producers connect, and after the last response.
 	MemoryAtStart          int `json:"memory_at_start"`
@@ -43,6 +53,9 @@ func (r *result) addMeasurements(acks *latencies, first, last usage) {
 	r.P50, r.P99, r.Max = acks.percentileMs(50), acks.percentileMs(99), acks.percentileMs(100)
 	elapsed := (last.at - first.at).Seconds()
 	r.NodeCores, r.ClientCores = (last.nodes-first.nodes)/elapsed, (last.own-first.own)/elapsed
+	r.RequestsPerS, r.LongestWait = float64(acks.requests)/r.Seconds, acks.longest.Seconds()
+	r.WrittenMBPerS, r.WritesPerS = (last.writtenBytes-first.writtenBytes)/1e6/elapsed, (last.writes-first.writes)/elapsed
+	r.Threads = groupThreads(first.threads, last.threads, elapsed)
 	if batchesPerS > 0 && *pids != "" {
 		r.CPUPerBatch = new(r.NodeCores / batchesPerS * 1e6)
 	}
@@ -54,6 +67,7 @@ func (r *result) addMeasurements(acks *latencies, first, last usage) {
 func (r *result) addCounts(counts *ledger, before, after []int64) {
 	r.Requests, r.Failed, r.Unanswered = counts.requests.Load(), counts.failed.Load(), counts.unanswered.Load()
 	r.LostConnections, r.Errors = counts.lostConnections.Load(), counts.errors
+	r.AcknowledgedMB = float64(counts.acknowledged()) * float64(*records**size) / 1e6
 	r.Verified = after != nil
 	r.Missing, r.Surplus = counts.verify(before, after, int64(*records))
 }

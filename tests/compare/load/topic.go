@@ -24,6 +24,8 @@ type kafkaTopic struct {
 	led     map[string][]int32
 	batch   batch
 	counts  *ledger
+	// The sum of the leader epochs of all partitions.
+	epochs int
 }
 
 func newClient(options ...kgo.Opt) *kgo.Client {
@@ -74,15 +76,24 @@ func (t *kafkaTopic) findLeaders() error {
 	for _, broker := range metadata.Brokers {
 		addresses[broker.NodeID] = net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port)))
 	}
-	leaders := make([]string, *partitions)
+	leaders, epochs := make([]string, *partitions), 0
 	for _, partition := range metadata.Topics[0].Partitions {
 		leaders[partition.Partition] = addresses[partition.Leader]
+		epochs += int(partition.LeaderEpoch)
 	}
 	if slices.Contains(leaders, "") {
 		return errors.New("a partition has no leader")
 	}
 	t.setLeaders(leaders)
+	t.epochs = epochs
 	return nil
+}
+
+// elections returns by how much the leader epochs have grown since the leaders were last looked up.
+func (t *kafkaTopic) elections() int {
+	before := t.epochs
+	retry("waiting for the partition leaders", t.findLeaders)
+	return t.epochs - before
 }
 
 func (t *kafkaTopic) setLeaders(leaders []string) {

@@ -1,4 +1,4 @@
-// CPU time and memory, as the kernel reports them in /proc.
+// CPU time, memory and disk writes, as the kernel reports them in /proc and /sys.
 
 package main
 
@@ -13,13 +13,23 @@ import (
 // The unit of CPU time in /proc (USER_HZ).
 const ticksPerSecond = 100
 
+// The unit of sizes in /sys/class/block, whatever the device.
+const sectorBytes = 512
+
 type usage struct {
 	at time.Duration
 	// CPU seconds of the nodes, of this program, of all cores including idle time, and stolen by the hypervisor.
 	nodes, own, machine, stolen float64
+	// The totals of all -devices.
+	writtenBytes, writes float64
+	threads              map[string]thread
 }
 
-func nodeIDs() []string { return strings.FieldsFunc(*pids, func(r rune) bool { return r == ',' }) }
+func commaSeparated(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
+}
+
+func nodeIDs() []string { return commaSeparated(*pids) }
 
 func readText(path string) string { return string(must(os.ReadFile(path))) }
 
@@ -33,10 +43,14 @@ func sumOfTicks(fields []string) (seconds float64) {
 func readUsage() usage {
 	u := usage{at: now()}
 	for _, pid := range nodeIDs() {
-		stat := readText("/proc/" + pid + "/stat")
-		// The fields utime and stime. The command name before them may contain spaces.
-		u.nodes += sumOfTicks(strings.Fields(stat[strings.LastIndex(stat, ")")+1:])[11:13])
+		u.nodes += parseStat(readText("/proc/" + pid + "/stat")).seconds
 	}
+	for _, device := range commaSeparated(*devices) {
+		fields := strings.Fields(readText("/sys/class/block/" + device + "/stat"))
+		u.writes += must(strconv.ParseFloat(fields[4], 64))
+		u.writtenBytes += must(strconv.ParseFloat(fields[6], 64)) * sectorBytes
+	}
+	u.threads = readThreads()
 	var own syscall.Rusage
 	check(syscall.Getrusage(syscall.RUSAGE_SELF, &own))
 	u.own = float64(own.Utime.Nano()+own.Stime.Nano()) / 1e9

@@ -1,0 +1,91 @@
+"""The workloads in which each node has its own slow volume, in the order of the table.
+
+Throughput counts only the values of acknowledged records. Written bytes are counted at the block devices, so they
+include journals, indexes and the file system's metadata. The CPU is not meant to be the limit, so the time that the
+host steals is reported, and does not cause a repetition.
+"""
+
+import time
+
+from . import machine
+from .clusters import DefaultFloe, Kafka, running_nodes, wait_until
+from .load_report import Figure
+from .load_turn import Attempt
+from .load_workloads import LARGE_BATCHES, REPLICAS, SMALL_BATCHES, LoadWorkload, Measure
+from .systems import BROKERS
+from .volumes import MB_PER_S
+
+RECOVERING_NODE, RECOVERY_LIMIT_S = 3, 600
+# The clock starts when the volume has received this share of the backlog, which excludes the start of the process.
+UNTIMED_SHARE = 0.25
+
+
+def _figures(mb_per_s: float, written_mb_per_s: float) -> list[Figure]:
+    """Both arguments are those of one node."""
+    return [
+        Figure("throughput", "MB/s", mb_per_s),
+        Figure("share of the volume's rate", "%", 100 * mb_per_s / MB_PER_S),
+        Figure("written per byte of a replica", "bytes", written_mb_per_s / mb_per_s if mb_per_s else None),
+    ]
+
+
+def _stolen(share: float) -> Figure:
+    return Figure("stolen CPU time", "%", round(100 * share))
+
+
+def flood(options: str) -> Measure:
+    def measure(attempt: Attempt) -> list[Figure]:
+        devices = ",".join(volume.device for volume in attempt.volumes.values())
+        result = attempt.load(f"{options} -devices {devices}", is_timed=False)
+        return [
+            *_figures(result["mb_per_s"], result["written_mb_per_s"] / REPLICAS),
+            Figure("longest wait", "s", result["longest_wait_s"]),
+            Figure("elections", "count", result["elections"]),
+            _stolen(result["stolen_share"]),
+        ]
+
+    return measure
+
+
+def recovery(attempt: Attempt) -> list[Figure]:
+    """A node of an idle cluster restarts, and copies what its volume could write in half of a measurement's time."""
+    cluster, volume = attempt.cluster, attempt.volumes[RECOVERING_NODE]
+    assert isinstance(cluster, DefaultFloe | Kafka)
+
+    def await_stored(mb: float) -> None:
+        def has_caught_up() -> bool:
+            running_nodes(cluster)
+            return cluster.has_caught_up(RECOVERING_NODE, mb)
+
+        wait_until(has_caught_up, f"node {RECOVERING_NODE} has caught up", RECOVERY_LIMIT_S)
+        machine.settle(volume.data)
+
+    stored_mb = attempt.load(LARGE_BATCHES, warm=0, seconds=attempt.warm, is_timed=False)["acknowledged_mb"]
+    await_stored(stored_mb)
+    cluster.stop(RECOVERING_NODE)
+    fill = f"{LARGE_BATCHES} -fill {MB_PER_S * attempt.seconds / 2 / 1000}"
+    missing_mb = attempt.load(fill, warm=0, seconds=RECOVERY_LIMIT_S, is_timed=False, stopped=1)["acknowledged_mb"]
+    for each in attempt.volumes.values():
+        machine.settle(each.data)
+
+    before_mb = volume.written_mb()
+    cluster.start()
+    wait_until(lambda: volume.written_mb() - before_mb >= UNTIMED_SHARE * missing_mb, "the recovery is under way")
+    began, began_mb, stolen_s = time.monotonic(), volume.written_mb(), machine.stolen_s()
+    await_stored(stored_mb + missing_mb)
+    seconds, ended_mb = time.monotonic() - began, volume.written_mb()
+    # An idle volume saves up for a burst of two seconds' worth of writes, which a longer recovery could not sustain.
+    written_mb_per_s = min(MB_PER_S, (ended_mb - began_mb) / seconds)
+    mb_per_s = written_mb_per_s * missing_mb / (ended_mb - before_mb)
+    return [*_figures(mb_per_s, written_mb_per_s), _stolen(machine.stolen_share(stolen_s, seconds))]
+
+
+DISK_WORKLOADS = tuple(
+    LoadWorkload(f"disk-{key}", title, measure, BROKERS, needs_new_cluster=True, needs_volumes=True)
+    for key, title, measure in (
+        ("500k-12", "500 KiB batches, 12 partitions", flood(LARGE_BATCHES)),
+        ("15k-12", "15 KiB batches, 12 partitions", flood(f"{SMALL_BATCHES} -spread 4")),
+        ("15k-1000", "15 KiB batches, 1,000 partitions", flood(f"{SMALL_BATCHES} -spread 16 -partitions 1000")),
+        ("recovery", "recovery of a replica", recovery),
+    )
+)
