@@ -221,6 +221,30 @@ impl Spawn {
         }
     }
 
+    /// Calls `work` for all `items` at the same time, and returns them in any order. The calling thread takes one item
+    /// and blocks until all are done. Without [threads of its own](Self::with_blocking_threads), it takes them all.
+    pub fn for_each_blocking<T: Send + 'static>(
+        &self,
+        mut items: Vec<T>,
+        work: impl Fn(&mut T) + Clone + Send + 'static,
+    ) -> Vec<T> {
+        let (done, finished) = std::sync::mpsc::sync_channel(items.len());
+        if let Some(runtime) = self.pool.as_ref().and_then(|pool| pool.0.as_ref()) {
+            for mut item in items.drain(items.len().min(1)..) {
+                let (work, done) = (work.clone(), done.clone());
+                // The channel joins the call, and its receiver outlives it.
+                drop(runtime.spawn_blocking(move || {
+                    work(&mut item);
+                    drop(done.send(item));
+                }));
+            }
+        }
+        drop(done);
+        items.iter_mut().for_each(work);
+        items.extend(finished);
+        items
+    }
+
     /// Drives `machine` until it is done: on a thread called `name`, or in virtual time.
     ///
     /// # Errors

@@ -39,6 +39,9 @@ pub struct JournalConfig {
     /// Produce requests are refused when free disk space drops below this value, which leaves space
     /// for data that was already accepted.
     pub disk_reserve_bytes: u64,
+    /// A partition that appends this much during one journal write has these entries written only to its segment, from
+    /// feature level 12 on. While the disk is saturated, an eighth is enough.
+    pub write_through_bytes: u64,
     /// Whether to fill journal segments with zeros before they are used. Disabled only in tests.
     pub prewrite: bool,
     /// The longest time before applied entries are synced to partition segments.
@@ -73,6 +76,7 @@ impl Default for JournalConfig {
             tail_bytes: 256 * MIB,
             uncommitted_group_bytes: 8 * MIB,
             disk_reserve_bytes: 256 * MIB,
+            write_through_bytes: MIB / 4,
             prewrite: true,
             checkpoint_interval_ms: 30_000,
             segment_files_open: 512,

@@ -4,7 +4,8 @@
 //! Sharing the journal lets one sync cover the appends of many partitions. An entry is first
 //! written to the journal and stays readable in the in-memory *tail*. Once it is committed and
 //! locally durable, it is copied to its group's partition segment. A periodic checkpoint syncs the
-//! partition segments so that journal segments can be reused.
+//! partition segments so that journal segments can be reused. Large entries skip the first copy: they
+//! are *written through* to their partition segment, and the journal only refers to them.
 //!
 //! Terms used in this crate:
 //! - A *group* is a Raft group, never a consumer group.
@@ -36,6 +37,7 @@ mod segment;
 mod shared;
 mod tools;
 mod wal;
+mod write_through;
 
 pub use compacted::cleaner::{CleanerPass, CleanerRequest, CleanerStep};
 pub use compacted::status::{CompactionStatus, DirtyRange, FinishedPass};

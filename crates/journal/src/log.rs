@@ -5,6 +5,7 @@ pub(crate) mod handle;
 pub(crate) mod healing;
 pub(crate) mod position;
 pub(crate) mod read;
+mod reappend;
 pub(crate) mod renewal;
 pub(crate) mod start;
 pub(crate) mod state;

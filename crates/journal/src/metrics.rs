@@ -19,6 +19,8 @@ pub struct JournalMetrics {
     /// Bytes written to files outside the journal: partition segments, state machine snapshots and checkpoint
     /// files.
     pub segment_bytes_written: u64,
+    /// Bytes of entries that were written only to their partition segment, and not to the journal.
+    pub bytes_written_once: u64,
     /// Bundles written.
     pub bundles_written: u64,
     /// Frames written.
@@ -60,6 +62,9 @@ pub(crate) struct Counters {
     pub(crate) syncs: AtomicU64,
     pub(crate) journal_bytes_written: AtomicU64,
     pub(crate) segment_bytes_written: AtomicU64,
+    /// What the journal writer, as opposed to the background worker, has written to partition segments.
+    pub(crate) bytes_written_through: AtomicU64,
+    pub(crate) bytes_written_once: AtomicU64,
     pub(crate) bundles_written: AtomicU64,
     pub(crate) frames_written: AtomicU64,
     pub(crate) checkpoints: AtomicU64,
@@ -78,6 +83,8 @@ impl Counters {
             syncs: AtomicU64::new(0),
             journal_bytes_written: AtomicU64::new(0),
             segment_bytes_written: AtomicU64::new(0),
+            bytes_written_through: AtomicU64::new(0),
+            bytes_written_once: AtomicU64::new(0),
             bundles_written: AtomicU64::new(0),
             frames_written: AtomicU64::new(0),
             checkpoints: AtomicU64::new(0),
@@ -108,7 +115,8 @@ impl Counters {
         JournalMetrics {
             syncs: get(&self.syncs),
             journal_bytes_written: get(&self.journal_bytes_written),
-            segment_bytes_written: get(&self.segment_bytes_written),
+            segment_bytes_written: self.segment_bytes() + get(&self.bytes_written_through),
+            bytes_written_once: get(&self.bytes_written_once),
             bundles_written: get(&self.bundles_written),
             frames_written: get(&self.frames_written),
             checkpoints: get(&self.checkpoints),

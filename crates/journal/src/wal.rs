@@ -6,6 +6,7 @@ pub(crate) mod bundle_encoder;
 pub(crate) mod file;
 pub(crate) mod file_header;
 pub(crate) mod frame;
+mod pace;
 pub(crate) mod prewriter;
 pub(crate) mod queue;
 pub(crate) mod space;

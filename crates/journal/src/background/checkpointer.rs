@@ -119,9 +119,14 @@ impl Checkpointer {
         let Some(id) = self.latest.take().filter(is_large) else {
             return Ok(false);
         };
+        self.sync_now(node, id).map(|_| true)
+    }
+
+    /// Syncs the files of one group. Returns whether none of them is left unsynced.
+    pub(crate) fn sync_now(&mut self, node: &Node, id: RaftGroupId) -> Result<bool, IoFailure> {
         self.sync_new_dirs(node)?;
         self.sync(node, &[id])?;
-        Ok(true)
+        Ok(!self.dirty.contains_key(&id))
     }
 
     /// Syncs the directory that contains the Raft groups' directories, if a group directory was newly created. The
@@ -165,7 +170,7 @@ impl Checkpointer {
     /// Takes the groups that the next step of the running checkpoint syncs. While segment writes keep up, that is one
     /// group, so that journal writes do not queue behind a burst of syncs.
     fn next_to_sync(&mut self, node: &Node) -> Vec<RaftGroupId> {
-        let count = match node.budget.is_backlogged() {
+        let count = match is_late(node) {
             true => GROUPS_PER_STEP_BACKLOG,
             false => 1,
         };
@@ -265,6 +270,12 @@ impl Checkpointer {
     }
 }
 
+/// Whether the memory or the journal fills up faster than segment writes and checkpoints free it.
+pub(crate) fn is_late(node: &Node) -> bool {
+    let usage = node.space.usage();
+    node.budget.is_backlogged() || usage.sealed > usage.max / 4
+}
+
 /// Sets the `damage_recorded` flag of each Raft group that is listed as damaged in `image`, the checkpoint file
 /// that has just become durable.
 fn note_recorded(node: &Node, image: &CheckpointImage) {
@@ -354,7 +365,8 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(IoFailure::write(&path, error)),
         };
-        file.sync_data()
+        group
+            .sync_file(node, &*file, &path)
             .map_err(|error| IoFailure::sync(&path, error))?;
         Counters::add(&node.counters.checkpoint_syncs, 1);
         if !is_cached {

@@ -64,13 +64,19 @@ pub(crate) fn clean(
         Err(error) => return Err(error),
     };
     let needless = |name: &str| match parse_name(name) {
-        Some((index, FileKind::Log | FileKind::Index | FileKind::Gaps)) => index < first_kept,
+        Some((index, FileKind::Log | FileKind::Index | FileKind::Gaps | FileKind::Uncommitted)) => {
+            index < first_kept
+        }
         Some((index, FileKind::State)) => index < first_state && index > LogIndex(0),
         None => false,
     };
     let mut gone = entries.iter().filter(|entry| needless(&entry.name));
     let held = reclaimer.hold(&*node.vfs, &dir, gone.clone().take(FILES_PER_STEP));
     for entry in gone.by_ref().take(FILES_PER_STEP) {
+        if matches!(parse_name(&entry.name), Some((_, FileKind::Uncommitted))) {
+            // Its segment is listed earlier, and must not come back without the marker after a power failure.
+            sync_dir(node, &dir)?;
+        }
         node.vfs.remove_file(&dir.join(&entry.name))?;
         // Evict the file from the cache of open files only after deleting it. Before the deletion, a concurrent
         // reader could open the file and cache it again.
@@ -104,15 +110,19 @@ pub(crate) fn reclaim(
     reclaimer: &mut Reclaimer,
 ) -> io::Result<()> {
     if !held.is_empty() {
-        // Report a failed sync as a generic error. A "disk full" error would be retried, but a failed sync must
-        // stop the node's storage permanently.
-        node.vfs.sync_dir(dir).map_err(|error| match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => io::Error::other(error),
-            _ => error,
-        })?;
+        sync_dir(node, dir)?;
         reclaimer.queue(held);
     }
     Ok(())
+}
+
+/// Reports a failed sync as a generic error. A "disk full" error would be retried, but a failed sync must stop the
+/// node's storage permanently.
+fn sync_dir(node: &Node, dir: &Path) -> io::Result<()> {
+    node.vfs.sync_dir(dir).map_err(|error| match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => io::Error::other(error),
+        _ => error,
+    })
 }
 
 /// Removes all files of a deleted group. The group directory is removed last, so that after a crash

@@ -39,6 +39,8 @@ pub(crate) struct BackgroundQueue {
 #[derive(Default)]
 struct Inner {
     dirty: VecDeque<DirtyRaftGroup>,
+    /// The groups that wait to be prepared for write-through, each at most once.
+    unprepared: VecDeque<Arc<RaftGroupCore>>,
     files: VecDeque<FileWork>,
     checkpoint_wanted: bool,
     journal_space_wanted: bool,
@@ -96,6 +98,15 @@ impl BackgroundQueue {
 
     pub(crate) fn pop_dirty(&self) -> Option<DirtyRaftGroup> {
         self.inner.lock().dirty.pop_front()
+    }
+
+    pub(crate) fn push_unprepared(&self, group: Arc<RaftGroupCore>) {
+        self.inner.lock().unprepared.push_back(group);
+        self.wake.wake();
+    }
+
+    pub(crate) fn pop_unprepared(&self) -> Option<Arc<RaftGroupCore>> {
+        self.inner.lock().unprepared.pop_front()
     }
 
     pub(crate) fn push_files(&self, work: FileWork) {

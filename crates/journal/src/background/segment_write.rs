@@ -17,7 +17,7 @@ use floe_record::Entry;
 
 use crate::Damage;
 use crate::background::direct_write::DirectWriter;
-use crate::io_failure::is_read_fault;
+use crate::io_failure::{IoFailure, is_read_fault};
 use crate::log::core::RaftGroupCore;
 use crate::log::healing::suspects::GroupFile;
 use crate::log::position::LogPosition;
@@ -31,8 +31,11 @@ use crate::segment::reader::{ScanError, scan};
 use crate::segment::sparse_index::{IndexPoint, IndexWalk, SparseIndex};
 use crate::segment::state_file;
 use crate::shared::Node;
+use crate::write_through::preparation::trim;
+use crate::write_through::state::Prerequisite;
 
 /// The outcome of one write step for a group.
+#[derive(Default)]
 pub(crate) struct WriteOutcome {
     /// Files with new bytes, to be synced by the next checkpoint.
     pub(crate) files: Vec<String>,
@@ -66,6 +69,10 @@ enum Plan {
     Fill(LogIndex, IndexWalk, Range<u64>),
     Roll(RollPlan),
     Write(WritePlan),
+    /// These three are the [`Prerequisite`]s of the same names.
+    Count(WritePlan),
+    Return,
+    Trim,
 }
 
 struct RollPlan {
@@ -93,32 +100,56 @@ pub(crate) fn write_chunk(
     node: &Node,
     group: &Arc<RaftGroupCore>,
     direct: &mut DirectWriter,
-) -> io::Result<WriteOutcome> {
+) -> Result<WriteOutcome, IoFailure> {
     let plan = {
-        let state = group.lock();
+        let mut state = group.lock();
         let is_cached = state.cache_use.is_worthwhile(node);
-        plan(&state, node.budget.chunk_bytes(), is_cached)
+        let plan = plan(&state, node.budget.chunk_bytes(), is_cached);
+        if matches!(plan, Plan::Write(_)) {
+            (state.through.is_copying, state.through.cursor) = (true, None);
+        } else if matches!(plan, Plan::Return) {
+            let from = state.written.next_index();
+            group.return_to_journal(node, &mut state, from);
+        }
+        plan
     };
-    match plan {
-        Plan::Nothing => Ok(WriteOutcome {
-            files: Vec::new(),
-            new_names: false,
-            new_dir: false,
-            bytes: 0,
-            more: false,
-        }),
+    let outcome = match plan {
+        Plan::Nothing | Plan::Return => Ok(WriteOutcome::default()),
+        Plan::Trim => {
+            trim(node, group)?;
+            Ok(WriteOutcome {
+                more: true,
+                ..WriteOutcome::default()
+            })
+        }
         Plan::Fill(first_index, walk, gap) => carry_out_fill(node, group, first_index, walk, gap),
         Plan::Roll(roll) => carry_out_roll(node, group, &roll),
-        Plan::Write(write) => carry_out_write(node, group, &write, direct),
-    }
+        Plan::Count(write) => Ok(count_as_written(node, group, &write, 0)),
+        Plan::Write(write) => {
+            let written = carry_out_write(node, group, &write, direct);
+            group.lock().through.is_copying = false;
+            written
+        }
+    };
+    outcome.map_err(|error| IoFailure::write(&node.group_dir(group.id), error))
 }
 
 fn plan(state: &LogState, chunk_bytes: u64, is_cached: bool) -> Plan {
-    if !state.has_work() {
-        return Plan::Nothing;
+    match state.prerequisite() {
+        _ if !state.has_work() => return Plan::Nothing,
+        Some(Prerequisite::Count(end)) => {
+            return Plan::Count(write_plan(state, end, u64::MAX, is_cached));
+        }
+        Some(Prerequisite::Return) => return Plan::Return,
+        Some(Prerequisite::Trim) => return Plan::Trim,
+        Some(Prerequisite::Wait) => return Plan::Nothing,
+        None => {}
     }
-    if let Some(roll) = state.segments.rolls.front()
-        && state.written.next_index() >= roll.after.next_index()
+    if let Some(roll) = state
+        .segments
+        .rolls
+        .front()
+        .filter(|_| state.is_roll_reached())
     {
         if let Some(fill) = fill_plan(state) {
             return fill;
@@ -130,10 +161,15 @@ fn plan(state: &LogState, chunk_bytes: u64, is_cached: bool) -> Plan {
             epoch: state.writer_epoch(),
         });
     }
-    let end = match state.segments.rolls.front() {
-        Some(roll) => roll.after.next_index().min(state.writable_end()),
-        None => state.writable_end(),
-    };
+    Plan::Write(write_plan(
+        state,
+        state.copyable_end(),
+        chunk_bytes,
+        is_cached,
+    ))
+}
+
+fn write_plan(state: &LogState, end: LogIndex, chunk_bytes: u64, is_cached: bool) -> WritePlan {
     let (mut bytes, mut entries) = (0, Vec::new());
     for slot in state.tail.from(state.written.next_index()) {
         if slot.entry.index >= end || bytes >= chunk_bytes {
@@ -143,13 +179,12 @@ fn plan(state: &LogState, chunk_bytes: u64, is_cached: bool) -> Plan {
         entries.push(slot.entry.clone());
     }
     let next = entries.last().map(|last| last.index.next());
-    let growing = state.segments.list.last();
-    let growing = growing.filter(|last| !last.sealed && last.end.id == state.written.id);
+    let growing = state.active_segment();
     let (first, len_bytes, max_timestamp_ms) = growing
         .map_or((state.written, SEGMENT_HEADER_BYTES, i64::MIN), |last| {
             (last.first, last.len_bytes, last.max_timestamp_ms)
         });
-    Plan::Write(WritePlan {
+    WritePlan {
         first,
         is_new: growing.is_none(),
         len_bytes,
@@ -158,7 +193,7 @@ fn plan(state: &LogState, chunk_bytes: u64, is_cached: bool) -> Plan {
         is_cut_short: next < Some(state.writable_end()) || !state.segments.rolls.is_empty(),
         is_cached,
         epoch: state.writer_epoch(),
-    })
+    }
 }
 
 /// Plans a scan of the part of the active segment that its sparse index does not cover yet. Returns `None` if the
@@ -229,11 +264,8 @@ fn carry_out_fill(
     }
     state.segments.fill_gap(first_index, walk);
     Ok(WriteOutcome {
-        files: Vec::new(),
-        new_names: false,
-        new_dir: false,
-        bytes: 0,
         more: state.has_work(),
+        ..WriteOutcome::default()
     })
 }
 
@@ -254,6 +286,13 @@ fn carry_out_roll(
         io::Result::Ok(())
     };
     if let Some((summary, index)) = &roll.sealed {
+        match node
+            .vfs
+            .remove_file(&dir.join(file_name(summary.first_index, FileKind::Uncommitted)))
+        {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
         let content = index_file::encode(group.id, summary, index);
         write(file_name(summary.first_index, FileKind::Index), &content)?;
     }
@@ -329,7 +368,21 @@ fn carry_out_write(
         segment.file.write_vectored_at(&mut slices, at)?;
     }
     Counters::add(&node.counters.segment_bytes_written, bytes);
+    Ok(count_as_written(
+        node,
+        group,
+        write,
+        if is_direct { 0 } else { bytes },
+    ))
+}
 
+/// Makes the entries of `write` readable from their segment. `cached_bytes` of them are only in the page cache.
+fn count_as_written(
+    node: &Node,
+    group: &Arc<RaftGroupCore>,
+    write: &WritePlan,
+    cached_bytes: u64,
+) -> WriteOutcome {
     let mut state = group.lock();
     let mut freed_bytes = 0;
     let mut queue = false;
@@ -344,13 +397,13 @@ fn carry_out_write(
         node.budget.queue(group);
     }
     node.budget.enforce();
-    Ok(WriteOutcome {
-        files: vec![file_name(first_index, FileKind::Log)],
+    WriteOutcome {
+        files: vec![file_name(write.first.next_index(), FileKind::Log)],
         new_names: write.is_new,
         new_dir: write.is_new && !group.dir_is_durable(),
-        bytes: if is_direct { 0 } else { bytes },
+        bytes: cached_bytes,
         more,
-    })
+    }
 }
 
 /// Advances `written` past the entries of `write`. Returns the number of bytes that can now be

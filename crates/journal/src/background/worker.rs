@@ -5,7 +5,7 @@
 //! timer, so idle partitions cost no CPU time.
 //!
 //! Invariants:
-//! - Only this worker writes partition segments and checkpoint images.
+//! - Only this worker creates, closes and removes partition segments, and writes checkpoint images.
 //! - A write that fails for lack of disk space or file descriptors is retried after a pause. Any
 //!   other I/O error poisons the store.
 
@@ -17,7 +17,7 @@ use std::time::Duration;
 use floe_env::{IoMachine, Step};
 
 use crate::StoreError;
-use crate::background::checkpointer::{Checkpointer, awaits_writes, reappend_oldest};
+use crate::background::checkpointer::{Checkpointer, awaits_writes, is_late, reappend_oldest};
 use crate::background::direct_write::DirectWriter;
 use crate::background::file_removal::{clean, reclaim_group};
 use crate::background::queue::{DirtyRaftGroup, FileWork, PendingWork};
@@ -27,6 +27,7 @@ use crate::compacted::removal::remove_unused;
 use crate::io_failure::IoFailure;
 use crate::node_meta::NodeMeta;
 use crate::shared::Node;
+use crate::write_through::preparation::prepare;
 
 /// The longest time that applied entries wait to be batched into a larger write. The effective
 /// value is capped at half the checkpoint interval.
@@ -41,6 +42,11 @@ const SPACE_CHECK: Duration = Duration::from_millis(10);
 /// How long the disk counts as full after a write fails for lack of space. This exceeds the retry
 /// interval, so that the status does not flap between retries.
 const SPACE_HOLD: Duration = Duration::from_secs(2);
+
+/// While the worker is late, a step writes up to this many chunks or bytes. With one small chunk per step, the memory would
+/// fill up during a checkpoint, whose steps take much longer.
+const LATE_CHUNKS_MAX: usize = 256;
+const LATE_BYTES_MAX: u64 = 16 << 20;
 
 /// The state of the background worker.
 pub(crate) struct BackgroundWorker {
@@ -173,12 +179,39 @@ impl BackgroundWorker {
                 }
                 Ok(())
             }
-            Err(source) => {
-                let path = self.node.group_dir(group.id);
+            Err(failure) => {
                 self.node.work.return_dirty(DirtyRaftGroup { group, since });
-                Err(self.fail(IoFailure::write(&path, source)))
+                Err(self.fail(failure))
             }
         }
+    }
+
+    fn write_some(&mut self, now: Duration) -> Result<(), Step> {
+        let limit_bytes = self.node.counters.segment_bytes() + LATE_BYTES_MAX;
+        self.write_one(now)?;
+        for _ in 1..LATE_CHUNKS_MAX {
+            let node = &self.node;
+            let is_late =
+                self.checkpointer.is_running() && is_late(node) && node.budget.is_write_due();
+            if !is_late || node.counters.segment_bytes() >= limit_bytes {
+                break;
+            }
+            self.write_one(now)?;
+        }
+        Ok(())
+    }
+
+    /// Takes a step for the next group that waits for write-through. Returns whether there was one.
+    fn prepare_one(&mut self) -> Result<bool, Step> {
+        let Some(group) = self.node.work.pop_unprepared() else {
+            return Ok(false);
+        };
+        let step = prepare(&self.node, &group, &mut self.checkpointer, &mut self.direct);
+        match step {
+            Ok(true) if !self.node.health.is_disk_full() => self.node.work.push_unprepared(group),
+            Ok(_) | Err(_) => group.lock().through.is_preparing = false,
+        }
+        step.map(|_| true).map_err(|failure| self.fail(failure))
     }
 
     fn remove_some(&mut self) -> Result<bool, Step> {
@@ -358,15 +391,21 @@ impl BackgroundWorker {
         }
         let synced = self.checkpointer.sync_large(&self.node);
         let synced = synced.map_err(|failure| self.fail(failure))?;
+        let prepared = !pending.closing && self.prepare_one()?;
         let due = self.is_write_due(now, pending);
         if due {
-            self.write_one(now)?;
+            self.write_some(now)?;
         }
         self.checkpoint(now, pending)?;
         self.note_segment()?;
         // Do not sleep during shutdown. A checkpoint that started before the shutdown must be followed by one more,
         // final checkpoint.
-        let busy = removed || synced || due || self.checkpointer.is_running() || pending.closing;
+        let busy = removed
+            || synced
+            || prepared
+            || due
+            || self.checkpointer.is_running()
+            || pending.closing;
         Ok(if busy { Step::Again } else { self.rest(now) })
     }
 }

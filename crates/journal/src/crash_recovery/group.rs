@@ -23,11 +23,16 @@ use crate::crash_recovery::journal_scan::JournalFile;
 use crate::crash_recovery::replay::{Locator, RaftGroupReplay};
 use crate::crash_recovery::rescue;
 use crate::crash_recovery::segments::{RecoveredSegments, RecoveryMode, recover_segments};
+use crate::io_failure::is_read_fault;
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
 use crate::log::tail::TailSlot;
 use crate::segment::format::{FileKind, file_name};
+use crate::write_through::state::{Excess, Journaled};
 use crate::{Damage, LogKind, OpenError};
+
+/// How often an entry is read from a segment before it counts as unreadable.
+const READ_ATTEMPTS: usize = 3;
 
 /// Journal files opened to read single entries.
 pub(crate) struct SlotFiles<'a> {
@@ -54,14 +59,32 @@ impl<'a> SlotFiles<'a> {
         Ok(file)
     }
 
-    pub(crate) fn read(&self, locator: &Locator) -> io::Result<Option<Entry>> {
-        let file = self.file(locator.slot)?;
-        let mut bytes = vec![0; locator.len as usize];
-        let read = file.read_at(&mut bytes, locator.position)?;
-        bytes.truncate(read);
-        let decoded = Entry::decode(&Bytes::from(bytes)).ok();
-        Ok(decoded.map(|(entry, _)| entry).filter(Entry::verify_bodies))
+    /// Reads an entry of the group whose directory is `dir`. Returns `None` if it is damaged.
+    pub(crate) fn read(&self, dir: &Path, locator: &Locator) -> io::Result<Option<Entry>> {
+        let Some(first_index) = locator.segment else {
+            return read_entry(&*self.file(locator.slot)?, locator);
+        };
+        let path = dir.join(file_name(first_index, FileKind::Log));
+        for _ in 0..READ_ATTEMPTS {
+            match self
+                .vfs
+                .open(&path, OpenMode::READ)
+                .and_then(|file| read_entry(&*file, locator))
+            {
+                Err(error) if is_read_fault(&error) || error.kind() == io::ErrorKind::NotFound => {}
+                read => return read,
+            }
+        }
+        Ok(None)
     }
+}
+
+fn read_entry(file: &dyn VfsFile, locator: &Locator) -> io::Result<Option<Entry>> {
+    let bytes = file.read_vec(locator.len as usize, locator.position)?;
+    let decoded = Entry::decode(&Bytes::from(bytes))
+        .ok()
+        .map(|(entry, _)| entry);
+    Ok(decoded.filter(|entry| locator.matches(entry) && entry.verify_bodies()))
 }
 
 /// Rebuilds the in-memory log state of one Raft group from the group's files and from its records in the journal.
@@ -80,7 +103,7 @@ pub(crate) fn recover_group(
         Some(_) => RecoveryMode::ReadOnly,
         None => mode,
     };
-    let segments = match recover_segments(vfs, dir, image, careful) {
+    let segments = match recover_segments(vfs, dir, replay, careful) {
         // The replica will not run, so its bad blocks must not keep the node from starting.
         Err(error) if damage.is_some() && mode.heals(&error) => RecoveredSegments::none(image),
         found => found.map_err(io)?,
@@ -102,6 +125,9 @@ pub(crate) fn recover_group(
     let compaction_damage = segments.compaction.as_ref().and_then(|found| found.damage);
     state.damage = state.damage.or(compaction_damage);
     state.damage_recorded |= image.damaged && compaction_damage.is_some();
+    if segments.is_untrimmed && state.damage.is_none() {
+        state.through.excess = Excess::Stale;
+    }
     state.recovered_compaction = segments.compaction;
     let may_write = mode != RecoveryMode::ReadOnly;
     if may_write && state.damage.is_none() {
@@ -155,7 +181,7 @@ fn refill_tail(
         let end = state.tail.end();
         let wanted = state.damage.is_none() && index == end.next_index();
         let locator = replay.entries.get(&index).filter(|_| wanted);
-        let read = locator.map_or(Ok(None), |locator| slots.read(locator));
+        let read = locator.map_or(Ok(None), |locator| slots.read(dir, locator));
         let follows = |entry: &Entry| {
             entry.index == end.next_index()
                 && end.id.is_none_or(|id| entry.term >= id.term)
@@ -170,6 +196,9 @@ fn refill_tail(
                 // An entry without a journal location comes from the rescue file. Give it segment number 0, which is
                 // older than any journal segment.
                 slot.journal_seq = Some(locator.map_or(0, |locator| locator.seg_seq));
+                if locator.is_some_and(|locator| locator.segment.is_some()) {
+                    slot.journaled = Journaled::Referenced;
+                }
                 state.tail.push(slot);
             }
             None => {

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 
 use floe_env::{DirLock, Env, Vfs};
-use floe_model::{Incarnation, Level, NodeId, NodeUuid};
+use floe_model::{Incarnation, Level, LogIndex, NodeId, NodeUuid};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
@@ -284,6 +284,7 @@ fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Che
     node.budget.appended(unwritten_bytes);
     node.budget.committed(unwritten_bytes - uncommitted_bytes);
     checkpointer.note(&group, WriteOutcome::unsynced(unsynced));
+    group.return_to_journal(node, &mut group.lock(), LogIndex(0));
     if group.lock().enter_write_queue() {
         node.work.push_dirty(group.clone(), node.clock.now());
     }

@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - Frames are replayed in journal order.
-//! - An APPEND frame only states that an entry exists at its index. A re-append repeats that
+//! - An APPEND or REFERENCE frame only states that an entry exists at its index. A re-append repeats that
 //!   statement from a newer journal position.
 //! - Only `TRUNCATE_FROM`, `LOG_START`, DELETE and RENEW frames remove entries.
 //! - Gaps are allowed during replay, because a re-appended entry appears after entries with higher
@@ -12,20 +12,33 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use floe_model::{LogIndex, RaftGroupId};
+use floe_model::{LogId, LogIndex, RaftGroupId};
+use floe_record::Entry;
 
 use crate::background::checkpoint_image::{CheckpointImage, RaftGroupImage};
 use crate::log::position::LogPosition;
-use crate::wal::frame::{FLAG_RESET, FrameHeader, FrameKind, read_create, read_log_start};
+use crate::wal::frame::{
+    FLAG_RESET, FrameHeader, FrameKind, header_crc, read_create, read_log_start, read_reference,
+};
 use crate::{Damage, LogKind};
 
-/// The location of the most recent copy of a Raft entry in the journal.
+/// The location of the most recent copy of a Raft entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Locator {
     pub(crate) slot: u32,
     pub(crate) seg_seq: u64,
+    /// The first index of the partition segment that holds the entry, if the journal only refers to it.
+    pub(crate) segment: Option<LogIndex>,
     pub(crate) position: u64,
     pub(crate) len: u32,
+    pub(crate) id: LogId,
+    pub(crate) header_crc: u32,
+}
+
+impl Locator {
+    pub(crate) fn matches(&self, entry: &Entry) -> bool {
+        self.id == entry.log_id() && self.header_crc == header_crc(&entry.header_bytes())
+    }
 }
 
 /// The state of one Raft group according to the last checkpoint and the journal records replayed so far.
@@ -99,7 +112,11 @@ impl Replay {
                 self.lost.remove(&id);
                 self.deleted.insert(id);
             }
-            FrameKind::Append | FrameKind::TruncateFrom | FrameKind::Vote | FrameKind::LogStart => {
+            FrameKind::Append
+            | FrameKind::Reference
+            | FrameKind::TruncateFrom
+            | FrameKind::Vote
+            | FrameKind::LogStart => {
                 let known = self.groups.get_mut(&id);
                 if !known.is_some_and(|group| group.frame(frame, payload, locator)) {
                     self.deleted.remove(&id);
@@ -118,9 +135,11 @@ impl Replay {
         match kind {
             FrameKind::Create => true,
             FrameKind::Renew | FrameKind::Delete => false,
-            FrameKind::Append | FrameKind::TruncateFrom | FrameKind::Vote | FrameKind::LogStart => {
-                !self.has_damage
-            }
+            FrameKind::Append
+            | FrameKind::Reference
+            | FrameKind::TruncateFrom
+            | FrameKind::Vote
+            | FrameKind::LogStart => !self.has_damage,
         }
     }
 
@@ -186,20 +205,44 @@ impl RaftGroupReplay {
         }
     }
 
+    /// Whether `entry`, which was found in a segment that may hold uncommitted entries, is known to be committed. The
+    /// file may still have an entry that a truncation has replaced.
+    pub(crate) fn is_committed(&self, entry: &Entry) -> bool {
+        let locator = self.entries.get(&entry.index);
+        // The checkpoint of a damaged group can have an applied index below the synced position.
+        let end = LogIndex(self.image.applied).max(self.image.synced.next_index());
+        entry.index < end && locator.is_none_or(|it| it.matches(entry))
+    }
+
+    /// The last entry that the journal only refers to. The group's files were synced up to its end.
+    pub(crate) fn last_reference(&self) -> Option<&Locator> {
+        self.entries.values().rfind(|it| it.segment.is_some())
+    }
+
+    fn add(&mut self, locator: Locator) {
+        let (image, index) = (&self.image, locator.id.index);
+        if index >= image.start.next_index().max(image.synced.next_index()) {
+            self.entries.insert(index, locator);
+        }
+    }
+
     /// Applies one frame to the group. Returns `false` if the payload is malformed.
     fn frame(&mut self, frame: &FrameHeader, payload: &[u8], locator: Locator) -> bool {
         self.image.applied = self.image.applied.max(frame.applied);
         let index = frame.id.index;
         match frame.kind {
-            FrameKind::Append => {
-                let kept = self
-                    .image
-                    .start
-                    .next_index()
-                    .max(self.image.synced.next_index());
-                if index >= kept {
-                    self.entries.insert(index, locator);
-                }
+            FrameKind::Append => self.add(locator),
+            FrameKind::Reference => {
+                let Some((at, len, header_crc)) = read_reference(payload) else {
+                    return false;
+                };
+                self.add(Locator {
+                    segment: Some(at.first_index),
+                    position: at.position,
+                    len,
+                    header_crc,
+                    ..locator
+                });
             }
             FrameKind::TruncateFrom => {
                 self.entries.split_off(&index);

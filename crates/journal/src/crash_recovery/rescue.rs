@@ -43,7 +43,7 @@ pub(crate) fn write(
     }
     let mut bytes = Vec::new();
     for locator in replay.entries.values() {
-        if let Some(entry) = slots.read(locator).map_err(io)? {
+        if let Some(entry) = slots.read(dir, locator).map_err(io)? {
             entry.encode_into(&mut bytes);
         }
     }

@@ -5,7 +5,9 @@
 //!   group is marked as damaged.
 //! - Beyond that position, valid entries that continue the log were committed and are kept. They
 //!   are rewritten, because they may exist only in the page cache.
-//! - Any remaining bytes are truncated, and those entries are restored from the journal.
+//! - In a segment with an `.uncommitted` marker, the journal must confirm that they were committed.
+//! - The remaining entries are restored from the journal. Their bytes are truncated, unless the
+//!   journal refers to them.
 
 mod closed;
 
@@ -23,6 +25,7 @@ use crate::LogKind;
 use crate::background::checkpoint_image::RaftGroupImage;
 use crate::background::segment_write::note_entry;
 use crate::compacted::recovery::{RecoveredCompaction, recover_compaction};
+use crate::crash_recovery::replay::{Locator, RaftGroupReplay};
 use crate::crash_recovery::write_back::{write_back, write_back_all};
 use crate::io_failure::is_read_fault;
 use crate::log::healing::suspects::{GroupFile, Suspects};
@@ -64,6 +67,8 @@ pub(crate) struct RecoveredSegments {
     pub(crate) terms: TermIndex,
     /// Where written entries end.
     pub(crate) written: LogPosition,
+    /// Whether the last file continues after `written`, because the journal refers to that part.
+    pub(crate) is_untrimmed: bool,
     pub(crate) damage: Option<Damage>,
     pub(crate) compaction: Option<Box<RecoveredCompaction>>,
     pub(crate) suspects: Suspects,
@@ -77,6 +82,7 @@ impl RecoveredSegments {
             states: Vec::new(),
             terms: TermIndex::default(),
             written: image.start,
+            is_untrimmed: false,
             damage: None,
             compaction: None,
             suspects: Suspects::default(),
@@ -88,9 +94,10 @@ impl RecoveredSegments {
 pub(crate) fn recover_segments(
     vfs: &dyn Vfs,
     dir: &Path,
-    image: &RaftGroupImage,
+    replay: &RaftGroupReplay,
     mode: RecoveryMode,
 ) -> io::Result<RecoveredSegments> {
+    let image = &replay.image;
     let entries = match vfs.list(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -116,12 +123,23 @@ pub(crate) fn recover_segments(
             ..RecoveredSegments::none(image)
         },
         skipped: None,
+        replay,
+        last_reference: replay.last_reference(),
+        marked: logs
+            .last()
+            .copied()
+            .filter(|last| named.contains(&(FileKind::Uncommitted, *last))),
     };
     for (nth, first_index) in logs.iter().enumerate() {
         let next = logs.get(nth + 1);
         if next.is_some_and(|next| *next <= image.start.next_index()) {
             found.remove(&[*first_index])?;
         } else if !found.take_or_skip(*first_index, next.copied())? {
+            // The files up to a reference were synced, so a crash cannot have left them incomplete.
+            let is_synced =
+                mode != RecoveryMode::AcceptLoss && found.referenced_bytes(*first_index) > 0;
+            let index = found.out.written.next_index();
+            found.refuse(is_synced, Damage::LogGap { index });
             if found.out.damage.is_none() {
                 found.remove(&logs[nth..])?;
             }
@@ -142,9 +160,33 @@ struct Recovery<'a> {
     out: RecoveredSegments,
     /// The first index of the damaged segment that follows those in `out`, if there is one.
     skipped: Option<LogIndex>,
+    replay: &'a RaftGroupReplay,
+    last_reference: Option<&'a Locator>,
+    /// The first index of the segment that may hold uncommitted entries.
+    marked: Option<LogIndex>,
 }
 
 impl Recovery<'_> {
+    /// How many bytes of a segment precede the end of the last entry that the journal refers to.
+    fn referenced_bytes(&self, first_index: LogIndex) -> u64 {
+        match self.last_reference {
+            Some(last) if last.segment == Some(first_index) => last.position + u64::from(last.len),
+            Some(last) if last.segment > Some(first_index) => u64::MAX,
+            Some(_) | None => 0,
+        }
+    }
+
+    /// Removes what follows the entries of `meta` in its file, unless the journal refers to it.
+    fn trim(&mut self, file: &dyn VfsFile, meta: &SegmentMeta) -> io::Result<()> {
+        self.out.is_untrimmed = self.referenced_bytes(meta.first.next_index()) > meta.len_bytes;
+        if self.out.is_untrimmed || !self.may_write() {
+            return Ok(());
+        }
+        file.set_len(meta.len_bytes)?;
+        // Sync the truncation now, because the segment may be closed without ever being written and synced again.
+        file.sync_data()
+    }
+
     fn may_write(&self) -> bool {
         self.mode != RecoveryMode::ReadOnly
     }
@@ -196,7 +238,10 @@ impl Recovery<'_> {
             // Rewrite the unsynced bytes before validating them, which makes their pages dirty. The kernel may drop
             // clean pages from the page cache between two reads, but it keeps dirty pages.
             let from = growing.map_or(0, |growing| growing.len_bytes);
-            write_back(&*file, from..len_bytes)?;
+            write_back(
+                &*file,
+                from.max(self.referenced_bytes(first_index))..len_bytes,
+            )?;
         }
         let first = read_first(&*file, self.image.id, first_index)?;
         let Some(first) = first else {
@@ -235,11 +280,9 @@ impl Recovery<'_> {
             self.push(meta);
             return Ok(self.refuse(true, Damage::Checksum { position }));
         }
-        if !whole && self.may_write() {
-            file.set_len(meta.len_bytes)?;
-            // Sync the truncation now, because the segment may be closed without ever being written and synced
-            // again.
-            file.sync_data()?;
+        // A marked file can look whole because of a truncation that an earlier process did not sync.
+        if !whole || self.marked == Some(first_index) {
+            self.trim(&*file, &meta)?;
         }
         if whole && self.take_summary(&mut meta.clone(), len_bytes)? {
             meta.sealed = true;
@@ -307,6 +350,7 @@ impl Recovery<'_> {
         len_bytes: u64,
     ) -> io::Result<bool> {
         let terms = &mut self.out.terms;
+        let is_marked = self.marked == Some(meta.first.next_index());
         let mut broken = false;
         let range = meta.len_bytes..len_bytes;
         let scanned = scan(&**file, range, |entry, _| {
@@ -314,7 +358,7 @@ impl Recovery<'_> {
             let continues = entry.index == meta.end.next_index()
                 && entry.term >= last_term
                 && entry.verify_offsets(meta.end.next_offset).is_ok();
-            if !continues {
+            if !continues || (is_marked && !self.replay.is_committed(&entry)) {
                 broken = true;
                 return ControlFlow::Break(());
             }

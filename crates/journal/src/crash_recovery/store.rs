@@ -36,7 +36,7 @@ use crate::shared::{group_dir, groups_dir, journal_dir};
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::file::open_for_writing;
 use crate::wal::file_header::SegmentHeader;
-use crate::wal::frame::FrameKind;
+use crate::wal::frame::{FrameKind, header_crc};
 use crate::wal::space::{FreeSegment, SealedSegment};
 use crate::wal::writer::JournalEnd;
 use crate::{Damage, JOURNAL_VERSION, LogKind, OpenError};
@@ -238,8 +238,11 @@ impl JournalReplay {
                     seg_seq: header.seg_seq,
                     position,
                     len: frame.len,
+                    segment: None,
+                    id: frame.id,
+                    header_crc: header_crc(payload),
                 };
-                if frame.kind == FrameKind::Append {
+                if matches!(frame.kind, FrameKind::Append | FrameKind::Reference) {
                     let highest = highest.entry(frame.group).or_default();
                     *highest = frame.id.index.max(*highest);
                 }

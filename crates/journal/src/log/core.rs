@@ -6,10 +6,13 @@
 //! - Locks are taken in this order: the group's state, then a queue.
 //! - No code waits for I/O while it holds either lock.
 
+use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
+use floe_env::VfsFile;
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId};
 use floe_record::Entry;
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -22,6 +25,7 @@ use crate::log::state::LogState;
 use crate::shared::Node;
 use crate::wal::frame::FRAME_HEADER_BYTES;
 use crate::wal::queue::{FrameBody, QueuedFrame};
+use crate::write_through::state::Journaled;
 use crate::{AppendError, Damage, LogKind, OnDurable};
 
 /// The in-memory state of one group, shared by its handles and the I/O threads.
@@ -39,6 +43,8 @@ pub(crate) struct RaftGroupCore {
     /// Shared by the threads that read a segment, and exclusive while a healed file takes a segment's place. It is taken
     /// before the group's lock.
     pub(crate) segment_reads: RwLock<()>,
+    /// See [`sync_file`](Self::sync_file).
+    file_syncs: Mutex<()>,
     /// Whether the group's directory entry has been synced to disk.
     dir_is_durable: AtomicBool,
     /// Set once the group has compacted segments.
@@ -63,6 +69,7 @@ impl RaftGroupCore {
             high_watermark,
             state_file_turn: Arc::default(),
             segment_reads: RwLock::new(()),
+            file_syncs: Mutex::new(()),
             dir_is_durable: AtomicBool::new(false),
             compacted: OnceLock::new(),
         }
@@ -74,6 +81,20 @@ impl RaftGroupCore {
 
     pub(crate) fn set_dir_durable(&self) {
         self.dir_is_durable.store(true, Ordering::Release);
+    }
+
+    /// Syncs a file of this group, and poisons the store if that fails. The journal writer and the background worker
+    /// take turns, because the kernel may report a lost write to only one of them.
+    pub(crate) fn sync_file(&self, node: &Node, file: &dyn VfsFile, path: &Path) -> io::Result<()> {
+        let _turn = self.file_syncs.lock();
+        let cause = match node.health.poisoned() {
+            None => file
+                .sync_data()
+                .err()
+                .map(|error| node.health.poison(path, error)),
+            earlier => earlier,
+        };
+        cause.map_or(Ok(()), |cause| Err(io::Error::other(cause.source)))
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, LogState> {
@@ -123,6 +144,7 @@ impl RaftGroupCore {
                     entry,
                     generation,
                     reappend: false,
+                    stored_at: None,
                 },
                 applied,
                 done: if nth == last { done.take() } else { None },
@@ -285,11 +307,15 @@ impl RaftGroupCore {
                 entry,
                 generation,
                 reappend,
+                stored_at,
             } => {
                 if let Some(slot) = state.tail.get_mut(entry.index)
                     && slot.generation == *generation
                 {
                     slot.journal_seq = Some(seg_seq);
+                    if stored_at.is_none() {
+                        slot.journaled = Journaled::Whole;
+                    }
                     if !reappend && next_index(state.durable) <= entry.index {
                         state.durable = Some(entry.log_id());
                     }
@@ -417,49 +443,6 @@ impl RaftGroupCore {
         Ok(())
     }
 
-    /// Appends the unapplied entries held by journal segments up to `seg_seq` to the journal again,
-    /// so that those segments can be freed. Returns the number of frames queued.
-    pub(crate) fn reappend(
-        self: &Arc<Self>,
-        node: &Node,
-        seg_seq: u64,
-        in_flight: &Arc<()>,
-    ) -> u64 {
-        let state = self.state.lock();
-        if state.deleted {
-            // This deleted Raft group may have been replaced by a new group with the same id. No entry of the old
-            // group may be written to the journal after the record of that replacement (the RENEW frame).
-            return 0;
-        }
-        let applied = state.applied.next_index();
-        let stuck = state.tail.from(applied).filter(|slot| {
-            let old = |seq| seq <= seg_seq;
-            slot.journal_seq.is_some_and(old)
-        });
-        let mut frames: Vec<QueuedFrame> = stuck
-            .map(|slot| QueuedFrame {
-                group: self.clone(),
-                size_bytes: frame_bytes(slot.entry.encoded_len()),
-                body: FrameBody::Append {
-                    entry: slot.entry.clone(),
-                    generation: slot.generation,
-                    reappend: true,
-                },
-                applied: applied.0,
-                done: None,
-            })
-            .collect();
-        if let Some(last) = frames.last_mut() {
-            let in_flight = Arc::clone(in_flight);
-            last.done = Some(Box::new(move |_| drop(in_flight)));
-        }
-        let count = frames.len() as u64;
-        let refused = node.queue.push(frames);
-        drop(state);
-        refuse(node, refused);
-        count
-    }
-
     /// Evicts written entries from memory, oldest first, until about `share_bytes` are freed.
     /// Returns the bytes freed and whether more entries could be evicted.
     pub(crate) fn drop_written(&self, share_bytes: u64) -> (u64, bool) {
@@ -522,7 +505,7 @@ pub(crate) fn refuse(node: &Node, frames: Vec<QueuedFrame>) {
 ///
 /// These segments must not hold up replication, which alone can free them. Nodes whose journals are full of their own
 /// proposals would otherwise wait for each other forever.
-fn unapplied_segments(node: &Node) -> usize {
+pub(crate) fn unapplied_segments(node: &Node) -> usize {
     let count = 2 * node.budget.uncommitted_bytes() / node.config.journal_segment_bytes;
     usize::try_from(count).unwrap_or(usize::MAX)
 }

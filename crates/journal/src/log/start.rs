@@ -47,6 +47,10 @@ impl RaftGroupCore {
             return Err(AppendError::NotCovered { upto, covered });
         };
         let (unwritten_bytes, freed_bytes) = move_start(&mut state, position);
+        if state.active_segment().is_none() {
+            self.return_to_journal(&node, &mut state, position.next_index());
+            state.through.clear();
+        }
         state.structural_in_flight += 1;
         let body = FrameBody::LogStart {
             position,
@@ -251,6 +255,11 @@ impl RaftGroupCore {
         }
         let kept = kept_suffix(&state, &position);
         let from = position.next_index();
+        if kept.is_some() {
+            // The entries that stay must not depend on the files, which are all discarded.
+            self.return_to_journal(node, &mut state, from);
+        }
+        state.through.clear();
         let dropped = match &kept {
             Some(_) => drop_before(&mut state, from),
             None => drop_all(&mut state, position),

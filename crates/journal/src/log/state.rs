@@ -5,7 +5,7 @@
 //! - *appended*: the end of the in-memory tail.
 //! - *durable*: the last entry whose journal frame is synced.
 //! - *applied*: the last entry that the state machine reported as committed and applied.
-//! - *written*: the last entry in a partition segment.
+//! - *written*: the last entry that can be read from a partition segment.
 //!
 //! Invariants:
 //! - `start <= written <= min(applied, durable) <= appended`.
@@ -26,6 +26,7 @@ use crate::log::tail::{Tail, TailSlot};
 use crate::log::term_index::TermIndex;
 use crate::segment::cache_use::CacheUse;
 use crate::segment::list::{Roll, SegmentList};
+use crate::write_through::state::{Prerequisite, WriteThrough};
 use crate::{AppendError, Damage, JournalConfig, LogKind};
 
 /// The default number of bytes of entries that are applied between two snapshots of the state machine. This bounds
@@ -83,6 +84,7 @@ pub(crate) struct LogState {
     pub(crate) uncommitted_bytes: u64,
     pub(crate) queued_bytes: u64,
     pub(crate) segments: SegmentList,
+    pub(crate) through: WriteThrough,
     pub(crate) cache_use: CacheUse,
     /// The compacted segments that crash recovery found, until the group takes them over.
     pub(crate) recovered_compaction: Option<Box<RecoveredCompaction>>,
@@ -121,6 +123,7 @@ impl LogState {
             uncommitted_bytes: 0,
             queued_bytes: 0,
             segments: SegmentList::default(),
+            through: WriteThrough::default(),
             cache_use: CacheUse::default(),
             recovered_compaction: None,
             suspects: Suspects::default(),
@@ -215,6 +218,7 @@ impl LogState {
             });
         }
         self.generation += 1;
+        self.through.invalidate_from(index);
         self.terms.truncate_from(index);
         let freed_bytes = self.tail.truncate_from(index);
         self.uncommitted_bytes -= freed_bytes;
@@ -240,6 +244,18 @@ impl LogState {
     /// both applied and durable.
     pub(crate) fn writable_end(&self) -> LogIndex {
         self.applied.next_index().min(next_index(self.durable))
+    }
+
+    /// Like `writable_end`, but not beyond the end of the active segment.
+    pub(crate) fn copyable_end(&self) -> LogIndex {
+        let (end, roll) = (self.writable_end(), self.segments.rolls.front());
+        roll.map_or(end, |roll| end.min(roll.after.next_index()))
+    }
+
+    /// Whether the active segment has all of its entries and must be closed.
+    pub(crate) fn is_roll_reached(&self) -> bool {
+        let roll = self.segments.rolls.front();
+        roll.is_some_and(|roll| roll.after.next_index() <= self.written.next_index())
     }
 
     /// Bytes of the entries that are not in a partition segment.
@@ -273,9 +289,11 @@ impl LogState {
 
     /// Whether the background worker has work to do for this Raft group: entries to write, or a segment to close.
     pub(crate) fn has_work(&self) -> bool {
-        let rolls = &self.segments.rolls;
-        let reached = |roll: &Roll| roll.after.next_index() <= self.written.next_index();
-        !self.deleted && (self.is_dirty() || rolls.front().is_some_and(reached))
+        match self.prerequisite() {
+            _ if self.deleted => false,
+            Some(prerequisite) => prerequisite != Prerequisite::Wait,
+            None => self.is_dirty() || self.is_roll_reached(),
+        }
     }
 
     /// Marks the group as queued for writing. Returns `true` if the caller must add it to the

@@ -13,6 +13,7 @@ use floe_model::{LogIndex, Offset};
 use floe_record::Entry;
 
 use crate::log::position::LogPosition;
+use crate::write_through::state::Journaled;
 
 /// The estimated memory overhead per entry: the slot, the `Entry` struct and its vector of batches.
 const SLOT_OVERHEAD_BYTES: u64 = 256;
@@ -25,6 +26,7 @@ pub(crate) struct TailSlot {
     /// The journal segment that holds the entry's newest durable frame, or `None` if the entry is
     /// not durable yet.
     pub(crate) journal_seq: Option<u64>,
+    pub(crate) journaled: Journaled,
     /// Encoded length and overhead.
     pub(crate) charge_bytes: u64,
 }
@@ -36,6 +38,7 @@ impl TailSlot {
             entry,
             generation,
             journal_seq: None,
+            journaled: Journaled::Whole,
         }
     }
 }
@@ -105,12 +108,18 @@ impl Tail {
 
     /// The slots from `index` on.
     pub(crate) fn from(&self, index: LogIndex) -> impl Iterator<Item = &TailSlot> {
-        let skip = index.0.saturating_sub(self.front.next_index().0);
-        self.slots.range(
-            usize::try_from(skip)
-                .unwrap_or(usize::MAX)
-                .min(self.slots.len())..,
-        )
+        self.slots.range(self.count_before(index)..)
+    }
+
+    pub(crate) fn slots_mut(&mut self, from: LogIndex) -> impl Iterator<Item = &mut TailSlot> {
+        self.slots.range_mut(self.count_before(from)..)
+    }
+
+    fn count_before(&self, index: LogIndex) -> usize {
+        let count = index.0.saturating_sub(self.front.next_index().0);
+        usize::try_from(count)
+            .unwrap_or(usize::MAX)
+            .min(self.slots.len())
     }
 
     /// Iterates over the entries in memory, starting with the first entry that ends after `offset`.

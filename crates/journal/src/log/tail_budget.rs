@@ -130,6 +130,11 @@ impl TailBudget {
         self.gathered_bytes() > self.gathered_bytes_max + self.gathered_bytes_max / 8
     }
 
+    /// How much memory the committed entries take: 0 at a quarter of the limit, and 1 at the limit.
+    pub(crate) fn pressure(&self) -> f64 {
+        (4.0 * self.gathered_bytes() as f64 / self.limit_bytes as f64 - 1.0) / 3.0
+    }
+
     fn gathered_bytes(&self) -> u64 {
         let uncommitted = self.uncommitted_bytes.load(Ordering::Relaxed);
         self.unwritten_bytes().saturating_sub(uncommitted)

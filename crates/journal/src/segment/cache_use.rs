@@ -24,7 +24,11 @@ impl CacheUse {
     /// While segment writes hold up producers, it does so only for a consumer that already lags, as a follower
     /// always does.
     pub(crate) fn is_worthwhile(&self, node: &Node) -> bool {
+        self.is_worthwhile_if(node, node.budget.is_backlogged())
+    }
+
+    pub(crate) fn is_worthwhile_if(&self, node: &Node, holds_up_producers: bool) -> bool {
         let is_recent = |at| node.clock.now() < at + CONSUMER_LAGS_FOR;
-        (self.is_leader && !node.budget.is_backlogged()) || self.fetched_at.is_some_and(is_recent)
+        (self.is_leader && !holds_up_producers) || self.fetched_at.is_some_and(is_recent)
     }
 }

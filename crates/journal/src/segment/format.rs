@@ -87,6 +87,8 @@ pub(crate) enum FileKind {
     State,
     /// An empty file that marks a segment in which a repair has left gaps.
     Gaps,
+    /// An empty file that marks an active segment whose last entries may be uncommitted.
+    Uncommitted,
 }
 
 /// The name of the file of `kind` that belongs to `index`.
@@ -96,6 +98,7 @@ pub(crate) fn file_name(index: LogIndex, kind: FileKind) -> String {
         FileKind::Index => "idx",
         FileKind::State => "state",
         FileKind::Gaps => "gaps",
+        FileKind::Uncommitted => "uncommitted",
     };
     format!("{:020}.{extension}", index.0)
 }
@@ -108,6 +111,7 @@ pub(crate) fn parse_name(name: &str) -> Option<(LogIndex, FileKind)> {
         "idx" => FileKind::Index,
         "state" => FileKind::State,
         "gaps" => FileKind::Gaps,
+        "uncommitted" => FileKind::Uncommitted,
         _ => return None,
     };
     let index = LogIndex(digits.parse().ok()?);

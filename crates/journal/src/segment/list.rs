@@ -168,14 +168,9 @@ impl SegmentList {
         }
     }
 
-    /// Accounts for an applied entry of `size_bytes`. Returns whether the active segment must be closed after this
-    /// entry, using the log's own size and time limits if they are set and the node's defaults otherwise.
-    pub(crate) fn plan(
-        &mut self,
-        size_bytes: u64,
-        appended_at_ms: i64,
-        config: &JournalConfig,
-    ) -> bool {
+    /// The size in bytes and the time span in milliseconds at which the active segment is closed. These are the log's
+    /// own limits if they are set, and the node's defaults otherwise.
+    pub(crate) fn limits(&self, config: &JournalConfig) -> (u64, i64) {
         let mut max_bytes = self.roll_bytes.unwrap_or(config.partition_segment_bytes);
         let mut max_ms = self.roll_ms.unwrap_or(config.partition_segment_ms);
         if self
@@ -189,6 +184,17 @@ impl SegmentList {
             max_bytes = max_bytes.max(SEGMENT_BYTES_PER_STATE_BYTE * self.state_bytes);
             max_ms = max_ms.max(LARGE_STATE_SEGMENT_MS);
         }
+        (max_bytes, max_ms)
+    }
+
+    /// Accounts for an applied entry of `size_bytes`. Returns whether the active segment must be closed after it.
+    pub(crate) fn plan(
+        &mut self,
+        size_bytes: u64,
+        appended_at_ms: i64,
+        config: &JournalConfig,
+    ) -> bool {
+        let (max_bytes, max_ms) = self.limits(config);
         self.planned_bytes += size_bytes;
         self.applied_bytes += size_bytes;
         // A log begins with Raft membership entries that have no append time. Those entries must not count toward

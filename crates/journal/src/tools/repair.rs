@@ -311,7 +311,14 @@ fn mend_all(
         let Some(replay) = store.journal.replay.groups.get(&id) else {
             continue;
         };
-        let mending = Mending::plan(vfs, &files, (replay, &slots), plan.gaps, earlier.is_some());
+        let mending = Mending::plan(
+            vfs,
+            &files,
+            (replay, &slots),
+            plan.gaps,
+            earlier.is_some(),
+            !found.is_end_known,
+        );
         let mending = mending.map_err(|error| OpenError::io(&files, error))?;
         let former_end = mending.newest.filter(|_| found.is_end_known);
         let mark = RepairMark {

@@ -11,6 +11,7 @@ use crate::wal::bundle::{BUNDLE_HEADER_BYTES, BundleHeader};
 use crate::wal::file_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
 use crate::wal::frame::{
     FLAG_REAPPEND, FLAG_RESET, FRAME_HEADER_BYTES, FrameHeader, FrameKind, put_log_start,
+    put_reference,
 };
 use crate::wal::queue::{FrameBody, QueuedFrame};
 
@@ -108,6 +109,11 @@ fn describe(body: &FrameBody) -> Option<(FrameKind, u8, LogId)> {
     let none = LogId::default();
     let described = match body {
         FrameBody::Append {
+            entry,
+            stored_at: Some(_),
+            ..
+        } => (FrameKind::Reference, 0, entry.log_id()),
+        FrameBody::Append {
             entry, reappend, ..
         } => {
             let flags = if *reappend { FLAG_REAPPEND } else { 0 };
@@ -136,6 +142,11 @@ fn at_index(index: LogIndex) -> LogId {
 
 fn put_payload(body: &FrameBody, out: &mut Vec<u8>) {
     match body {
+        FrameBody::Append {
+            entry,
+            stored_at: Some(at),
+            ..
+        } => put_reference(entry, *at, out),
         FrameBody::Append { entry, .. } => entry.encode_into(out),
         FrameBody::Vote(vote) => out.put_slice(vote),
         FrameBody::LogStart { position, .. } => put_log_start(position, out),

@@ -14,6 +14,7 @@
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId, Term};
+use floe_record::{ENTRY_HEADER_BYTES, Entry};
 
 use crate::LogKind;
 use crate::log::position::LogPosition;
@@ -45,6 +46,19 @@ pub(crate) enum FrameKind {
     /// Replaces the Raft group with an empty group that has the same id. The payload has the same format as that of
     /// `Create`, and its meta data must differ from all earlier meta data of this id.
     Renew = 7,
+    /// Like `Append`, for an entry that is synced in a partition segment. Payload: the segment's first index u64,
+    /// the entry's position u64, its size u32 and its header CRC u32.
+    Reference = 8,
+}
+
+/// Bytes of the payload of a REFERENCE frame.
+pub(crate) const REFERENCE_BYTES: usize = 24;
+
+/// Where an entry lies in its group's segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SegmentPosition {
+    pub(crate) first_index: LogIndex,
+    pub(crate) position: u64,
 }
 
 /// The header of a frame.
@@ -90,6 +104,7 @@ impl FrameHeader {
             5 => FrameKind::Create,
             6 => FrameKind::Delete,
             7 => FrameKind::Renew,
+            8 => FrameKind::Reference,
             _ => return None,
         };
         let flags = fields.get_u8();
@@ -104,6 +119,31 @@ impl FrameHeader {
             payload_crc: fields.get_u32_le(),
         })
     }
+}
+
+/// The header CRC of an encoded entry. It covers the CRCs of the batches, and so identifies the whole entry.
+pub(crate) fn header_crc(entry: &[u8]) -> u32 {
+    let field = entry.get(ENTRY_HEADER_BYTES - 4..ENTRY_HEADER_BYTES);
+    field.map_or(0, |mut field| field.get_u32_le())
+}
+
+/// Appends the payload of a REFERENCE frame.
+pub(crate) fn put_reference(entry: &Entry, at: SegmentPosition, out: &mut Vec<u8>) {
+    out.put_u64_le(at.first_index.0);
+    out.put_u64_le(at.position);
+    out.put_u32_le(u32::try_from(entry.encoded_len()).expect("an entry's size is a u32"));
+    out.put_u32_le(header_crc(&entry.header_bytes()));
+}
+
+/// Reads the payload of a REFERENCE frame: the entry's place, its size and its header CRC.
+pub(crate) fn read_reference(mut payload: &[u8]) -> Option<(SegmentPosition, u32, u32)> {
+    (payload.len() == REFERENCE_BYTES).then(|| {
+        let at = SegmentPosition {
+            first_index: LogIndex(payload.get_u64_le()),
+            position: payload.get_u64_le(),
+        };
+        (at, payload.get_u32_le(), payload.get_u32_le())
+    })
 }
 
 /// Appends the payload of a LOG_START frame.

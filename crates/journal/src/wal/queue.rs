@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use crate::log::core::RaftGroupCore;
 use crate::log::position::LogPosition;
+use crate::wal::frame::SegmentPosition;
 use crate::{LogKind, OnDurable};
 
 /// The queue's capacity in bytes. An empty queue also accepts a single larger append.
@@ -41,6 +42,8 @@ pub(crate) enum FrameBody {
         entry: Arc<Entry>,
         generation: u64,
         reappend: bool,
+        /// Set if the entry was written through, so that the frame holds only a reference.
+        stored_at: Option<SegmentPosition>,
     },
     TruncateFrom(LogIndex),
     Vote(Bytes),

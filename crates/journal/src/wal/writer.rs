@@ -2,7 +2,7 @@
 //!
 //! It takes the queued frames, writes them as one bundle with one sync, and then runs their
 //! callbacks. It never waits for more frames: the next bundle fills while the current one is
-//! written.
+//! written. Large entries are first [written through](crate::write_through) to their segments.
 //!
 //! Invariants:
 //! - At most one bundle is in flight, and its callbacks run only after the write is durable.
@@ -28,8 +28,10 @@ use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::bundle_encoder::{BundleLocation, encode_bundle, padded_bytes};
 use crate::wal::file::open_for_writing;
 use crate::wal::file_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
+use crate::wal::pace::Pace;
 use crate::wal::queue::{FrameBody, QueuedFrame};
 use crate::wal::space::{FreeSegment, SealedSegment};
+use crate::write_through::round::Rounds;
 use crate::{StoreError, SyncReceipt};
 
 /// Largest bundle, unless one frame is larger.
@@ -59,6 +61,8 @@ pub(crate) struct JournalWriter {
     current: Option<CurrentSegment>,
     end: JournalEnd,
     buffer: AlignedBuffer,
+    rounds: Rounds,
+    pace: Pace,
     /// Journal records that were taken from the queue and have not been written yet.
     taken: Vec<QueuedFrame>,
     /// The journal segment of the latest write, if that write is durable but its callbacks have not run yet.
@@ -82,6 +86,8 @@ struct CurrentSegment {
 impl JournalWriter {
     pub(crate) fn new(node: Arc<Node>, end: JournalEnd) -> Self {
         Self {
+            rounds: Rounds::new(&node.spawn),
+            pace: Pace::default(),
             node,
             current: None,
             end,
@@ -116,6 +122,16 @@ impl JournalWriter {
                 return;
             }
         }
+    }
+
+    /// Writes the large entries in `self.taken` through to their segments. Returns whether there were any.
+    fn begin_round(&mut self) -> bool {
+        if !self.taken.is_empty() {
+            self.pace.begin_round(self.node.clock.now());
+        }
+        let bytes_min = self.pace.write_through_bytes(&self.node);
+        self.rounds
+            .begin(&self.node, &self.taken, bytes_min, self.pace.is_busy())
     }
 
     /// Writes the records in `self.taken` to the journal together, with one sync.
@@ -163,7 +179,11 @@ impl JournalWriter {
             }
         }
         let counters = &self.node.counters;
-        counters.record_sync(self.node.clock.now().saturating_sub(began));
+        let took = self.node.clock.now().saturating_sub(began);
+        counters.record_sync(took);
+        if !self.taken.is_empty() {
+            self.pace.end_round(&self.node, padded, took);
+        }
         Counters::add(&counters.syncs, 1);
         Counters::add(&counters.bundles_written, 1);
         Counters::add(&counters.frames_written, self.taken.len() as u64);
@@ -183,6 +203,7 @@ impl JournalWriter {
 
     /// Handles a lack of space by keeping the frames for a retry after `wait`.
     fn wait_for_space(&mut self, wait: Step) -> Step {
+        self.rounds.rest(&self.node);
         // The disk has no space for a new journal file, but a checkpoint may free an existing one.
         if self.node.space.usage().sealed > 0 {
             self.node.work.want_checkpoint();
@@ -295,6 +316,7 @@ impl JournalWriter {
             return self.write_taken();
         }
         let Some(since) = self.open_since else {
+            self.rounds.rest(&self.node);
             return Step::Idle;
         };
         let idle_for = self.node.clock.now().saturating_sub(since);
@@ -326,10 +348,18 @@ impl IoMachine for JournalWriter {
         let bundle_bytes = BUNDLE_BYTES_MAX.min(self.node.config.journal_segment_bytes / 2);
         let mut closing = false;
         if self.taken.is_empty() {
+            let pause = self.pace.pause_left(self.node.clock.now());
+            if !pause.is_zero() {
+                return Step::IdleFor(pause);
+            }
             let queue = &self.node.queue;
             closing = queue.take(&mut self.taken, bundle_bytes, BUNDLE_FRAMES_MAX);
+            if self.begin_round() {
+                return Step::Again;
+            }
         }
         if !self.taken.is_empty() {
+            self.rounds.finish(&self.node, &mut self.taken);
             self.open_since = Some(self.node.clock.now());
             return self.write_taken();
         }

@@ -20,6 +20,7 @@ mod renewal;
 mod restart;
 mod steady_writes;
 mod watched_disk;
+mod write_through;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -36,8 +36,9 @@ fn life(world: &mut World, work: impl AsyncFnOnce(&mut World)) {
     world.forget_process();
 }
 
-/// Several lives of one disk: operations, then a crash or a clean stop, then the checks.
-fn lives(seed: u64, lives: u32, operations: u64) {
+/// Several lives of one disk: operations, then a crash or a clean stop, then the checks. Returns the bytes
+/// that were written through.
+fn lives(seed: u64, lives: u32, operations: u64) -> u64 {
     let mut world = World::new(seed);
     for place in 0..lives {
         let clean = world.below(4) == 0;
@@ -60,6 +61,7 @@ fn lives(seed: u64, lives: u32, operations: u64) {
         world.open(&format!("seed {seed} last")).await;
         world.check_all().await;
     });
+    world.bytes_written_once
 }
 
 fn number(name: &str, default: u64) -> u64 {
@@ -72,9 +74,9 @@ fn number(name: &str, default: u64) -> u64 {
 #[test]
 fn random_lives_lose_nothing_and_invent_nothing() {
     let first = number("FLOE_JOURNAL_SEED", 0);
-    for seed in first..first + number("FLOE_JOURNAL_SEEDS", 150) {
-        lives(seed, 6, 120);
-    }
+    let seeds = first..first + number("FLOE_JOURNAL_SEEDS", 150);
+    let bytes_written_once: u64 = seeds.map(|seed| lives(seed, 6, 120)).sum();
+    assert!(bytes_written_once > 0);
 }
 
 /// In all kinds of files, at their ends and in their middles.
@@ -109,16 +111,19 @@ fn a_flipped_bit_is_found_or_changes_nothing() {
 /// The same operations with the disk failing at the n-th change, for every n.
 #[test]
 fn a_crash_at_any_write_boundary_loses_nothing() {
-    for seed in 0..3 {
+    let mut bytes_written_once = 0;
+    for seed in 0..number("FLOE_JOURNAL_SEEDS", 150).div_ceil(50) {
         for plan in PLANS {
-            let boundaries = (0..).take_while(|boundary| !boundary_life(seed, plan, *boundary));
+            let boundaries = (0..)
+                .take_while(|boundary| !boundary_life(seed, plan, *boundary, &mut bytes_written_once));
             assert!(boundaries.count() > 50, "the budget was never the limit");
         }
     }
+    assert!(bytes_written_once > 0);
 }
 
 /// `true` when the budget of `boundary` changes was enough for everything.
-fn boundary_life(seed: u64, plan: CrashPlan, boundary: u64) -> bool {
+fn boundary_life(seed: u64, plan: CrashPlan, boundary: u64, bytes_written_once: &mut u64) -> bool {
     let mut finished = false;
     let mut world = World::new(1000 + seed);
     let context = format!("seed {seed} plan {plan:?} boundary {boundary}");
@@ -133,6 +138,7 @@ fn boundary_life(seed: u64, plan: CrashPlan, boundary: u64) -> bool {
             finished = !world.is_poisoned();
         }
     });
+    *bytes_written_once += world.bytes_written_once;
     world.crash(plan);
     life(&mut world, async |world| {
         world.open(&context).await;

@@ -11,7 +11,7 @@ use floe_env::{CrashPlan, Env, RealNet, Rng, SimClock, SimVfs, Spawn};
 use floe_journal::{
     AppendError, Journal, JournalConfig, LogKind, RaftGroupLog, StoreError, StoreStatus,
 };
-use floe_model::{LogId, LogIndex, NodeId, Offset, RaftGroupId, Term};
+use floe_model::{Level, LogId, LogIndex, NodeId, Offset, RaftGroupId, Term};
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
 
 use crate::model::{LogFacts, ModelGroup};
@@ -19,6 +19,7 @@ use crate::model::{LogFacts, ModelGroup};
 pub(crate) struct World {
     pub(crate) vfs: SimVfs,
     pub(crate) context: String,
+    pub(crate) bytes_written_once: u64,
     /// The process of now; made anew in each life.
     env: Option<Env>,
     rng: Rng,
@@ -30,11 +31,13 @@ pub(crate) struct World {
     serial: u64,
 }
 
-fn config() -> JournalConfig {
+/// Each life writes all entries through, some of them, or none.
+fn config(rng: &Rng) -> JournalConfig {
     JournalConfig {
+        write_through_bytes: [1, 1, 1000, u64::MAX][rng.below(4) as usize],
         journal_bytes: 6 * (32 << 10),
         journal_segment_bytes: 32 << 10,
-        partition_segment_bytes: 2 << 10,
+        partition_segment_bytes: [2 << 10, 12 << 10][rng.below(2) as usize],
         partition_segment_ms: 1 << 40,
         tail_bytes: 24 << 10,
         uncommitted_group_bytes: 16 << 10,
@@ -52,6 +55,7 @@ impl World {
         Self {
             vfs,
             context: String::new(),
+            bytes_written_once: 0,
             env: None,
             rng,
             journal: None,
@@ -77,7 +81,9 @@ impl World {
 
     /// The process is gone.
     pub(crate) fn forget_process(&mut self) {
-        self.journal = None;
+        if let Some(journal) = self.journal.take() {
+            self.bytes_written_once += journal.metrics().bytes_written_once;
+        }
         self.env = None;
     }
 
@@ -90,19 +96,22 @@ impl World {
     }
 
     pub(crate) async fn try_open(&mut self) -> bool {
-        match Journal::open(config(), NodeId(1), self.env()).await {
-            Ok(journal) => {
-                self.journal = Some(journal);
-                true
-            }
+        match Journal::open(config(&self.rng), NodeId(1), self.env()).await {
+            Ok(journal) => self
+                .journal
+                .insert(journal)
+                .seal(Level::NEWEST)
+                .await
+                .is_ok(),
             Err(_) => false,
         }
     }
 
     pub(crate) async fn open(&mut self, context: &str) {
         self.context = context.to_owned();
-        let opened = Journal::open(config(), NodeId(1), self.env()).await;
+        let opened = Journal::open(config(&self.rng), NodeId(1), self.env()).await;
         self.journal = Some(opened.unwrap_or_else(|error| panic!("{context}: {error}")));
+        self.journal().seal(Level::NEWEST).await.unwrap();
         self.settle().await;
     }
 
@@ -220,6 +229,13 @@ impl World {
         }
         let place = usize::try_from(self.below(self.groups.len() as u64)).unwrap();
         let id = *self.groups.keys().nth(place).unwrap();
+        // A short pause lets the next operation fall between two steps of an I/O thread.
+        if self.below(2) == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        if self.is_poisoned() {
+            return;
+        }
         match self.below(100) {
             0..50 => self.append(id),
             50..58 => self.vote(id),
@@ -551,10 +567,18 @@ impl World {
             0
         };
         let next_offset = log.high_watermark() + records;
+        // A snapshot of one of the log's own entries keeps the entries after it.
+        let own = facts.get(LogIndex(applied + self.below(6)));
+        let (start, next_offset) =
+            own.map_or((start, next_offset), |it| (it.log_id(), it.next_offset()));
+        let kept = facts
+            .entries
+            .iter()
+            .filter(|it| own.is_some() && it.index > start.index);
         let next = LogFacts {
             start: Some(start),
             start_offset: next_offset,
-            entries: Vec::new(),
+            entries: kept.cloned().collect(),
         };
         let group = self.groups.get_mut(&id).unwrap();
         let place = group.push(next);

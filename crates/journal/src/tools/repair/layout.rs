@@ -20,6 +20,7 @@ use floe_record::{
 };
 
 use crate::background::checkpoint_image::RaftGroupImage;
+use crate::crash_recovery::replay::RaftGroupReplay;
 use crate::log::position::LogPosition;
 use crate::log::term_index::TermIndex;
 use crate::segment::disk_reader::DiskReader;
@@ -61,6 +62,8 @@ pub(super) struct PlannedSegment {
 /// What the files of a group say about its log, apart from the entries.
 pub(super) struct Outline {
     logs: BTreeSet<LogIndex>,
+    /// The segments that have an `.uncommitted` marker.
+    marked: BTreeSet<LogIndex>,
     /// The segments whose header is intact.
     with_header: BTreeSet<LogIndex>,
     /// Known positions between two segments, by the index that follows them.
@@ -78,6 +81,7 @@ impl Outline {
         };
         let mut outline = Self {
             logs: BTreeSet::new(),
+            marked: BTreeSet::new(),
             with_header: BTreeSet::new(),
             boundaries: BTreeMap::from([(image.start.next_index(), image.start)]),
             intact_states: BTreeSet::new(),
@@ -142,6 +146,8 @@ impl Outline {
                 }
                 found = Some(summary.end);
             }
+        } else if kind == FileKind::Uncommitted {
+            self.marked.insert(index);
         } else if kind == FileKind::State {
             let state = state_file::decode(image.id, &file.read(0, len_bytes));
             found = state.map(|(at, _)| at).filter(|_| !file.has_failed());
@@ -159,8 +165,10 @@ impl Outline {
 /// Plans the segments of one log.
 pub(super) struct Planner<'a> {
     outline: &'a Outline,
-    image: &'a RaftGroupImage,
+    replay: &'a RaftGroupReplay,
     limit: LogIndex,
+    /// The readable entries of the newest segment that are not planned, because they may be uncommitted.
+    pub(super) unconfirmed: Vec<Entry>,
     pub(super) segments: Vec<PlannedSegment>,
     /// The end of the planned segments.
     pub(super) end: LogPosition,
@@ -171,12 +179,14 @@ impl<'a> Planner<'a> {
         vfs: &dyn Vfs,
         dir: &Path,
         outline: &'a Outline,
-        image: &'a RaftGroupImage,
+        replay: &'a RaftGroupReplay,
         limit: LogIndex,
     ) -> io::Result<Self> {
+        let image = &replay.image;
         let mut planner = Self {
             outline,
-            image,
+            replay,
+            unconfirmed: Vec::new(),
             limit,
             segments: Vec::new(),
             end: image.start,
@@ -238,8 +248,16 @@ impl<'a> Planner<'a> {
         });
         let len_bytes = reader.len_bytes();
         let mut pieces = Survey::new(reader, &first, &FAR_END, len_bytes);
+        let newest = self.outline.logs.last();
+        let is_marked = newest == Some(&first.next_index()) && newest == self.outline.marked.last();
         while let Some(piece) = pieces.next() {
             match piece {
+                Piece::Entry(entry, _)
+                    if is_marked
+                        && (!self.unconfirmed.is_empty() || !self.replay.is_committed(&entry)) =>
+                {
+                    self.unconfirmed.push(entry)
+                }
                 Piece::Hole(hole) => self.take_hole(&mut pieces.reader, &hole),
                 Piece::Entry(entry, position) if self.bridge_within(before(&entry, &self.end)) => {
                     self.take_entry(entry, position);
@@ -295,7 +313,7 @@ impl<'a> Planner<'a> {
         let is_allowed = (self.end.next_index()..=self.limit).contains(&to.next_index())
             && to.next_offset >= self.end.next_offset;
         // Entries after the synced position are still in the journal, so the gap may end there.
-        let synced = self.image.synced;
+        let synced = self.replay.image.synced;
         if is_allowed {
             self.push_changed(Part::Lost(self.end, to));
             self.end = to;

@@ -36,7 +36,7 @@ pub(super) struct Mending {
     image: RaftGroupImage,
     outline: Outline,
     segments: Vec<PlannedSegment>,
-    /// The entries that continue the segments. It is empty unless some of them are gaps.
+    /// The entries that continue the segments. It is empty if the journal and the rescue file have them already.
     rescued: Vec<Entry>,
     /// The last entry that the log is known to have had.
     pub(super) newest: Option<LogId>,
@@ -54,6 +54,7 @@ impl Mending {
         (replay, slots): (&RaftGroupReplay, &SlotFiles<'_>),
         policy: GapPolicy,
         lists_old_gaps: bool,
+        is_journal_damaged: bool,
     ) -> io::Result<Self> {
         let image = replay.image.clone();
         let outline = Outline::read(vfs, dir, &image)?;
@@ -63,15 +64,27 @@ impl Mending {
             (LogKind::Data, GapPolicy::Never) => LogIndex(0),
             (LogKind::Data, _) => image.synced.next_index(),
         };
-        let planner = Planner::plan(vfs, dir, &outline, &image, limit)?;
+        let planner = Planner::plan(vfs, dir, &outline, replay, limit)?;
         let (segments, end) = (planner.segments, planner.end);
-        let later = in_journal(vfs, dir, replay, slots, end.next_index())?;
-        let newest = later.values().map(Entry::log_id).max();
-        let is_bridged = image.kind == LogKind::Data && policy == GapPolicy::Anywhere;
-        let rescued = match is_bridged {
+        let mut later = in_journal(vfs, dir, replay, slots, end.next_index())?;
+        let uses_segments = replay.last_reference().is_some() || !planner.unconfirmed.is_empty();
+        if is_journal_damaged {
+            // The frames of these entries may be lost. They count as uncommitted, so Raft can still replace them.
+            for entry in planner.unconfirmed {
+                if !replay.entries.contains_key(&entry.index) {
+                    later.entry(entry.index).or_insert(entry);
+                }
+            }
+        }
+        let listed = replay.entries.values().map(|locator| locator.id);
+        let newest = later.values().map(Entry::log_id).chain(listed).max();
+        let mut rescued = match image.kind == LogKind::Data && policy == GapPolicy::Anywhere {
             true => bridged(end, later, &outline),
-            false => Vec::new(),
+            false => later.into_values().collect(),
         };
+        if !uses_segments && !rescued.iter().any(Entry::is_gap) {
+            rescued.clear();
+        }
         let mut mending = Self {
             newest: newest.max(end.id).max(image.synced.id),
             first_gap: None,
@@ -151,6 +164,14 @@ impl Mending {
         if let Some(encode) = &plan.start_state {
             self.restore_start_state(vfs, dir, encode)?;
         }
+        // This comes first, because a rewritten segment lacks the entries that may be uncommitted.
+        if !self.rescued.is_empty() {
+            let mut file = NewFile::create(vfs, dir, rescue::RESCUE_FILE.to_owned())?;
+            self.rescued
+                .iter()
+                .try_for_each(|entry| file.push(&founded(entry.clone(), plan)))?;
+            file.finish()?;
+        }
         for segment in &self.segments {
             let is_refined = |part: &Part| match part {
                 Part::Replaced(entry) => refined(entry, &plan.markers) != *entry,
@@ -159,13 +180,6 @@ impl Mending {
             if segment.is_changed || segment.parts.iter().any(is_refined) {
                 self.rewrite(vfs, dir, segment, plan)?;
             }
-        }
-        if !self.rescued.is_empty() {
-            let mut file = NewFile::create(vfs, dir, rescue::RESCUE_FILE.to_owned())?;
-            self.rescued
-                .iter()
-                .try_for_each(|entry| file.push(&founded(entry.clone(), plan)))?;
-            file.finish()?;
         }
         vfs.sync_dir(dir)?;
         dir.parent().map_or(Ok(()), |groups| vfs.sync_dir(groups))
@@ -229,7 +243,7 @@ fn in_journal(
 ) -> io::Result<BTreeMap<LogIndex, Entry>> {
     let mut entries = rescue::read(vfs, dir)?.split_off(&from);
     for (index, locator) in replay.entries.range(from..) {
-        entries.extend(slots.read(locator)?.map(|entry| (*index, entry)));
+        entries.extend(slots.read(dir, locator)?.map(|entry| (*index, entry)));
     }
     Ok(entries)
 }
@@ -261,7 +275,7 @@ pub(super) fn readable_log(
     Ok(log)
 }
 
-/// The entries of `later` with gaps between them, or nothing if they need no gaps.
+/// The entries of `later` with gaps between them.
 fn bridged(
     mut end: LogPosition,
     later: BTreeMap<LogIndex, Entry>,
@@ -279,9 +293,6 @@ fn bridged(
         entries.extend(replacements(end, before(&entry, &end), &outline.terms));
         end = after(&entry);
         entries.push(entry);
-    }
-    if !entries.iter().any(Entry::is_gap) {
-        entries.clear();
     }
     entries
 }

@@ -1,0 +1,103 @@
+//! Adapts the journal writer to its load, and shares the disk with the background worker (ADR 73).
+//!
+//! Left alone, the journal takes most of a saturated disk, fills up, and then stops all producers for a whole
+//! checkpoint. The writer therefore pauses after a large bundle, the longer the further the worker is behind. All Raft
+//! groups wait in one queue, so each is slowed down equally.
+
+use std::time::Duration;
+
+use crate::log::core::unapplied_segments;
+use crate::shared::Node;
+
+/// Smaller bundles leave the disk enough time, and are never followed by a pause.
+const PACED_BYTES_MIN: u64 = 256 << 10;
+/// At half of the full pressure, a pause takes this multiple of the write before it.
+const PAUSE_FACTOR: f64 = 8.0;
+/// Votes wait in the same queue, so a pause stays well below the timeouts of elections.
+const PAUSE_MAX: Duration = Duration::from_millis(400);
+/// Averages cover about this much time.
+const WINDOW: Duration = Duration::from_millis(500);
+/// If rounds take this long on average, the disk is the limit, and saving bytes matters more than saving syncs.
+const SATURATED_ROUND: Duration = Duration::from_millis(20);
+/// On a saturated disk, the threshold for writing through is divided by this.
+const SATURATED_DIVISOR: u64 = 8;
+/// The share of its time from which the writer counts as busy.
+const BUSY_SHARE: f64 = 0.5;
+
+/// The recent load of the journal writer.
+#[derive(Default)]
+pub(crate) struct Pace {
+    began_at: Duration,
+    ended_at: Duration,
+    resume_at: Duration,
+    busy_share: f64,
+    round: Duration,
+}
+
+impl Pace {
+    pub(crate) fn begin_round(&mut self, now: Duration) {
+        self.busy_share *= 1.0 - weight(now.saturating_sub(self.ended_at));
+        self.began_at = now;
+    }
+
+    /// Notes a round that has ended with a bundle of `size_bytes`, whose write took `took`.
+    pub(crate) fn end_round(&mut self, node: &Node, size_bytes: u64, took: Duration) {
+        self.ended_at = node.clock.now();
+        let round = self.ended_at.saturating_sub(self.began_at);
+        self.busy_share += (1.0 - self.busy_share) * weight(round);
+        self.round = (self.round * 7 + round) / 8;
+        if size_bytes >= PACED_BYTES_MIN && !node.health.is_disk_full() {
+            self.resume_at = self.ended_at + pause(took, pressure(node));
+        }
+    }
+
+    /// How long the writer must still wait before its next round.
+    pub(crate) fn pause_left(&self, now: Duration) -> Duration {
+        self.resume_at.saturating_sub(now)
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.busy_share > BUSY_SHARE
+    }
+
+    /// The bytes that a partition needs in this round to be written through.
+    pub(crate) fn write_through_bytes(&self, node: &Node) -> u64 {
+        match self.round >= SATURATED_ROUND {
+            true => node.config.write_through_bytes / SATURATED_DIVISOR,
+            false => node.config.write_through_bytes,
+        }
+    }
+}
+
+fn weight(span: Duration) -> f64 {
+    span.div_duration_f64(span + WINDOW)
+}
+
+/// How far the background worker is behind: 0 or less while it keeps up, and 1 when producers would have to stop.
+fn pressure(node: &Node) -> f64 {
+    let usage = node.space.usage();
+    let used = usage.used.saturating_sub(unapplied_segments(node));
+    // A checkpoint begins at a quarter of the journal, and gets one segment's time before it counts as late.
+    let relaxed = usage.max / 4 + 1;
+    let of_journal = used.saturating_sub(relaxed) as f64 / (usage.max - relaxed) as f64;
+    of_journal.max(node.budget.pressure())
+}
+
+fn pause(took: Duration, pressure: f64) -> Duration {
+    let pressure = pressure.clamp(0.0, 0.9);
+    took.mul_f64(PAUSE_FACTOR * pressure / (1.0 - pressure))
+        .min(PAUSE_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_grows_with_the_pressure_and_is_bounded() {
+        let took = Duration::from_millis(10);
+        assert_eq!(pause(took, -0.3), Duration::ZERO);
+        assert!(pause(took, 0.1) < took && took < pause(took, 0.2));
+        assert_eq!(pause(took, 3.0), PAUSE_MAX);
+    }
+}
