@@ -6,5 +6,6 @@ pub(crate) mod direct_write;
 pub(crate) mod file_removal;
 pub(crate) mod queue;
 pub(crate) mod reclaim;
+mod reserve;
 pub(crate) mod segment_write;
 pub(crate) mod worker;

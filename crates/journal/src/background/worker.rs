@@ -22,6 +22,7 @@ use crate::background::direct_write::DirectWriter;
 use crate::background::file_removal::{clean, reclaim_group};
 use crate::background::queue::{DirtyRaftGroup, FileWork, PendingWork};
 use crate::background::reclaim::Reclaimer;
+use crate::background::reserve::HeldBack;
 use crate::background::segment_write::write_chunk;
 use crate::compacted::removal::remove_unused;
 use crate::io_failure::IoFailure;
@@ -54,6 +55,7 @@ pub(crate) struct BackgroundWorker {
     checkpointer: Checkpointer,
     reclaimer: Reclaimer,
     direct: DirectWriter,
+    held_back: HeldBack,
     /// See [`reappend_oldest`].
     copies_in_flight: Arc<()>,
     linger: Duration,
@@ -86,6 +88,7 @@ impl BackgroundWorker {
             checkpointer,
             reclaimer: Reclaimer::default(),
             direct: DirectWriter::default(),
+            held_back: HeldBack::default(),
             copies_in_flight: Arc::default(),
             linger: LINGER.min(interval / 2),
             unsynced_since: None,
@@ -148,7 +151,7 @@ impl BackgroundWorker {
     }
 
     fn write_one(&mut self, now: Duration) -> Result<(), Step> {
-        let Some(DirtyRaftGroup { group, since }) = self.node.work.pop_dirty() else {
+        let Some(DirtyRaftGroup { group, since }) = self.held_back.pop_dirty(&self.node) else {
             return Ok(());
         };
         let written = write_chunk(&self.node, &group, &mut self.direct);
@@ -383,6 +386,9 @@ impl BackgroundWorker {
         }
         if pending.dirty_since.is_some() || self.node.health.is_disk_full() {
             self.check_space(now);
+        }
+        if !pending.closing {
+            self.held_back.retry(&self.node, now);
         }
         let removed = self.remove_some()?;
         match self.node.health.is_disk_full() {

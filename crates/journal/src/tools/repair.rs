@@ -423,6 +423,7 @@ async fn stopped_config(dir: &Path, env: &Env) -> Result<(JournalConfig, NodeId)
     let (node_id, segment_bytes) = offline(dir, env, read).await?;
     let mut config = JournalConfig {
         prewrite: false,
+        disk_reserve_bytes: 0,
         ..JournalConfig::new(dir)
     };
     match segment_bytes {

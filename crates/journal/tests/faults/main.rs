@@ -17,6 +17,7 @@ mod pressure;
 mod refusals;
 mod refusing_disk;
 mod renewal;
+mod reserve;
 mod restart;
 mod steady_writes;
 mod watched_disk;
