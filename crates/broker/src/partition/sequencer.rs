@@ -14,13 +14,14 @@
 //! - Batches of an earlier epoch are kept only until their producers have received the outcome.
 
 mod admission;
+mod entries;
+mod outcomes;
 mod transactions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::limits::{ENTRY_BATCHES_MAX, ENTRY_BYTES_MAX};
 use floe_model::{Acks, LeaderEpoch, Offset, ProducerId, Term};
 use floe_record::StampedBatch;
 use tokio::sync::oneshot;
@@ -41,9 +42,6 @@ pub(crate) const ENTRIES_IN_FLIGHT_MAX: usize = 3;
 /// While an entry is in flight, the next one is proposed only when this many bytes are queued. An entry has
 /// the same overhead for one batch as for a hundred.
 pub(crate) const GATHERED_BYTES_MIN: usize = 128 << 10;
-/// The size limit for an entry that holds more than one batch.
-const SHARED_ENTRY_BYTES_MAX: usize = 1 << 20;
-const _: () = assert!(SHARED_ENTRY_BYTES_MAX < ENTRY_BYTES_MAX);
 
 /// Identifies an accepted batch within this sequencer.
 pub(crate) type BatchId = u64;
@@ -279,161 +277,6 @@ impl Sequencer {
         Err(Error::NotLeader(None))
     }
 
-    /// Whether an entry may be proposed.
-    pub(super) fn has_next_entry(&self) -> bool {
-        if self.allowance_bytes.is_some_and(|bytes| bytes <= 0) {
-            return false;
-        }
-        let is_gathered =
-            self.queued_bytes >= GATHERED_BYTES_MIN || self.queue.len() >= ENTRY_BATCHES_MAX;
-        match self.entries_in_flight {
-            0 => !self.queue.is_empty(),
-            in_flight => in_flight < ENTRIES_IN_FLIGHT_MAX && is_gathered,
-        }
-    }
-
-    /// Allows only `bytes` more to be proposed, less any excess over the previous allowance. `None` removes the limit.
-    pub(super) fn allow(&mut self, bytes: Option<i32>) {
-        let excess_bytes = self.allowance_bytes.unwrap_or(0).min(0);
-        self.allowance_bytes = bytes.map(|bytes| bytes + excess_bytes);
-    }
-
-    /// Takes the batches of the next entry from the queue, if an entry may be proposed now.
-    pub(crate) fn next_entry(&mut self) -> Option<NextEntry> {
-        if !self.has_next_entry() {
-            return None;
-        }
-        // The entry keeps this vector in memory, and by default even a single batch would get room for four.
-        let mut batches = Vec::with_capacity(self.queue.len().min(4));
-        let (mut ids, mut bytes) = (Vec::new(), 0);
-        let mut wants_local = false;
-        while let Some((_, batch)) = self.queue.front() {
-            bytes += batch.size_bytes();
-            let full = batches.len() == ENTRY_BATCHES_MAX || bytes > SHARED_ENTRY_BYTES_MAX;
-            if full && !batches.is_empty() {
-                break;
-            }
-            let (id, batch) = self.queue.pop_front().expect("the queue has a front");
-            self.queued_bytes -= batch.size_bytes();
-            if let Some(bytes) = &mut self.allowance_bytes {
-                *bytes -= i32::try_from(batch.size_bytes()).unwrap_or(0);
-            }
-            wants_local |= self
-                .accepted
-                .get(&id)
-                .is_some_and(AcceptedBatch::wants_local);
-            ids.push(id);
-            batches.push(batch);
-        }
-        self.entries_in_flight += 1;
-        Some(NextEntry {
-            epoch: self.epoch,
-            wants_local,
-            ids,
-            batches,
-        })
-    }
-
-    /// Puts the batches of an entry back at the front of the queue, because the journal had no space for it.
-    pub(crate) fn put_back(&mut self, entry: NextEntry) {
-        self.leave_flight(entry.epoch);
-        for (id, batch) in entry.ids.into_iter().zip(entry.batches).rev() {
-            self.queued_bytes += batch.size_bytes();
-            self.queue.push_front((id, batch));
-        }
-    }
-
-    /// Responds to the producers with acks=1, now that the entry is on this node's disk.
-    pub(crate) fn local(&mut self, ids: &[BatchId], base_offset: Offset, epoch: LeaderEpoch) {
-        let mut base_offset = base_offset;
-        for id in ids {
-            let Some(accepted) = self.accepted.get_mut(id) else {
-                return;
-            };
-            let position = BatchPosition { base_offset, epoch };
-            let satisfied = |waiter: &mut Waiter| waiter.acks == Acks::Leader;
-            for waiter in accepted.waiters.extract_if(.., satisfied) {
-                // The caller may have stopped waiting.
-                drop(waiter.answer.send(Ok(position)));
-            }
-            base_offset = base_offset + accepted.offset_count;
-        }
-    }
-
-    /// Responds to the producers of an entry that is committed and applied. Raft can report the outcomes of entries out
-    /// of order, but once this entry is applied, all earlier batches are applied too.
-    pub(crate) fn committed(&mut self, ids: &[BatchId], base_offset: Offset, epoch: LeaderEpoch) {
-        let mut base_offset = base_offset;
-        self.leave_flight(epoch);
-        for id in ids {
-            let Some(accepted) = self.accepted.remove(id) else {
-                continue;
-            };
-            self.remove_unapplied(accepted.producer, |unapplied| unapplied <= *id);
-            let position = BatchPosition { base_offset, epoch };
-            base_offset = base_offset + accepted.offset_count;
-            accepted.answer(&Ok(position));
-        }
-    }
-
-    /// Fails the batches of an entry that was certainly not appended to the log. All queued batches fail too, because
-    /// their sequence numbers were checked on the assumption that the entry would be appended.
-    pub(crate) fn refused(
-        &mut self,
-        ids: &[BatchId],
-        failure: &Error,
-        epoch: LeaderEpoch,
-        now: Duration,
-    ) {
-        self.leave_flight(epoch);
-        for id in ids {
-            self.remember_missing(*id, now);
-            if let Some(accepted) = self.remove(*id) {
-                accepted.answer(&Err(failure.clone()));
-            }
-        }
-        if epoch == self.epoch {
-            self.refuse_queue(failure, now);
-            self.paused = true;
-        }
-    }
-
-    /// Fails the batches of an entry whose outcome is unknown because the leadership was lost. No more batches are
-    /// accepted in that leader epoch.
-    pub(crate) fn unknown(
-        &mut self,
-        ids: &[BatchId],
-        failure: &Error,
-        epoch: LeaderEpoch,
-        now: Duration,
-    ) {
-        if epoch == self.epoch {
-            self.closed = true;
-        }
-        self.leave_flight(epoch);
-        for id in ids {
-            if let Some(accepted) = self.accepted.remove(id) {
-                accepted.answer(&Err(failure.clone()));
-            }
-        }
-        if epoch == self.epoch {
-            self.refuse_queue(&Error::NotLeader(None), now);
-        }
-    }
-
-    /// Fails all pending batches because the replica has stopped leading. Queued batches are refused, and batches that
-    /// were already proposed fail with an unknown outcome. New batches in the same leader epoch are refused until Raft
-    /// has reported the outcome of every proposed entry.
-    pub(crate) fn fail_pending(&mut self, now: Duration) {
-        self.refuse_queue(&Error::NotLeader(None), now);
-        for accepted in std::mem::take(&mut self.accepted).into_values() {
-            accepted.answer(&Err(Error::Timeout));
-        }
-        self.unapplied.clear();
-        self.markers.clear();
-        self.paused = true;
-    }
-
     /// The number of accepted batches that have no outcome yet.
     pub(crate) fn batches_waiting(&self) -> usize {
         self.accepted.len()
@@ -488,50 +331,6 @@ impl Sequencer {
         };
         accepted.waiters.push(Waiter { acks, answer });
         Ok(waiting)
-    }
-
-    fn remove(&mut self, id: BatchId) -> Option<AcceptedBatch> {
-        let accepted = self.accepted.remove(&id)?;
-        self.remove_unapplied(accepted.producer, |unapplied| unapplied == id);
-        Some(accepted)
-    }
-
-    /// Removes the selected batches from the producer's list of unapplied batches, and its marker if selected.
-    fn remove_unapplied(&mut self, producer: Option<ProducerId>, which: impl Fn(BatchId) -> bool) {
-        let Some(producer) = producer else { return };
-        if self.markers.get(&producer).is_some_and(|one| which(one.id)) {
-            self.markers.remove(&producer);
-        }
-        if let Some(unapplied) = self.unapplied.get_mut(&producer) {
-            unapplied.retain(|one| !which(one.id));
-            if unapplied.is_empty() {
-                self.unapplied.remove(&producer);
-            }
-        }
-    }
-
-    fn remember_missing(&mut self, id: BatchId, now: Duration) {
-        let producer = self.accepted.get(&id).and_then(|one| one.producer);
-        let unapplied = producer.and_then(|producer| self.unapplied.get(&producer));
-        if let Some(one) = unapplied.and_then(|all| all.iter().find(|one| one.id == id)) {
-            self.missing.refused(one.identity, now);
-        }
-    }
-
-    fn refuse_queue(&mut self, failure: &Error, now: Duration) {
-        self.queued_bytes = 0;
-        for (id, _) in std::mem::take(&mut self.queue) {
-            self.remember_missing(id, now);
-            if let Some(accepted) = self.remove(id) {
-                accepted.answer(&Err(failure.clone()));
-            }
-        }
-    }
-
-    fn leave_flight(&mut self, epoch: LeaderEpoch) {
-        if epoch == self.epoch {
-            self.entries_in_flight = self.entries_in_flight.saturating_sub(1);
-        }
     }
 }
 

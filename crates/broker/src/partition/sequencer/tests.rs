@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
+use floe_model::limits::ENTRY_BATCHES_MAX;
 use floe_model::{ProducerEpoch, Sequence};
 use floe_record::{BatchBuilder, Compression, Record};
 use proptest::prelude::*;
