@@ -29,6 +29,7 @@ use floe_model::{Acks, TopicName, TransactionalId};
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
 
+use crate::api::produce::resend_order::id_resends_in_order;
 use crate::api::produce::validation::{BatchRefusal, check};
 use crate::connection::request_budget::RequestBudget;
 use crate::context::RequestContext;
@@ -93,6 +94,9 @@ impl Producer {
         cx: &RequestContext,
         request: &ProduceRequest,
     ) -> ProduceAdmission {
+        if cx.client_id.as_deref().is_some_and(id_resends_in_order) {
+            cx.connection.producer.set_resends_in_order(true);
+        }
         let (size_bytes, timeout_ms) = (records_bytes(request), timeout_ms(request));
         let free_bytes = || self.budget.free_bytes();
         let broker = cx.broker();
