@@ -23,6 +23,8 @@ pub enum Event {
     /// A client that is not a member wants to commit offsets. See
     /// [`Membership::standalone_commits`].
     PrepareStandalone,
+    /// The members of this generation of a classic group must rejoin, so that they read the committed offsets again.
+    Rejoin(Generation),
     /// Time passed; due at [`Membership::next_deadline_ms`].
     Tick,
     /// The cluster metadata committed the proposed membership change. The event carries the current generation,

@@ -232,7 +232,7 @@ impl Replication {
         actions: &mut Vec<Action>,
     ) -> Option<Milestone> {
         match event {
-            Event::Request(..) | Event::TopicsChanged(_) => {}
+            Event::Request(..) | Event::TopicsChanged(_) | Event::Rejoin(_) => {}
             Event::PrepareStandalone => self.wants_standalone = true,
             Event::Tick => actions.extend(self.retry(now_ms)),
             Event::ProposalCommitted(generation, tokens) => match &self.step {

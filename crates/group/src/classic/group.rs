@@ -209,6 +209,9 @@ impl Membership for ClassicGroup {
     fn on_event(&mut self, now_ms: u64, event: Event) -> Vec<Action> {
         let mut actions = Vec::new();
         let is_tick = matches!(event, Event::Tick);
+        if event == Event::Rejoin(self.replication.generation()) && self.replication.is_idle() {
+            self.prepare_without(now_ms, &mut actions);
+        }
         if let Event::Request(ticket, request) = event {
             self.arrive(now_ms, ticket, request, &mut actions);
         } else if let Some(milestone) = self.replication.on_event(now_ms, event, &mut actions) {

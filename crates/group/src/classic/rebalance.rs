@@ -35,7 +35,7 @@ impl ClassicGroup {
         self.deadline_ms = now_ms.saturating_add(timeout_ms);
     }
 
-    /// Starts a rebalance after members were removed, so that their partitions are reassigned.
+    /// Starts a rebalance unless one is being prepared, for example to reassign the partitions of removed members.
     pub(super) fn prepare_without(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         match self.phase {
             Phase::Completing | Phase::Stable => self.prepare(now_ms, actions),

@@ -73,6 +73,13 @@ impl Profile {
     }
 }
 
+/// The partitions that a KIP-848 member holds, according to the `subscription` of its record.
+#[must_use]
+pub fn held_partitions(subscription: &[u8]) -> BTreeSet<TopicIdPartition> {
+    let held = |profile: Profile| &profile.assigned.partitions() | &profile.revoking.partitions();
+    Profile::decode(subscription).map(held).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

@@ -251,6 +251,7 @@ impl ActiveCoordinator {
         if topic_ids.is_empty() {
             return;
         }
+        self.feature.note_deletions();
         let (coordinator, epoch) = (Arc::clone(&self.coordinator), self.epoch);
         self.core.spawn_until_stop(async move {
             let command = offsets::Command::ForgetTopics { topic_ids };
@@ -374,6 +375,9 @@ impl ActiveCoordinator {
                 reply,
             } => drop(reply.send(self.readership(&group, &topics))),
             CoordinatorRequest::List { reply } => drop(reply.send(Ok(self.list()))),
+            CoordinatorRequest::Rejoin { group, generation } => {
+                self.dispatch(&group, Event::Rejoin(generation));
+            }
             CoordinatorRequest::Forget { group } => {
                 // Unload the deleted group, unless a member has joined since the deletion. If the group stays loaded,
                 // the controller refuses the group's next proposal, and the group then reads its new generation from

@@ -17,8 +17,9 @@ pub(crate) mod members;
 mod metrics;
 pub(crate) mod offsets;
 pub(crate) mod offsets_view;
+mod old_assignments;
 pub(crate) mod rebalances;
-pub(crate) mod recreated_topics;
+mod recreated_topics;
 pub(crate) mod request;
 
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use parking_lot::Mutex;
 
 use self::handle::Coordinator;
 use self::metrics::Counters;
+use self::old_assignments::OldAssignments;
 use self::rebalances::Rebalances;
 use crate::core::{Core, Feature};
 use crate::offsets_partition::{Coordinators, OffsetsPartitionState, OffsetsReplica};
@@ -43,6 +45,7 @@ pub(crate) struct Groups {
     pub(crate) rebalances: Mutex<Rebalances>,
     /// Consumer groups coordinated here that have a committed offset beyond the end of a log.
     groups_beyond_end: Mutex<Vec<GroupName>>,
+    old_assignments: Mutex<OldAssignments>,
     metrics: Counters,
 }
 
@@ -53,6 +56,7 @@ impl Groups {
             coordinators: Coordinators::default(),
             rebalances: Mutex::default(),
             groups_beyond_end: Mutex::default(),
+            old_assignments: Mutex::default(),
             metrics: Counters::default(),
         })
     }
@@ -62,6 +66,7 @@ impl Feature for Groups {
     fn start(self: Arc<Self>) {
         let core = &self.core;
         core.spawn_until_stop(expiry::run(Arc::clone(&self)));
+        core.spawn_until_stop(old_assignments::run(Arc::clone(&self)));
         core.spawn_until_stop(beyond_end::run(Arc::clone(&self)));
     }
 

@@ -23,7 +23,6 @@ use crate::features::groups::handle::Coordinator;
 use crate::features::groups::listing::check_known;
 use crate::features::groups::lost_offsets::{check_token_holder, limit_to_log};
 use crate::features::groups::members::{ask, unexpected};
-use crate::features::groups::recreated_topics::rewind_old_positions;
 use crate::features::groups::request::Readership;
 
 /// The value that Floe's own (native) protocol uses for an unknown leader epoch.
@@ -88,11 +87,24 @@ impl Groups {
     ) -> Result<(), Error> {
         self.core.check_serving()?;
         let (coordinator, epoch) = self.coordinator_for(&group)?;
-        let may_be_tool = matches!(claimant, Claimant::Standalone);
-        rewind_old_positions(&self.core, &coordinator, &group, may_be_tool, &mut offsets).await?;
+        self.correct_positions(&coordinator, epoch, &group, &claimant, &mut offsets)
+            .await?;
+        self.store_corrected(&coordinator, epoch, group, claimant, offsets)
+            .await
+    }
+
+    /// Commits offsets of which none belongs to a deleted topic.
+    pub(super) async fn store_corrected(
+        &self,
+        coordinator: &Coordinator,
+        epoch: LeaderEpoch,
+        group: GroupName,
+        claimant: Claimant,
+        offsets: Vec<(TopicIdPartition, CommittedOffset)>,
+    ) -> Result<(), Error> {
         let offsets = kafka_commits(&self.core, &group, offsets);
         let mut command = offsets::Command::Commit {
-            committer: committer(&coordinator, &group, &claimant, &offsets).await?,
+            committer: committer(coordinator, &group, &claimant, &offsets).await?,
             group,
             at_ms: self.core.clock.wall_ms(),
             offsets,
@@ -117,7 +129,7 @@ impl Groups {
             }
             // The group rebalanced after the coordinator had checked the commit. Ask again, because only the
             // coordinator knows whether the member still owns these partitions.
-            *right = committer(&coordinator, group, &claimant, offsets).await?;
+            *right = committer(coordinator, group, &claimant, offsets).await?;
         }
     }
 

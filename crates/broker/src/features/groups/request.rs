@@ -33,6 +33,11 @@ pub(crate) enum CoordinatorRequest {
     },
     /// Lists all groups of this coordinator.
     List { reply: Reply<Vec<ListedGroup>> },
+    /// Makes the members of a classic group rejoin, if it still has this generation.
+    Rejoin {
+        group: GroupName,
+        generation: Generation,
+    },
     /// Drops the in-memory state of a group that was deleted.
     Forget { group: GroupName },
 }
@@ -69,7 +74,7 @@ impl CoordinatorRequest {
             Self::Describe { reply, .. } => drop(reply.send(Err(error))),
             Self::Readership { reply, .. } => drop(reply.send(Err(error))),
             Self::List { reply } => drop(reply.send(Err(error))),
-            Self::Forget { .. } => {}
+            Self::Rejoin { .. } | Self::Forget { .. } => {}
         }
     }
 }
