@@ -5,17 +5,15 @@ use std::sync::Arc;
 
 use floe_model::{RaftGroupId, TopicIdPartition};
 use parking_lot::RwLock;
-use tokio::sync::Notify;
 
-use crate::partition::Partition;
+use super::Core;
+use crate::partition::{Partition, PartitionEvent, PartitionListener as _};
 
 /// The partition replicas that are open on this node. Only the reconciler (the task that opens and deletes replicas to
 /// match the metadata) adds and removes entries.
 #[derive(Default)]
 pub(crate) struct Partitions {
     open: RwLock<OpenPartitions>,
-    /// Wakes the task that starts and stops key indexes, after a replica was added or removed.
-    pub(crate) changed: Notify,
 }
 
 #[derive(Default)]
@@ -46,19 +44,26 @@ impl Partitions {
         open.by_group
             .insert(partition.group(), Arc::clone(&partition));
         open.by_key.insert(partition.key, partition);
-        self.changed.notify_one();
     }
 
-    pub(crate) fn remove(&self, group: RaftGroupId) {
+    fn remove(&self, group: RaftGroupId) -> Option<Arc<Partition>> {
         let mut open = self.open.write();
-        if let Some(partition) = open.by_group.remove(&group) {
-            open.by_key.remove(&partition.key);
-            self.changed.notify_one();
-        }
+        let partition = open.by_group.remove(&group)?;
+        open.by_key.remove(&partition.key);
+        Some(partition)
     }
 
     /// Drops all replicas when the node stops.
     pub(crate) fn clear(&self) {
         *self.open.write() = OpenPartitions::default();
+    }
+}
+
+impl Core {
+    /// Removes a replica from the open partitions, and tells the features. The caller stops its Raft group.
+    pub(crate) fn close_partition(&self, group: RaftGroupId) {
+        if self.partitions.remove(group).is_some() {
+            self.hooks.publish(group, PartitionEvent::Closed);
+        }
     }
 }

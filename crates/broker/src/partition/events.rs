@@ -10,7 +10,13 @@ use super::control::Control;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PartitionEvent {
     /// The replica can now be found among the node's partitions. The replay of its log publishes events earlier.
+    /// This is repeated, without `Closed`, when a new object replaces a replica that has stopped because of an error.
     Opened,
+    /// The replica was removed from the node's partitions. A node that shuts down does not publish this.
+    Closed,
+    /// Its role, leader or leader epoch has changed since `Opened`. One event can stand for several changes, so ask
+    /// `Partition::serving_epoch` whether it leads now.
+    LeadershipChanged,
     /// The settings or the partitions of its topic may have changed.
     TopicChanged,
     /// It has applied an entry while it was empty, so it may now have records.

@@ -526,3 +526,22 @@ async fn a_follower_serves_no_record_that_it_has_yet_to_compact() {
     .await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_compacts_the_records_that_it_received_as_a_follower() {
+    let mut cluster = Cluster::start_with(3, often).await;
+    cluster.at_newest_level().await;
+    let settings = [EAGER[0], ("max.compaction.lag.ms", "2000")];
+    let key = key_of(&create(&cluster.broker(1), "table", &settings).await, 0);
+    put(&cluster, key, &[("a", Some("1")), ("a", Some("2"))]).await;
+    eventually("the records on all replicas", || async {
+        let has_records =
+            |one: &Broker| log_of(one).is_some_and(|log| log.high_watermark() > Offset(0));
+        cluster.brokers().iter().all(has_records)
+    })
+    .await;
+    let leader = cluster.leader(key).await.0;
+    cluster.kill_node(leader).await;
+    all_hold(&cluster, &[row(1, "a", Some("2"))]).await;
+    cluster.stop().await;
+}

@@ -249,3 +249,24 @@ async fn a_change_of_segment_bytes_reaches_the_replicas_that_are_open() {
     assert_eq!(cluster.ids(), [NodeId(1)]);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_deletes_the_records_that_it_received_as_a_follower() {
+    let mut cluster = Cluster::start_with(3, often).await;
+    let topic = create(&cluster.broker(1), "orders", &[("retention.ms", "2000")]).await;
+    let key = key_of(&topic, 0);
+    all_open(&cluster).await;
+    cluster
+        .produce(key, &batch_of(now_ms(), &["a"], None))
+        .await;
+    eventually("the record on all replicas", || async {
+        replicas(&cluster)
+            .iter()
+            .all(|one| one.high_watermark > Offset(0))
+    })
+    .await;
+    let leader = cluster.leader(key).await.0;
+    cluster.kill_node(leader).await;
+    trimmed(&cluster, Offset(0), MIB).await;
+    cluster.stop().await;
+}

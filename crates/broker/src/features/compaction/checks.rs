@@ -139,6 +139,7 @@ async fn check(
         }
     } else if state.compacts(topic) {
         match backlog.plan(&rules, moment) {
+            _ if awaits_leader(&partition, marks) => {}
             Plan::WaitUntil(at_ms) => {
                 next_ms = next_ms.min(at_ms);
                 // No event reports that the disk of another node has become full, or that a transaction has ended.
@@ -148,7 +149,6 @@ async fn check(
             }
             Plan::Propose(marks) => {
                 propose(&partition, marks).await;
-                // A follower also checks again, because it may become the leader before the entry is proposed.
                 recheck_after(retry_pause(core));
             }
         }
@@ -159,10 +159,14 @@ async fn check(
     if log.is_closing_segment() {
         recheck_after(DISK_POLL);
     }
-    let delay_ms = delay.map_or(i64::MAX, |delay| {
-        i64::try_from(delay.as_millis()).unwrap_or(i64::MAX)
-    });
-    Some(next_ms.min(moment.now_ms.saturating_add(delay_ms)))
+    let delay_ms = delay.and_then(|delay| i64::try_from(delay.as_millis()).ok());
+    Some(next_ms.min(moment.now_ms.saturating_add(delay_ms.unwrap_or(i64::MAX))))
+}
+
+/// Whether this replica follows and has compacted up to `marks`. An event reports the next marks, or its own election.
+fn awaits_leader(partition: &Partition, marks: CompactionMarks) -> bool {
+    partition.serving_epoch().is_err()
+        && partition.log().compaction_status().clean_before >= marks.before
 }
 
 /// Replicates `marks` if this replica leads. Applying the entry schedules the partition's next check.

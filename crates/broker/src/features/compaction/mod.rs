@@ -34,7 +34,7 @@ use self::activity::CleanerActivity;
 use self::metrics::Counters;
 use crate::core::{Core, Feature};
 use crate::features::retention::Retention;
-use crate::partition::{CompactionMarks, Control, PartitionEvent, Schedule};
+use crate::partition::{CompactionMarks, PartitionEvent, Schedule};
 use crate::report::budget::BudgetUsage;
 use crate::report::gauges::Scrape;
 
@@ -107,22 +107,10 @@ impl Feature for Compaction {
         self.core.spawn_until_stop(checks::run(Arc::clone(&self)));
     }
 
-    fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
-        // A new event or command must decide whether it is worth a check.
-        match event {
-            PartitionEvent::TopicChanged
-            | PartitionEvent::Opened
-            | PartitionEvent::FirstEntry
-            | PartitionEvent::Command(
-                Control::TrimBefore(_) | Control::CleanBefore(_) | Control::ForgetProducers(_),
-            )
-            | PartitionEvent::CommandSkipped
-            | PartitionEvent::SnapshotTaken
-            | PartitionEvent::Restored => {
-                if self.is_compacted(group) {
-                    self.request_check(group);
-                }
-            }
+    fn on_partition(&self, group: RaftGroupId, _event: PartitionEvent) {
+        // Any event can change what is due. The check of a closed replica only unregisters it.
+        if self.is_compacted(group) {
+            self.request_check(group);
         }
     }
 

@@ -18,6 +18,7 @@ use crate::core::Core;
 use crate::error::NodeFailure;
 use crate::features::replicas::reconciler;
 use crate::metadata::METADATA_TIMEOUT;
+use crate::partition::{PartitionEvent, PartitionListener as _};
 
 /// The maximum number of Raft groups in one report.
 const REPORT_GROUPS_MAX: usize = 4096;
@@ -111,11 +112,13 @@ fn role_changed(leadership: &Arc<Leadership>, group: RaftGroupId) {
     }
     if is_leader {
         leadership.metrics.leader_changes.inc();
-        if let Some(partition) = core.partitions.by_group(group) {
-            partition.note_elected();
+    }
+    if let Some(partition) = core.partitions.by_group(group) {
+        match is_leader {
+            true => partition.note_elected(),
+            false => partition.fail_pending(),
         }
-    } else if let Some(partition) = core.partitions.by_group(group) {
-        partition.fail_pending();
+        core.hooks.publish(group, PartitionEvent::LeadershipChanged);
     }
 }
 

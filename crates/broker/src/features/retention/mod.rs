@@ -9,14 +9,13 @@ mod contents;
 mod delete_records;
 mod findings;
 pub(crate) mod forecast;
-mod limits;
 mod producers;
 pub(crate) mod segments;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use floe_metadata::{LayoutCursor, State};
+use floe_metadata::State;
 use floe_model::RaftGroupId;
 use floe_rpc::FindingReport;
 use futures::stream::{self, StreamExt as _};
@@ -30,7 +29,7 @@ use crate::report::budget::BudgetUsage;
 /// Deletes old records and idle producers.
 pub(crate) struct Retention {
     core: Arc<Core>,
-    /// When the oldest records of each partition expire, by the cluster's clock. An empty partition has no entry.
+    /// When the oldest records of each led partition expire, by the cluster's clock. An empty partition has no entry.
     schedule: Schedule,
     /// The latest count of the segments of this node's partition replicas.
     segments: AtomicU64,
@@ -54,19 +53,9 @@ impl Feature for Retention {
         core.spawn_until_stop(segments::run(Arc::clone(&self)));
     }
 
-    fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
-        match event {
-            PartitionEvent::Opened
-            | PartitionEvent::FirstEntry
-            | PartitionEvent::Command(
-                Control::TrimBefore(_) | Control::CleanBefore(_) | Control::ForgetProducers(_),
-            )
-            | PartitionEvent::CommandSkipped
-            | PartitionEvent::SnapshotTaken
-            | PartitionEvent::Restored => self.schedule.now(group),
-            // `limits.rs` follows the settings of topics.
-            PartitionEvent::TopicChanged => {}
-        }
+    fn on_partition(&self, group: RaftGroupId, _event: PartitionEvent) {
+        // Any event can change what is due. The check of a closed replica only takes it off the schedule.
+        self.schedule.now(group);
     }
 
     fn budgets(&self, _state: &State) -> Vec<BudgetUsage> {
@@ -85,10 +74,9 @@ const CONCURRENT_PARTITIONS: usize = 32;
 /// Periodically enforces retention on the partitions whose retention check is due. Runs until the future is dropped.
 pub(crate) async fn run(retention: Arc<Retention>) {
     let core = &retention.core;
-    let (mut timer, mut layout) = (core.expiry_timer(), LayoutCursor::default());
+    let mut timer = core.expiry_timer();
     loop {
         let moment = timer.tick().await;
-        limits::follow(&retention, &mut layout);
         stream::iter(retention.schedule.take_due(moment.now_ms))
             .for_each_concurrent(CONCURRENT_PARTITIONS, |group| {
                 check(&retention, group, moment)
@@ -111,11 +99,13 @@ async fn check(retention: &Retention, group: RaftGroupId, moment: Moment) {
 async fn enforce(core: &Core, partition: &Partition, moment: Moment) -> Option<i64> {
     let state = core.metadata.state();
     let config = &state.topic(&partition.key.topic_id)?.config;
-    let age_ms = config.retention_ms();
+    // A follower has no limits to enforce. An event reports the leader's trim, or its own election.
+    let is_leader = partition.serving_epoch().is_ok();
+    let age_ms = config.retention_ms().filter(|_| is_leader);
     let keep = RetentionBounds {
         moment,
         age_ms: age_ms.map(|age_ms| i64::try_from(age_ms).unwrap_or(i64::MAX)),
-        bytes: config.retention_bytes(),
+        bytes: config.retention_bytes().filter(|_| is_leader),
     };
     let group = partition.group();
     if let Err(failure) = trim(partition, &keep).await {

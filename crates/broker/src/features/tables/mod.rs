@@ -17,10 +17,12 @@ mod waiters;
 use std::sync::Arc;
 
 use floe_metadata::State;
+use floe_model::RaftGroupId;
 
 use self::indexes::KeyIndexes;
 use crate::core::{Core, Feature};
 use crate::features::transactions::Transactions;
+use crate::partition::{PartitionEvent, Schedule};
 use crate::report::budget::BudgetUsage;
 use crate::report::gauges::Scrape;
 
@@ -29,6 +31,8 @@ pub(crate) struct Tables {
     core: Arc<Core>,
     transactions: Arc<Transactions>,
     indexes: KeyIndexes,
+    /// The replicas whose indexer may have to start or stop. All of them are due at once.
+    schedule: Schedule,
 }
 
 impl Tables {
@@ -36,6 +40,7 @@ impl Tables {
         Arc::new(Self {
             core: Arc::clone(core),
             transactions: Arc::clone(transactions),
+            schedule: Schedule::default(),
             indexes: KeyIndexes::new(
                 core.config.key_summary_bytes_max,
                 core.config.key_map_bytes_max / 2,
@@ -47,6 +52,25 @@ impl Tables {
 impl Feature for Tables {
     fn start(self: Arc<Self>) {
         self.core.spawn(indexing::run(Arc::clone(&self)));
+    }
+
+    fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
+        match event {
+            PartitionEvent::Opened | PartitionEvent::Closed | PartitionEvent::TopicChanged => {
+                self.schedule.now(group);
+            }
+            PartitionEvent::LeadershipChanged => {
+                if let Some(replica) = self.indexes.get(group) {
+                    replica.leadership_changed.notify_waiters();
+                }
+            }
+            // The indexer reads the log.
+            PartitionEvent::FirstEntry
+            | PartitionEvent::Command(_)
+            | PartitionEvent::CommandSkipped
+            | PartitionEvent::SnapshotTaken
+            | PartitionEvent::Restored => {}
+        }
     }
 
     fn metrics(&self, scrape: &mut Scrape<'_>) {

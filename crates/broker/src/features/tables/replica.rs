@@ -21,6 +21,8 @@ pub(crate) struct IndexedReplica {
     /// Wakes the indexer when `progress` gets a receiver.
     pub(crate) awaited: Notify,
     pub(crate) waiters: Waiters,
+    /// Wakes all requests that wait for a key to change.
+    pub(crate) leadership_changed: Notify,
     /// Requests extend it, and the indexer drops what has become stable.
     pub(crate) tail: Mutex<TailSummary>,
     pub(crate) read_index: SharedReadIndex,
@@ -63,6 +65,7 @@ impl IndexedReplica {
             progress: watch::Sender::new(progress),
             awaited: Notify::new(),
             waiters: Waiters::default(),
+            leadership_changed: Notify::new(),
             tail: Mutex::default(),
             read_index: SharedReadIndex::default(),
             damaged: Notify::new(),

@@ -40,7 +40,7 @@ pub(super) async fn retire_metadata_replica(lifecycle: &Lifecycle) -> Result<(),
     witness::until_loaded(lifecycle).await;
     core.controller.set_group(None);
     for group in core.raft.groups() {
-        core.partitions.remove(group.id());
+        core.close_partition(group.id());
         core.raft.close_group(group.id()).await;
     }
     let (mut outdated, mut pause) = (None, RETRY / 4);

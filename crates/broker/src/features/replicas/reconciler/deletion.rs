@@ -87,7 +87,7 @@ impl Reconciler {
     async fn delete(&mut self, groups: &[RaftGroupId]) -> Vec<RaftGroupId> {
         let core = &self.replicas.core;
         for group in groups {
-            core.partitions.remove(*group);
+            core.close_partition(*group);
         }
         let deleted: Vec<RaftGroupId> = stream::iter(groups.iter().copied())
             .map(|group| async move {

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_env::Vfs;
-use floe_metadata::{LayoutChanges, LayoutCursor, State, Topic};
-use floe_model::{RaftGroupId, ReplicaId, TopicId};
+use floe_metadata::{State, Topic};
+use floe_model::{RaftGroupId, ReplicaId};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::scrub::check_key_files;
@@ -32,8 +32,6 @@ use crate::partition::Partition;
 const KEYS_DIR: &str = "keys";
 /// The delay before unused directories are removed.
 const SWEEP_DELAY: Duration = Duration::from_secs(2);
-/// The pause after a pass, so that opening thousands of replicas does not cause a pass for each of them.
-const PASS_PAUSE: Duration = Duration::from_millis(20);
 
 /// Removes all key files of a stopped node, which rebuilds them when it starts. Call this after committed records
 /// were discarded, because new records will reuse their offsets. Blocks on file I/O.
@@ -57,6 +55,7 @@ fn dir_name(group: RaftGroupId, replica: ReplicaId) -> String {
 }
 
 struct RunningIndexer {
+    dir_name: String,
     partition: Arc<Partition>,
     stop: CancellationToken,
     /// Cancelled when the task has ended.
@@ -65,10 +64,7 @@ struct RunningIndexer {
 
 struct Supervisor {
     tables: Arc<Tables>,
-    cursor: LayoutCursor,
-    indexed_topics: BTreeSet<TopicId>,
-    /// By directory name.
-    running: BTreeMap<String, RunningIndexer>,
+    running: BTreeMap<RaftGroupId, RunningIndexer>,
     /// The directories that may exist and have no indexer.
     unused: BTreeSet<String>,
 }
@@ -85,99 +81,70 @@ pub(crate) async fn run(tables: Arc<Tables>) {
     let stored = listed.ok().and_then(Result::ok).unwrap_or_default();
     let mut supervisor = Supervisor {
         tables: Arc::clone(&tables),
-        cursor: LayoutCursor::default(),
-        indexed_topics: BTreeSet::new(),
         running: BTreeMap::new(),
         unused: stored.into_iter().map(|entry| entry.name).collect(),
     };
-    let metadata = &core.metadata;
+    let clock = &core.env.clock;
+    let mut sweep_at = clock.now() + SWEEP_DELAY;
     loop {
-        let state = core.metadata.state();
-        let version = state.layout_version();
-        supervisor.follow(&state).await;
-        drop(state);
-        let changed = async {
-            drop(
-                metadata
-                    .wait_for(|view| view.state.layout_version() != version)
-                    .await,
-            );
-        };
+        if supervisor.unused.is_empty() {
+            sweep_at = clock.now() + SWEEP_DELAY;
+        }
+        supervisor.visit(&tables.schedule.take_due(0)).await;
+        let delay = sweep_at.saturating_sub(clock.now());
         let confirmed = async {
-            tokio::time::sleep(SWEEP_DELAY).await;
+            tokio::time::sleep(delay).await;
             core.confirmer.confirm(METADATA_TIMEOUT).await.ok()
         };
         tokio::select! {
             biased;
             () = core.stop.cancelled() => return,
-            () = changed => {}
-            () = core.partitions.changed.notified() => {}
+            () = tables.schedule.wait(0, Duration::ZERO) => {}
             confirmed = confirmed, if !supervisor.unused.is_empty() => {
                 if let Some(state) = confirmed {
                     supervisor.sweep(&state).await;
                 }
+                sweep_at = clock.now() + SWEEP_DELAY;
             }
-        }
-        if !supervisor.indexed_topics.is_empty() {
-            tokio::time::sleep(PASS_PAUSE).await;
         }
     }
 }
 
 impl Supervisor {
-    /// Starts and stops indexers to match the metadata and the open replicas.
-    async fn follow(&mut self, state: &State) {
-        self.follow_topics(state);
-        let topics = self.indexed_topics.iter().filter_map(|id| state.topic(id));
-        let groups = topics.flat_map(|topic| &topic.partitions);
-        let open = groups.filter_map(|one| {
-            self.tables
-                .core
-                .partitions
-                .by_group(one.replica_set.raft_group)
-        });
-        let named = open.map(|one| (dir_name(one.group(), one.raft().replica_id()), one));
-        let wanted: BTreeMap<_, _> = named.collect();
-        let mut stopped = Vec::new();
-        self.running.retain(|name, indexer| {
+    /// Starts and stops the indexers of these groups to match the metadata and the open replicas.
+    async fn visit(&mut self, groups: &[RaftGroupId]) {
+        let (mut stopped, mut wanted) = (Vec::new(), Vec::new());
+        for group in groups {
+            let partition = self.indexed_replica(*group);
+            let running = self.running.get(group).map(|indexer| &indexer.partition);
             // A replica that was reopened after an error is a new object, and needs a new indexer.
-            let is_same = |partition| Arc::ptr_eq(partition, &indexer.partition);
-            let is_wanted = wanted.get(name).is_some_and(is_same);
-            if !is_wanted {
-                indexer.stop.cancel();
-                stopped.push((name.clone(), indexer.ended.clone()));
+            if running.map(Arc::as_ptr) != partition.as_ref().map(Arc::as_ptr) {
+                stopped.extend(self.running.remove(group));
+                wanted.extend(partition);
             }
-            is_wanted
-        });
-        for (name, ended) in stopped {
-            ended.cancelled().await;
-            self.unused.insert(name);
         }
-        for (name, partition) in wanted {
-            if !self.running.contains_key(&name) {
-                self.start(name, partition);
-            }
+        for indexer in &stopped {
+            indexer.stop.cancel();
+        }
+        for indexer in stopped {
+            indexer.ended.cancelled().await;
+            self.unused.insert(indexer.dir_name);
+        }
+        for partition in wanted {
+            self.start(partition);
         }
     }
 
-    fn follow_topics(&mut self, state: &State) {
-        let changed: Vec<TopicId> = match self.cursor.advance(state) {
-            LayoutChanges::Unknown => {
-                self.indexed_topics.clear();
-                state.topics().map(|topic| topic.topic_id).collect()
-            }
-            LayoutChanges::Only { topics, .. } => topics.into_keys().collect(),
-        };
-        for id in changed {
-            match state.topic(&id).is_some_and(is_indexed) {
-                true => self.indexed_topics.insert(id),
-                false => self.indexed_topics.remove(&id),
-            };
-        }
-    }
-
-    fn start(&mut self, name: String, partition: Arc<Partition>) {
+    /// The open replica of a group, if its topic has a key index.
+    fn indexed_replica(&self, group: RaftGroupId) -> Option<Arc<Partition>> {
         let core = &self.tables.core;
+        let (partition, state) = (core.partitions.by_group(group)?, core.metadata.state());
+        is_indexed(state.topic(&partition.key.topic_id)?).then_some(partition)
+    }
+
+    fn start(&mut self, partition: Arc<Partition>) {
+        let (core, group) = (&self.tables.core, partition.group());
+        let name = dir_name(group, partition.raft().replica_id());
         let dir = core.config.data_dir.join(KEYS_DIR).join(&name);
         let (stop, ended) = (core.stop.child_token(), CancellationToken::new());
         let indexing = indexer::run(
@@ -193,11 +160,12 @@ impl Supervisor {
         });
         self.unused.remove(&name);
         let indexer = RunningIndexer {
+            dir_name: name,
             partition,
             stop,
             ended,
         };
-        self.running.insert(name, indexer);
+        self.running.insert(group, indexer);
     }
 
     /// Removes the unused directories, except those of replicas that are still to be opened.

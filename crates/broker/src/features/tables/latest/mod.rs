@@ -151,8 +151,7 @@ impl Tables {
     ) -> Result<(), Error> {
         let waiting = &self.indexes.waiting;
         let _permit = waiting.try_acquire().map_err(|_| Error::Busy)?;
-        let mut role = replica.partition.raft().watch_role();
-        role.mark_unchanged();
+        let leadership_changed = replica.leadership_changed.notified();
         replica.partition.serving_epoch()?;
         let registration = replica.waiters.register(selection);
         // Records that were indexed before the registration have not woken it.
@@ -162,7 +161,7 @@ impl Tables {
         tokio::select! {
             biased;
             () = registration.changed() => {}
-            _ = role.changed() => {}
+            () = leadership_changed => {}
             () = replica.closed.cancelled() => return Err(Error::NotLeader(None)),
             () = self.core.draining.cancelled() => return Err(Error::ShuttingDown),
         }
