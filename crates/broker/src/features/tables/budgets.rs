@@ -12,6 +12,14 @@ const SUMMARIES: Budget = Budget {
     advice: "use fewer or shorter keys, add nodes, or raise limits.memory",
 };
 
+const TAIL_HASHES: Budget = Budget {
+    kind: "key_hashes_bytes",
+    what: "the hashes of keys behind open transactions",
+    is_cluster_wide: false,
+    at_limit: "gets scan the log behind those transactions and become slower",
+    advice: "end the oldest transactions that write to tables, or raise limits.memory",
+};
+
 const WAITING: Budget = Budget {
     kind: "waiting_watches",
     what: "watch requests that wait for a change",
@@ -20,7 +28,7 @@ const WAITING: Budget = Budget {
     advice: "watch several keys or a prefix with one watch, or add nodes",
 };
 
-pub(crate) fn budgets(tables: &Tables) -> [BudgetUsage; 2] {
+pub(crate) fn budgets(tables: &Tables) -> [BudgetUsage; 3] {
     let replicas = tables.indexes.all();
     let wanted = replicas
         .iter()
@@ -30,7 +38,10 @@ pub(crate) fn budgets(tables: &Tables) -> [BudgetUsage; 2] {
         tables.core.config.key_summary_bytes_max,
     );
     let waiting = WAITING_MAX - tables.indexes.waiting.available_permits();
+    let tail_bytes_max = tables.indexes.tail_bytes_max;
+    let tail_bytes = tail_bytes_max - tables.indexes.tail_memory.available_permits();
     [
+        TAIL_HASHES.usage(tail_bytes as u64, tail_bytes_max as u64),
         SUMMARIES.usage(wanted_bytes as u64, limit_bytes as u64),
         WAITING.usage(waiting as u64, WAITING_MAX as u64),
     ]

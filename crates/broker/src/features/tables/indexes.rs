@@ -33,6 +33,7 @@ pub(crate) struct KeyIndexes {
     pub(crate) summary_memory: SummaryMemory,
     /// One permit for each byte of all `TailSummary` values.
     pub(crate) tail_memory: Arc<Semaphore>,
+    pub(crate) tail_bytes_max: usize,
     /// Limits how many requests read beyond a last stable offset at once, and thereby the memory of those reads.
     pub(crate) tail_reads: Semaphore,
     pub(crate) paused_searches: PausedSearches,
@@ -50,6 +51,7 @@ impl KeyIndexes {
             rebuilds: Counter::default(),
             summary_memory: SummaryMemory::new(summary_bytes_max),
             tail_memory: Arc::new(Semaphore::new(tail_bytes_max)),
+            tail_bytes_max,
             tail_reads: Semaphore::new(2),
             paused_searches: PausedSearches::default(),
         }

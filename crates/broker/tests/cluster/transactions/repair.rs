@@ -19,7 +19,7 @@ use crate::members::{commit, group, somewhere, stored};
 use crate::moves;
 use crate::retention::create;
 
-const PARTITION: RaftGroupId = RaftGroupId(1000);
+pub(super) const PARTITION: RaftGroupId = RaftGroupId(1000);
 const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// The keys of the two markers, with their lengths and that of the value.
 const ABORT_MARKER: &[u8] = &[8, 0, 0, 0, 0, 28];
@@ -42,7 +42,7 @@ async fn started(count: u32) -> Cluster {
 }
 
 /// Stops all nodes once they have applied the same entries.
-async fn stop_all(cluster: &mut Cluster) {
+pub(super) async fn stop_all(cluster: &mut Cluster) {
     eventually("equal replicas", async || {
         let all: Vec<_> = cluster
             .brokers()
@@ -67,7 +67,7 @@ async fn start_all(cluster: &mut Cluster, nodes: &[NodeId]) {
 }
 
 /// Flips a bit in the first place at which the segments of a stopped node have `bytes`.
-fn damage(cluster: &Cluster, node: NodeId, group: RaftGroupId, bytes: &[u8]) {
+pub(super) fn damage(cluster: &Cluster, node: NodeId, group: RaftGroupId, bytes: &[u8]) {
     for path in cluster.segments(node, group) {
         let content = std::fs::read(&path).unwrap();
         if let Some(at) = content
@@ -81,7 +81,7 @@ fn damage(cluster: &Cluster, node: NodeId, group: RaftGroupId, bytes: &[u8]) {
     panic!("no segment of group {group} has {bytes:?}");
 }
 
-async fn repaired(cluster: &Cluster, node: NodeId) -> Repair {
+pub(super) async fn repaired(cluster: &Cluster, node: NodeId) -> Repair {
     let (dir, env) = (cluster.data_dir(node), Env::real().unwrap());
     Box::pin(repair(&dir, &env)).await.unwrap()
 }

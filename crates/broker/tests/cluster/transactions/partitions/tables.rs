@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use floe_broker::api::CreateTopic;
 use floe_broker::{Broker, NodeConfig};
+use floe_model::NodeId;
 use floe_model::TransactionOutcome::{Abort, Commit};
 use floe_record::Record;
 use floe_rpc::{KeySelection, Latest, LatestPage, PartitionKey, Payload};
 
 use super::writer::{Writer, keyed, on_any};
-use crate::harness::{Cluster, key_of, topic_name};
+use crate::harness::{Cluster, eventually, key_of, topic_name};
 use crate::retention::now_ms;
+use crate::survival::{back_up, recover, restore, start};
+use crate::transactions::repair::{PARTITION, damage, repaired, stop_all};
 
 async fn create_table(cluster: &Cluster, replication: u8) -> PartitionKey {
     cluster.at_newest_level().await;
@@ -180,5 +183,58 @@ async fn only_a_linearizable_get_scans_far_behind_an_open_transaction() {
     assert_eq!(values(&cluster, committed).await, ["a=0"]);
     assert_eq!(values(&cluster, list(key)).await, ["a=0"]);
     assert_eq!(values(&cluster, get(key, &["a"])).await, ["a=1"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_behind_a_transaction_forget_what_a_restore_or_a_repair_has_lost() {
+    for is_repair in [false, true] {
+        let mut cluster = Cluster::start(1).await;
+        let key = create_table(&cluster, 1).await;
+        let mut writer = Writer::init(&cluster, "before", key).await;
+        writer.write(&cluster, &["c=open"]).await;
+        cluster.produce(key, &keyed(&["a=kept"]).build()).await;
+        let backup = back_up(&mut cluster).await;
+        cluster
+            .produce(key, &keyed(&["a=lost", "b=lost"]).build())
+            .await;
+        let all = || get(key, &["a", "b", "c"]);
+        assert_eq!(values(&cluster, all()).await, ["a=lost", "b=lost"]);
+        if is_repair {
+            stop_all(&mut cluster).await;
+            damage(&cluster, NodeId(1), PARTITION, b"a=lost");
+            repaired(&cluster, NodeId(1)).await;
+        } else {
+            restore(&mut cluster, backup.path()).await;
+            Box::pin(recover(&cluster, false)).await;
+        }
+        start(&mut cluster).await;
+        assert_eq!(values(&cluster, all()).await, ["a=kept"]);
+
+        let mut writer = Writer::init(&cluster, "after", key).await;
+        writer.write(&cluster, &["a=open"]).await;
+        cluster.produce(key, &keyed(&["c=new"]).build()).await;
+        assert_eq!(values(&cluster, all()).await, ["a=kept", "c=new"]);
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn key_hashes_that_a_transaction_holds_are_reported_until_it_ends() {
+    // One run of hashes takes more than 80% of the budget, which is half of this.
+    let cluster = Cluster::start_with(1, |config| config.key_map_bytes_max = 400).await;
+    let key = create_table(&cluster, 1).await;
+    let is_reported = || {
+        let findings = cluster.broker(1).findings().findings;
+        findings
+            .iter()
+            .any(|one| one.what.contains("hashes of keys"))
+    };
+    let mut writer = Writer::init(&cluster, "long", key).await;
+    writer.write(&cluster, &["a=open"]).await;
+    assert!(values(&cluster, get(key, &["a"])).await.is_empty());
+    eventually("the finding", async || is_reported()).await;
+    writer.end(&cluster, Abort).await;
+    eventually("the release of the hashes", async || !is_reported()).await;
     cluster.stop().await;
 }
