@@ -9,6 +9,7 @@ mod list_cursor;
 mod locate;
 mod outages;
 mod oversized;
+mod placement;
 mod resolver;
 mod tracker;
 mod unchecked;
@@ -29,6 +30,7 @@ pub use self::cursor::{InvalidCursor, WatchCursor};
 pub use self::get::Lookup;
 pub use self::list::{ListBuilder, Listing};
 pub use self::list_cursor::ListCursor;
+use self::placement::Placement;
 pub use self::watch::{Change, Watch, WatchBuilder};
 use crate::error::Cause;
 use crate::routing::topic_name;
@@ -54,6 +56,7 @@ pub struct Table {
     is_linearizable: bool,
     has_default_partitioner: bool,
     timeout: Duration,
+    placement: Arc<Placement>,
 }
 
 impl Client {
@@ -72,6 +75,7 @@ impl Client {
             is_linearizable: true,
             has_default_partitioner: false,
             timeout: TIMEOUT_DEFAULT,
+            placement: Arc::default(),
         })
     }
 }
@@ -107,15 +111,16 @@ impl Table {
     /// Returns the newest record of `key`, or `None` if the key has no record or was deleted. The read is
     /// linearizable: it reflects every write of the key that was acknowledged before the call.
     ///
-    /// If the key is in its default partition and another partition stays unavailable, the record is returned and a
-    /// warning is logged. Use [`get_checked`](Self::get_checked) if producers can disagree about a key's partition.
+    /// If another partition stays unavailable, the record is returned only if all keys that this table has read, and a
+    /// sample of further ones, are in their default partitions. The sample can miss a producer that rarely places keys
+    /// elsewhere. [`get_checked`](Self::get_checked) names the unavailable partitions instead.
     ///
     /// # Errors
     /// `InvalidInput` if the topic has no key index or access is denied. `NotFound` if the topic was deleted.
     /// `Unavailable` or `TimedOut` if a partition has no leader or its index is still being built.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Message>, Error> {
         let key = Bytes::copy_from_slice(key.as_ref());
-        Ok(self.get_or_warn(vec![key]).await?.pop().flatten())
+        Ok(self.get_records(vec![key]).await?.pop().flatten())
     }
 
     /// Like [`get`](Self::get) for up to [`KEYS_MAX`](Self::KEYS_MAX) keys. The results are in the order of `keys`.
@@ -127,7 +132,7 @@ impl Table {
         &self,
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<Option<Message>>, Error> {
-        self.get_or_warn(copied(keys)).await
+        self.get_records(copied(keys)).await
     }
 
     /// Returns a builder for a listing of the keys that currently have a value.
@@ -199,6 +204,7 @@ impl Table {
     }
 
     fn message(&self, partition: u32, record: LatestRecord) -> Message {
+        self.note_placement(partition, &record.key);
         let header = |(key, value): (Payload, Option<Payload>)| Header {
             key: key.0,
             value: value.map(|value| value.0),

@@ -53,6 +53,7 @@ async function load(mine) {
     const answer = await ask(address(query));
     mine.rows = new Map(answer.records.map((row) => [hexOf(row), row]));
     mine.next = answer.next;
+    mine.unavailable = answer.unavailable_partitions;
     if (!mine.isOver && !document.hidden) listen(mine);
   } catch (error) {
     mine.error = error;
@@ -75,9 +76,13 @@ function listen(mine) {
   const stream = new EventSource(url(address(query)));
   mine.stream = stream;
   let isDrawing = false;
+  // Each connection reports its unavailable partitions anew.
+  let unavailable = [];
+  stream.onopen = () => { unavailable = []; };
   const on = (name, take) => stream.addEventListener(name, (event) => {
     take(JSON.parse(event.data));
-    mine.isBusy = false;
+    mine.unavailable = unavailable;
+    if (name !== "unavailable") mine.isBusy = false;
     if (isDrawing) return;
     isDrawing = true;
     requestAnimationFrame(() => {
@@ -87,6 +92,7 @@ function listen(mine) {
   });
   on("record", (row) => mine.rows.set(hexOf(row), row));
   on("deleted", (row) => mine.rows.set(hexOf(row), null));
+  on("unavailable", ({ partitions }) => { unavailable = partitions; });
   on("end", ({ reason }) => {
     stream.close();
     mine.error = new Error(reason);
@@ -147,6 +153,7 @@ export function Latest({ topic, allows }) {
       <button disabled=${rows.length === 0} onClick=${() => open("export", { topic: state.params[0], rows: rows.map(([, row]) => row) })}>Export …</button>
     </div>
     ${mine.error && html`<${Refusal} error=${mine.error} />`}
+    ${mine.unavailable?.length > 0 && html`<p class="warning" role="status">Values may be outdated, because these partitions are unavailable: ${mine.unavailable.join(", ")}.</p>`}
     ${rows.length > 0
       ? html`<${RecordList} rows=${rows} allows=${allows} />`
       : !mine.error && html`<p class="quiet empty">${mine.isBusy ? "Reading …" : none}</p>`}

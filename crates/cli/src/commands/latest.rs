@@ -209,6 +209,7 @@ impl<'a> Session<'a> {
             None => self.table.watch().keys(&self.keys).start(),
         };
         let mut remaining = self.args.number.unwrap_or(usize::MAX);
+        let mut warned_of = Vec::new();
         while remaining > 0 {
             let next = match watch.next().now_or_never() {
                 Some(next) => next,
@@ -219,6 +220,11 @@ impl<'a> Session<'a> {
             };
             match next {
                 Some(Ok(change)) => {
+                    let unavailable = watch.unavailable_partitions();
+                    if unavailable != warned_of {
+                        Self::warn_of(&unavailable);
+                        warned_of = unavailable;
+                    }
                     remaining -= usize::from(change != Change::Restart);
                     self.print_change(&change)?;
                 }

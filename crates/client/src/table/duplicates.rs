@@ -22,15 +22,7 @@ impl Table {
             return Ok(None);
         }
         for partition in 0..self.partition_count {
-            let mut request = Latest {
-                records_max: SAMPLE,
-                ..self.request(partition, KeySelection::Prefix(Payload::default()))
-            };
-            let first = self.ask(&request).await?;
-            request.from = Some(Offset(first.next_offset.0 - i64::from(SAMPLE)).max(Offset::ZERO));
-            let recent = self.ask(&request).await?;
-            let records = first.records.into_iter().chain(recent.records);
-            let sample: Vec<_> = records.map(|one| self.message(partition, one)).collect();
+            let sample = self.sample(partition, Latest::BYTES_MAX as u32).await?;
             let rivals = self.rivals_of(&sample).await?;
             let hidden = sample.iter().find_map(|one| {
                 let older = std::cmp::min_by_key(one, rivals.get(&key_of(one))?, |it| rank(it));
@@ -41,5 +33,23 @@ impl Table {
             }
         }
         Ok(None)
+    }
+
+    /// Reads a page of a partition's first keys and a page of its latest changes.
+    pub(super) async fn sample(
+        &self,
+        partition: u32,
+        bytes_max: u32,
+    ) -> Result<Vec<Message>, Error> {
+        let mut request = Latest {
+            records_max: SAMPLE,
+            bytes_max,
+            ..self.request(partition, KeySelection::Prefix(Payload::default()))
+        };
+        let first = self.ask(&request).await?;
+        request.from = Some(Offset(first.next_offset.0 - i64::from(SAMPLE)).max(Offset::ZERO));
+        let recent = self.ask(&request).await?;
+        let records = first.records.into_iter().chain(recent.records);
+        Ok(records.map(|one| self.message(partition, one)).collect())
     }
 }

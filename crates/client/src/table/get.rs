@@ -1,7 +1,8 @@
 //! Gets named keys from their default partitions and from all others.
 //!
-//! Invariant: a result that lacks a partition names that partition. Such a result is returned only if every key was
-//! found in its default partition and in no other, so that nothing suggests a second partitioner.
+//! Invariants:
+//! - A result lacks a partition only if every key was found in its default partition and in no other.
+//! - Such a result names that partition, or no other key of the topic suggests a second partitioner either.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,8 @@ pub struct Lookup {
 }
 
 impl Table {
-    /// Like [`get_many`](Self::get_many), but also returns the partitions that could not be searched.
+    /// Like [`get_many`](Self::get_many), but also returns the partitions that could not be searched. It leaves the
+    /// decision to the caller, and does not fail because other keys are outside their default partitions.
     ///
     /// # Errors
     /// The same as [`get_many`](Self::get_many).
@@ -36,12 +38,16 @@ impl Table {
         self.get_keys(copied(keys), true).await
     }
 
-    pub(super) async fn get_or_warn(
+    pub(super) async fn get_records(
         &self,
         keys: Vec<Bytes>,
     ) -> Result<Vec<Option<Message>>, Error> {
-        let lookup = self.get_keys(keys, true).await?;
+        let lookup = self.get_keys(keys.clone(), true).await?;
         if !lookup.unavailable_partitions.is_empty() {
+            if Box::pin(self.has_misplaced_keys()).await {
+                let rest = self.clone().timeout(self.timeout - self.outage_after());
+                return Ok(Box::pin(rest.get_keys(keys, false)).await?.records);
+            }
             let (topic, partitions) = (&self.topic, &lookup.unavailable_partitions);
             tracing::warn!(%topic, ?partitions, "unavailable partitions were not searched for newer records");
         }

@@ -28,6 +28,7 @@ pub struct ListBuilder {
     cursor: ListCursor,
     includes_moved: bool,
     remaining: usize,
+    has_limit: bool,
     /// Whether a key was found in several partitions.
     has_hidden: bool,
     /// The partitions that could not be searched, shared with the [`Listing`].
@@ -44,6 +45,7 @@ impl ListBuilder {
             has_hidden: false,
             skipped: Arc::default(),
             remaining: usize::MAX,
+            has_limit: false,
         }
     }
 
@@ -77,12 +79,13 @@ impl ListBuilder {
     /// Ends the listing after this many records.
     pub fn limit(mut self, records: usize) -> Self {
         self.remaining = records;
+        self.has_limit = records != usize::MAX;
         self
     }
 
     /// Returns the stream of records. Nothing is read until the stream is polled.
     pub fn start(mut self) -> Listing {
-        self.includes_moved |= self.remaining == usize::MAX;
+        self.includes_moved |= !self.has_limit;
         let (cursor, skipped) = (self.cursor.clone(), Arc::clone(&self.skipped));
         let pages = stream::try_unfold(self, Self::next_page);
         let messages = pages.map_ok(|page| stream::iter(page.into_iter().map(Ok::<_, Error>)));
@@ -155,6 +158,7 @@ impl ListBuilder {
     }
 
     /// The records of these keys in other partitions. It does without unavailable partitions if the rest have none.
+    /// A listing without a limit needs those partitions later anyway, so it waits for them at any sign of a second partitioner.
     async fn reachable_rivals(
         &self,
         messages: &[Message],
@@ -165,7 +169,9 @@ impl ListBuilder {
             .map(|one| (one.partition.0, key_of(one)))
             .collect();
         let rivals = table.search_elsewhere(&placed, Some(&mut skipped)).await?;
-        if !skipped.is_empty() && !rivals.is_empty() {
+        if !skipped.is_empty()
+            && (!rivals.is_empty() || (!self.has_limit && table.has_misplaced_keys().await))
+        {
             return table.rivals_of(messages).await;
         }
         for partition in skipped {

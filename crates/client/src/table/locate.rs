@@ -27,7 +27,8 @@ impl Table {
         self.search_elsewhere(placed, None).await
     }
 
-    /// Like [`Table::newest_elsewhere`]. If `skipped` is given, it receives the unavailable partitions.
+    /// Like [`Table::newest_elsewhere`]. If `skipped` is given, its partitions are not asked, and it receives the
+    /// other unavailable ones.
     pub(super) async fn search_elsewhere(
         &self,
         placed: &[PlacedKey],
@@ -38,12 +39,15 @@ impl Table {
             return Ok(newest);
         }
         for chunk in request_chunks(placed) {
-            let located = self.locate(&chunk).await;
+            let asked: Vec<_> = (0..self.partition_count)
+                .filter(|one| skipped.as_ref().is_none_or(|all| !all.contains(one)))
+                .collect();
+            let located = self.locate(&chunk, &asked).await;
             // A partition that is known to have one of the keys is never skipped.
             let optional = (0..self.partition_count)
                 .filter(|one| skipped.is_some() && !located.contains_key(one))
                 .collect();
-            let questions = (0..self.partition_count).map(move |partition| {
+            let questions = asked.into_iter().map(move |partition| {
                 let candidates: Vec<_> = match located.get(&partition) {
                     Some(positions) => positions
                         .iter()
@@ -80,9 +84,9 @@ impl Table {
     }
 
     /// For each partition whose leader can tell, the positions of the keys that may have a record there.
-    async fn locate(&self, placed: &[PlacedKey]) -> BTreeMap<u32, Vec<u16>> {
+    async fn locate(&self, placed: &[PlacedKey], asked: &[u32]) -> BTreeMap<u32, Vec<u16>> {
         let (topic_id, mut by_node) = (self.topic_id, BTreeMap::<_, Vec<_>>::new());
-        for partition in (0..self.partition_count).map(PartitionIndex) {
+        for partition in asked.iter().copied().map(PartitionIndex) {
             let key = PartitionKey {
                 topic_id,
                 partition,

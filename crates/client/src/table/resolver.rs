@@ -39,7 +39,7 @@ pub(super) async fn find_winners(
     get_winners(&table, &changed).await
 }
 
-/// Like [`find_winners`], but does without unavailable partitions, and returns them together with `missing`.
+/// Like [`find_winners`], but does without the `missing` partitions and other unavailable ones, and returns all of them.
 pub(super) async fn find_reachable_winners(
     mut table: Table,
     mut changed: Vec<PlacedKey>,
@@ -50,12 +50,20 @@ pub(super) async fn find_reachable_winners(
     changed.retain(|(_, key)| rivals.contains_key(key));
     drop(rivals);
     if missing.is_empty() {
-        return Ok((get_winners(&table, &changed).await?, missing));
+        // The partition of a change has not been asked yet, and may have failed since it sent the change.
+        let hasty = table.clone().timeout(table.outage_after());
+        match Box::pin(get_winners(&hasty, &changed)).await {
+            Err(error) if error.is_retriable() => {}
+            winners => return Ok((winners?, missing)),
+        }
     }
     for (partition, _) in &mut changed {
         *partition = NO_PARTITION;
     }
     let newest = table.search_elsewhere(&changed, Some(&mut missing)).await?;
+    if missing.is_empty() {
+        return Ok((Box::pin(get_winners(&table, &changed)).await?, missing));
+    }
     let live = |(key, one): (Bytes, Message)| (key, one.value.is_some().then_some(one));
     Ok((newest.into_iter().map(live).collect(), missing))
 }

@@ -69,8 +69,6 @@ struct PartitionState {
     reported_before: Option<Offset>,
     /// The named keys that this pass has returned.
     returned: BTreeSet<Bytes>,
-    /// Whether named keys are reported although the state of this partition could not be read.
-    is_skipped: bool,
 }
 
 struct NamedKey {
@@ -161,22 +159,9 @@ impl Tracker {
         state.from.or(state.next_from).is_some()
     }
 
-    /// Stops holding back named keys for a partition whose outage the application has been told about.
-    pub(super) fn skip(&mut self, partition: u32) {
-        if self.prefix.is_none() && !self.is_following(partition) {
-            let state = &mut self.partitions[partition as usize];
-            state.is_skipped = true;
-            // Its tombstones must become steps, because they can hide a value that is reported meanwhile.
-            state.reported_before.get_or_insert(Offset::ZERO);
-        }
-    }
-
     /// Returns a test for the keys that are known to have records in at most one partition.
     pub(super) fn unique_keys(&self) -> impl Fn(&Bytes) -> bool {
-        let is_all_read = self
-            .partitions
-            .iter()
-            .all(|state| state.from.is_some() || state.is_skipped);
+        let is_all_read = self.partitions.iter().all(|state| state.from.is_some());
         move |key| {
             is_all_read
                 && self
@@ -272,7 +257,6 @@ impl Tracker {
     fn finish_pass(&mut self, partition: u32, next_from: Offset) {
         let state = &mut self.partitions[partition as usize];
         (state.from, state.next_from) = (Some(next_from), None);
-        state.is_skipped = false;
         state.delivered.retain(|_, offset| *offset >= next_from);
         let returned = std::mem::take(&mut state.returned);
         if state.reported_before.take().is_some() {

@@ -18,6 +18,8 @@ const ENTRY_BYTES: usize = 80;
 pub(super) struct Unchecked {
     /// The partitions that a lookup has lacked, and that have not responded since.
     pub(super) missing: BTreeSet<u32>,
+    /// The partitions with which some of the keys have not been compared, whether they have responded since or not.
+    pub(super) uncompared: BTreeSet<u32>,
     pub(super) has_overflowed: bool,
     keys: BTreeMap<Bytes, u32>,
     bytes: usize,

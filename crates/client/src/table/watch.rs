@@ -15,6 +15,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use floe_model::PartitionIndex;
 use floe_rpc::{KeySelection, Latest, LatestPage, Payload};
 use futures::stream::{FuturesUnordered, Stream, StreamExt as _};
 use tokio::time::Sleep;
@@ -116,6 +117,7 @@ impl WatchBuilder {
             resolver: Resolver::default(),
             lookup: None,
             unchecked: Unchecked::default(),
+            failing: BTreeSet::new(),
             checked_cursor: None,
             start_timer: None,
             unconfirmed: (0..count).collect(),
@@ -146,7 +148,8 @@ type LookupOutcome = Result<(Winners, BTreeSet<u32>), Error>;
 /// error for which [`Error::is_retriable`] is true, and continues. Any other error ends the stream.
 ///
 /// The changes of the other partitions continue after about 3 seconds. If the unavailable partition has a newer record
-/// of one of their keys, that record follows when the partition returns. The cursor does not advance until then.
+/// of one of their keys, that record follows when the partition returns. The cursor does not advance until then,
+/// and [`unavailable_partitions`](Self::unavailable_partitions) names the partition.
 #[must_use = "streams do nothing unless polled"]
 pub struct Watch {
     table: Table,
@@ -155,6 +158,8 @@ pub struct Watch {
     /// The lookup of the tracker's steps in the other partitions. No response is accepted while it runs.
     lookup: Option<AbortOnDropHandle<LookupOutcome>>,
     unchecked: Unchecked,
+    /// The partitions whose last request has failed.
+    failing: BTreeSet<u32>,
     /// The cursor before the first unchecked key, while there is one.
     checked_cursor: Option<WatchCursor>,
     /// Limits how long a lookup waits for the first response of every partition.
@@ -185,6 +190,14 @@ impl Watch {
     #[must_use]
     pub fn cursor(&self) -> &WatchCursor {
         self.checked_cursor.as_ref().unwrap_or(&self.cursor)
+    }
+
+    /// The partitions that may have newer records than those reported, because they are or were unavailable. A partition
+    /// is named until it has responded and the watch has corrected the keys that it reported meanwhile.
+    #[must_use]
+    pub fn unavailable_partitions(&self) -> Vec<PartitionIndex> {
+        let partitions = self.failing.union(&self.unchecked.uncompared);
+        partitions.copied().map(PartitionIndex).collect()
     }
 
     fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Change, Error>>> {
@@ -223,7 +236,11 @@ impl Watch {
             let response = self.requests.poll_next_unpin(context);
             // All responses that have arrived share one lookup.
             if has_steps && !matches!(response, Poll::Ready(Some(_))) && self.may_look_up(context) {
-                let (keys, missing) = (self.doubtful_keys().collect(), self.unfollowed().collect());
+                // The watch's own request notices when a missing partition returns, so no lookup waits for it again.
+                let (keys, missing) = (
+                    self.doubtful_keys().collect(),
+                    self.unchecked.missing.clone(),
+                );
                 let lookup = find_reachable_winners(self.table.clone(), keys, missing);
                 let task = self.table.client.core.env.spawn.task(lookup);
                 self.lookup = Some(AbortOnDropHandle::new(task));
@@ -232,7 +249,7 @@ impl Watch {
             match ready!(response) {
                 Some(Ok((partition, Ok((page, history))))) => self.accept(partition, page, history),
                 Some(Ok((partition, Err(error)))) if error.is_retriable() => {
-                    self.tracker.skip(partition);
+                    self.failing.insert(partition);
                     self.due.push((partition, Duration::ZERO));
                     self.failure = Some(error);
                 }
@@ -258,8 +275,9 @@ impl Watch {
         timer.as_mut().poll(context).is_ready()
     }
 
-    /// Remembers the keys of a lookup if it has lacked partitions.
-    fn note_missing(&mut self, partitions: BTreeSet<u32>) {
+    /// Remembers the keys of a lookup if it has lacked partitions, or the watch does not follow all of them yet.
+    fn note_missing(&mut self, mut partitions: BTreeSet<u32>) {
+        partitions.extend(self.unfollowed());
         if partitions.is_empty() {
             return;
         }
@@ -269,6 +287,7 @@ impl Watch {
         }
         self.checked_cursor
             .get_or_insert_with(|| self.cursor.clone());
+        self.unchecked.uncompared.extend(&partitions);
         self.unchecked.missing.extend(partitions);
         let keys = self.doubtful_keys().collect();
         self.unchecked.extend(keys);
@@ -280,6 +299,7 @@ impl Watch {
             return;
         }
         if self.unchecked.is_empty() {
+            self.unchecked.uncompared.clear();
             self.checked_cursor = None;
         } else if self.unchecked.has_overflowed {
             self.tracker.restart();
@@ -392,6 +412,7 @@ impl Watch {
 
     fn accept(&mut self, partition: u32, page: LatestPage, history: u32) {
         self.unchecked.missing.remove(&partition);
+        self.failing.remove(&partition);
         self.unconfirmed.remove(&partition);
         let ends_changes = page.resume_after.is_none() && !page.records.is_empty();
         let delay = if ends_changes {

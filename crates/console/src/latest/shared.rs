@@ -16,7 +16,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_client::{Change, Error, Table, Watch, WatchCursor};
+use floe_client::{Change, Error, PartitionIndex, Table, Watch, WatchCursor};
 use floe_web::Event;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
@@ -38,7 +38,7 @@ const PRUNE_TICKS: u64 = 10;
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum KeyState {
     Unknown,
-    /// A `record` or `deleted` event.
+    /// Any event but `end`.
     Known(Event),
     /// The `end` event of a watch that has failed.
     Ended(Event),
@@ -56,6 +56,8 @@ struct Cells {
     ungrouped: BTreeSet<Bytes>,
     /// The number of the newest group. Numbers start at 1.
     newest_group: u64,
+    /// The partitions that any group lacks, in ascending order.
+    unavailable: watch::Sender<Vec<PartitionIndex>>,
 }
 
 struct Cell {
@@ -70,6 +72,12 @@ struct Group {
     number: u64,
     keys: Vec<Bytes>,
     watch: Watch,
+}
+
+/// One stream's access to a topic.
+pub(super) struct Subscriptions {
+    pub(super) keys: Vec<Subscription>,
+    pub(super) unavailable: watch::Receiver<Vec<PartitionIndex>>,
 }
 
 /// One stream's access to one key.
@@ -102,7 +110,7 @@ impl SharedWatches {
         &self,
         topic: &TableTopic,
         keys: Vec<Bytes>,
-    ) -> Option<(Vec<Subscription>, bool)> {
+    ) -> Option<(Subscriptions, bool)> {
         let mut topics = self.topics.lock();
         let watched: usize = topics.values().map(|cells| cells.by_key.len()).sum();
         if watched + keys.len() > KEYS_MAX {
@@ -123,7 +131,12 @@ impl SharedWatches {
                 older_group: cells.newest_group,
             }
         };
-        Some((keys.into_iter().map(subscribe).collect(), is_first))
+        let keys = keys.into_iter().map(subscribe).collect();
+        let mut unavailable = cells.unavailable.subscribe();
+        if !unavailable.borrow().is_empty() {
+            unavailable.mark_changed();
+        }
+        Some((Subscriptions { keys, unavailable }, is_first))
     }
 
     /// Fills the cells of a topic until no stream reads them, or until watching fails permanently.
@@ -150,6 +163,9 @@ impl SharedWatches {
                 _ = timer.tick() => None,
                 change = next => Some(change),
             };
+            if let Some(cells) = self.topics.lock().get(topic) {
+                cells.publish_unavailable(&groups, change.is_none());
+            }
             match change {
                 Some((group, Ok(change))) => self.publish(topic, group, &change),
                 Some((_, Err(error))) if error.is_retriable() => {
@@ -250,6 +266,25 @@ impl Cells {
 
     fn has_reported(&self, group: &Group) -> bool {
         self.members(group).all(|(_, cell)| cell.is_reported())
+    }
+
+    /// Tells the streams which partitions the groups lack. A partition is withdrawn only if `may_withdraw` is set and
+    /// all groups have reported, because a new group needs time to notice an outage.
+    fn publish_unavailable(&self, groups: &[Group], may_withdraw: bool) {
+        let mut lacked: BTreeSet<_> = groups
+            .iter()
+            .flat_map(|group| group.watch.unavailable_partitions())
+            .collect();
+        self.unavailable.send_if_modified(|published| {
+            if lacked.iter().eq(published.iter()) {
+                return false;
+            }
+            if !may_withdraw || !groups.iter().all(|group| self.has_reported(group)) {
+                lacked.extend(published.iter().copied());
+            }
+            let former = std::mem::replace(published, Vec::from_iter(lacked));
+            former != *published
+        });
     }
 
     /// Removes and returns the keys that wait for a new group and may move now.

@@ -5,6 +5,7 @@
 //! - The cluster checks the user's ACLs, but it cannot see the browser's address. A denial by address is therefore
 //!   checked here, before each event.
 //! - The stream stays open through failovers. It ends, with an `end` event, only if retrying cannot help.
+//! - An `unavailable` event names the partitions that the stream lacks, whenever that set changes.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,14 +15,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_access::Principal;
 use floe_broker::{Broker, SESSION_ENDED};
-use floe_client::{Change, Error, Table, Watch, WatchCursor};
+use floe_client::{Change, Error, PartitionIndex, Table, Watch, WatchCursor};
 use floe_web::{Answer, Event, EventStream, Request, StatusCode};
-use futures::stream::{self, BoxStream, Stream, StreamExt as _};
+use futures::stream::{self, BoxStream, PollNext, Stream, StreamExt as _};
 use serde_json::json;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use super::shared::{KeyState, SharedWatches, Subscription};
+use super::shared::{KeyState, SharedWatches, Subscription, Subscriptions};
 use super::{Selection, TableTopic, open};
 use crate::api::Api;
 use crate::error::ApiError;
@@ -115,7 +116,7 @@ impl Api {
         topic: &TableTopic,
     ) -> Answer {
         let states = Selection::of(request).and_then(|selection| match selection {
-            Selection::Keys(keys) => self.subscribe(topic, keys).map(states_of_keys),
+            Selection::Keys(keys) => self.subscribe(topic, keys).map(states_with_outages),
             Selection::Prefix(prefix) => {
                 let id = request.header("last-event-id");
                 let cursor = id.and_then(|id| id.parse().ok());
@@ -147,12 +148,14 @@ impl Api {
                 Err(error) => return stream::iter([ended(&error.into())]).boxed(),
             };
             let builder = table.watch().prefix(prefix).interval(INTERVAL);
-            let start = (builder.resume(cursor.clone()).start(), cursor, permit);
-            let states = stream::unfold(start, |(mut watch, mut cursor, permit)| async move {
-                let state = next_of_prefix(&mut watch, &mut cursor).await?;
-                Some((state, (watch, cursor, permit)))
-            });
-            states.boxed()
+            let mut states = PrefixStates {
+                watch: builder.resume(cursor.clone()).start(),
+                sent_cursor: cursor,
+                sent_unavailable: Vec::new(),
+                next: None,
+                _permit: permit,
+            };
+            stream::poll_fn(move |context| states.poll(context)).boxed()
         });
         Ok(stream::once(opening).flatten().boxed())
     }
@@ -161,7 +164,7 @@ impl Api {
         &self,
         topic: &TableTopic,
         mut keys: Vec<Bytes>,
-    ) -> Result<Vec<Subscription>, ApiError> {
+    ) -> Result<Subscriptions, ApiError> {
         keys.sort();
         keys.dedup();
         if keys.len() > Table::KEYS_MAX || keys.iter().any(|key| key.len() > KEY_BYTES_MAX) {
@@ -216,6 +219,25 @@ pub(super) async fn open_with_retries(poller: &Poller, topic: &TableTopic) -> Re
     }
 }
 
+fn unavailable(partitions: &[PartitionIndex]) -> KeyState {
+    KeyState::Known(Event::json(
+        "unavailable",
+        &json!({ "partitions": partitions }),
+    ))
+}
+
+/// The states of the keys, and with priority the changes of the topic's unavailable partitions.
+fn states_with_outages(subscriptions: Subscriptions) -> States {
+    let next = |mut partitions: watch::Receiver<Vec<PartitionIndex>>| async move {
+        partitions.changed().await.ok()?;
+        let state = unavailable(&partitions.borrow_and_update());
+        Some((state, partitions))
+    };
+    let outages = stream::unfold(subscriptions.unavailable, next);
+    let keys = states_of_keys(subscriptions.keys);
+    stream::select_with_strategy(outages, keys, |(): &mut ()| PollNext::Left).boxed()
+}
+
 /// The state of each key, at first and whenever it has changed.
 fn states_of_keys(keys: Vec<Subscription>) -> States {
     let states_of = |key: Subscription| {
@@ -235,17 +257,47 @@ fn states_of_keys(keys: Vec<Subscription>) -> States {
     }
 }
 
-/// The next event of a prefix. It has an id if the watch's cursor has moved beyond `sent_cursor`.
-async fn next_of_prefix(watch: &mut Watch, sent_cursor: &mut WatchCursor) -> Option<KeyState> {
-    let event = match watch.next().await? {
-        Ok(change) => event_of(&change),
-        Err(error) if error.is_retriable() => return Some(KeyState::Unknown),
-        Err(error) => return Some(ended(&error.into())),
-    };
-    if watch.cursor() == sent_cursor {
-        return Some(KeyState::Known(event));
+/// Turns the watch of a prefix into events.
+struct PrefixStates {
+    watch: Watch,
+    sent_cursor: WatchCursor,
+    sent_unavailable: Vec<PartitionIndex>,
+    /// The event that waits behind an `unavailable` event.
+    next: Option<KeyState>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl PrefixStates {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<KeyState>> {
+        if self.next.is_none() {
+            self.next = match self.watch.poll_next_unpin(context) {
+                Poll::Ready(Some(change)) => Some(self.state_of(change)),
+                Poll::Ready(None) => return Poll::Ready(None),
+                Poll::Pending => None,
+            };
+        }
+        let partitions = self.watch.unavailable_partitions();
+        if partitions != self.sent_unavailable {
+            self.sent_unavailable = partitions;
+            return Poll::Ready(Some(unavailable(&self.sent_unavailable)));
+        }
+        self.next
+            .take()
+            .map_or(Poll::Pending, |state| Poll::Ready(Some(state)))
     }
-    sent_cursor.clone_from(watch.cursor());
-    let id = Some(sent_cursor.to_string()).filter(|id| id.len() <= ID_BYTES_MAX);
-    Some(KeyState::Known(event.identified(&id.unwrap_or_default())))
+
+    /// The event has an id if the watch's cursor has moved.
+    fn state_of(&mut self, change: Result<Change, Error>) -> KeyState {
+        let event = match change {
+            Ok(change) => event_of(&change),
+            Err(error) if error.is_retriable() => return KeyState::Unknown,
+            Err(error) => return ended(&error.into()),
+        };
+        if *self.watch.cursor() == self.sent_cursor {
+            return KeyState::Known(event);
+        }
+        self.sent_cursor.clone_from(self.watch.cursor());
+        let id = Some(self.sent_cursor.to_string()).filter(|id| id.len() <= ID_BYTES_MAX);
+        KeyState::Known(event.identified(&id.unwrap_or_default()))
+    }
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use floe_broker::api::{PartitionKey, Produce, ProducePart};
 use floe_client::{
-    Acks, Change, Compression, ErrorKind, Message, Offset, PartitionIndex, Table, Watch,
+    Acks, Change, Compression, ErrorKind, ListBuilder, Message, Offset, PartitionIndex, Table,
+    Watch,
 };
 use floe_console::documents::Diagnosis;
 use futures::TryStreamExt as _;
@@ -15,9 +16,9 @@ use super::latest::{PATH, create_table, listen};
 use super::records::hear;
 use super::*;
 
-type View = BTreeMap<Bytes, Bytes>;
+pub(super) type View = BTreeMap<Bytes, Bytes>;
 
-fn pair(message: Message) -> (Bytes, Bytes) {
+pub(super) fn pair(message: Message) -> (Bytes, Bytes) {
     (message.key.unwrap(), message.value.unwrap())
 }
 
@@ -287,144 +288,48 @@ async fn a_list_has_the_keys_that_move_to_a_partition_that_it_has_passed() {
     served.stop().await;
 }
 
-/// Starts three nodes with the table `t` of three unreplicated partitions, and also returns the host of partition 2.
-async fn unreplicated_table() -> (floe_test_cluster::Cluster, Client, floe_model::NodeId) {
-    let cluster = floe_test_cluster::Cluster::start(3).await;
-    cluster.at_newest_level().await;
-    let seeds: Vec<_> = cluster
-        .ids()
-        .into_iter()
-        .map(|id| cluster.client_addr(id))
-        .collect();
-    let client = Client::builder().connect(&seeds.join(",")).await.unwrap();
-    let topic = client
-        .admin()
-        .create_topic("t")
-        .partitions(3)
-        .replication(1);
-    topic
-        .config("key.index.enable", "true")
-        .send()
-        .await
-        .unwrap();
-    let topic_id = client.admin().describe_topic("t").await.unwrap().topic_id;
-    let partition = PartitionIndex(2);
-    let host = cluster
-        .leader(PartitionKey {
-            topic_id,
-            partition,
-        })
-        .await
-        .0;
-    (cluster, client, host)
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn a_get_names_an_unavailable_partition_or_fails_if_the_key_may_be_there() {
-    let (mut cluster, client, host) = unreplicated_table().await;
-    let mut keys = (0..1000)
-        .map(|n| n.to_string())
-        .filter(|key| floe_client::partition_for_key(key.as_bytes(), 3) == 0);
-    let [usual, scattered, absent] = [(); 3].map(|()| keys.next().unwrap());
-    let producer = client.producer("t").build().await.unwrap();
-    for (key, partition) in [(&usual, 0), (&scattered, 0), (&scattered, 1)] {
-        let record = Record::new("v").key(key.clone()).partition(partition);
-        producer.send(record).await.unwrap();
+async fn a_limited_list_keeps_a_key_whose_newest_record_is_far_behind_a_transaction() {
+    let served = serve().await;
+    let producer = create_table(&served, &[]).await;
+    let record = |key: &'static str, value: &'static str, partition| {
+        Record::new(value).key(key).partition(partition)
+    };
+    producer.send(record("a", "old", 0)).await.unwrap();
+    let client = served.client().await;
+    let writer = client
+        .transactional_producer("long")
+        .transaction_timeout(Duration::from_secs(600));
+    let mut writer = writer.build().await.unwrap();
+    let mut transaction = writer.begin().await.unwrap();
+    let delivery = transaction
+        .enqueue("couriers", record("b", "open", 1))
+        .await;
+    delivery.unwrap().await.unwrap();
+    for _ in 0..50_000 {
+        drop(producer.enqueue(record("b", "", 1)).await.unwrap());
     }
-    let table = client.table("t").await.unwrap();
-    let complete = table.get_checked([&usual]).await.unwrap();
-    assert!(complete.records[0].is_some() && complete.unavailable_partitions.is_empty());
+    producer.send(record("a", "new", 1)).await.unwrap();
 
-    let partition = PartitionIndex(2);
-    cluster.kill_node(host).await;
-    let hasty = table.clone().timeout(Duration::from_secs(3));
-    let (checked, plain, scattered, absent) = tokio::join!(
-        table.get_checked([&usual]),
-        table.get(&usual),
-        hasty.get(&scattered),
-        hasty.get(&absent)
+    let table = client.table("couriers").await.unwrap();
+    let values = async |builder: ListBuilder| -> Vec<Bytes> {
+        let listing = builder.prefix("a").start();
+        listing
+            .map_ok(|one| pair(one).1)
+            .try_collect()
+            .await
+            .unwrap()
+    };
+    assert_eq!(values(table.list().limit(9)).await, ["old"]);
+    assert_eq!(
+        values(table.list().limit(9).include_moved_keys()).await,
+        ["new"]
     );
-    assert_eq!(checked.unwrap().unavailable_partitions, [partition]);
-    assert_eq!(plain.unwrap(), complete.records[0]);
-    assert!(scattered.unwrap_err().is_retriable() && absent.unwrap_err().is_retriable());
-
-    let mut listing = hasty
-        .list()
-        .limit(1)
-        .include_moved_keys()
-        .prefix(&usual)
-        .start();
-    assert_eq!(listing.next().await.unwrap().ok(), complete.records[0]);
-    assert_eq!(listing.unavailable_partitions(), [partition]);
-
-    let mut watch = hasty.watch().keys([&usual]).start();
-    let (mut has_record, mut has_error) = (false, false);
-    floe_test_cluster::eventually("the watch reports the key and the outage", async || {
-        match watch.next().await.unwrap() {
-            Ok(change) => has_record |= matches!(change, Change::Record(_)),
-            Err(error) => has_error |= error.is_retriable(),
-        }
-        has_record && has_error
+    assert_eq!(values(table.list()).await, ["new"]);
+    transaction.abort().await.unwrap();
+    floe_test_cluster::eventually("the newest record", async || {
+        values(table.list().limit(9)).await == ["new"]
     })
     .await;
-    cluster.stop().await;
-}
-
-/// Follows all watches through outages until each has exactly these keys and values.
-async fn converge(watches: &mut [(Watch, View)], expected: &[(&'static str, &'static str)]) {
-    let expected: &View = &expected
-        .iter()
-        .map(|&(key, value)| (key.into(), value.into()))
-        .collect();
-    let all = watches.iter_mut().map(|(watch, view)| async move {
-        while view != expected {
-            match watch.next().await.unwrap() {
-                Ok(Change::Record(message)) => view.extend([pair(message)]),
-                Ok(Change::Deleted(key)) => drop(view.remove(&key)),
-                Ok(_) => view.clear(),
-                Err(error) => assert!(error.is_retriable(), "{error}"),
-            }
-        }
-    });
-    // On a busy machine a lookup can time out, and is repeated only after the next long poll.
-    let outcome = tokio::time::timeout(3 * LIMIT, futures::future::join_all(all)).await;
-    assert!(outcome.is_ok(), "{watches:?} instead of {expected:?}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn watches_continue_without_a_partition_and_are_corrected_when_it_returns() {
-    let (mut cluster, client, host) = unreplicated_table().await;
-    let producer = client.producer("t").build().await.unwrap();
-    let put = async |record: Record, partition| {
-        producer.send(record.partition(partition)).await.unwrap();
-    };
-    put(Record::new("winner").key("a"), 2).await;
-    put(Record::tombstone("b"), 2).await;
-    put(Record::new("old").key("c"), 0).await;
-    let table = client.table("t").await.unwrap();
-    let earlier_ms = table.get("a").await.unwrap().unwrap().timestamp_ms - 1000;
-    let builders = || [table.watch(), table.watch().keys(["a", "b", "c"])];
-    let start = || builders().map(|one| (one.start(), View::new()));
-    let mut watches = Vec::from(start());
-    converge(&mut watches, &[("a", "winner"), ("c", "old")]).await;
-
-    cluster.kill_node(host).await;
-    watches.extend(start());
-    for key in ["a", "b"] {
-        put(Record::new("loser").key(key).timestamp_ms(earlier_ms), 0).await;
-    }
-    put(Record::new("new").key("c"), 1).await;
-    converge(
-        &mut watches,
-        &[("a", "loser"), ("b", "loser"), ("c", "new")],
-    )
-    .await;
-    for (at, builder) in builders().into_iter().chain(builders()).enumerate() {
-        let (cursor, view) = (watches[at].0.cursor().clone(), watches[at].1.clone());
-        watches.push((builder.resume(cursor).start(), view));
-    }
-
-    cluster.start_node(host).await;
-    converge(&mut watches, &[("a", "winner"), ("c", "new")]).await;
-    cluster.stop().await;
+    served.stop().await;
 }

@@ -10,6 +10,7 @@ mod guards;
 mod latest;
 mod latest_access;
 mod latest_corners;
+mod latest_outages;
 mod nodes;
 mod records;
 mod security;
