@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::Voter;
-use floe_model::{NodeUuid, ReplicaId, Term};
-use floe_rpc::Claim;
+use floe_model::{LeaderEpoch, NodeUuid, ReplicaId, Term};
+use floe_rpc::{Beat, BeatReply, Claim, LogEnd};
 
 const ME: NodeId = NodeId(1);
 const OTHER: NodeId = NodeId(2);
