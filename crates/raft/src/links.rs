@@ -22,7 +22,7 @@ pub(crate) struct Links {
     /// that were refused because of the feature level.
     level_met: watch::Sender<Level>,
     /// The last peer that connected to this node and belongs to a formed cluster.
-    caller: watch::Sender<Option<PeerIdentity>>,
+    last_inbound_peer: watch::Sender<Option<PeerIdentity>>,
     /// The id of the most recent other cluster whose nodes tried to connect to this node.
     sought_by: watch::Sender<Option<ClusterId>>,
 }
@@ -43,7 +43,7 @@ impl Links {
             links: Mutex::default(),
             changed: watch::Sender::new(()),
             level_met: watch::Sender::new(Level::FIRST),
-            caller: watch::Sender::new(None),
+            last_inbound_peer: watch::Sender::new(None),
             sought_by: watch::Sender::new(None),
         }
     }
@@ -69,14 +69,14 @@ impl Links {
         self.sought_by.subscribe()
     }
 
-    pub(crate) fn note_caller(&self, peer: &PeerIdentity) {
+    pub(crate) fn note_inbound_peer(&self, peer: &PeerIdentity) {
         if peer.cluster_id.is_some() {
-            self.caller.send_replace(Some(peer.clone()));
+            self.last_inbound_peer.send_replace(Some(peer.clone()));
         }
     }
 
-    pub(crate) fn caller(&self) -> watch::Receiver<Option<PeerIdentity>> {
-        self.caller.subscribe()
+    pub(crate) fn last_inbound_peer(&self) -> watch::Receiver<Option<PeerIdentity>> {
+        self.last_inbound_peer.subscribe()
     }
 
     pub(crate) fn level_met(&self) -> watch::Receiver<Level> {

@@ -178,8 +178,8 @@ impl RaftNode {
 
     /// The last peer that connected to this node and belongs to a formed cluster.
     #[must_use]
-    pub fn caller(&self) -> watch::Receiver<Option<PeerIdentity>> {
-        self.core.links.caller()
+    pub fn last_inbound_peer(&self) -> watch::Receiver<Option<PeerIdentity>> {
+        self.core.links.last_inbound_peer()
     }
 
     /// The identity of the process that is connected at the address of `node`, if the link is up.

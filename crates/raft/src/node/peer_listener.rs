@@ -84,7 +84,7 @@ impl PeerConnections {
     }
 
     /// The nodes that have an open control connection to this node.
-    pub(crate) fn callers(&self) -> Vec<PeerIdentity> {
+    pub(crate) fn inbound_peers(&self) -> Vec<PeerIdentity> {
         let newest = self.newest.lock();
         let open = newest
             .iter()
@@ -142,7 +142,7 @@ async fn serve(
     let make_handler = |peer: PeerIdentity, channel: Channel| {
         drop(unidentified);
         core.connections.identified(&peer, channel, &stop);
-        core.links.note_caller(&peer);
+        core.links.note_inbound_peer(&peer);
         // A handshake proves that the peer is alive, and reveals a restart of the peer earlier than its first liveness
         // message does.
         let now = core.now();

@@ -18,8 +18,8 @@ impl RaftNode {
 
     /// The nodes that are connected to this node, whether or not they are its peers.
     #[must_use]
-    pub fn callers(&self) -> Vec<PeerIdentity> {
-        self.core.connections.callers()
+    pub fn inbound_peers(&self) -> Vec<PeerIdentity> {
+        self.core.connections.inbound_peers()
     }
 
     /// Whether the node is [held](Self::set_held).

@@ -90,10 +90,10 @@ pub(crate) async fn wait_for_metadata(core: &Core) {
     tracing::warn!(
         "the metadata replica is damaged; waiting for the other nodes to send the damaged part"
     );
-    let (mut peers, caller) = (core.seed_peers(), core.raft.caller());
+    let (mut peers, inbound) = (core.seed_peers(), core.raft.last_inbound_peer());
     while !log.can_open().await {
         // Without the metadata, the members that are not seeds are known only when they connect.
-        if let Some(peer) = caller.borrow().clone() {
+        if let Some(peer) = inbound.borrow().clone() {
             peers.entry(peer.node_id).or_insert(PeerAddr {
                 addr: peer.peer_addr,
                 other_addr: None,

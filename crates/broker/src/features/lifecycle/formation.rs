@@ -38,7 +38,7 @@ const MANUAL_POLL: Duration = Duration::from_millis(100);
 /// The interval at which such a node asks the possible members for their cluster.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(2);
 /// How long after its start a node waits to be contacted by an existing cluster, before it may create a new one.
-pub(super) const CALL_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const INBOUND_LIMIT: Duration = Duration::from_secs(2);
 /// How long the node that creates a new cluster waits for the other seed nodes to be ready to vote in the first
 /// election.
 const READY: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ pub(crate) async fn form_or_join(
 ) -> Result<Option<RaftGroupSpec>, NodeFailure> {
     let core = &lifecycle.core;
     if core.config.bootstrap != Bootstrap::Manual {
-        wait_for_caller(core).await;
+        wait_for_inbound_peer(core).await;
         return rounds(lifecycle, POLL).await;
     }
     if seeds::awaits_init(lifecycle) {
@@ -182,7 +182,7 @@ async fn survey(lifecycle: &Lifecycle) -> Result<Seeds, NodeFailure> {
             },
         );
     }
-    note_caller(core);
+    note_inbound_peer(core);
     if let Some(&member) = core.process.discovered_members.lock().keys().next() {
         return Ok(Seeds::KnownMember(member));
     }
@@ -193,7 +193,7 @@ async fn survey(lifecycle: &Lifecycle) -> Result<Seeds, NodeFailure> {
 }
 
 /// Whether members that this node does not know may exist. A development cluster does not wait for them.
-pub(super) fn expects_callers(core: &Core) -> bool {
+pub(super) fn expects_inbound_peers(core: &Core) -> bool {
     match core.config.bootstrap {
         Bootstrap::AtOnce => {
             core.other_seeds().is_empty() && !is_local(&core.process.registration.peer_addr)
@@ -206,30 +206,30 @@ pub(super) fn expects_callers(core: &Core) -> bool {
 ///
 /// The seeds may have belonged to a cluster before they lost their disks. The members of that cluster try to reconnect
 /// at least once a second, so waiting lets the seeds rejoin instead of creating a second cluster.
-async fn wait_for_caller(core: &Core) {
-    if expects_callers(core) && core.is_lowest_seed() {
+async fn wait_for_inbound_peer(core: &Core) {
+    if expects_inbound_peers(core) && core.is_lowest_seed() {
         let running_for = core.env.clock.now().saturating_sub(core.process.started_at);
-        let mut caller = core.raft.caller();
+        let mut inbound = core.raft.last_inbound_peer();
         let mut wait = async |limit| {
             // A timeout is expected here.
-            drop(tokio::time::timeout(limit, caller.wait_for(Option::is_some)).await);
+            drop(tokio::time::timeout(limit, inbound.wait_for(Option::is_some)).await);
         };
-        wait(CALL_LIMIT.saturating_sub(running_for)).await;
+        wait(INBOUND_LIMIT.saturating_sub(running_for)).await;
         // A member's first attempt is refused until this node has recorded the cluster's feature level.
         if *core.raft.level_met().borrow() > floe_model::Level::FIRST {
-            wait(2 * CALL_LIMIT).await;
+            wait(2 * INBOUND_LIMIT).await;
         }
     }
 }
 
 /// Treats the member of a cluster that contacted this node last like a seed.
-fn note_caller(core: &Core) {
-    let caller = core.raft.caller().borrow().clone();
-    let Some(caller) = caller.filter(|caller| !caller.peer_addr.is_empty()) else {
+fn note_inbound_peer(core: &Core) {
+    let inbound = core.raft.last_inbound_peer().borrow().clone();
+    let Some(inbound) = inbound.filter(|inbound| !inbound.peer_addr.is_empty()) else {
         return;
     };
-    if caller.cluster_id.is_some_and(|id| !is_own(core, id)) {
-        note_member(core, caller.node_id, &caller.peer_addr);
+    if inbound.cluster_id.is_some_and(|id| !is_own(core, id)) {
+        note_member(core, inbound.node_id, &inbound.peer_addr);
     }
 }
 
@@ -279,21 +279,21 @@ pub(crate) async fn watch_for_seekers(core: Arc<Core>) {
         return;
     }
     let ours = core.journal.identity().cluster_id;
-    let (mut sought_by, mut caller) = (core.raft.sought_by(), core.raft.caller());
+    let (mut sought_by, mut inbound) = (core.raft.sought_by(), core.raft.last_inbound_peer());
     while core.has_just_founded() {
         // A peer that connected before this node had a cluster id was accepted without a comparison of cluster ids, so
         // compare that peer's cluster id now.
-        let called = caller
+        let called = inbound
             .borrow_and_update()
             .as_ref()
             .and_then(|one| one.cluster_id);
         let called = called.filter(|theirs| Some(*theirs) != ours);
         let Some(theirs) = called.or(*sought_by.borrow_and_update()) else {
             let either = async {
-                tokio::select! { _ = sought_by.changed() => {}, _ = caller.changed() => {} }
+                tokio::select! { _ = sought_by.changed() => {}, _ = inbound.changed() => {} }
             };
             // A timeout is expected here.
-            drop(tokio::time::timeout(CALL_LIMIT, either).await);
+            drop(tokio::time::timeout(INBOUND_LIMIT, either).await);
             continue;
         };
         let state = core.metadata.state();

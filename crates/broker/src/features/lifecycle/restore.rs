@@ -36,7 +36,7 @@ const RETRY: Duration = Duration::from_millis(200);
 /// Runs until it is dropped, or until the node fails.
 pub(crate) async fn run(lifecycle: Arc<Lifecycle>, publisher: MetadataPublisher) {
     let core = &lifecycle.core;
-    core.spawn_until_stop(release::follow_callers(Arc::clone(&lifecycle)));
+    core.spawn_until_stop(release::add_inbound_peers(Arc::clone(&lifecycle)));
     loop {
         let evidence = tokio::select! {
             biased;

@@ -96,11 +96,11 @@ fn peers_of(replicas: &Replicas, state: &State) -> BTreeMap<NodeId, PeerAddr> {
         peers.insert(registration.node_id, peer);
     }
     // A restored disk does not know the members that joined after its snapshot, and they may be the only witnesses.
-    for caller in core.raft.callers() {
-        let is_member = caller.cluster_id.is_some() && !state.is_retired(&caller.node_uuid);
-        if is_member && !caller.peer_addr.is_empty() {
-            peers.entry(caller.node_id).or_insert(PeerAddr {
-                addr: caller.peer_addr,
+    for inbound in core.raft.inbound_peers() {
+        let is_member = inbound.cluster_id.is_some() && !state.is_retired(&inbound.node_uuid);
+        if is_member && !inbound.peer_addr.is_empty() {
+            peers.entry(inbound.node_id).or_insert(PeerAddr {
+                addr: inbound.peer_addr,
                 other_addr: None,
                 node_uuid: None,
             });

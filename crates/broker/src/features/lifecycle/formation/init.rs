@@ -10,7 +10,7 @@ use floe_model::{Level, NodeId};
 use floe_raft::CallError;
 use floe_rpc::{ClusterReply, ClusterRequest, InitOutcome};
 
-use super::{Seeds, ask_possible_members, found, is_own, survey, wait_for_caller};
+use super::{Seeds, ask_possible_members, found, is_own, survey, wait_for_inbound_peer};
 use crate::core::Core;
 use crate::error::{Error, NodeFailure};
 use crate::features::lifecycle::{Lifecycle, joining_peers};
@@ -66,7 +66,7 @@ pub(crate) async fn init_here(lifecycle: &Lifecycle) -> Result<InitOutcome, Erro
     if let Some(exists) = existing(lifecycle) {
         return Ok(exists);
     }
-    tokio::join!(wait_for_caller(core), ask_possible_members(lifecycle));
+    tokio::join!(wait_for_inbound_peer(core), ask_possible_members(lifecycle));
     let turn = lifecycle.formation_turn.lock().await;
     if let Some(exists) = existing(lifecycle) {
         return Ok(exists);

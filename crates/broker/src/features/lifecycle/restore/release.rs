@@ -13,7 +13,7 @@ use floe_rpc::LinkState;
 use super::{POLL, witness};
 use crate::core::Core;
 use crate::features::lifecycle::Lifecycle;
-use crate::features::lifecycle::formation::{CALL_LIMIT, expects_callers};
+use crate::features::lifecycle::formation::{INBOUND_LIMIT, expects_inbound_peers};
 use crate::features::lifecycle::restore::state::Evidence;
 use crate::features::replicas::reconciler::follow_peers;
 
@@ -22,10 +22,10 @@ use crate::features::replicas::reconciler::follow_peers;
 const FIRST_CONTACT_LIMIT: Duration = Duration::from_secs(3);
 
 /// Makes every member that connects a peer, so that it checks this start. Runs until it is dropped.
-pub(super) async fn follow_callers(lifecycle: Arc<Lifecycle>) {
-    let mut caller = lifecycle.core.raft.caller();
+pub(super) async fn add_inbound_peers(lifecycle: Arc<Lifecycle>) {
+    let mut inbound = lifecycle.core.raft.last_inbound_peer();
     witness::until_loaded(&lifecycle).await;
-    while caller.changed().await.is_ok() {
+    while inbound.changed().await.is_ok() {
         follow_peers(&lifecycle.replicas);
     }
 }
@@ -53,9 +53,9 @@ pub(super) async fn until_checked(lifecycle: &Lifecycle) {
             return std::future::pending().await;
         }
         // An only voter needs no peer to lead, so nothing else would make it wait for members that it does not know.
-        let awaits_caller =
-            alone.is_some() && expects_callers(core) && clock.now() < callers_deadline(core);
-        if !awaits_peer && !awaits_caller && core.raft.is_start_checked() {
+        let awaits_inbound_peer =
+            alone.is_some() && expects_inbound_peers(core) && clock.now() < inbound_deadline(core);
+        if !awaits_peer && !awaits_inbound_peer && core.raft.is_start_checked() {
             return;
         }
         tokio::time::sleep(POLL).await;
@@ -63,10 +63,10 @@ pub(super) async fn until_checked(lifecycle: &Lifecycle) {
 }
 
 /// When every running member has had time to connect.
-fn callers_deadline(core: &Core) -> Duration {
+fn inbound_deadline(core: &Core) -> Duration {
     // A member's first attempt is refused if the disk has an old feature level.
     let has_refused = *core.raft.level_met().borrow() > core.process.identity.levels.sealed;
-    core.process.started_at + CALL_LIMIT * if has_refused { 3 } else { 1 }
+    core.process.started_at + INBOUND_LIMIT * if has_refused { 3 } else { 1 }
 }
 
 /// A refused connection proves that the peer is not running.
