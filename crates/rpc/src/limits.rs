@@ -16,6 +16,10 @@ pub(crate) const TTL_MAX: Duration = Duration::from_secs(120);
 /// The size of one socket read, and the amount of unsent output at which encoding pauses.
 pub(crate) const BUFFER_BYTES: usize = 64 << 10;
 
+/// The number of calls that may await their replies on one connection. Votes wait for the disk and share a connection
+/// with the beats, so a limit below the number of Raft groups would make a node with a slow disk appear unreachable.
+pub(crate) const CALLS_IN_FLIGHT_MAX: usize = 16_384;
+
 /// Limits of one accepted connection. At either limit the server stops reading, so TCP applies back
 /// pressure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +31,17 @@ pub struct ServerLimits {
     /// How long the peer may leave a reply unread while other connections wait for the memory that the reply
     /// occupies.
     pub taking_limit: Duration,
+}
+
+impl ServerLimits {
+    /// The limits of a connection from another node.
+    #[must_use]
+    pub fn for_peers() -> Self {
+        Self {
+            requests_in_flight: CALLS_IN_FLIGHT_MAX,
+            ..Self::default()
+        }
+    }
 }
 
 impl Default for ServerLimits {

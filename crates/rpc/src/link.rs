@@ -16,6 +16,7 @@ pub(crate) mod pump;
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use floe_env::Env;
@@ -117,6 +118,7 @@ struct LinkCore {
     urgent_appends: mpsc::Sender<QueuedAppend>,
     appends: mpsc::Sender<QueuedAppend>,
     saturated_at: watch::Receiver<Option<Duration>>,
+    has_slow_disk: Arc<AtomicBool>,
     /// The remaining memory budget for appends, with one permit per byte.
     budget: Arc<Semaphore>,
     budget_bytes: usize,
@@ -154,12 +156,14 @@ impl PeerLink {
             let watching = watched.close_if_silent_after_outages(&reference);
             until.run_until_cancelled(watching).await;
         });
+        let has_slow_disk = Arc::<AtomicBool>::default();
         let pump = Pump::new(
             Arc::clone(&data),
             limits,
             env.clock.clone(),
             queues,
             saturation,
+            Arc::clone(&has_slow_disk),
         );
         let pump_stop = stop.clone();
         tasks.spawn(async move { pump.run(&pump_stop).await });
@@ -171,6 +175,7 @@ impl PeerLink {
             urgent_appends,
             appends,
             saturated_at,
+            has_slow_disk,
             budget: Arc::new(Semaphore::new(budget_bytes)),
             budget_bytes,
             stop,
@@ -226,6 +231,11 @@ impl PeerLink {
             Err(TrySendError::Full(_)) => Err(LinkError::Full),
             Err(TrySendError::Closed(_)) => Err(LinkError::Down),
         }
+    }
+
+    /// Declares whether the peer's disk is so slow that appends need twice the usual timeout.
+    pub fn set_slow_disk(&self, is_slow: bool) {
+        self.shared.has_slow_disk.store(is_slow, Ordering::Relaxed);
     }
 
     /// The last time at which the link was saturated: it delivered appends, but more slowly than

@@ -15,6 +15,7 @@
 //! - The queue and the calls in flight together stay within the link's memory budget.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use floe_env::{Clock, yield_to_ready_tasks};
@@ -94,6 +95,8 @@ pub(crate) struct Pump {
     /// The last time at which a maximum-size call succeeded but took at least `CONGESTED_AFTER`, which indicates
     /// that the link is saturated.
     saturated_at: watch::Sender<Option<Duration>>,
+    /// Whether the peer's disk needs more than the usual timeout.
+    has_slow_disk: Arc<AtomicBool>,
     queue: AppendQueues,
     /// The appends collected for the next call. Their total size can exceed the call's size limit, but only because
     /// of the last append in the list.
@@ -108,6 +111,7 @@ impl Pump {
         clock: Arc<dyn Clock>,
         queue: AppendQueues,
         saturated_at: watch::Sender<Option<Duration>>,
+        has_slow_disk: Arc<AtomicBool>,
     ) -> Self {
         Self {
             connection,
@@ -115,6 +119,7 @@ impl Pump {
             clock,
             full_calls: limits.append_calls,
             saturated_at,
+            has_slow_disk,
             queue,
             gathered: Vec::new(),
             gathered_bytes: 0,
@@ -181,6 +186,7 @@ impl Pump {
         let saturated_at = *self.saturated_at.borrow();
         match saturated_at.is_some_and(|at| self.clock.now() < at + extended) {
             true => extended,
+            false if self.has_slow_disk.load(Ordering::Relaxed) => 2 * self.limits.append_timeout,
             false => self.limits.append_timeout,
         }
     }

@@ -179,7 +179,9 @@ where
     let codec = ClientCodec::<Req, Resp>::new(frame_bytes_max, pulse.clone());
     let mut transport = Framed::with_capacity(stream, codec, BUFFER_BYTES);
     transport.set_backpressure_boundary(BUFFER_BYTES);
-    let client = tarpc::client::new(tarpc::client::Config::default(), transport);
+    let mut config = tarpc::client::Config::default();
+    config.max_in_flight_requests = crate::limits::CALLS_IN_FLIGHT_MAX;
+    let client = tarpc::client::new(config, transport);
     let stub = CallStub::new(client.client, pulse.clone());
     let driver = async move {
         let _closed = pulse.closed.clone().drop_guard();

@@ -499,3 +499,25 @@ async fn a_dns_lookup_may_take_longer_than_a_connect() {
     link.shutdown().await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn control_calls_that_wait_for_a_disk_do_not_block_later_ones() {
+    const CALLS: usize = 2000;
+    let barrier = Arc::new(tokio::sync::Barrier::new(CALLS));
+    let node = peer_node("127.0.0.1:0", identity(2), move |_, _| {
+        let barrier = Arc::clone(&barrier);
+        async move {
+            barrier.wait().await;
+            appended(&[])
+        }
+    })
+    .await;
+    let link = link_to(&node.addr.to_string(), 2, LinkLimits::default());
+    let calls = (0..CALLS).map(|_| {
+        link.control(PATIENCE, |api, context| async move {
+            api.append(context, Vec::new()).await
+        })
+    });
+    let replies = futures::future::join_all(calls).await;
+    assert!(replies.iter().all(Result::is_ok));
+}

@@ -197,7 +197,7 @@ where
             }
         };
         async move {
-            let limits = ServerLimits::default();
+            let limits = ServerLimits::for_peers();
             serve_peer(
                 connection,
                 tls,
