@@ -161,6 +161,10 @@ impl RaftGroup {
         }
     }
 
+    fn disk_patience(&self) -> Duration {
+        self.core.liveness.lock().disk_patience(self.id())
+    }
+
     // -- proposals
 
     /// Appends an entry and resolves when it is committed and applied locally. The proposal is
@@ -346,7 +350,7 @@ impl RaftGroup {
                 });
             };
             let read = self.replica.confirm_leadership(epoch.term());
-            match tokio::time::timeout(READ_TIMEOUT, read).await {
+            match tokio::time::timeout(READ_TIMEOUT + self.disk_patience(), read).await {
                 Ok(Ok(())) => Ok(()),
                 Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
                     Err(ReadIndexError::NotLeader {

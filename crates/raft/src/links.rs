@@ -122,6 +122,13 @@ impl Links {
         self.links.lock().get(&node).map(|(_, link)| link.clone())
     }
 
+    /// Tells each link whether its peer's disk needs a longer timeout for appends.
+    pub(crate) fn set_slow_disks(&self, is_slow: impl Fn(NodeId) -> bool) {
+        for (&node, (_, link)) in &*self.links.lock() {
+            link.set_slow_disk(is_slow(node));
+        }
+    }
+
     /// The last time at which the link to any peer was saturated.
     pub(crate) fn saturated_at(&self) -> Option<std::time::Duration> {
         let links = self.links.lock();

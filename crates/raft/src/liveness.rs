@@ -16,6 +16,7 @@ mod group_view;
 mod groups;
 mod hanging_disk;
 mod log_checks;
+mod own_writes;
 mod peers;
 mod queue;
 mod slow_disks;
@@ -34,6 +35,7 @@ use detector::Detector;
 pub use detector::NodeHealth;
 pub(crate) use group_view::RaftGroupFacts;
 use group_view::RaftGroupView;
+use own_writes::OwnWrites;
 pub use slow_disks::SlowDisks;
 use start_checks::StartChecks;
 
@@ -80,6 +82,7 @@ pub(crate) struct Liveness {
     /// The peers that are running, although this node cannot reach them.
     cut_off_peers: BTreeSet<NodeId>,
     slow_disks: SlowDisks,
+    own_writes: OwnWrites,
 }
 
 /// What the node must do after an event.
@@ -137,6 +140,7 @@ impl Liveness {
             is_disk_hanging: false,
             cut_off_peers: BTreeSet::new(),
             slow_disks: SlowDisks::default(),
+            own_writes: OwnWrites::default(),
         }
     }
 }

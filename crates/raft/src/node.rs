@@ -337,10 +337,19 @@ impl RaftNode {
 
     /// Names the slow disks of the cluster, so that elections avoid them and timeouts allow for them.
     pub fn set_slow_disks(&self, disks: SlowDisks) {
+        let limit = appending::VERY_SLOW_WRITE / 2;
+        let is_slow = |node| disks.latencies.get(&node).is_some_and(|&it| it >= limit);
+        self.core.links.set_slow_disks(is_slow);
         let now = self.core.now();
         if self.core.liveness.lock().set_slow_disks(disks, now) {
             self.core.queue_wake.notify_one();
         }
+    }
+
+    /// How much longer than usual a commit of `group` may take because of slow disks. It is zero without a local replica.
+    #[must_use]
+    pub fn disk_patience(&self, group: RaftGroupId) -> Duration {
+        self.core.liveness.lock().disk_patience(group)
     }
 
     /// The node that claims to lead `group` in the highest epoch, among this node and the peers that it hears. The

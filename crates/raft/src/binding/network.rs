@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::Clock;
+use floe_journal::LogKind;
 use floe_model::{LogId, NodeId, RaftGroupId, ReplicaId, Term};
 use floe_rpc::{
     AppendEntries, AppendOutcome, AppendReply, LinkError, PeerLink, Route, SnapshotChunk,
@@ -24,7 +25,7 @@ use floe_rpc::{
 };
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use openraft::anyerror::AnyError;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory};
@@ -209,10 +210,40 @@ impl ReplicaClient {
         link: &PeerLink,
         append: Append,
     ) -> impl Future<Output = RpcResult<StreamAppendResult<Types>>> + Send + 'static {
+        let (message, term) = self.message(append);
+        let answer = self.expect_reply(&message, term);
+        link.append(message).map(answer)
+    }
+
+    /// Sends an append that has no entries and follows no other append of its stream.
+    ///
+    /// On slow disks, every call on the data connection waits for seconds. The controller's lease would expire meanwhile,
+    /// so the few groups that hold metadata or offsets then use the control connection.
+    fn send_heartbeat(
+        &self,
+        link: &PeerLink,
+        append: Append,
+    ) -> BoxFuture<'static, RpcResult<StreamAppendResult<Types>>> {
+        if self.store.log().kind() == LogKind::Data || disk_patience().is_zero() {
+            return Box::pin(self.send(link, append));
+        }
+        let (link, timeout) = (link.clone(), CONTROL_TIMEOUT + disk_patience());
+        let (message, term) = self.message(append);
+        let answer = self.expect_reply(&message, term);
+        Box::pin(async move {
+            let call = link.control(timeout, |api, ctx| async move {
+                api.append(ctx, vec![message]).await
+            });
+            answer(
+                call.await
+                    .and_then(|mut replies| replies.pop().ok_or(LinkError::Failed)),
+            )
+        })
+    }
+
+    /// Converts an append to its wire format, and returns its term too.
+    fn message(&self, append: Append) -> (AppendEntries, Term) {
         let term = Term(append.vote.leader_id.term);
-        let prev = append.prev.map(to_raft);
-        let last = append.entries.last().map(|entry| to_raft(entry.log_id()));
-        let last = last.or(prev);
         let message = AppendEntries {
             route: self.route,
             vote: layout::encode_vote(&append.vote).into(),
@@ -220,11 +251,26 @@ impl ReplicaClient {
             commit: self.commit_to_send(append.commit, term),
             entries: append.entries.into_iter().map(WireEntry).collect(),
         };
+        (message, term)
+    }
+
+    /// Returns the function that records the reply to `message`. Call this before sending the message.
+    fn expect_reply(
+        &self,
+        message: &AppendEntries,
+        term: Term,
+    ) -> impl FnOnce(Result<AppendReply, LinkError>) -> RpcResult<StreamAppendResult<Types>> + Send + use<>
+    {
+        let prev = message.prev.map(to_raft);
+        let last = message
+            .entries
+            .last()
+            .map(|entry| to_raft(entry.0.log_id()));
+        let last = last.or(prev);
         let (acknowledged, to) = (self.acknowledged.clone(), self.route.to);
         let asked = acknowledged.ask(to);
-        let reply = link.append(message);
-        async move {
-            let result = append_result(reply.await, prev, last)?;
+        move |reply| {
+            let result = append_result(reply, prev, last)?;
             if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
                 acknowledged.note_followed(to, asked, term);
             }

@@ -24,8 +24,10 @@ use crate::{ChangeError, Role, RoleState, Voter};
 
 /// How long the leader waits for the target to take over before it repeats the request.
 const TRANSFER_RETRY: Duration = Duration::from_millis(100);
-/// The number of transfer requests after which the leader gives up and steps down.
-const TRANSFER_TRIES: u32 = 10;
+/// How long each phase of a transfer may take on fast disks.
+const TRANSFER_LIMIT: Duration = Duration::from_secs(1);
+/// How often the leader checks whether the target has caught up.
+const CATCH_UP_POLL: Duration = Duration::from_millis(2);
 /// The maximum number of attempts that a leader makes to step down. An attempt is a vote request, which openraft may
 /// reject if the request's last log id is outdated.
 const STEP_DOWN_TRIES: u32 = 5;
@@ -41,11 +43,7 @@ impl RaftGroup {
     /// be elected.
     pub fn transfer_to(&self, node: NodeId) -> BoxFuture<'_, Result<(), ChangeError>> {
         Box::pin(async move {
-            let voter = self
-                .voters()
-                .into_iter()
-                .find(|voter| voter.node_id == node);
-            let voter = voter.ok_or(ChangeError::NoReplica(node))?;
+            let voter = self.voter_on(node)?;
             let turn = Arc::clone(&self.replica.transfer).try_acquire_owned();
             let turn = turn.map_err(|_| ChangeError::InProgress)?;
             let mut role = self.watch_role();
@@ -69,6 +67,73 @@ impl RaftGroup {
         })
     }
 
+    /// Waits until the replica on `node` has answered a new heartbeat and has stored the current log, so that a transfer
+    /// to it will be quick. The group accepts writes meanwhile, and keeps its leader if this fails.
+    ///
+    /// # Errors
+    /// See [`ChangeError`].
+    pub fn prepare_transfer(&self, node: NodeId) -> BoxFuture<'_, Result<(), ChangeError>> {
+        Box::pin(async move {
+            let target = self.voter_on(node)?.replica_id;
+            if target == self.replica_id() {
+                return Ok(());
+            }
+            // The permit also lifts the recovery throttle.
+            let _turn = self
+                .replica
+                .transfer
+                .try_acquire()
+                .map_err(|_| ChangeError::InProgress)?;
+            let (begun, term) = (self.core.now(), self.role().epoch.term());
+            let acknowledged = &self.replica.acknowledged;
+            let (round, end) = (acknowledged.begin_round(), self.log().last_log_id());
+            while matches!(self.role().state, RoleState::Leader { .. }) {
+                let beat = self.replica.raft.trigger().heartbeat().await;
+                beat.map_err(|_| ChangeError::ShuttingDown)?;
+                let caught_up = async {
+                    acknowledged
+                        .confirmed(round, term, |followers| followers.contains(&target))
+                        .await;
+                    while acknowledged.end(target, term) < end {
+                        tokio::time::sleep(CATCH_UP_POLL).await;
+                    }
+                };
+                if tokio::time::timeout(TRANSFER_RETRY, caught_up)
+                    .await
+                    .is_ok()
+                {
+                    return Ok(());
+                }
+                self.check_deadline(node, begun)?;
+            }
+            Err(self.no_leader())
+        })
+    }
+
+    fn voter_on(&self, node: NodeId) -> Result<Voter, ChangeError> {
+        let mut voters = self.voters().into_iter();
+        voters
+            .find(|voter| voter.node_id == node)
+            .ok_or(ChangeError::NoReplica(node))
+    }
+
+    /// Fails if a phase of the transfer to `target` has taken too long. The limit is computed anew each time, because
+    /// the disks can become slow during the transfer.
+    fn check_deadline(&self, target: NodeId, begun: Duration) -> Result<(), ChangeError> {
+        // An idle journal would not show that the disk is slow.
+        self.core.journal.probe_disk();
+        let has_failed = self.core.liveness.lock().suspects(target);
+        let limit = match has_failed || self.core.stop.is_cancelled() {
+            true => TRANSFER_LIMIT,
+            // The last entries must be replicated before the election starts.
+            false => TRANSFER_LIMIT + 2 * self.disk_patience(),
+        };
+        match self.core.now() < begun + limit {
+            true => Ok(()),
+            false => Err(ChangeError::Timeout(limit)),
+        }
+    }
+
     async fn run_transfer(
         &self,
         voter: Voter,
@@ -79,14 +144,17 @@ impl RaftGroup {
         // would not start an election, and openraft sends no heartbeats during a transfer.
         let beat = self.replica.raft.trigger().heartbeat().await;
         beat.map_err(|_| ChangeError::ShuttingDown)?;
-        for _ in 0..TRANSFER_TRIES {
+        let begun = self.core.now();
+        loop {
             // Repeat the transfer request in each iteration, because openraft sends the request only once, and a
             // follower whose log lags ignores the request.
             let asked = self.replica.raft.trigger();
             let asked = asked.transfer_leader(voter.replica_id.0).await;
             asked.map_err(|_| ChangeError::ShuttingDown)?;
+            // Each request waits for the target's disk, so frequent ones would only pile up there.
+            let pause = (self.disk_patience() / 10).clamp(TRANSFER_RETRY, TRANSFER_LIMIT / 2);
             let over = role.wait_for(|role| role.epoch > epoch);
-            let over = tokio::time::timeout(TRANSFER_RETRY, over).await;
+            let over = tokio::time::timeout(pause, over).await;
             match over.map(|seen| seen.is_ok()) {
                 Ok(true) => return self.await_new_leader(role).await,
                 Ok(false) => return Err(ChangeError::ShuttingDown),
@@ -97,14 +165,16 @@ impl RaftGroup {
             if claim.is_some_and(|(node, claimed)| node == voter.node_id && claimed > epoch) {
                 return Ok(());
             }
+            if let Err(timeout) = self.check_deadline(voter.node_id, begun) {
+                self.step_down().await?;
+                return Err(timeout);
+            }
         }
-        self.step_down().await?;
-        Err(ChangeError::Timeout(TRANSFER_RETRY * TRANSFER_TRIES))
     }
 
     /// Waits until a leader of the new term is known.
     async fn await_new_leader(&self, mut role: watch::Receiver<Role>) -> Result<(), ChangeError> {
-        let limit = TRANSFER_RETRY * TRANSFER_TRIES;
+        let limit = TRANSFER_LIMIT + self.disk_patience();
         let led = role.wait_for(|role| role.leader.is_some());
         let leader = match tokio::time::timeout(limit, led).await {
             Ok(Ok(role)) => role.leader,

@@ -135,6 +135,7 @@ impl Liveness {
                 .get(&group)
                 .is_some_and(|view| view.facts.leader == Some(from))
             {
+                self.await_confirmation(group, now);
                 self.doubt(group, now);
             }
         }

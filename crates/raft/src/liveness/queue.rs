@@ -218,7 +218,8 @@ impl Liveness {
             // `update_fence` queues the group again when this leader can reach a majority.
             Doubt::Leaderless if view.facts.leads && !self.may_lead(group, view) => return None,
             Doubt::Leaderless if view.facts.leads => {
-                let retry = retry.min(now + 2 * self.config.election_retry);
+                let patience = self.patience_for(&view.facts) / 2;
+                let retry = retry.min(now + 2 * self.config.election_retry + patience);
                 (retry, Some(DueAction::Confirm(group)))
             }
             Doubt::Until(at) => (at + self.rng.jitter(self.turn(group, view), SPREAD), None),

@@ -4,13 +4,15 @@
 //! depose a working leader, and restart every election before it could finish.
 //!
 //! Invariants:
-//! - A group whose running voters have a majority of fast disks keeps the usual timeouts.
+//! - A group whose running voters have a majority of fast disks keeps the usual timeouts, except on a node whose
+//!   own disk is slow and not known to be slower than the others.
 //! - A replica on a slow disk is the last to start an election, but is never barred, because it may have the longest
 //!   log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use floe_journal::WorkTime;
 use floe_model::{NodeId, RaftGroupId};
 
 use super::{Liveness, RaftGroupFacts, SPREAD, move_queued};
@@ -29,16 +31,36 @@ pub struct SlowDisks {
     pub avoided: BTreeSet<NodeId>,
 }
 
+impl SlowDisks {
+    /// From this latency on, the writes of an election take longer than the pause before the next candidate starts one.
+    pub const LATENCY_MIN: Duration = Duration::from_millis(50);
+}
+
 impl Liveness {
     /// Returns whether elections may have become due earlier.
     pub(crate) fn set_slow_disks(&mut self, disks: SlowDisks, now: Duration) -> bool {
         let mut before = self.slow_disks.latencies.keys();
         let has_recovered = before.any(|node| !disks.latencies.contains_key(node));
         self.slow_disks = disks;
-        if !has_recovered {
-            return false;
+        if has_recovered {
+            self.advance_elections(now);
         }
-        // Elections that were postponed for the slow disk need not wait any longer.
+        has_recovered
+    }
+
+    /// Takes a reading of this node's journal. Returns whether elections may have become due earlier.
+    pub(crate) fn sample_writes(&mut self, work: WorkTime, now: Duration) -> bool {
+        let was_slow = self.own_writes.latency().is_some();
+        self.own_writes.sample(work, now);
+        let has_recovered = was_slow && self.write_latency().is_none();
+        if has_recovered {
+            self.advance_elections(now);
+        }
+        has_recovered
+    }
+
+    /// Reschedules the elections that were postponed for a disk that is no longer slow.
+    fn advance_elections(&mut self, now: Duration) {
         for (at, group) in self.queue.clone() {
             let turn = self.groups.get(&group).map(|view| self.turn(group, view));
             let turn = turn.unwrap_or_default() + self.config.election_retry;
@@ -47,16 +69,27 @@ impl Liveness {
                 move_queued(&mut self.queue, group, view, Some(at.min(due)));
             }
         }
-        true
+    }
+
+    /// Gives a leader that has withdrawn its claim the time to be confirmed again. On slow disks, that is much quicker
+    /// than an election.
+    pub(super) fn await_confirmation(&mut self, group: RaftGroupId, now: Duration) {
+        let patience = self.disk_patience(group);
+        if !patience.is_zero()
+            && let Some(view) = self.groups.get_mut(&group)
+        {
+            view.since = view.since.max(now.saturating_sub(patience / 2));
+        }
     }
 
     pub(crate) fn is_avoided(&self, node: NodeId) -> bool {
         self.slow_disks.avoided.contains(&node)
     }
 
-    /// Whether this node's journal writes are slow, whatever the speed of the other nodes' disks.
-    pub(crate) fn has_slow_writes(&self) -> bool {
-        self.slow_disks.latencies.contains_key(&self.me)
+    /// The latency of this node's journal writes if they are slow, whatever the speed of the other nodes' disks.
+    pub(crate) fn write_latency(&self) -> Option<Duration> {
+        let reported = self.slow_disks.latencies.get(&self.me).copied();
+        reported.max(self.own_writes.latency())
     }
 
     /// Whether this node's disk is slow, and the other voters of `group` can elect a leader without it.
@@ -71,10 +104,15 @@ impl Liveness {
             .map_or(Duration::ZERO, |facts| self.patience_for(facts))
     }
 
-    /// Derives the patience from the slowest disk of the fastest running majority.
+    /// Derives the patience from the slowest disk of the fastest running majority. Reports arrive late, so that disk
+    /// is assumed to be as slow as the local one, unless the local one is known to be much slower.
     pub(super) fn patience_for(&self, facts: &RaftGroupFacts) -> Duration {
         let latencies = &self.slow_disks.latencies;
-        if latencies.is_empty() {
+        let assumed = self
+            .own_writes
+            .latency()
+            .filter(|_| !self.is_avoided(self.me));
+        if latencies.is_empty() && assumed.is_none() {
             return Duration::ZERO;
         }
         let suffices = |&limit: &Duration| {
@@ -83,7 +121,8 @@ impl Liveness {
             })
         };
         let limits = latencies.values().copied().chain([Duration::ZERO]);
-        let latency = limits.filter(suffices).min().unwrap_or_default();
+        let reported = limits.filter(suffices).min();
+        let latency = reported.map_or(Duration::ZERO, |it| it.max(assumed.unwrap_or_default()));
         latency.saturating_mul(WRITES_AWAITED).min(PATIENCE_MAX)
     }
 }

@@ -286,6 +286,56 @@ fn a_slow_disk_campaigns_last_and_extends_timeouts_only_while_the_majority_needs
     assert!(liveness.next_due() < Some(ms(5000)));
 }
 
+fn writes(completed: u64, completed_ms: u64, running_ms: u64) -> floe_journal::WorkTime {
+    floe_journal::WorkTime {
+        completed,
+        completed_time: ms(completed_ms),
+        running_for: ms(running_ms),
+    }
+}
+
+#[test]
+fn a_slow_local_write_extends_timeouts_before_any_report_arrives() {
+    let mut liveness = liveness();
+    liveness.open(GROUP, None);
+    liveness.update(GROUP, facts(Some(ME), 1), ms(0));
+    for (at, work, patience) in [
+        (150, writes(10, 100, 49), 0),
+        (300, writes(10, 100, 200), 1200),
+        (450, writes(11, 400, 0), 1800),
+        (2400, writes(20, 410, 0), 1800),
+        (2550, writes(30, 420, 0), 0),
+        (5500, writes(30, 420, 2900), 17_400),
+        (5650, writes(30, 420, 3050), 0),
+        (9000, writes(130, 4420, 500), 3000),
+    ] {
+        liveness.sample_writes(work, ms(at));
+        assert_eq!(liveness.disk_patience(GROUP), ms(patience), "at {at} ms");
+    }
+    let only_mine = SlowDisks {
+        latencies: [(ME, ms(500))].into(),
+        avoided: [ME].into(),
+    };
+    liveness.set_slow_disks(only_mine, ms(9000));
+    assert_eq!(liveness.disk_patience(GROUP), Duration::ZERO);
+}
+
+#[test]
+fn on_slow_disks_a_fenced_leader_gets_time_for_its_confirmation() {
+    let mut liveness = liveness();
+    liveness.open(GROUP, None);
+    liveness.beat(OTHER, &beat(1, 0, &[(GROUP, 1)]), ms(0));
+    liveness.update(GROUP, facts(Some(OTHER), 1), ms(0));
+    liveness.sample_writes(writes(1, 1000, 0), ms(60_000));
+    let withdrawal = Beat {
+        withdrawn: vec![GROUP],
+        ..beat(1, 1, &[])
+    };
+    liveness.beat(OTHER, &withdrawal, ms(60_000));
+    assert!(!liveness.is_leaderless(GROUP, ms(63_000)));
+    assert!(liveness.is_leaderless(GROUP, ms(63_300)));
+}
+
 #[test]
 fn a_node_whose_disk_hangs_neither_leads_nor_votes_until_it_recovers() {
     let mut liveness = liveness();

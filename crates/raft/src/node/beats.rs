@@ -48,6 +48,10 @@ pub(crate) async fn run_ticks(core: Arc<NodeCore>) {
         let writing_for = core.journal.writing_for();
         let effects = core.liveness.lock().set_writing_for(writing_for, now);
         core.carry_out(&effects);
+        let writes = core.journal.disk_work().journal;
+        if core.liveness.lock().sample_writes(writes, now) {
+            core.queue_wake.notify_one();
+        }
         core.beat_turn.send_replace(());
         // Send the heartbeats half a tick early rather than a whole tick late.
         if now + period / 2 >= heartbeat_at {

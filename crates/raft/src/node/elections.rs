@@ -50,16 +50,21 @@ pub(crate) async fn elect_leaders(core: Arc<NodeCore>) {
             }
             let mut leaderless = Vec::new();
             for due in due {
+                let mut limit = WORK_TIMEOUT;
                 let action = match due {
                     DueAction::Campaign(group) => {
                         leaderless.push(group);
                         continue;
                     }
                     DueAction::Heartbeat(group) => heartbeat(core, group).boxed(),
-                    DueAction::Confirm(group) => confirm(core, group).boxed(),
+                    DueAction::Confirm(group) => {
+                        // A follower answers only when its earlier entries are durable.
+                        limit += core.liveness.lock().disk_patience(group) / 2;
+                        confirm(core, group).boxed()
+                    }
                     DueAction::Notify(group, former) => notify(core, group, former).boxed(),
                 };
-                work.push(timeout(WORK_TIMEOUT, action));
+                work.push(timeout(limit, action));
             }
             if !leaderless.is_empty() {
                 waves.push(candidates(core, leaderless));

@@ -154,7 +154,7 @@ async fn serve(
         let service = PeerService::new(core.clone(), peer);
         move |context, request| service.handle(context, request)
     };
-    let (limits, tls) = (ServerLimits::default(), core.env.net.tls(Port::Peer));
+    let (limits, tls) = (ServerLimits::for_peers(), core.env.net.tls(Port::Peer));
     let serving = serve_peer(
         connection,
         tls,

@@ -10,3 +10,4 @@ mod levels;
 mod membership;
 mod replication;
 mod restart;
+mod slow_disks;

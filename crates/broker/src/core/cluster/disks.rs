@@ -12,9 +12,6 @@ use crate::core::Core;
 /// Journal writes that take at least this long are slow. A write has at most 4 MiB, so load alone does not cause that.
 pub(crate) const SLOW_WRITE: Duration = Duration::from_millis(250);
 
-/// From this latency on, the writes of an election take longer than the pause before the next candidate starts one.
-const ELECTION_DELAYING_WRITE: Duration = Duration::from_millis(50);
-
 /// The size and free space of the file system that holds the data directory, or zero if unknown.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskUse {
@@ -92,7 +89,7 @@ pub(crate) fn has_slow_writes(speed: &DiskSpeed) -> bool {
 fn election_delay(speed: &DiskSpeed) -> Option<Duration> {
     speed
         .write_latency
-        .filter(|&it| it >= ELECTION_DELAYING_WRITE)
+        .filter(|&it| it >= SlowDisks::LATENCY_MIN)
 }
 
 pub(crate) fn slow_disks(speeds: impl Iterator<Item = (NodeId, DiskSpeed)>) -> SlowDisks {

@@ -1,4 +1,7 @@
 //! Hands the leadership of Raft groups over to other nodes, several at a time.
+//!
+//! Invariant: a transfer starts only after its target has shown that it replicates, because a transfer that fails blocks
+//! writes and ends in an election.
 
 use floe_model::{NodeId, RaftGroupId};
 use floe_raft::{Member, RaftGroup};
@@ -36,7 +39,11 @@ impl Leadership {
                 return 0;
             }
             self.chosen_groups.lock().remove(&group);
-            match raft.transfer_to(node).await {
+            let transfer = async {
+                raft.prepare_transfer(node).await?;
+                raft.transfer_to(node).await
+            };
+            match transfer.await {
                 Ok(()) => 1,
                 Err(error) => {
                     tracing::debug!(%group, %node, %error, "leadership transfer failed");

@@ -174,6 +174,9 @@ where
                 let left = self.commit_delay.left(now);
                 self.commit_due.as_mut().reset(timer_deadline(left));
                 self.commit = Some(append);
+            } else if is_alone && self.in_flight.is_empty() {
+                self.in_flight
+                    .push_back(client.send_heartbeat(link, append));
             } else {
                 self.send(client, link, append);
             }
