@@ -34,6 +34,9 @@ use crate::{Client, Error};
 
 /// The timeout of one attempt on one node, after which the client retries or tries another node.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The attempt timeout for a node that did not answer in time and is still the coordinator. Its commits may wait for
+/// slow disks, in which case no short attempt would ever succeed.
+const SLOW_COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 /// The attempt timeout for a request that only confirms another node's response.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The attempt timeout for slow operations, such as creating a topic.
@@ -265,6 +268,7 @@ impl Client {
     ) -> Result<Answer, Error> {
         let mut retry = RetryState::new(self, timeout);
         let mut failed: Option<String> = None;
+        let mut was_late = false;
         loop {
             let known = coordinator.cached_addr().lock().clone();
             let addr = match (known, coordinator) {
@@ -277,15 +281,17 @@ impl Client {
                     Box::pin(self.find_transaction_coordinator(transaction, &mut retry)).await?
                 }
             };
-            match self
-                .attempt(&mut retry, &addr, ATTEMPT_TIMEOUT, request)
-                .await
-            {
+            let limit = match was_late && failed.as_ref() == Some(&addr) {
+                true => SLOW_COORDINATOR_TIMEOUT,
+                false => ATTEMPT_TIMEOUT,
+            };
+            match self.attempt(&mut retry, &addr, limit, request).await {
                 Err(error) if !is_final(&error) || is_unreachable(&error) => {
                     if !coordinator.is_confirmed_by(&error) {
                         *coordinator.cached_addr().lock() = None;
                     }
                     failed = Some(addr);
+                    was_late = matches!(error.cause(), Cause::NoAnswer { .. });
                     retry.pause(error).await?;
                 }
                 outcome => return outcome,

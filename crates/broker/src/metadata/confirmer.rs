@@ -62,7 +62,8 @@ impl Confirmer {
         loop {
             self.wanted.notified().await;
             self.rounds.send_modify(|rounds| rounds.begun += 1);
-            let confirmed = controller.confirm(ROUND_TIMEOUT).await;
+            let timeout = ROUND_TIMEOUT + controller.disk_patience();
+            let confirmed = controller.confirm(timeout).await;
             self.rounds.send_modify(|rounds| {
                 rounds.ended = rounds.begun;
                 rounds.state = confirmed.ok().map(|view| view.state);

@@ -100,6 +100,12 @@ impl ControllerClient {
             .is_some_and(|group| group.role().serving_epoch().is_some())
     }
 
+    /// How much longer than usual a commit may take, because most of the metadata voters have slow disks. An attempt that
+    /// is abandoned earlier would be repeated without ever succeeding.
+    pub(crate) fn disk_patience(&self) -> Duration {
+        self.raft.disk_patience(RaftGroupId::METADATA)
+    }
+
     /// Proposes `command` and waits until its outcome is applied here.
     pub(crate) async fn propose(
         &self,
@@ -149,6 +155,7 @@ impl ControllerClient {
             self.view.applied(Some(index)).await;
             Ok::<_, Error>(outcome)
         };
+        let timeout = timeout + self.disk_patience();
         let outcome = tokio::time::timeout(timeout, attempts)
             .await
             .unwrap_or_else(|_| Err(timed_out(WaitTarget::Controller, timeout)))?;
@@ -293,7 +300,7 @@ impl ControllerClient {
 
     async fn call(&self, to: NodeId, request: ClusterRequest) -> Result<ClusterReply, Error> {
         self.raft
-            .cluster_call(to, request, ATTEMPT)
+            .cluster_call(to, request, ATTEMPT + self.disk_patience())
             .await
             .map_err(|error| match error {
                 CallError::Failed { failure, .. } => Error::FromPeer(failure),

@@ -108,6 +108,23 @@ async fn leaders_stay_and_commit_when_all_disks_are_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_impatient_client_gets_a_producer_id_when_all_disks_are_slow() {
+    let cluster = Cluster::start(3).await;
+    cluster.at_newest_level().await;
+    let broker = cluster.broker(cluster.broker(1).controller().unwrap().0 % 3 + 1);
+    for node in cluster.ids() {
+        cluster.slow_disk(node, SLOW);
+    }
+    eventually("a producer id", || async {
+        let attempt = tokio::time::timeout(SLOW / 2, broker.init_producer());
+        matches!(attempt.await, Ok(Ok(_)))
+    })
+    .await;
+    cluster.heal();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_election_that_needs_the_vote_of_a_slow_node_succeeds() {
     let mut cluster = Cluster::start(3).await;
     let failed = cluster.broker(1).controller().unwrap();

@@ -88,7 +88,8 @@ impl Leadership {
             return self.transfer_leaders(moves).await;
         }
         let request = ClusterRequest::TransferLeaders { moves };
-        match self.core.raft.cluster_call(node, request, TRANSFER).await {
+        let timeout = TRANSFER + 2 * self.core.controller.disk_patience();
+        match self.core.raft.cluster_call(node, request, timeout).await {
             Ok(ClusterReply::Transferred { count }) => count,
             Ok(_) => 0,
             Err(error) => {

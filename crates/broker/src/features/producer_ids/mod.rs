@@ -12,6 +12,7 @@ use floe_metadata::{Command, MetadataEffect};
 use floe_model::{ProducerEpoch, ProducerId};
 use floe_rpc::ProducerIdentity;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use crate::core::Core;
 use crate::error::Error;
@@ -27,7 +28,7 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(1500);
 pub(crate) struct ProducerIds {
     core: Arc<Core>,
     /// The unused ids in the block of producer ids that this node reserved in the metadata.
-    producer_ids: Mutex<Range<i64>>,
+    producer_ids: Arc<Mutex<Range<i64>>>,
     /// The high bits of the producer ids that this process issues: random, positive and below 2^31.
     producer_id_prefix: i64,
 }
@@ -36,7 +37,7 @@ impl ProducerIds {
     pub(crate) fn new(core: &Arc<Core>) -> Arc<Self> {
         Arc::new(Self {
             core: Arc::clone(core),
-            producer_ids: Mutex::default(),
+            producer_ids: Arc::default(),
             producer_id_prefix: 1 + core.env.rng.below((1 << 31) - 1).cast_signed(),
         })
     }
@@ -49,21 +50,17 @@ impl ProducerIds {
     /// The controller did not answer, or no ids are left.
     pub(crate) async fn init_producer(&self) -> Result<ProducerIdentity, Error> {
         self.core.check_serving_metadata()?;
-        let ids = &self.producer_ids;
-        let taken = ids.lock().next();
+        let taken = self.producer_ids.lock().next();
         let id = match taken {
             Some(id) => id,
             None => {
-                let command = Command::AllocateProducerIds { count: BLOCK };
-                let controller = &self.core.controller;
-                let block = controller.propose(&command, CONTROLLER_TIMEOUT).await?;
-                let MetadataEffect::ProducerIds { first, count } = block else {
-                    return Err(Error::Internal);
-                };
-                // Two requests may each reserve a block of ids at the same time. The second block then replaces the
-                // first, and the remaining ids of the first block are never used.
-                *ids.lock() = first.0 + 1..first.0 + i64::from(count);
-                first.0
+                // On slow disks, the client may give up before the block is reserved. Its next attempt then finds it.
+                let (core, ids) = (Arc::clone(&self.core), Arc::clone(&self.producer_ids));
+                let (done, reserved) = oneshot::channel();
+                self.core.spawn_until_stop(async move {
+                    drop(done.send(reserve_block(&core, &ids).await));
+                });
+                reserved.await.map_err(|_| Error::ShuttingDown)??
             }
         };
         Ok(ProducerIdentity {
@@ -71,4 +68,20 @@ impl ProducerIds {
             producer_epoch: ProducerEpoch(0),
         })
     }
+}
+
+/// Reserves a block of ids, returns the first one, and stores the others in `ids`.
+async fn reserve_block(core: &Core, ids: &Mutex<Range<i64>>) -> Result<i64, Error> {
+    let command = Command::AllocateProducerIds { count: BLOCK };
+    let block = core
+        .controller
+        .propose(&command, CONTROLLER_TIMEOUT)
+        .await?;
+    let MetadataEffect::ProducerIds { first, count } = block else {
+        return Err(Error::Internal);
+    };
+    // Two requests may each reserve a block of ids at the same time. The second block then replaces the first, and the
+    // remaining ids of the first block are never used.
+    *ids.lock() = first.0 + 1..first.0 + i64::from(count);
+    Ok(first.0)
 }

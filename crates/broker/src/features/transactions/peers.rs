@@ -62,8 +62,8 @@ async fn relay(transactions: &Transactions, call: TransactionCall) -> Transactio
     let Some(leader) = reachable_leader(transactions, &call) else {
         return TransactionReply::Unavailable;
     };
-    let replied =
-        tokio::time::timeout(SERVE_TIMEOUT, call_leader(transactions, leader, call)).await;
+    let timeout = SERVE_TIMEOUT + transactions.core.controller.disk_patience();
+    let replied = tokio::time::timeout(timeout, call_leader(transactions, leader, call)).await;
     replied.unwrap_or(TransactionReply::Unavailable)
 }
 
@@ -126,7 +126,8 @@ async fn call_peer(
             .ok()?;
         response.await.ok()
     };
-    let replied = tokio::time::timeout(2 * REQUEST_TIMEOUT, sent).await;
+    let timeout = 2 * REQUEST_TIMEOUT + transactions.core.controller.disk_patience();
+    let replied = tokio::time::timeout(timeout, sent).await;
     let replied = replied.ok().flatten();
     replied.unwrap_or(TransactionReply::Unavailable)
 }
@@ -149,7 +150,8 @@ pub(crate) async fn serve_all(
 
 fn serve(transactions: &Transactions, call: TransactionCall) -> BoxFuture<'_, TransactionReply> {
     Box::pin(async move {
-        match tokio::time::timeout(SERVE_TIMEOUT, execute(transactions, call)).await {
+        let timeout = SERVE_TIMEOUT + transactions.core.controller.disk_patience();
+        match tokio::time::timeout(timeout, execute(transactions, call)).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(Error::Transaction(refusal))) => TransactionReply::Refused(refusal),
             Ok(Err(_)) | Err(_) => TransactionReply::Unavailable,
@@ -249,7 +251,8 @@ async fn send(core: Arc<Core>, route: Route, mut outgoing: Vec<OutgoingCall>) ->
         calls,
         is_relayed: route.is_relayed,
     };
-    let asked = core.raft.cluster_call(route.to, request, REQUEST_TIMEOUT);
+    let timeout = REQUEST_TIMEOUT + core.controller.disk_patience();
+    let asked = core.raft.cluster_call(route.to, request, timeout);
     match asked.await {
         Ok(ClusterReply::Transactions(replies)) if replies.len() == callers.len() => {
             for (caller, reply) in callers.into_iter().zip(replies) {

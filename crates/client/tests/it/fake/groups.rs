@@ -25,6 +25,8 @@ pub(crate) struct Groups {
     joined: Vec<String>,
     /// The last to join gets everything.
     pub(crate) favours_newest: bool,
+    /// How long the coordinator takes to return offsets.
+    pub(crate) read_delay: Option<std::time::Duration>,
 }
 
 impl Groups {

@@ -478,6 +478,10 @@ impl Service {
     }
 
     async fn fetch_offsets(self, request: FetchOffsets) -> Result<Vec<CommittedOffset>, Failure> {
+        let delay = self.shared.state.lock().groups.read_delay;
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
+        }
         let state = self.shared.state.lock();
         if state.transactions.staged.is_some() {
             return Err(ErrorCode::OffsetNotAvailable.into());
