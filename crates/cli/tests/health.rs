@@ -126,6 +126,29 @@ fn clients_that_use_up_the_open_files_leave_some_for_health_checks() {
 }
 
 #[test]
+fn a_node_that_is_full_of_clients_opens_files_and_answers_the_doctor() {
+    // The setting cannot give clients the reserved descriptors.
+    let node = Node::start(512, &["limits.connections=1000"]);
+    node.ready();
+    let api_versions = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
+    let connect = || {
+        let mut client = TcpStream::connect(node.addr("kafka")).unwrap();
+        client.write_all(&api_versions).ok()?;
+        client.read_exact(&mut [0; 4]).ok().map(|()| client)
+    };
+    let clients: Vec<_> = std::iter::from_fn(connect).collect();
+    assert!((270..=280).contains(&clients.len()), "{}", clients.len());
+    let metrics = node.get("/metrics").unwrap();
+    assert!(metrics.contains("floe_kafka_connections_refused_total 1\n"));
+    assert!(metrics.contains("floe_budget_limit{kind=\"client_descriptors\"} 280\n"));
+    let made = node.floe(&["topic", "create", "orders", "--partitions", "20"]);
+    assert!(made.status.success(), "{made:?}");
+    eventually_blocking("the doctor names the limit", || {
+        String::from_utf8_lossy(&node.floe(&["doctor"]).stdout).contains("LimitNOFILE")
+    });
+}
+
+#[test]
 fn the_doctor_names_a_partition_without_a_leader_and_the_node_to_start() {
     let ports = [(); 2].map(|()| ReservedPort::any().unwrap());
     let peers = ports.each_ref().map(|port| port.addr().to_string());

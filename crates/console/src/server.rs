@@ -80,7 +80,8 @@ impl Console {
             viewers: Viewers::new(broker.clone(), options, env, &stop, &tasks),
             broker,
         };
-        let server = Server::start(listener, pages, Assets::new(files), guards, env);
+        let (assets, descriptors) = (Assets::new(files), node.config().client_descriptors.clone());
+        let server = Server::start_sharing(listener, pages, assets, guards, descriptors, env);
         node.report_budget(GatewayBudget::HttpWatches, server.watch_usage());
         Self {
             server,

@@ -15,6 +15,7 @@
 mod cgroup;
 mod chaos;
 mod clock;
+mod descriptors;
 mod dir_lock;
 mod host;
 mod io_machine;
@@ -34,10 +35,14 @@ pub use chaos::{
     DiskFault, FaultHits, Faults, ProcessSignal, Supervisor, SupervisorRequest, signal_process,
 };
 pub use clock::{Clock, RealClock, SimClock, timer_deadline};
+pub use descriptors::{ClientDescriptors, ClientPriority, DescriptorPermit, DescriptorShares};
 pub use host::host_name;
 pub use io_machine::{IoMachine, IoWake, Step};
 pub use net::{Connection, Listener, Net, RealNet, ReservedPort, Stream};
-pub use process::{end_with_parent, is_hangup_ignored, lift_open_files_limit, open_files_limit};
+pub use process::{
+    end_with_parent, is_hangup_ignored, lift_open_files_limit, open_files_hard_limit,
+    open_files_limit,
+};
 pub use resolver::ResolvingNet;
 pub use rng::Rng;
 pub use sim::{CrashPlan, Gate, SimVfs};

@@ -74,8 +74,8 @@ pub trait Net: Send + Sync {
     }
 }
 
-/// The number of file descriptors that are reserved for peers, health checks and storage. Client connections cannot
-/// use them.
+/// Client connections never take this many last descriptors, even if other uses have exceeded their part of the
+/// [`DescriptorShares`](crate::DescriptorShares).
 const FILES_KEPT: u64 = 64;
 
 /// Accepts connections.
@@ -102,7 +102,8 @@ pub struct RealNet;
 /// A connection is closed if sent data stays unacknowledged for this long, so that a network
 /// partition cannot hang it indefinitely.
 const USER_TIMEOUT: Duration = Duration::from_secs(10);
-const LISTEN_BACKLOG: u32 = 1024;
+/// Clients that reconnect together wait here. Linux lowers it to `net.core.somaxconn`, which has the same default.
+const LISTEN_BACKLOG: u32 = 4096;
 
 impl Net for RealNet {
     fn connect<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Connection>> {

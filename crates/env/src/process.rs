@@ -39,6 +39,12 @@ pub fn open_files_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
+/// The limit that applies after [`lift_open_files_limit`].
+#[must_use]
+pub fn open_files_hard_limit() -> u64 {
+    getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)
+}
+
 /// Whether this process ignores SIGHUP, as it does when started with `nohup`.
 #[must_use]
 pub fn is_hangup_ignored() -> bool {

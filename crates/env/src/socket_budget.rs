@@ -13,20 +13,23 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use nix::sys::socket::setsockopt;
 use nix::{libc, setsockopt_impl, sockopt_impl};
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
-const SHARE_BYTES_MIN: usize = 32 << 10;
+const SHARE_BYTES_MIN: usize = 8 << 10;
 const SHARE_BYTES_MAX: usize = 4 << 20;
+/// Linux extends its last queued packet to this size without checking the limit on unsent data.
+const PACKET_BYTES_MAX: usize = 64 << 10;
 /// The first connections leave room for this many, because a full buffer shrinks only when it is read.
 const CONNECTIONS_EXPECTED: usize = 64;
-/// The segment size of jumbo frames. Loopback's segments would not fit the smallest share, which stalls the sender.
-const SEGMENT_BYTES_MAX: u32 = 8960;
+/// Two segments must fit the smallest share with the kernel's overhead, or the sender stalls. Ethernet's segments do,
+/// but those of loopback and of jumbo frames do not.
+const SEGMENT_BYTES_MAX: u32 = 2000;
 
 /// An option of Linux 5.15 that libc does not define for every target.
 const SO_BUF_LOCK: libc::c_int = 72;
@@ -57,6 +60,9 @@ pub struct SocketBudget {
 }
 
 impl SocketBudget {
+    /// The smallest receive buffer of a connection.
+    pub const SHARE_BYTES_MIN: usize = SHARE_BYTES_MIN;
+
     /// Creates a budget that no connection uses yet.
     #[must_use]
     pub fn new(total_bytes: usize) -> Self {
@@ -127,6 +133,34 @@ impl BudgetedStream {
         }
         Pin::new(&mut self.stream)
     }
+
+    /// The part of `bufs` to write now, if writing everything could exceed a small share.
+    fn piece_of(&self, bufs: &[IoSlice<'_>]) -> Option<Vec<u8>> {
+        let piece_bytes = self.share_bytes / 2;
+        if self.share_bytes > PACKET_BYTES_MAX
+            || bufs.iter().map(|buf| buf.len()).sum::<usize>() < piece_bytes
+        {
+            return None;
+        }
+        let mut piece = Vec::with_capacity(piece_bytes);
+        for buf in bufs {
+            piece.extend_from_slice(&buf[..buf.len().min(piece_bytes - piece.len())]);
+        }
+        Some(piece)
+    }
+
+    /// Writes a packet that later writes cannot extend.
+    fn poll_write_piece(&self, cx: &mut Context<'_>, piece: &[u8]) -> Poll<io::Result<usize>> {
+        let socket = SockRef::from(&self.stream);
+        loop {
+            ready!(self.stream.poll_write_ready(cx))?;
+            let send = || socket.send_with_flags(piece, libc::MSG_EOR | libc::MSG_NOSIGNAL);
+            match self.stream.try_io(Interest::WRITABLE, send) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                sent => return Poll::Ready(sent),
+            }
+        }
+    }
 }
 
 impl Drop for BudgetedStream {
@@ -156,7 +190,7 @@ impl AsyncWrite for BudgetedStream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().resized().poll_write(cx, buf)
+        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
     }
 
     fn poll_write_vectored(
@@ -164,7 +198,12 @@ impl AsyncWrite for BudgetedStream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().resized().poll_write_vectored(cx, bufs)
+        let this = self.get_mut();
+        this.resized();
+        match this.piece_of(bufs) {
+            Some(piece) => this.poll_write_piece(cx, &piece),
+            None => Pin::new(&mut this.stream).poll_write_vectored(cx, bufs),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -201,6 +240,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_large_response_passes_the_smallest_share_in_pieces() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        SocketBudget::prepare(&listener).unwrap();
+        let (mut client, mut server) = connect(&SocketBudget::new(0), &listener).await;
+        let sent: Vec<u8> = (0..251).cycle().take(1 << 20).collect();
+        let parts = [&sent[..10], &sent[10..9000], &sent[9000..]].map(IoSlice::new);
+        let first_bytes = server.write_vectored(&parts).await.unwrap();
+        assert_eq!(first_bytes, SHARE_BYTES_MIN / 2);
+        let (rest, mut received) = (&sent[first_bytes..], vec![0; sent.len()]);
+        tokio::try_join!(server.write_all(rest), client.read_exact(&mut received)).unwrap();
+        assert!(sent == received);
+    }
+
+    #[tokio::test]
     async fn a_new_connection_has_the_smallest_buffer_from_its_handshake_on() {
         let budget = SocketBudget::new(8 << 20);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -217,11 +270,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_buffer_shrinks_when_more_clients_connect_and_grows_when_they_leave() {
-        let budget = SocketBudget::new(8 << 20);
+        let budget = SocketBudget::new(4 << 20);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         SocketBudget::prepare(&listener).unwrap();
         let mut first = connect(&budget, &listener).await;
-        assert_eq!(buffer_bytes(&mut first).await, 128 << 10);
+        assert_eq!(buffer_bytes(&mut first).await, 64 << 10);
         let mut others = Vec::new();
         for _ in 0..300 {
             others.push(connect(&budget, &listener).await);
@@ -229,6 +282,6 @@ mod tests {
         assert_eq!(buffer_bytes(&mut first).await, SHARE_BYTES_MIN);
         assert_eq!(buffer_bytes(&mut others[299]).await, SHARE_BYTES_MIN);
         others.clear();
-        assert_eq!(buffer_bytes(&mut first).await, 128 << 10);
+        assert_eq!(buffer_bytes(&mut first).await, 64 << 10);
     }
 }

@@ -48,6 +48,13 @@ impl UnauthenticatedConnections {
         Self { max, queue }
     }
 
+    /// Creates the limiter of a protocol that allows `connections_max` clients. It grows with that limit, so that
+    /// clients that reconnect together rarely evict each other.
+    #[must_use]
+    pub fn for_clients(connections_max: usize) -> Self {
+        Self::new((connections_max / 4).clamp(1024, 8192))
+    }
+
     /// Registers a new connection. `end` is cancelled if the connection is evicted.
     #[must_use]
     pub fn enter(&self, end: CancellationToken) -> UnauthenticatedSlot {
@@ -88,6 +95,13 @@ impl Drop for UnauthenticatedSlot {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_limit_grows_with_the_limit_of_connections_but_stays_bounded() {
+        let limits = [16, 4096, 18_000, 1_000_000]
+            .map(|max| UnauthenticatedConnections::for_clients(max).max);
+        assert_eq!(limits, [1024, 1024, 4500, 8192]);
+    }
 
     #[test]
     fn the_connection_that_was_idle_longest_is_evicted() {

@@ -205,6 +205,7 @@ impl<'a> ConnectionGuard<'a> {
             Some(max) => match shared.addresses.enter(peer_addr.ip(), max) {
                 Some(slot) => Some(slot),
                 None => {
+                    shared.broker.gateway_metrics().connection_refused();
                     if let Some(left_out) = shared.may_warn() {
                         tracing::warn!(%peer_addr, max, left_out, "too many Kafka connections from one address");
                     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use floe_broker::api::ListenerId;
 use floe_broker::{BoundPort, Broker, WarningLimit, accept_all};
-use floe_env::{Env, Listener, UnauthenticatedConnections};
-use futures::StreamExt as _;
+use floe_env::{ClientPriority, Env, Listener, UnauthenticatedConnections};
+use futures::{FutureExt as _, StreamExt as _};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -20,8 +20,6 @@ use crate::connection::{ConnectionSetting, serve};
 use crate::context::{GatewayCore, KafkaListener};
 use crate::lookup::missing_topics::MissingTopics;
 
-/// The maximum number of unauthenticated connections when the cluster requires authentication.
-const UNAUTHENTICATED_MAX: usize = 1024;
 /// How many requests may list or describe groups at the same time.
 const GROUP_DESCRIPTIONS_MAX: usize = 32;
 /// The pause after a failed accept, which avoids a busy loop when file descriptors run out.
@@ -70,7 +68,7 @@ impl Gateway {
             response_wait_limit: limits.response_wait_limit,
             missing_topics: MissingTopics::default(),
             warnings: WarningLimit::default(),
-            unauthenticated: UnauthenticatedConnections::new(UNAUTHENTICATED_MAX),
+            unauthenticated: UnauthenticatedConnections::for_clients(limits.connections_max),
             addresses: Addresses::default(),
         });
         let setting = ConnectionSetting {
@@ -114,22 +112,35 @@ impl std::fmt::Debug for Gateway {
 async fn accept(ports: Vec<BoundPort>, setting: ConnectionSetting) {
     let mut incoming = accept_all(ports);
     let mut connections = JoinSet::new();
+    let broker = &setting.shared.broker;
+    let descriptors = &broker.config().client_descriptors;
     loop {
-        while connections.try_join_next().is_some() {}
-        let accepted = setting.draining.run_until_cancelled(incoming.next()).await;
-        match accepted.flatten() {
+        let accepted = tokio::select! {
+            biased;
+            () = setting.draining.cancelled() => None,
+            // A task keeps its memory, and counts against the limit, until it is joined.
+            Some(_) = connections.join_next() => continue,
+            accepted = incoming.next() => accepted,
+        };
+        match accepted {
             None => break,
-            Some((id, Ok(connection))) if connections.len() < setting.limits.connections_max => {
-                let listener = KafkaListener::of(id, setting.shared.broker.config());
-                connections.spawn(serve(connection, listener, setting.clone()));
-            }
-            Some((_, Ok(connection))) => {
+            Some((id, Ok(connection))) => {
+                if connections.len() < setting.limits.connections_max
+                    && let Some(permit) = descriptors.take(ClientPriority::Application)
+                {
+                    let listener = KafkaListener::of(id, broker.config());
+                    let serving = serve(connection, listener, setting.clone());
+                    connections.spawn(serving.map(move |()| drop(permit)));
+                    continue;
+                }
+                broker.gateway_metrics().connection_refused();
                 if let Some(left_out) = setting.shared.may_warn() {
                     let peer_addr = connection.peer_addr;
                     tracing::warn!(%peer_addr, left_out, "too many Kafka connections");
                 }
             }
             Some((_, Err(error))) => {
+                broker.gateway_metrics().connection_refused();
                 if let Some(left_out) = setting.shared.may_warn() {
                     tracing::warn!(%error, left_out, "failed to accept a Kafka connection");
                 }

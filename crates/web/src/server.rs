@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{
-    AcceptedConnection, Connection, Env, Listener, Net, Port, SecuredStream, Stream, TlsError,
-    UnauthenticatedConnections, UnauthenticatedSlot, Vfs, open_files_limit,
+    AcceptedConnection, ClientDescriptors, ClientPriority, Connection, DescriptorPermit, Env,
+    Listener, Net, Port, SecuredStream, Stream, TlsError, UnauthenticatedConnections,
+    UnauthenticatedSlot, Vfs, open_files_limit,
 };
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -31,7 +32,7 @@ use crate::{Answer, Assets, Document, Event, EventStream, Guards, Peer, Request}
 /// The maximum number of connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 512;
 /// The maximum number of connections with an [`Answer::Watch`]. They do not count toward [`CONNECTIONS_MAX`].
-/// They may use at most half of the process's file descriptors, because storage and peers need some too.
+/// They may use at most half of the process's file descriptors, because other clients need some too.
 const WATCHES_MAX: u64 = 10_000;
 /// The unsent bytes at which a connection stops taking data, so that few old events wait for a stalled browser.
 const UNSENT_BYTES_MAX: u32 = 4 << 10;
@@ -85,10 +86,24 @@ impl Server {
     /// Serves on a bound listener.
     #[must_use]
     pub fn start<H: Handler>(
+        listener: Box<dyn Listener>,
+        handler: H,
+        assets: Assets,
+        guards: Guards,
+        env: &Env,
+    ) -> Self {
+        let unlimited = ClientDescriptors::default();
+        Self::start_sharing(listener, handler, assets, guards, unlimited, env)
+    }
+
+    /// Like `start`, but watches share `descriptors` with the node's other clients.
+    #[must_use]
+    pub fn start_sharing<H: Handler>(
         mut listener: Box<dyn Listener>,
         handler: H,
         assets: Assets,
         guards: Guards,
+        descriptors: ClientDescriptors,
         env: &Env,
     ) -> Self {
         let local_addr = listener.local_addr();
@@ -101,6 +116,7 @@ impl Server {
             guards,
             api_requests: Semaphore::new(API_REQUESTS_MAX),
             watches: Arc::new(Semaphore::new(watches_max)),
+            descriptors,
             net: Arc::clone(&env.net),
             vfs: Arc::clone(&env.vfs),
         });
@@ -166,7 +182,7 @@ async fn accept<H: Handler>(
                     let end = CancellationToken::new();
                     let place = ConnectionSlots {
                         unadmitted: unauthenticated.enter(end.clone()),
-                        permit: Mutex::new(permit),
+                        permit: Mutex::new((permit, None)),
                     };
                     let serving = serve(connection, place, Arc::clone(&site), stop.clone());
                     connections.spawn(end.run_until_cancelled_owned(serving));
@@ -185,8 +201,8 @@ async fn accept<H: Handler>(
 /// What one connection holds of the server's limits.
 struct ConnectionSlots {
     unadmitted: UnauthenticatedSlot,
-    /// A permit for an ordinary connection, or for a watch.
-    permit: Mutex<Option<OwnedSemaphorePermit>>,
+    /// A permit for an ordinary connection, or for a watch together with its descriptor.
+    permit: Mutex<(Option<OwnedSemaphorePermit>, Option<DescriptorPermit>)>,
 }
 
 /// Serves one connection. Errors are not reported, because they affect only that client.
@@ -266,6 +282,7 @@ struct Site<H> {
     guards: Guards,
     api_requests: Semaphore,
     watches: Arc<Semaphore>,
+    descriptors: ClientDescriptors,
     net: Arc<dyn Net>,
     vfs: Arc<dyn Vfs>,
 }
@@ -300,9 +317,12 @@ impl<H: Handler> Site<H> {
     fn watch(&self, mut events: EventStream, place: &ConnectionSlots) -> Response<Body> {
         match (
             Arc::clone(&self.watches).try_acquire_owned(),
+            self.descriptors.take(ClientPriority::Application),
             place.permit.lock(),
         ) {
-            (Ok(watch), Ok(mut permit)) => *permit = Some(watch),
+            (Ok(watch), Some(descriptor), Ok(mut permit)) => {
+                *permit = (Some(watch), Some(descriptor))
+            }
             _ => {
                 let reason = "the server has reached its limit of watches; try again later";
                 let end = serde_json::json!({ "code": "busy", "reason": reason });

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use floe_env::{Env, Port, Stream};
+use floe_env::{ClientDescriptors, ClientPriority, Env, Port, Stream};
 use floe_tls::{
     Authority, ClientPorts, Mode, NodeTls, NodeTlsSettings, PrincipalRules, TlsFiles, Validity,
 };
@@ -28,6 +28,10 @@ impl Handler for Site {
                 UNANSWERED.add_permits(1);
                 std::future::pending().await
             }
+            ["api", "watch"] => {
+                let events = futures::stream::iter([Event::json("count", &1)]);
+                Answer::Watch(floe_web::EventStream::new(events))
+            }
             ["api", "events"] => {
                 let (sender, events) = mpsc::channel(4);
                 sender.send(Event::json("count", &[1, 2])).await.unwrap();
@@ -44,6 +48,10 @@ async fn serve() -> (Server, Env) {
 }
 
 async fn serve_in(env: &Env) -> Server {
+    serve_sharing(env, ClientDescriptors::default()).await
+}
+
+async fn serve_sharing(env: &Env, descriptors: ClientDescriptors) -> Server {
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let assets = Assets::new(&[("index.html", PAGE)]);
     let guards = Guards {
@@ -51,7 +59,7 @@ async fn serve_in(env: &Env) -> Server {
         hosts_advice: "open it by its address",
         takes_any_host: |_| false,
     };
-    Server::start(listener, Site, assets, guards, env)
+    Server::start_sharing(listener, Site, assets, guards, descriptors, env)
 }
 
 async fn send(server: &Server, env: &Env, head: &str, body: &[u8]) -> Stream {
@@ -189,4 +197,18 @@ async fn requests_beyond_the_limit_are_refused_and_not_queued() {
     let (head, _) = ask(&server, &env, "GET / HTTP/1.1", b"").await;
     assert!(head.starts_with("http/1.1 200"), "{head}");
     server.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_watch_is_refused_while_other_clients_hold_all_descriptors() {
+    let (env, descriptors) = (Env::real().unwrap(), ClientDescriptors::new(1));
+    let other = descriptors.take(ClientPriority::Application).unwrap();
+    let server = serve_sharing(&env, descriptors).await;
+    let watch = async || {
+        let (_, body) = ask(&server, &env, "GET /api/watch HTTP/1.1", b"").await;
+        String::from_utf8(body).unwrap()
+    };
+    assert!(watch().await.contains("limit of watches"));
+    drop(other);
+    assert!(watch().await.contains("event: count"));
 }

@@ -15,14 +15,12 @@ use floe_rpc::LinkLimits;
 use crate::config::NodeConfig;
 
 const MIB: u64 = 1 << 20;
-/// The part of the bound that a node needs without replicas and connections.
-const FIXED_BYTES: usize = 128 << 20;
-/// The part of the bound that a client connection needs.
-const CONNECTION_BYTES: usize = 64 << 10;
+/// The part of the bound that allows one connection of each protocol.
+const CONNECTION_PAIR_BYTES: u64 = 128 << 10;
+/// No bound lowers the limit on the connections of a protocol below this number.
+const CONNECTIONS_MIN: usize = 4096;
 /// The smallest bound that holds while several of the largest batches are in flight.
 const LARGE_BATCHES_FROM_BYTES: u64 = 512 * MIB;
-/// The smallest receive buffer that a [`SocketBudget`] gives a connection.
-const SOCKET_BYTES_MIN: usize = 32 << 10;
 
 /// The bound on a node's total memory. The default is no bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,7 +61,14 @@ impl MemoryBound {
 
     /// How many client sockets fit their part of the bound.
     pub(crate) fn sockets_max(self) -> usize {
-        self.socket_bytes() / SOCKET_BYTES_MIN
+        self.socket_bytes() / SocketBudget::SHARE_BYTES_MIN
+    }
+
+    /// How many connections of each protocol the bound allows.
+    #[must_use]
+    pub fn connections_max(self) -> usize {
+        self.share_bytes(CONNECTION_PAIR_BYTES, usize::MAX)
+            .max(CONNECTIONS_MIN)
     }
 
     /// The limit on the appends that are queued for one peer or in flight to it. Appends do not wait in line, so
@@ -102,8 +107,6 @@ impl NodeConfig {
         lower_journal(&mut self.journal.tail_bytes, 8);
         // One partition without a quorum must not use up the uncommitted entries of all, a quarter of `tail_bytes`.
         lower_journal(&mut self.journal.uncommitted_group_bytes, 128);
-        let connections = (bound.share_bytes(1, usize::MAX) - FIXED_BYTES) / CONNECTION_BYTES;
-        self.client_connections_max = self.client_connections_max.min(connections);
         self.socket_budget = Some(SocketBudget::new(bound.socket_bytes()));
         self.state_limits
             .lower_to(total_bytes.max(MemoryBound::TOTAL_BYTES_MIN));
@@ -139,6 +142,16 @@ mod tests {
     fn the_limits_for_512_mib_are_the_documented_ones() {
         let limits_mib = limits_bytes(Some(512 * MIB)).map(|bytes| bytes / MIB);
         assert_eq!(limits_mib, [32, 32, 32, 32, 16, 16, 8, 2]);
+    }
+
+    #[test]
+    fn the_sockets_of_both_protocols_fit_every_bound_from_512_mib() {
+        for mib in [512, 513, 1000, 4096, 65_536] {
+            let bound = MemoryBound {
+                total_bytes: Some(mib * MIB),
+            };
+            assert!(2 * bound.connections_max() <= bound.sockets_max(), "{mib}");
+        }
     }
 
     #[test]

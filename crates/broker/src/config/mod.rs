@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{AccessEdit, TokenVerifier};
-use floe_env::{Faults, SocketBudget};
+use floe_env::{ClientDescriptors, Faults, SocketBudget};
 use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
 use floe_rpc::{NodeSetting, PeerGuard};
@@ -109,6 +109,8 @@ pub struct NodeConfig {
     pub indexing_delay: Duration,
     /// The maximum number of client connections of each protocol. Further connections are closed at once.
     pub client_connections_max: usize,
+    /// The file descriptors that the connections of both protocols and the HTTP watches share.
+    pub client_descriptors: ClientDescriptors,
     /// The limit on Kafka connections from one IP address. `None` means no limit.
     pub connections_per_address: Option<usize>,
     /// How long the controller waits before it reacts to nodes that fail or return.
@@ -273,6 +275,7 @@ impl NodeConfig {
             key_summary_bytes_max: NodeConfig::KEY_SUMMARY_BYTES_MAX,
             indexing_delay: Duration::ZERO,
             client_connections_max: 4096,
+            client_descriptors: ClientDescriptors::default(),
             connections_per_address: None,
             controller: ControllerTimings::default(),
             level_newest: Level::NEWEST,

@@ -15,6 +15,7 @@ struct KafkaApiLabel {
 #[derive(Debug, Default)]
 pub struct GatewayMetrics {
     connections: Gauge,
+    connections_refused: Counter,
     requests: Family<KafkaApiLabel, Counter>,
     refused: Counter,
     login_failures: Counter,
@@ -28,6 +29,11 @@ impl GatewayMetrics {
             "kafka_connections",
             "Open connections of Kafka clients",
             self.connections.clone(),
+        );
+        to.register(
+            "kafka_connections_refused",
+            "Kafka connections that were closed immediately because of a limit on connections or open files",
+            self.connections_refused.clone(),
         );
         to.register(
             "kafka_requests",
@@ -63,6 +69,11 @@ impl GatewayMetrics {
     /// A connection was accepted.
     pub fn opened(&self) {
         self.connections.inc();
+    }
+
+    /// Counts a connection that was closed because of a limit.
+    pub fn connection_refused(&self) {
+        self.connections_refused.inc();
     }
 
     /// A connection ended.

@@ -15,27 +15,27 @@ use floe_rpc::{
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use tarpc::RequestName as _;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
-use crate::core::Core;
+use crate::core::{Core, WarningLimit};
 use crate::features::Features;
 use crate::features::security::sessions::SESSION_END_GRACE;
 use crate::native::accept::{BoundPort, accept_all};
 use crate::native::authentication::ConnectionGate;
 use crate::native::authorization::ClientService;
+use crate::native::connection_limit::ConnectionLimit;
 use crate::native::throttle;
-
-/// The limit on connections that have not finished their handshake.
-const UNAUTHENTICATED_MAX: usize = 1024;
 
 /// Accepts connections until the node begins to stop.
 pub(crate) async fn run(features: Arc<Features>, ports: Vec<BoundPort>) {
     let core = &features.core;
     let draining = core.draining.clone();
-    let places = Arc::new(Semaphore::new(core.config.client_connections_max));
-    let unauthenticated = UnauthenticatedConnections::new(UNAUTHENTICATED_MAX);
+    let addresses = ports.iter().map(|(_, port)| port.local_addr().ip());
+    let limit = ConnectionLimit::new(&core.config, addresses.collect());
+    let unauthenticated =
+        UnauthenticatedConnections::for_clients(core.config.client_connections_max);
+    let warnings = WarningLimit::default();
     let mut incoming = accept_all(ports);
     while let Some(Some((listener, accepted))) = draining.run_until_cancelled(incoming.next()).await
     {
@@ -50,8 +50,10 @@ pub(crate) async fn run(features: Arc<Features>, ports: Vec<BoundPort>) {
                 continue;
             }
         };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-            tracing::warn!(peer_addr = %connection.peer_addr, "too many connections");
+        let Some(place) = limit.admit(connection.peer_addr.ip()) else {
+            if let Some(left_out) = warnings.allow(core.env.clock.now()) {
+                tracing::warn!(peer_addr = %connection.peer_addr, left_out, "too many connections");
+            }
             core.metrics.connections_refused.inc();
             continue;
         };

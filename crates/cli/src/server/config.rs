@@ -5,6 +5,7 @@
 //! --check` are derived from it, and [`node`] converts the result into a `NodeConfig`.
 
 mod combinations;
+mod connections;
 mod effective;
 mod file;
 pub(crate) mod first_user;

@@ -9,7 +9,9 @@ use floe_access::{AccessEdit, Phase};
 use floe_broker::api::ListenerId;
 use floe_broker::{BoundPort, Broker, Node, NodeConfig, bind_client_port, start_node};
 use floe_console::{Console, ConsoleOptions};
-use floe_env::{Env, Listener, lift_open_files_limit, open_files_limit};
+use floe_env::{
+    ClientPriority, DescriptorShares, Env, Listener, lift_open_files_limit, open_files_limit,
+};
 use floe_kafka::{Gateway, GatewayLimits};
 use floe_tls::NodeTls;
 use floe_token::Verifier;
@@ -102,9 +104,15 @@ fn raise_file_limits(config: &mut NodeConfig) {
     if let Err(error) = lift_open_files_limit() {
         tracing::warn!(%error, "cannot raise the open files limit, which restricts the number of client connections");
     }
-    // Segments may use an eighth of the file descriptors, which leaves most of them for connections.
-    let share = usize::try_from(open_files_limit() / 8).unwrap_or(usize::MAX);
-    config.journal.segment_files_open = config.journal.segment_files_open.max(share);
+    config.journal.segment_files_open = DescriptorShares::of(open_files_limit()).segments;
+    if let Some(possible) = config.client_descriptors.limit(ClientPriority::Application)
+        && possible < config.client_connections_max
+    {
+        tracing::warn!(
+            possible,
+            "the limit on open files allows fewer connections than limits.connections"
+        );
+    }
 }
 
 impl RunningNode {
@@ -179,6 +187,7 @@ impl RunningNode {
             peer = %self.node.peer_addr(),
             kafka = %addr(self.kafka_addr()),
             http = %addr(self.http_addr()),
+            connections_max = broker.config().client_connections_max,
             data_dir = %home.dir.display(),
             "node started"
         );

@@ -142,6 +142,8 @@ async fn connections_beyond_the_cap_are_closed_and_places_come_back() {
     let mut second = server.connect().await;
     second.call(0, &ApiVersionsRequest::default()).await;
     assert!(server.connect().await.is_closed().await);
+    let metrics = server.broker().metrics_text();
+    assert!(metrics.contains("floe_kafka_connections_refused_total 1\n"));
     drop(first);
     let back = async {
         loop {

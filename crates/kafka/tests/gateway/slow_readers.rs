@@ -211,7 +211,7 @@ async fn the_metrics_show_the_budgets_that_readers_use() {
         ("used", "fetch_sessions", 1),
         ("used", "fetch_session_partitions", 1),
         ("limit", "fetch_session_partitions", 43_690),
-        ("limit", "sockets", 2048),
+        ("limit", "sockets", 8192),
         ("limit", "resident_bytes", 512 << 20),
     ] {
         let line = format!("floe_budget_{name}{{kind=\"{kind}\"}} {value}\n");

@@ -14,9 +14,13 @@ use super::layers::Source;
 /// `config` supplies the memory limits that the node has derived from the bound on its total memory.
 pub(super) fn settings(settings: &Settings, config: &NodeConfig) -> Vec<NodeSetting> {
     let rows = settings.iter().map(|(key, setting)| {
-        let derived = memory_bytes(key, config).filter(|&bytes| bytes != settings.number(key));
+        let derived = applied_limit(key, config).filter(|&bytes| bytes != settings.number(key));
         let (value, source) = match derived {
             Some(bytes) if *key == keys::MEMORY => (show_bytes(bytes), "cgroup".to_owned()),
+            Some(count) if *key == keys::CONNECTIONS => (
+                count.to_string(),
+                "derived from open files and limits.memory".to_owned(),
+            ),
             Some(number) => {
                 let text = match key.kind {
                     super::value::Kind::Bytes(..) => show_bytes(number),
@@ -40,11 +44,12 @@ pub(super) fn settings(settings: &Settings, config: &NodeConfig) -> Vec<NodeSett
     rows.collect()
 }
 
-/// The value that the node uses for `key`, if `key` is a memory limit.
-fn memory_bytes(key: &Key, config: &NodeConfig) -> Option<u64> {
+/// The value that the node uses for `key`, if `key` is a limit that can be derived.
+fn applied_limit(key: &Key, config: &NodeConfig) -> Option<u64> {
     let journal = &config.journal;
     let limits = [
         (keys::MEMORY, config.memory.total_bytes().unwrap_or(0)),
+        (keys::CONNECTIONS, config.client_connections_max as u64),
         (keys::TAIL_MEMORY, journal.tail_bytes),
         (keys::UNCOMMITTED, journal.uncommitted_group_bytes),
         (keys::PRODUCE_MEMORY, config.produce_bytes_max as u64),

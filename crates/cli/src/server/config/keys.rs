@@ -245,9 +245,10 @@ keys! {
     COMPACTION_MEMORY = "limits.compaction_memory", Kind::Bytes(MIB, 2 * GIB), "64 MiB",
         "The memory limit for the keys that one pass of log compaction handles. More keys take \
          more passes.";
-    CONNECTIONS = "limits.connections", Kind::Integer(16, 1_000_000), "4096",
+    CONNECTIONS = "limits.connections", Kind::Integer(0, super::connections::CONNECTIONS_MAX), "0",
         "The maximum number of Kafka connections to this node, and separately of native \
-         connections. Further connections are closed immediately.";
+         connections. Further connections are closed immediately. 0 derives it from the limit on \
+         open files and from limits.memory.";
     REPLICAS_PER_NODE = "limits.replicas_per_node", Kind::Integer(1, 10_000_000), "100000",
         "The number of partition replicas on one node, beyond which new topics and partitions are \
          refused. See [Limits](limits.md).";

@@ -57,9 +57,6 @@ fn bound_within(
     if let Some(bytes) = explicit(&keys::COMPACTION_MEMORY) {
         config.compaction_memory_bytes = bytes as usize;
     }
-    if let Some(count) = explicit(&keys::CONNECTIONS) {
-        config.client_connections_max = count as usize;
-    }
     for (key, limit) in state_keys(&mut config.state_limits) {
         *limit = explicit(&key).unwrap_or(*limit);
     }
@@ -132,16 +129,6 @@ mod tests {
         let config = config(&["limits.tail_memory=256MiB"], Some(512 * MIB)).unwrap();
         assert_eq!(config.journal.tail_bytes, 256 * MIB);
         assert_eq!(config.produce_bytes_max, 32 << 20);
-    }
-
-    #[test]
-    fn the_limit_of_connections_follows_the_bound_unless_it_is_set() {
-        let limit =
-            |set: &[&str], mib: u64| config(set, Some(mib * MIB)).unwrap().client_connections_max;
-        assert_eq!(limit(&[], 512), 4096);
-        assert_eq!(limit(&[], 256), 2048);
-        assert_eq!(limit(&[], 64), 2048);
-        assert_eq!(limit(&["limits.connections=4096"], 256), 4096);
     }
 
     #[test]

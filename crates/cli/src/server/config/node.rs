@@ -66,10 +66,9 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         key_summary_bytes_max: NodeConfig::KEY_SUMMARY_BYTES_MAX,
         indexing_delay: Duration::ZERO,
         client_connections_max: settings.number(&keys::CONNECTIONS) as usize,
-        connections_per_address: match settings.number(&keys::CONNECTIONS_PER_ADDRESS) {
-            0 => None,
-            max => Some(max as usize),
-        },
+        client_descriptors: floe_env::ClientDescriptors::default(),
+        connections_per_address: Some(settings.number(&keys::CONNECTIONS_PER_ADDRESS) as usize)
+            .filter(|&max| max > 0),
         controller: ControllerTimings::default(),
         level_newest: Level::NEWEST,
         is_upgrade_manual: settings.text(&keys::UPGRADE) == "manual",
@@ -85,6 +84,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         settings: Vec::new(),
     };
     memory::bound(settings, &mut config)?;
+    super::connections::limit(settings, &mut config, floe_env::open_files_hard_limit());
     config.settings = effective::settings(settings, &config);
     Ok(config)
 }

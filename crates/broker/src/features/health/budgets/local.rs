@@ -1,7 +1,9 @@
 //! The budgets of a node's memory, segments and sockets, and of what its gateways keep for their clients.
 
+use floe_env::ClientPriority;
+
 use super::BudgetUsage;
-use crate::core::{Core, ResponseKind};
+use crate::core::Core;
 use crate::features::health::Health;
 use crate::report::budget::Budget;
 use crate::report::process_usage::rss_bytes;
@@ -11,13 +13,21 @@ const KAFKA_CONNECTIONS: Budget = Budget {
     what: "Kafka connections",
     is_cluster_wide: false,
     at_limit: "new connections are closed",
-    advice: "find the clients that leak connections, add nodes, or raise limits.connections",
+    advice: "find the clients that leak connections, add nodes, or raise limits.connections, which by default follows the limit on open files and limits.memory",
 };
 
 const NATIVE_CONNECTIONS: Budget = Budget {
     kind: "native_connections",
     what: "connections of Rust clients",
     ..KAFKA_CONNECTIONS
+};
+
+const CLIENT_DESCRIPTORS: Budget = Budget {
+    kind: "client_descriptors",
+    what: "the file descriptors of clients",
+    is_cluster_wide: false,
+    at_limit: "new Kafka connections and watches over HTTP are refused",
+    advice: "raise the hard limit on open files (ulimit -Hn, or LimitNOFILE with systemd) and restart the node, or add nodes",
 };
 
 /// Returns the usage and the limit of a budget.
@@ -48,20 +58,6 @@ const SOCKETS: Budget = Budget {
     is_cluster_wide: false,
     at_limit: "socket buffers cannot shrink further and can exceed their share of the memory",
     advice: "find the clients that leak connections, add nodes, or raise limits.memory",
-};
-
-const LOOKUPS: Budget = Budget {
-    kind: "lookup_responses_bytes",
-    what: "unsent Kafka metadata and committed offsets",
-    is_cluster_wide: false,
-    at_limit: "large responses wait, and clients that do not read theirs are disconnected",
-    advice: "find the clients that read slowly, or raise limits.memory",
-};
-
-const DESCRIPTIONS: Budget = Budget {
-    kind: "description_responses_bytes",
-    what: "unsent Kafka lists and descriptions",
-    ..LOOKUPS
 };
 
 const FETCH_SESSIONS: Budget = Budget {
@@ -108,15 +104,9 @@ pub(crate) fn all(health: &Health) -> Vec<BudgetUsage> {
         let sockets = core.metrics.gateway.connection_count() + core.metrics.connections.get();
         all.push(SOCKETS.usage(sockets.unsigned_abs(), config.memory.sockets_max() as u64));
     }
-    let mut add = |budget: &'static Budget, (used, limit): (usize, usize)| {
-        all.push(budget.usage(used as u64, limit as u64));
-    };
-    for (budget, kind) in [
-        (&LOOKUPS, ResponseKind::Lookup),
-        (&DESCRIPTIONS, ResponseKind::Description),
-    ] {
-        let memory = core.response_budgets.of(kind);
-        add(budget, (memory.bytes_in_use(), memory.bytes_max()));
+    if let Some(limit) = config.client_descriptors.limit(ClientPriority::Application) {
+        let used = config.client_descriptors.used();
+        all.push(CLIENT_DESCRIPTORS.usage(used as u64, limit as u64));
     }
     for (kind, read) in health.gateway_budgets.lock().iter() {
         let budget = match kind {
@@ -124,7 +114,8 @@ pub(crate) fn all(health: &Health) -> Vec<BudgetUsage> {
             GatewayBudget::FetchSessionPartitions => &SESSION_PARTITIONS,
             GatewayBudget::HttpWatches => &HTTP_WATCHES,
         };
-        add(budget, read());
+        let (used, limit) = read();
+        all.push(budget.usage(used as u64, limit as u64));
     }
     all
 }
