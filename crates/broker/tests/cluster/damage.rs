@@ -1,6 +1,7 @@
 //! Disks that rot: nothing wrong is served, and what is damaged comes back from the peers.
 
 mod healing;
+mod repaired_metadata;
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
