@@ -10,6 +10,7 @@ from pathlib import Path
 
 from . import (
     compaction,
+    connections,
     console,
     encryption,
     followers,
@@ -45,6 +46,8 @@ DRILLS = {
     "follower-fetch": followers.latency,
     "memory-bound": memory.bound,
     "limits": limits.fill_all,
+    "connections": connections.plain,
+    "connections-tls": connections.secured,
     "idle-replicas": limits.idle_replicas,
 }
 TABLE_DRILLS: dict[str, Callable[[Cluster, Options], None]] = {
