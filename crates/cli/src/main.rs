@@ -19,6 +19,7 @@ mod whole_file;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
+use futures::FutureExt as _;
 
 use crate::arguments::OutputForm;
 use crate::commands::operations::{cluster, doctor, log, node};
@@ -73,7 +74,8 @@ fn run(cli: Cli) -> Result<(), CommandError> {
     let runtime = runtime.enable_all().build().map_err(|error| {
         CommandError::failed(format!("cannot start the async runtime: {error}"))
     })?;
-    let outcome = runtime.block_on(run_async(command));
+    // Erase the future's type. Otherwise all commands are compiled again for each place where Tokio can poll it.
+    let outcome = runtime.block_on(run_async(command).boxed_local());
     // Do not wait for a blocking read of stdin, which would keep the process alive.
     runtime.shutdown_background();
     outcome

@@ -24,7 +24,7 @@ use floe_kafka_codec::messages::{
     ProduceRequest, RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
     SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
-use floe_kafka_codec::{ApiKey, Frame, Request, RequestHeader};
+use floe_kafka_codec::{ApiKey, DecodeError, EncodeError, Frame, Request, RequestHeader};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
@@ -306,18 +306,20 @@ fn downgrade(header: &RequestHeader) -> Answer {
 
 pub(crate) fn decode<R: Request>(cx: &RequestContext, received: &RawRequest) -> Option<R> {
     let version = received.header.api_version;
-    match R::decode(&received.body, version) {
-        Ok(request) => Some(request),
-        Err(error) => {
-            let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref().unwrap_or(""));
-            if let Some(left_out) = cx.shared.may_warn() {
-                tracing::warn!(
-                    %peer_addr, client_id, api = ?R::API, version, %error, left_out,
-                    "malformed request; connection closed"
-                );
-            }
-            None
-        }
+    R::decode(&received.body, version)
+        .inspect_err(|error| log_malformed(cx, R::API, version, error))
+        .ok()
+}
+
+/// This function is not generic, so that the logging code is not compiled again for each API.
+#[cold]
+fn log_malformed(cx: &RequestContext, api: ApiKey, version: i16, error: &DecodeError) {
+    let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref().unwrap_or(""));
+    if let Some(left_out) = cx.shared.may_warn() {
+        tracing::warn!(
+            %peer_addr, client_id, ?api, version, %error, left_out,
+            "malformed request; connection closed"
+        );
     }
 }
 
@@ -326,10 +328,15 @@ pub(crate) fn encode<R: Request>(response: &R::Response, header: &RequestHeader)
 }
 
 fn frame<R: Request>(response: &R::Response, version: i16, correlation_id: i32) -> Answer {
-    match R::response_frame(response, version, correlation_id) {
+    let encoded = R::response_frame(response, version, correlation_id);
+    send_or_close(R::API, version, encoded)
+}
+
+fn send_or_close(api: ApiKey, version: i16, encoded: Result<Frame, EncodeError>) -> Answer {
+    match encoded {
         Ok(frame) => Answer::Frame(frame),
         Err(error) => {
-            tracing::error!(api = ?R::API, version, %error, "failed to encode a Kafka response");
+            tracing::error!(?api, version, %error, "failed to encode a Kafka response");
             Answer::Close
         }
     }
