@@ -33,7 +33,7 @@ pub use self::broker::inspection::ReplicatedState;
 pub use self::config::limits::StateLimits;
 pub use self::config::memory::MemoryBound;
 pub use self::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};
-pub use self::core::{GatewayMetrics, ResponseKind, WarningLimit};
+pub use self::core::{GatewayMetrics, WarningLimit};
 pub use self::disaster_recovery::{
     HiddenTransaction, KeptPartition, Repair, RepairError, RepairedGroup, ResetOffset, Survival,
     SurvivalError, repair, survive,
@@ -41,6 +41,7 @@ pub use self::disaster_recovery::{
 pub use self::error::{NodeFailure, ShutdownError, StartError};
 pub use self::features::health::budgets::local::GatewayBudget;
 pub use self::features::produce::ProduceAdmission;
+pub use self::features::responses::ResponseKind;
 pub use self::features::security::access_log::{LetThroughRequest, WITHOUT_TLS};
 pub use self::features::security::audit::AuditedChange;
 pub use self::features::security::authentication::LoginRefusal;

@@ -16,8 +16,9 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::config::NodeConfig;
 use crate::config::listeners::ListenerId;
-use crate::core::{Core, GatewayMetrics, ResponseKind};
+use crate::core::{Core, GatewayMetrics};
 use crate::features::Features;
+use crate::features::responses::ResponseKind;
 
 /// A handle to a running node. Clones are cheap and refer to the same node. Once the node is stopping,
 /// requests fail with `ShuttingDown`.
@@ -63,7 +64,7 @@ impl Broker {
 
     /// Resolves when large responses of this kind stay blocked because unsent ones have used up their budget.
     pub async fn response_budget_exhausted(&self, kind: ResponseKind) {
-        self.core().response_budgets.of(kind).exhausted().await;
+        self.features.responses.of(kind).exhausted().await;
     }
 
     /// Reserves memory for a large response, if it is free now.
@@ -73,12 +74,12 @@ impl Broker {
         kind: ResponseKind,
         bytes: usize,
     ) -> Option<OwnedSemaphorePermit> {
-        self.core().response_budgets.of(kind).take(None, bytes)
+        self.features.responses.of(kind).take(None, bytes)
     }
 
     /// Waits until there is memory for a large response, and reserves it.
     pub async fn reserve_response(&self, kind: ResponseKind, bytes: usize) -> OwnedSemaphorePermit {
-        self.core().response_budgets.of(kind).wait(bytes).await
+        self.features.responses.of(kind).wait(bytes).await
     }
 
     /// All metrics of the node, in the OpenMetrics text format.

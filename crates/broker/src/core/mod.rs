@@ -14,7 +14,6 @@ pub(crate) mod locating;
 mod partitions;
 mod process;
 mod request_metrics;
-mod response_budgets;
 mod serving;
 mod topics;
 mod warning_limit;
@@ -28,6 +27,7 @@ use floe_journal::Journal;
 use floe_metadata::NodeRegistration;
 use floe_raft::RaftNode;
 use floe_rpc::PeerIdentity;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -46,8 +46,6 @@ use self::hooks::Hooks;
 use self::partitions::Partitions;
 use self::process::Process;
 use self::request_metrics::RequestMetrics;
-use self::response_budgets::ResponseBudgets;
-pub use self::response_budgets::ResponseKind;
 pub use self::warning_limit::WarningLimit;
 use crate::config::NodeConfig;
 use crate::error::{NodeFailure, StateKind};
@@ -71,7 +69,6 @@ pub(crate) struct Core {
     pub(crate) partitions: Partitions,
     pub(crate) offsets_partitions: OffsetsPartitions,
     pub(crate) fetch_budget: FetchBudget,
-    pub(crate) response_budgets: ResponseBudgets,
     pub(crate) metrics: RequestMetrics,
     pub(crate) process: Process,
     pub(crate) cluster: ClusterState,
@@ -121,7 +118,6 @@ impl Core {
             partitions: Partitions::default(),
             offsets_partitions: OffsetsPartitions::default(),
             fetch_budget: FetchBudget::new(config.answer_bytes_max),
-            response_budgets: ResponseBudgets::new(&config),
             metrics: RequestMetrics::default(),
             process: Process::new(&config, &env, identity, registration, recovered_in),
             cluster: ClusterState::default(),
@@ -152,6 +148,11 @@ impl Core {
 
     /// Spawns a task that is dropped at its current await point when the node stops.
     pub(crate) fn spawn_until_stop(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed_until_stop(Box::pin(task));
+    }
+
+    /// The box lets all tasks share one compiled copy of the cancellation and tracking code (ADR 18).
+    fn spawn_boxed_until_stop(&self, task: BoxFuture<'static, ()>) {
         let stop = self.stop.clone();
         self.spawn(async move {
             // The caller accepts that the task may not finish.

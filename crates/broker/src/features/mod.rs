@@ -17,6 +17,7 @@ pub(crate) mod operations;
 pub(crate) mod produce;
 mod producer_ids;
 pub(crate) mod replicas;
+pub(crate) mod responses;
 mod retention;
 pub(crate) mod security;
 pub(crate) mod tables;
@@ -40,6 +41,7 @@ use self::operations::Operations;
 use self::produce::Producing;
 use self::producer_ids::ProducerIds;
 use self::replicas::Replicas;
+use self::responses::ResponseBudgets;
 use self::retention::Retention;
 use self::security::Security;
 use self::tables::Tables;
@@ -67,6 +69,7 @@ pub(crate) struct Features {
     pub(crate) operations: Arc<Operations>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) health: Arc<Health>,
+    pub(crate) responses: Arc<ResponseBudgets>,
     pub(crate) advice: Arc<Advice>,
     /// The implementations of [`Feature`], in the order in which they are started and called.
     registered: Vec<Arc<dyn Feature>>,
@@ -94,6 +97,7 @@ impl Features {
         let controller = Controller::new(&core, &cluster);
         let lifecycle = Lifecycle::new(&core, &replicas);
         let health = Health::new(&core, &producing, &fetching, &replicas);
+        let responses = ResponseBudgets::new(&core);
         let advice = Advice::new(&core, &groups);
         let registered: Vec<Arc<dyn Feature>> = vec![
             retention.clone(),
@@ -105,6 +109,7 @@ impl Features {
             cluster.clone(),
             fetching.clone(),
             health.clone(),
+            responses.clone(),
             operations.clone(),
             security.clone(),
             topics.clone(),
@@ -134,6 +139,7 @@ impl Features {
             operations,
             lifecycle,
             health,
+            responses,
             advice,
             registered,
         }
