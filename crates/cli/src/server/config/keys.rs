@@ -215,6 +215,10 @@ keys! {
     CHECKPOINT_INTERVAL = "storage.checkpoint_interval", Kind::Time(100, 3600 * SECOND), "30s",
         "The longest time before committed records are copied from the journal to partition \
          segments and synced.";
+    WRITE_THROUGH_SIZE = "storage.write_through_size", Kind::Bytes(0, TIB), "256 KiB",
+        "If a partition appends this much during one journal write, these records are written \
+         only to its segment, which halves the bytes but adds a sync. On a saturated disk, an \
+         eighth is enough. With 1 GiB or more, all records pass through the journal.";
     DISK_RESERVE = "storage.disk_reserve", Kind::Bytes(0, TIB), "256 MiB",
         "Produce requests are refused while the disk has less free space than this.";
     SCRUB_PERIOD = "storage.scrub_period", Kind::Time(SECOND, 3650 * DAY), "7d",

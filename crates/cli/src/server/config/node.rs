@@ -147,6 +147,7 @@ fn journal_config(settings: &Settings) -> JournalConfig {
         partition_segment_ms: i64::try_from(segment_age_ms).expect("the key is at most a year"),
         tail_bytes: settings.number(&keys::TAIL_MEMORY),
         uncommitted_group_bytes: settings.number(&keys::UNCOMMITTED),
+        write_through_bytes: settings.number(&keys::WRITE_THROUGH_SIZE),
         disk_reserve_bytes: settings.number(&keys::DISK_RESERVE),
         checkpoint_interval_ms: settings.number(&keys::CHECKPOINT_INTERVAL),
         ..JournalConfig::default()

@@ -29,6 +29,11 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
         "Bytes written to partition segments and state files",
         ConstCounter::new(journal.segment_bytes_written),
     );
+    to.register(
+        "storage_written_once_bytes",
+        "Bytes of log entries that were written only to their partition segment, and not to the journal",
+        ConstCounter::new(journal.bytes_written_once),
+    );
     to.register_with_unit(
         "storage_fsync_duration",
         "Latency of journal writes, including the sync to disk",
