@@ -8,11 +8,12 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use floe_metadata::State;
 use floe_model::RaftGroupId;
-use floe_rpc::{FindingReport, NodeFacts};
+use floe_rpc::NodeFacts;
 
 use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
 use crate::partition::{PartitionEvent, PartitionListener};
 use crate::report::budget::BudgetUsage;
+use crate::report::findings::Findings;
 use crate::report::gauges::Scrape;
 
 /// A part of the broker with its own state. It implements the calls that it needs.
@@ -44,10 +45,8 @@ pub(crate) trait Feature: Send + Sync {
         Vec::new()
     }
 
-    /// The problems that `floe doctor` reports.
-    fn findings(&self, _state: &State) -> Vec<FindingReport> {
-        Vec::new()
-    }
+    /// Adds the problems that `floe doctor` reports.
+    fn findings(&self, _state: &State, _found: &mut Findings) {}
 
     /// Releases the feature's replicas, after the node has stopped its tasks and before it closes the Raft groups.
     fn close(&self) {}

@@ -27,7 +27,6 @@ use std::sync::Arc;
 
 use floe_metadata::State;
 use floe_model::RaftGroupId;
-use floe_rpc::FindingReport;
 use parking_lot::Mutex;
 
 use self::activity::CleanerActivity;
@@ -36,6 +35,7 @@ use crate::core::{Core, Feature};
 use crate::features::retention::Retention;
 use crate::partition::{CompactionMarks, PartitionEvent, Schedule};
 use crate::report::budget::BudgetUsage;
+use crate::report::findings::{Findings, Subject};
 use crate::report::gauges::Scrape;
 
 /// Schedules and throttles the log cleaner.
@@ -122,7 +122,7 @@ impl Feature for Compaction {
         vec![back_pressure::budget(self)]
     }
 
-    fn findings(&self, state: &State) -> Vec<FindingReport> {
-        Vec::from_iter(findings::check(state))
+    fn findings(&self, state: &State, found: &mut Findings) {
+        found.add(Subject::TopicSettings, findings::check(state));
     }
 }

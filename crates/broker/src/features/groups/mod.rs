@@ -26,7 +26,6 @@ use std::sync::Arc;
 
 use floe_metadata::State;
 use floe_model::GroupName;
-use floe_rpc::FindingReport;
 use parking_lot::Mutex;
 
 use self::handle::Coordinator;
@@ -36,6 +35,7 @@ use self::rebalances::Rebalances;
 use crate::core::{Core, Feature};
 use crate::offsets_partition::{Coordinators, OffsetsPartitionState, OffsetsReplica};
 use crate::report::budget::BudgetUsage;
+use crate::report::findings::{Findings, Subject};
 use crate::report::gauges::Scrape;
 
 /// The group coordinators of this node.
@@ -88,8 +88,8 @@ impl Feature for Groups {
         budgets::all(self)
     }
 
-    fn findings(&self, _state: &State) -> Vec<FindingReport> {
-        Vec::from_iter(findings::check_offsets(self))
+    fn findings(&self, _state: &State, found: &mut Findings) {
+        found.add(Subject::ClientData, findings::check_offsets(self));
     }
 
     fn close(&self) {

@@ -14,7 +14,6 @@ use floe_journal::{Peers, Replay};
 use floe_metadata::{RaftGroupOwner, State};
 use floe_model::{NodeId, RaftGroupId};
 use floe_raft::{PeerAddr, StateMachine};
-use floe_rpc::FindingReport;
 use futures::future::BoxFuture;
 
 use crate::core::{Core, Feature};
@@ -24,6 +23,7 @@ use crate::metadata;
 use crate::metadata::MetadataMachine;
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
 use crate::partition::PartitionMachine;
+use crate::report::findings::{Findings, Subject};
 use crate::report::gauges::Scrape;
 
 /// How long a node that knows of no other node waits for one to connect, before it concludes that it is alone.
@@ -55,12 +55,10 @@ impl Feature for Healing {
         metrics::add(&self.core, scrape.registry);
     }
 
-    fn findings(&self, state: &State) -> Vec<FindingReport> {
+    fn findings(&self, state: &State, found: &mut Findings) {
         let unreadable = findings::check_unreadable(&self.core, state);
-        unreadable
-            .into_iter()
-            .chain(findings::check_scrub(&self.core))
-            .collect()
+        found.add(Subject::Integrity, unreadable);
+        found.add(Subject::Integrity, findings::check_scrub(&self.core));
     }
 }
 

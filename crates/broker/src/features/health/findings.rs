@@ -20,40 +20,7 @@ pub(crate) use self::replicas::Survey;
 use super::Health;
 use crate::core::Core;
 use crate::features::health::budgets;
-
-/// The order in which the findings of features and of this node are shown. Any others follow them.
-const ORDER: &[&str] = &[
-    "token_settings_differ",
-    "jwks_unavailable",
-    "ineffective_acls",
-    "not_compacted",
-    "disk_full",
-    "journal_full",
-    "store_failed",
-    "disk_filling",
-    "disk_hangs",
-    "disk_slow",
-    "records_lost",
-    "replicas_damaged",
-    "records_unreadable",
-    "scrub_overdue",
-    "dated_ahead",
-    "offsets_beyond_end",
-    "waiting_for_seed",
-    "waiting_for_init",
-    "peer_unresolved",
-    "back_pressure",
-    "data_in_memory",
-    "clock_off",
-    "console_exposed",
-    "peer_unencrypted",
-    "certificate_ends",
-    "certificate_kept",
-    "crl_reload_failed",
-    "crl_outdated",
-    "jwks_reload_failed",
-    "node_restored",
-];
+use crate::report::findings::Findings;
 
 impl Finding {
     pub(super) fn report(&self) -> FindingReport {
@@ -83,11 +50,11 @@ pub(super) fn all(core: &Core, state: &State, survey: &Survey) -> Vec<FindingRep
     of_cluster.extend(placement::check(core, state));
     of_cluster.extend(listeners::check(core, state));
     let mut findings: Vec<_> = of_cluster.iter().map(Finding::report).collect();
+    let mut of_features = Findings::default();
     for feature in core.hooks.features() {
-        findings.extend(feature.findings(state));
+        feature.findings(state, &mut of_features);
     }
-    let place = |one: &FindingReport| ORDER.iter().take_while(|&&name| name != one.name).count();
-    findings[of_cluster.len()..].sort_by_key(place);
+    findings.extend(of_features.into_reports());
     let usages = budgets::all(core, state).into_iter();
     for usage in usages.filter(|usage| usage.is_filling()) {
         let node = (!usage.budget.is_cluster_wide).then_some(core.config.node_id);

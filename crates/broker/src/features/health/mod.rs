@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use floe_metadata::State;
 use floe_model::NodeId;
-use floe_rpc::{FindingReport, HealthReport, TrafficSample};
+use floe_rpc::{HealthReport, TrafficSample};
 use parking_lot::Mutex;
 
 use self::back_pressure::BackPressure;
@@ -32,6 +32,7 @@ use crate::features::fetch::Fetching;
 use crate::features::produce::Producing;
 use crate::features::replicas::Replicas;
 use crate::report::budget::BudgetUsage;
+use crate::report::findings::{Findings, Subject};
 
 /// The interval at which this node samples the health of its peers and followers. The health thresholds are numbers of
 /// samples rather than durations, so that a pause of this process does not make its peers look unhealthy.
@@ -89,11 +90,11 @@ impl Feature for Health {
         budgets::local::all(self)
     }
 
-    fn findings(&self, state: &State) -> Vec<FindingReport> {
-        findings::local::check(self, state)
-            .iter()
-            .map(Finding::report)
-            .collect()
+    fn findings(&self, state: &State, found: &mut Findings) {
+        let disk = findings::local::check_storage(&self.core, state);
+        found.add(Subject::Disk, disk.iter().map(Finding::report));
+        let machine = findings::local::check_machine(self);
+        found.add(Subject::Machine, machine.iter().map(Finding::report));
     }
 }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use floe_metadata::State;
 use floe_model::NodeId;
-use floe_rpc::{FindingReport, FoundingRecord};
+use floe_rpc::FoundingRecord;
 use parking_lot::Mutex;
 
 use self::objections::Objections;
@@ -23,6 +23,7 @@ use self::restore::state::RestoreState;
 use self::seeds::MissingSeed;
 use crate::core::{Core, Feature};
 use crate::features::replicas::Replicas;
+use crate::report::findings::{Findings, Subject};
 
 /// Joins the cluster, and then starts the tasks that need its metadata.
 pub(crate) struct Lifecycle {
@@ -53,9 +54,8 @@ impl Lifecycle {
 }
 
 impl Feature for Lifecycle {
-    fn findings(&self, state: &State) -> Vec<FindingReport> {
-        let mut found = findings::check(self);
-        found.extend(restore::findings::check(self, state));
-        found
+    fn findings(&self, state: &State, found: &mut Findings) {
+        found.add(Subject::Joining, findings::check(self));
+        found.add(Subject::Restore, restore::findings::check(self, state));
     }
 }

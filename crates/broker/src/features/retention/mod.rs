@@ -17,7 +17,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use floe_metadata::State;
 use floe_model::RaftGroupId;
-use floe_rpc::FindingReport;
 use futures::stream::{self, StreamExt as _};
 
 use self::contents::{Contents, RetentionBounds};
@@ -25,6 +24,7 @@ use crate::core::{Core, Feature, Moment};
 use crate::error::Error;
 use crate::partition::{Control, Partition, PartitionEvent, Schedule};
 use crate::report::budget::BudgetUsage;
+use crate::report::findings::{Findings, Subject};
 
 /// Deletes old records and idle producers.
 pub(crate) struct Retention {
@@ -63,8 +63,8 @@ impl Feature for Retention {
         vec![segments::SEGMENTS.usage(used, self.core.config.state_limits.segments)]
     }
 
-    fn findings(&self, _state: &State) -> Vec<FindingReport> {
-        Vec::from_iter(findings::check_dates(&self.core))
+    fn findings(&self, _state: &State, found: &mut Findings) {
+        found.add(Subject::ClientData, findings::check_dates(&self.core));
     }
 }
 

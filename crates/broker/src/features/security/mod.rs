@@ -20,7 +20,7 @@ mod tokens;
 use std::sync::Arc;
 
 use floe_metadata::State;
-use floe_rpc::{FindingReport, NodeFacts};
+use floe_rpc::NodeFacts;
 use parking_lot::Mutex;
 
 use self::access_log::AccessLog;
@@ -32,6 +32,7 @@ use self::quota_meters::QuotaMeters;
 use self::token_keys::TokenState;
 use crate::core::{Core, Feature};
 use crate::report::budget::BudgetUsage;
+use crate::report::findings::Findings;
 use crate::report::gauges::Scrape;
 
 /// The state of authentication, authorization, quotas and auditing.
@@ -84,7 +85,7 @@ impl Feature for Security {
         budgets::all(&self.core, state)
     }
 
-    fn findings(&self, state: &State) -> Vec<FindingReport> {
-        findings::check(self, state)
+    fn findings(&self, state: &State, found: &mut Findings) {
+        findings::check(self, state, found);
     }
 }

@@ -33,7 +33,6 @@ use std::time::Duration;
 
 use floe_metadata::State;
 use floe_model::{Level, TransactionError};
-use floe_rpc::FindingReport;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -45,6 +44,7 @@ use crate::features::groups::Groups;
 use crate::features::producer_ids::ProducerIds;
 use crate::offsets_partition::{Coordinators, OffsetsPartitionState, OffsetsReplica};
 use crate::report::budget::BudgetUsage;
+use crate::report::findings::{Findings, Subject};
 use crate::report::gauges::Scrape;
 
 /// How long a request waits for a new cluster to raise its level. The native client must get the refusal before its
@@ -104,9 +104,12 @@ impl Feature for Transactions {
         budgets::all(self)
     }
 
-    fn findings(&self, _state: &State) -> Vec<FindingReport> {
+    fn findings(&self, _state: &State, found: &mut Findings) {
         let held_back = held_back::led_here(&self.core);
-        Vec::from_iter(findings::check(self.core.config.node_id, &held_back))
+        found.add(
+            Subject::Other,
+            findings::check(self.core.config.node_id, &held_back),
+        );
     }
 
     fn close(&self) {

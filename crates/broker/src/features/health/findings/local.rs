@@ -15,8 +15,7 @@ use crate::report::wording::{Names, name_of};
 /// The disk usage, in percent, at or above which the disk is reported as a problem.
 const USED_PERCENT_MAX: u64 = 80;
 
-pub(crate) fn check(health: &Health, state: &State) -> Vec<Finding> {
-    let core = &health.core;
+pub(crate) fn check_storage(core: &Core, state: &State) -> Vec<Finding> {
     let node = core.config.node_id;
     let mut findings = Vec::new();
     let status = core.journal.status().borrow().clone();
@@ -35,6 +34,12 @@ pub(crate) fn check(health: &Health, state: &State) -> Vec<Finding> {
         speed: core.disk_speed(node),
     }));
     findings.extend(check_damage(core, state));
+    findings
+}
+
+pub(crate) fn check_machine(health: &Health) -> Vec<Finding> {
+    let core = &health.core;
+    let (node, mut findings) = (core.config.node_id, Vec::new());
     let unresolved = core.health.unresolved_peers.lock().clone().into_iter();
     findings.extend(unresolved.map(|(peer, name)| Finding::PeerUnresolved { node, peer, name }));
     let has_back_pressure = health.has_back_pressure.load(Ordering::Relaxed);

@@ -24,9 +24,11 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<FindingReport> {
     let is_unencrypted = peer_tls.is_some_and(|tls| !tls.is_offered());
     findings.extend(is_unencrypted.then(|| peer_unencrypted(node)));
     let now_ms = core.env.clock.wall_ms();
-    for shown in core.env.net.certificates() {
-        findings.extend(check_certificate(node, shown, now_ms));
-    }
+    let certificates = core.env.net.certificates().into_iter();
+    let (ending, kept): (Vec<_>, Vec<_>) = certificates
+        .flat_map(|shown| check_certificate(node, shown, now_ms))
+        .partition(|finding| finding.name == "certificate_ends");
+    findings.extend(ending.into_iter().chain(kept));
     let lists = core.env.net.revocation_health();
     findings.extend(lists.has_reload_failed.then(|| crl_reload_failed(node)));
     findings.extend(lists.is_outdated.then(|| crl_outdated(node)));

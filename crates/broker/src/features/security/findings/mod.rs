@@ -11,6 +11,7 @@ use floe_rpc::FindingReport;
 
 use super::Security;
 use crate::features::security::changes::pattern;
+use crate::report::findings::{Findings, Subject};
 use crate::report::message::Message;
 use crate::report::wording::{choose, listed, nodes};
 
@@ -36,7 +37,7 @@ pub(crate) struct TokenMismatch {
     settings: Vec<String>,
 }
 
-pub(super) fn check(security: &Security, state: &State) -> Vec<FindingReport> {
+pub(super) fn check(security: &Security, state: &State, found: &mut Findings) {
     let core = &security.core;
     let mut findings = mismatches(settings_by_node(security, state));
     let verifier = core.config.tokens.as_deref();
@@ -50,8 +51,8 @@ pub(super) fn check(security: &Security, state: &State) -> Vec<FindingReport> {
     }
     findings.extend((acls.count > 0).then(|| ineffective_acls(&acls)));
     drop(acls);
-    findings.extend(connections::check(core, state));
-    findings
+    found.add(Subject::Access, findings);
+    found.add(Subject::Connections, connections::check(core, state));
 }
 
 fn search(access: &Access, verifier: Option<&dyn TokenVerifier>) -> IneffectiveAcls {
