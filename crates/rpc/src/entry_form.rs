@@ -11,6 +11,7 @@ use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::payload::{FrameSlice, frame_buffer_bytes, share};
+use crate::splice::SharedBytes;
 use crate::{Payload, WireBatch};
 
 /// A Raft entry that is serialized as a header and separate parts.
@@ -47,7 +48,7 @@ impl Serialize for PartsOf<'_> {
             EntryBody::Data(batches) => {
                 let mut parts = serializer.serialize_seq(Some(batches.len()))?;
                 for batch in batches {
-                    let part = (Some(AsBytes(batch.prefix())), AsBytes(batch.body()));
+                    let part = (Some(AsBytes(batch.prefix())), SharedBytes(batch.body()));
                     parts.serialize_element(&part)?;
                 }
                 parts.end()

@@ -21,6 +21,7 @@ mod peer_api;
 #[cfg(test)]
 mod samples;
 mod server;
+mod splice;
 mod transport;
 pub mod wire;
 

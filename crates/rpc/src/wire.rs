@@ -18,6 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::payload::{FrameGuard, PinPolicy};
+use crate::splice::{SPLICE_BYTES_MIN, Splice, try_splice};
 
 /// Largest value, bytes.
 pub const BYTES_MAX: usize = FRAME_BYTES_MAX;
@@ -88,15 +89,28 @@ pub(crate) fn append<T: Serialize + ?Sized>(
     out: &mut BytesMut,
     limit_bytes: usize,
 ) -> Result<(), WireError> {
+    append_spliced(value, out, limit_bytes, None).map(drop)
+}
+
+/// Like [`append`], but adds large batch bodies to `splices`, if given, instead of copying them. Returns the size of
+/// the encoding, including those bodies.
+pub(crate) fn append_spliced<T: Serialize + ?Sized>(
+    value: &T,
+    out: &mut BytesMut,
+    limit_bytes: usize,
+    splices: Option<&mut Vec<Splice>>,
+) -> Result<usize, WireError> {
     let mut appender = Appender {
         remaining_bytes: limit_bytes,
         out,
+        splices,
     };
     let config = config::standard().with_limit::<FRAME_BYTES_MAX>();
-    bincode::serde::encode_into_writer(value, &mut appender, config).map_err(|error| match error {
-        EncodeError::UnexpectedEnd => WireError::TooLarge { limit_bytes },
-        error => WireError::Unencodable(error),
-    })
+    match bincode::serde::encode_into_writer(value, &mut appender, config) {
+        Ok(()) => Ok(limit_bytes - appender.remaining_bytes),
+        Err(EncodeError::UnexpectedEnd) => Err(WireError::TooLarge { limit_bytes }),
+        Err(error) => Err(WireError::Unencodable(error)),
+    }
 }
 
 /// Decodes a value that has no version byte and fills all of `frame`.
@@ -156,6 +170,7 @@ fn decode_with<T: DeserializeOwned>(
 struct Appender<'a> {
     remaining_bytes: usize,
     out: &'a mut BytesMut,
+    splices: Option<&'a mut Vec<Splice>>,
 }
 
 impl Writer for &mut Appender<'_> {
@@ -164,6 +179,12 @@ impl Writer for &mut Appender<'_> {
             .remaining_bytes
             .checked_sub(bytes.len())
             .ok_or(EncodeError::UnexpectedEnd)?;
+        if bytes.len() >= SPLICE_BYTES_MIN
+            && let Some(splices) = &mut self.splices
+            && try_splice(bytes, self.out.len(), splices)
+        {
+            return Ok(());
+        }
         self.out.extend_from_slice(bytes);
         Ok(())
     }

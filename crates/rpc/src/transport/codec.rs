@@ -30,6 +30,7 @@ use crate::call::{Pulse, TimedRequest};
 use crate::limits::TTL_MAX;
 use crate::payload::PinPolicy;
 use crate::server::in_flight::RequestLoad;
+use crate::splice::Splice;
 use crate::transport::frame::{self, FrameError};
 use crate::wire::{self, WireError};
 use crate::{ClientApiRequest, ClientApiResponse, PeerApiRequest, PeerApiResponse};
@@ -178,13 +179,14 @@ impl<Req, Resp> ClientCodec<Req, Resp> {
     }
 }
 
-impl<Req: Serialize, Resp> Encoder<ClientMessage<TimedRequest<Req>>> for ClientCodec<Req, Resp> {
-    type Error = FrameError;
-
-    fn encode(
+impl<Req: Serialize, Resp> ClientCodec<Req, Resp> {
+    /// Appends the frame of `message` to `out`, except for the parts that it adds to `splices`. After an error, `out`
+    /// is unchanged, and the caller must discard `splices`.
+    pub(crate) fn encode(
         &mut self,
         message: ClientMessage<TimedRequest<Req>>,
         out: &mut BytesMut,
+        splices: Option<&mut Vec<Splice>>,
     ) -> Result<(), FrameError> {
         let limit_bytes = self.limit_bytes;
         match message {
@@ -192,14 +194,15 @@ impl<Req: Serialize, Resp> Encoder<ClientMessage<TimedRequest<Req>>> for ClientC
                 let TimedRequest { ttl, request: body } = request.message;
                 let ttl_ms = u32::try_from(ttl.as_millis()).unwrap_or(u32::MAX);
                 let mut method = None;
-                frame::put(out, |out| {
+                frame::put_sized(out, |out| {
                     let start = out.len();
                     out.put_u8(REQUEST);
                     wire::append(&(request.id, ttl_ms), out, limit_bytes)?;
                     let head_bytes = out.len() - start;
-                    wire::append(&body, out, limit_bytes - head_bytes)?;
+                    let body_bytes =
+                        wire::append_spliced(&body, out, limit_bytes - head_bytes, splices)?;
                     method = out.get(start + head_bytes).copied();
-                    Ok(())
+                    Ok(head_bytes + body_bytes)
                 })?;
                 self.awaited
                     .extend(method.map(|method| (request.id, method)));

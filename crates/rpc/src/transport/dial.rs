@@ -15,10 +15,9 @@ use floe_model::Level;
 use futures::future::BoxFuture;
 use serde::Serialize;
 use tarpc::RequestName;
-use tokio_util::codec::Framed;
 
 use crate::call::{CallStub, Pulse};
-use crate::limits::BUFFER_BYTES;
+use crate::transport::client_stream::ClientStream;
 use crate::transport::codec::{ClientCodec, Message};
 use crate::transport::handshake::{self, HandshakeError, Hello};
 use crate::transport::{login, tls, token};
@@ -177,8 +176,7 @@ where
 {
     let pulse = Pulse::default();
     let codec = ClientCodec::<Req, Resp>::new(frame_bytes_max, pulse.clone());
-    let mut transport = Framed::with_capacity(stream, codec, BUFFER_BYTES);
-    transport.set_backpressure_boundary(BUFFER_BYTES);
+    let transport = ClientStream::new(stream, codec);
     let mut config = tarpc::client::Config::default();
     config.max_in_flight_requests = crate::limits::CALLS_IN_FLIGHT_MAX;
     let client = tarpc::client::new(config, transport);

@@ -58,24 +58,33 @@ pub(crate) fn put(
     out: &mut BytesMut,
     write: impl FnOnce(&mut BytesMut) -> Result<(), WireError>,
 ) -> Result<(), WireError> {
+    put_sized(out, |out| {
+        let start = out.len();
+        write(out).map(|()| out.len() - start)
+    })
+}
+
+/// Like [`put`] for a body that is not entirely in `out`. `write` returns the size of the whole body.
+pub(crate) fn put_sized(
+    out: &mut BytesMut,
+    write: impl FnOnce(&mut BytesMut) -> Result<usize, WireError>,
+) -> Result<(), WireError> {
     if out.is_empty() && out.capacity() > KEPT_BYTES {
         *out = BytesMut::with_capacity(BUFFER_BYTES);
     }
     let start = out.len();
     out.put_u32(0);
-    let outcome = write(out);
-    let size_bytes = out.len() - start - LENGTH_BYTES;
-    match (outcome, u32::try_from(size_bytes)) {
-        (Ok(()), Ok(length)) => {
+    match write(out).map(u32::try_from) {
+        Ok(Ok(length)) => {
             out[start..start + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
             Ok(())
         }
-        (Ok(()), Err(_)) => {
+        Ok(Err(_)) => {
             out.truncate(start);
             let limit_bytes = u32::MAX as usize;
             Err(WireError::TooLarge { limit_bytes })
         }
-        (Err(error), _) => {
+        Err(error) => {
             out.truncate(start);
             Err(error)
         }

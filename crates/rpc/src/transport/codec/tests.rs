@@ -29,7 +29,7 @@ fn request(
 
 fn written(codec: &mut Codec, message: ClientMessage<TimedRequest<ClientApiRequest>>) -> BytesMut {
     let mut out = BytesMut::new();
-    codec.encode(message, &mut out).unwrap();
+    codec.encode(message, &mut out, None).unwrap();
     out
 }
 
@@ -144,7 +144,7 @@ fn a_request_too_large_for_a_frame_leaves_the_buffer_as_it_was() {
     let mut out = written(&mut codec, samples_fetch(1));
     let before = out.clone();
     let produce = samples::produce(vec![Payload::from(vec![0; LIMIT])]);
-    let refused = codec.encode(request(2, Duration::from_secs(1), produce), &mut out);
+    let refused = codec.encode(request(2, Duration::from_secs(1), produce), &mut out, None);
     assert!(matches!(
         refused,
         Err(FrameError::Wire(WireError::TooLarge { .. }))
@@ -176,6 +176,6 @@ fn a_reply_that_nobody_awaits_is_skipped() {
 fn a_write_buffer_that_a_large_frame_blew_up_is_given_back() {
     let mut out = BytesMut::with_capacity(8 << 20);
     let mut codec = client();
-    codec.encode(samples_fetch(1), &mut out).unwrap();
+    codec.encode(samples_fetch(1), &mut out, None).unwrap();
     assert!(out.capacity() <= BUFFER_BYTES);
 }
