@@ -3,16 +3,20 @@
 //! Openraft publishes about twenty values per entry, most of which have no waiting receiver. Tokio's watch channel is
 //! designed for thousands of receivers and takes eight locks to wake them. This channel takes only one lock.
 //!
-//! Invariant: a receiver registers for a wake-up before it reads the version, so it misses no
-//! change.
+//! A replication stream waits on five channels, and is polled several times per entry. A receiver therefore stays
+//! registered until the next change, even if its future is dropped, and polling it again takes no lock.
+//!
+//! Invariant: the version changes only under the lock of the waiters, and all of them are then woken. On an open channel,
+//! a registration thus exists exactly as long as the version at which it was made is current.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::task::{Context, Poll, Waker};
 
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft::{OptionalSend, OptionalSync};
-use parking_lot::{RwLock, RwLockReadGuard};
-use tokio::sync::Notify;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 /// Creates the watch channels.
 pub(crate) struct ReplicaWatch;
@@ -23,7 +27,42 @@ struct Channel<T> {
     version: AtomicU64,
     senders: AtomicUsize,
     receivers: AtomicUsize,
-    change: Notify,
+    waiters: Mutex<Waiters>,
+}
+
+/// One slot for each receiver that waits. Wakers are woken and dropped only without the lock.
+#[derive(Default)]
+struct Waiters {
+    /// A leader usually has two replication streams, which need no allocation.
+    first: [Option<Waker>; 2],
+    more: Vec<Option<Waker>>,
+}
+
+impl Waiters {
+    fn slots(&mut self) -> impl Iterator<Item = &mut Option<Waker>> {
+        self.first.iter_mut().chain(&mut self.more)
+    }
+
+    /// Puts `waker` into a free slot, and returns the slot's number.
+    fn insert(&mut self, waker: Waker) -> usize {
+        if let Some((number, slot)) = self.slots().enumerate().find(|(_, slot)| slot.is_none()) {
+            *slot = Some(waker);
+            return number;
+        }
+        self.more.push(Some(waker));
+        self.first.len() + self.more.len() - 1
+    }
+
+    fn wake(mut self) {
+        self.slots().filter_map(Option::take).for_each(Waker::wake);
+    }
+}
+
+/// A receiver's record of its slot in [`Waiters`].
+struct Registration {
+    version: u64,
+    slot: usize,
+    waker: Waker,
 }
 
 pub(crate) struct Sender<T>(Arc<Channel<T>>);
@@ -31,6 +70,7 @@ pub(crate) struct Sender<T>(Arc<Channel<T>>);
 pub(crate) struct Receiver<T> {
     channel: Arc<Channel<T>>,
     seen_version: u64,
+    registration: Option<Registration>,
 }
 
 impl Watch for ReplicaWatch {
@@ -44,7 +84,7 @@ impl Watch for ReplicaWatch {
             version: AtomicU64::new(0),
             senders: AtomicUsize::new(1),
             receivers: AtomicUsize::new(0),
-            change: Notify::new(),
+            waiters: Mutex::default(),
         });
         let receiver = Receiver::new(&channel, 0);
         (Sender(channel), receiver)
@@ -68,9 +108,13 @@ impl<T: OptionalSend + OptionalSync> WatchSender<ReplicaWatch, T> for Sender<T> 
         if !modify(&mut value) {
             return false;
         }
-        self.0.version.fetch_add(1, SeqCst);
+        let waiters = {
+            let mut waiters = self.0.waiters.lock();
+            self.0.version.fetch_add(1, SeqCst);
+            std::mem::take(&mut *waiters)
+        };
         drop(value);
-        self.0.change.notify_waiters();
+        waiters.wake();
         true
     }
 
@@ -93,7 +137,8 @@ impl<T> Clone for Sender<T> {
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
         if self.0.senders.fetch_sub(1, SeqCst) == 1 {
-            self.0.change.notify_waiters();
+            let waiters = std::mem::take(&mut *self.0.waiters.lock());
+            waiters.wake();
         }
     }
 }
@@ -104,24 +149,60 @@ impl<T> Receiver<T> {
         Self {
             channel: Arc::clone(channel),
             seen_version,
+            registration: None,
         }
     }
 
-    async fn next_change(&mut self) -> Result<(), RecvError> {
+    fn poll_change(&mut self, context: &Context<'_>) -> Poll<Result<(), RecvError>> {
         loop {
-            let change = self.channel.change.notified();
             // Read `senders` before `version`, so that a value sent just before the channel closed
             // is seen.
             let is_closed = self.channel.senders.load(SeqCst) == 0;
             let version = self.channel.version.load(SeqCst);
             if std::mem::replace(&mut self.seen_version, version) != version {
-                return Ok(());
+                return Poll::Ready(Ok(()));
             }
             if is_closed {
-                return Err(RecvError(()));
+                return Poll::Ready(Err(RecvError(())));
             }
-            change.await;
+            if self.register(version, context.waker()) {
+                return Poll::Pending;
+            }
         }
+    }
+
+    /// Ensures that the change after `version`, or the channel's end, wakes `waker`. Returns `false` if it is too late.
+    fn register(&mut self, version: u64, waker: &Waker) -> bool {
+        let known = self.registration.as_ref();
+        if known.is_some_and(|known| known.version == version && known.waker.will_wake(waker)) {
+            return true;
+        }
+        let kept = self.unregister().filter(|kept| kept.will_wake(waker));
+        let mut waiters = self.channel.waiters.lock();
+        if self.channel.version.load(SeqCst) != version || self.channel.senders.load(SeqCst) == 0 {
+            return false;
+        }
+        self.registration = Some(Registration {
+            version,
+            slot: waiters.insert(waker.clone()),
+            waker: kept.unwrap_or_else(|| waker.clone()),
+        });
+        true
+    }
+
+    /// Frees the receiver's slot if it still has one, and returns the waker that it last registered.
+    fn unregister(&mut self) -> Option<Waker> {
+        let known = self.registration.take()?;
+        let is_current = || self.channel.version.load(SeqCst) == known.version;
+        if is_current() {
+            let mut waiters = self.channel.waiters.lock();
+            // After a change, the slot may belong to another receiver.
+            let slot = waiters.slots().nth(known.slot).filter(|_| is_current());
+            let removed = slot.and_then(Option::take);
+            drop(waiters);
+            drop(removed);
+        }
+        Some(known.waker)
     }
 }
 
@@ -129,7 +210,7 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<ReplicaWatch, T> for Receiver
     fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send {
         // Yield cooperatively, so that a caller that loops on a closed channel does not starve
         // other tasks.
-        tokio::task::coop::cooperative(self.next_change())
+        tokio::task::coop::cooperative(poll_fn(|context| self.poll_change(context)))
     }
 
     fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
@@ -151,6 +232,7 @@ impl<T> Clone for Receiver<T> {
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
+        self.unregister();
         self.channel.receivers.fetch_sub(1, SeqCst);
     }
 }
@@ -177,6 +259,54 @@ mod tests {
         Suite::test_watch_wait_loop_pattern().await;
         Suite::test_watch_multiple_receivers().await;
         Suite::test_watch_subscribe().await;
+    }
+
+    /// Counts how often it is woken.
+    #[derive(Default)]
+    struct Task(AtomicUsize);
+
+    impl std::task::Wake for Task {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, SeqCst);
+        }
+    }
+
+    fn wait(receiver: &mut Receiver<u32>) -> Arc<Task> {
+        let task = Arc::<Task>::default();
+        let waker = Waker::from(Arc::clone(&task));
+        assert!(
+            receiver
+                .poll_change(&Context::from_waker(&waker))
+                .is_pending()
+        );
+        task
+    }
+
+    #[test]
+    fn a_change_wakes_the_latest_task_of_every_receiver() {
+        let (sender, receiver) = ReplicaWatch::channel(0);
+        let mut receivers = vec![receiver; 5];
+        let earlier: Vec<_> = receivers.iter_mut().map(wait).collect();
+        let latest: Vec<_> = receivers.iter_mut().map(wait).collect();
+        sender.send(1).unwrap();
+        assert!(earlier.iter().all(|task| task.0.load(SeqCst) == 0));
+        assert!(latest.iter().all(|task| task.0.load(SeqCst) == 1));
+    }
+
+    #[test]
+    fn a_dropped_receiver_frees_only_its_own_slot() {
+        let (sender, mut outdated) = ReplicaWatch::channel(0);
+        wait(&mut outdated);
+        sender.send(1).unwrap();
+        let mut current = sender.subscribe();
+        let task = wait(&mut current);
+        drop(outdated);
+        for _ in 0..10 {
+            wait(&mut sender.subscribe());
+        }
+        assert!(sender.0.waiters.lock().more.is_empty());
+        drop(sender);
+        assert_eq!(task.0.load(SeqCst), 1);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,8 +12,10 @@
 //! Invariant: the request stream is dropped together with the reply stream. Otherwise it would keep
 //! holding openraft's stream mutex and stall replication to the replica.
 
-use std::future::ready;
+use std::collections::VecDeque;
+use std::future::{poll_fn, ready};
 use std::pin::Pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use floe_env::timer_deadline;
@@ -21,8 +23,8 @@ use floe_journal::{LogKind, ReadError};
 use floe_model::{LogId, LogIndex, Term};
 use floe_record::Entry;
 use floe_rpc::PeerLink;
-use futures::future::{BoxFuture, FutureExt as _};
-use futures::stream::{FuturesOrdered, Peekable, Stream, StreamExt as _};
+use futures::future::{BoxFuture, FutureExt as _, OptionFuture};
+use futures::stream::{Peekable, Stream, StreamExt as _};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use tokio::time::Sleep;
 
@@ -80,7 +82,8 @@ impl AppendRead {
 /// One pipelined stream.
 pub(super) struct Appends<S: Stream> {
     input: Peekable<S>,
-    in_flight: FuturesOrdered<BoxFuture<'static, Reply>>,
+    /// The awaited replies, oldest first. Only the first is polled, so the appends of the others must already be queued.
+    in_flight: VecDeque<BoxFuture<'static, Reply>>,
     link: Option<PeerLink>,
     open: bool,
     /// A delayed append that has no entries and only advances the commit position. If new entries are sent first, they
@@ -101,7 +104,7 @@ where
     pub(super) fn new(input: S) -> Self {
         Self {
             input: input.peekable(),
-            in_flight: FuturesOrdered::new(),
+            in_flight: VecDeque::new(),
             link: None,
             open: true,
             commit: None,
@@ -126,11 +129,15 @@ where
             let has_room = self.in_flight.len() < WINDOW;
             tokio::select! {
                 biased;
-                Some(reply) = self.in_flight.next(), if !self.in_flight.is_empty() => {
+                Some(reply) = OptionFuture::from(self.in_flight.front_mut()) => {
+                    drop(self.in_flight.pop_front());
                     return Some(reply);
                 }
                 request = self.input.next(), if self.open && has_room && self.reading.is_none() => match request {
-                    Some(request) => self.take(client, &link, request),
+                    Some(request) => {
+                        let is_alone = self.is_last().await;
+                        self.take(client, &link, request, is_alone);
+                    }
                     None => self.open = false,
                 },
                 chunk = chunk_of(&mut self.reading), if self.reading.is_some() => match chunk {
@@ -148,18 +155,18 @@ where
         }
     }
 
+    /// Handles one request. `is_alone` says that openraft's stream has no other, so the request is a heartbeat or a probe
+    /// for the end of the follower's log.
     fn take(
         &mut self,
         client: &ReplicaClient,
         link: &PeerLink,
         request: AppendEntriesRequest<Types>,
+        is_alone: bool,
     ) {
         // The new request carries the newest commit position, so discard any delayed append that only carries an older
         // commit position.
         self.commit = None;
-        // If openraft's request stream contains only this request, the request is a heartbeat or a probe for the end of
-        // the follower's log.
-        let is_alone = self.is_last();
         let mut append = Append {
             prev: request.prev_log_id.as_ref().map(from_raft),
             commit: request.leader_commit.as_ref().map(from_raft),
@@ -271,9 +278,14 @@ where
     }
 
     /// Whether the request stream has ended after the request that was just taken.
-    fn is_last(&mut self) -> bool {
-        let next = Pin::new(&mut self.input).peek().now_or_never();
-        next.is_some_and(|next| next.is_none())
+    ///
+    /// This never waits. It polls with the task's own waker, so that the stream's channels keep their registrations.
+    async fn is_last(&mut self) -> bool {
+        poll_fn(|context| {
+            let next = Pin::new(&mut self.input).poll_peek(context);
+            Poll::Ready(matches!(next, Poll::Ready(None)))
+        })
+        .await
     }
 
     fn send(&mut self, client: &ReplicaClient, link: &PeerLink, append: Append) {
