@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use floe_env::Clock;
 use floe_journal::LogKind;
 use floe_model::{LogId, NodeId, RaftGroupId, ReplicaId, Term};
@@ -41,7 +40,9 @@ use super::acknowledged::Acknowledgements;
 use super::group_tasks::disk_patience;
 use super::layout;
 use super::log_store::LogStore;
-use super::type_config::{RaftLogId, RaftVote, ReplicaLocation, Types, from_raft, to_raft};
+use super::type_config::{
+    RaftLogId, RaftVote, ReplicaLocation, SnapshotBytes, Types, from_raft, to_raft,
+};
 use crate::links::Links;
 use crate::liveness::QuorumRole;
 use crate::readers::Readers;
@@ -342,7 +343,7 @@ impl ReplicaClient {
     async fn send_snapshot(
         &self,
         vote: &RaftVote,
-        snapshot: SnapshotOf<Types, Bytes>,
+        snapshot: SnapshotOf<Types, SnapshotBytes>,
     ) -> RpcResult<RaftVote> {
         let Some(last_log_id) = snapshot.meta.last_log_id.as_ref().map(from_raft) else {
             return Err(unreachable(&AnyError::error("empty snapshot")));
@@ -393,7 +394,7 @@ impl ReplicaClient {
 }
 
 impl RaftNetworkV2<Types> for ReplicaClient {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotBytes;
 
     async fn append_entries(
         &mut self,
@@ -451,7 +452,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
     async fn full_snapshot(
         &mut self,
         vote: RaftVote,
-        snapshot: SnapshotOf<Types, Bytes>,
+        snapshot: SnapshotOf<Types, SnapshotBytes>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {

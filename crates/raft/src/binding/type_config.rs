@@ -52,6 +52,10 @@ pub(crate) type RaftVote = VoteOf<Types>;
 pub(crate) type RaftMembership = openraft::Membership<u64, ReplicaLocation>;
 pub(crate) type StoredMembership = StoredMembershipOf<Types>;
 
+/// The encoded state in a snapshot. It is boxed, because a snapshot is openraft's largest command, and so sets the size of
+/// each of the 4,096 slots in a replica's command queue.
+pub(crate) type SnapshotBytes = Box<Bytes>;
+
 /// The node and disk of a replica. They are fixed when the replica is added to a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplicaLocation {

@@ -181,7 +181,8 @@ impl PeerService {
             last_log_id: Some(to_raft(chunk.last_log_id)),
             last_membership: state.membership,
         };
-        let snapshot = SnapshotOf::<Types, bytes::Bytes> { meta, snapshot };
+        let snapshot = Box::new(snapshot);
+        let snapshot = SnapshotOf::<Types, _> { meta, snapshot };
         let term = vote.leader_id.term;
         let pause = replica.pause_direct_appends().await;
         let install = replica.raft.install_full_snapshot(vote, snapshot);

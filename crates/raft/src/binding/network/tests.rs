@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use bytes::Bytes;
 use floe_env::{Env, Rng, SimVfs};
 use floe_journal::{Journal, RaftGroupLog};
 use floe_model::{Incarnation, NodeId, NodeUuid};
