@@ -120,6 +120,9 @@ impl NodeTemplate {
         // The journal is small, so that segments roll over and the filesystem can be filled.
         put("journal_size = \"64 MiB\"\njournal_segment_size = \"16 MiB\"".to_owned());
         put("partition_segment_size = \"1 MiB\"\ndisk_reserve = \"0 MiB\"".to_owned());
+        // The nodes write almost all, some and almost none of their entries only to the segments.
+        let threshold = ["256 KiB", "0 B", "512 B"][node as usize % 3];
+        put(format!("write_through_size = \"{threshold}\""));
         put("\n[limits]\ntail_memory = \"64 MiB\"".to_owned());
         text
     }

@@ -4,6 +4,7 @@
 //! The disk, the address and the clock skew persist across restarts.
 
 pub mod calendar;
+mod checkpoint;
 mod volume;
 
 use std::path::{Path, PathBuf};
@@ -200,7 +201,14 @@ impl Server {
             tracing::warn!(node = self.node_id, %error, "not stopped cleanly");
         }
         gateway.shutdown().await;
+        self.count_writes();
         self.life.lock().broker = None;
+    }
+
+    /// Adds what the process has written only once to the effects of the run. Call this when either of them ends.
+    pub fn count_writes(&self) {
+        let size_bytes = self.broker().map_or(0, |it| it.bytes_written_once());
+        self.signals.count_effect("bytes-written-once", size_bytes);
     }
 
     /// Starts the node and its Kafka gateway, in the same order as the binary.
@@ -250,6 +258,7 @@ impl Server {
     /// do not reach the disk.
     pub fn crash_disk(&self, plan: CrashPlan) {
         self.vfs.crash(plan);
+        self.count_writes();
         let mut life = self.life.lock();
         life.broker = None;
         life.has_bad_disk = false;
@@ -456,7 +465,7 @@ impl Server {
             checkpoint_interval_ms: 2_000,
             ..JournalConfig::new(data_dir)
         };
-        self.limits.apply(&mut config);
+        self.limits.apply(&mut config, &self.rng);
         config
     }
 }

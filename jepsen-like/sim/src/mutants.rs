@@ -56,6 +56,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "checksum-unchecked" "index-shifted" "disk-full-swallowed" "snapshot-not-durable"
         "retention-greedy" "truncation-lost" "direct-append-unsynced"
         "direct-append-unreported"
+        "reference-unsynced" "marker-ignored" "referenced-trimmed" "truncated-bytes-kept"
         "newest-cleaned" "tombstone-early" "compacted-not-sent" "rewrite-unsynced" "gap-ends-fetch"
         "purged-uncompacted" "stale-segments-kept"
         "ack-before-quorum" "uncommitted-read" "watermark-regresses" "applied-twice"

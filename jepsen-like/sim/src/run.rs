@@ -107,6 +107,7 @@ impl Run {
         if let Some(doubt) = stage.oracle.doubt() {
             book.doubt(doubt);
         }
+        stage.servers.iter().for_each(Server::count_writes);
         let mut verdict = Verdict::of(self.seed, &book, stage.nemesis.landed())?;
         (verdict.scenario, verdict.effects) = (self.plan.scenario, stage.signals.effects());
         Ok(verdict)

@@ -82,6 +82,12 @@ impl Broker {
         self.features.responses.of(kind).wait(bytes).await
     }
 
+    /// The bytes of entries that this process has written only to their segment, and not to the journal.
+    #[must_use]
+    pub fn bytes_written_once(&self) -> u64 {
+        self.core().journal.metrics().bytes_written_once
+    }
+
     /// All metrics of the node, in the OpenMetrics text format.
     #[must_use]
     pub fn metrics_text(&self) -> String {

@@ -9,7 +9,7 @@ use floe_broker::api::{ConfigEdit, Intent};
 use floe_model::{GroupName, Level, Offset};
 use floe_rpc::{FetchOffsets, KeySelection, Latest, PartitionKey, UpgradeCluster};
 
-use crate::harness::{Cluster, PATIENCE, eventually, read_all, topic_name};
+use crate::harness::{Cluster, PATIENCE, batch, eventually, read_all, topic_name};
 
 /// Three nodes of commit 0ba6233 that were stopped: three topics, and a group of each kind.
 const FORMAT_1: &[u8] = include_bytes!("format-1.tar.zst");
@@ -25,6 +25,8 @@ const FORMAT_6: &[u8] = include_bytes!("format-6.tar.zst");
 const FORMAT_7: &[u8] = include_bytes!("format-7.tar.zst");
 /// Three stopped nodes of commit c4f3d6b: a topic with its own settings, which is in a metadata snapshot.
 const FORMAT_10: &[u8] = include_bytes!("format-10.tar.zst");
+/// Three stopped nodes of commit a82d3a6: a topic that allows batches of 16 MiB, with an active segment.
+const FORMAT_11: &[u8] = include_bytes!("format-11.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -105,6 +107,49 @@ fn table_key(cluster: &Cluster) -> PartitionKey {
         topic_id: topic.topic_id,
         partition: topic.partitions[0].index,
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_11_open_whole_and_write_once_only_after_an_upgrade() {
+    let mut cluster = Cluster::start_on(unpacked(FORMAT_11), 3, |config| {
+        with_small_journal(config);
+        config.journal.write_through_bytes = 0;
+    })
+    .await;
+    let (key, record) = (table_key(&cluster), batch(&["c"], None));
+    assert_eq!(cluster.broker(1).feature_level(), Level::COMPATIBILITY);
+    let nodes_writing_once = || {
+        let brokers = cluster.brokers().into_iter();
+        brokers.filter(|it| it.bytes_written_once() > 0).count()
+    };
+    for _ in 0..20 {
+        cluster.produce(key, &record).await;
+    }
+    assert_eq!(nodes_writing_once(), 0, "nodes can still go back");
+    let upgrade = UpgradeCluster {
+        without: Vec::new(),
+        is_question: false,
+    };
+    eventually("the upgrade", || async {
+        let broker = cluster.broker(1);
+        broker.upgrade_cluster(upgrade.clone()).await.is_ok()
+    })
+    .await;
+    eventually("all nodes to write once", || async {
+        cluster.produce(key, &record).await;
+        nodes_writing_once() == 3
+    })
+    .await;
+    let last = cluster.produce(key, &record).await;
+    for id in cluster.ids() {
+        cluster.kill_node(id).await;
+        cluster.start_node(id).await;
+    }
+    cluster.ready().await;
+    let values = ["a", "b"].into_iter().chain(std::iter::repeat("c"));
+    let expected = (0..=last.0).map(Offset).zip(values.map(str::to_owned));
+    assert_eq!(read_all(&cluster, key).await, expected.collect::<Vec<_>>());
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

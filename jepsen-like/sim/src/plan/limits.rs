@@ -16,6 +16,8 @@ const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 /// The idle time after which a producer may be evicted. No client retries a batch for this long under one leader.
 const PRODUCER_IDLE: Duration = Duration::from_secs(15);
+/// These thresholds are near the sizes of ordinary entries, so that a replica often switches between both ways of writing.
+const WRITE_THROUGH_BYTES: &[u64] = &[0, 200, 300, 500, KIB, 4 * KIB];
 
 /// The limits of every node in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +33,8 @@ pub struct Limits {
     pub journal_segments: u64,
     /// One partition segment.
     pub partition_segment_bytes: u64,
+    /// Whether nodes write some entries only to their segment.
+    pub writes_through: bool,
     /// Produce requests in progress.
     pub produce_bytes: u64,
     /// Unacknowledged bytes of replica recovery to one peer.
@@ -65,6 +69,7 @@ impl Default for Limits {
             journal_segment_bytes: 512 * KIB,
             journal_segments: 8,
             partition_segment_bytes: 128 * KIB,
+            writes_through: false,
             produce_bytes: 64 * MIB,
             recovery_window_bytes: 16 * MIB,
             throttle_bytes_per_s: None,
@@ -86,6 +91,7 @@ impl Limits {
             // At the lowest rate, no backlog can be copied within the time limit of the liveness phase.
             throttle_bytes_per_s: pick(rng, &[None, None, Some(8 * KIB), Some(256 * KIB)]),
             recovery_window_bytes: pick(rng, &[32 * KIB, 256 * KIB, 16 * MIB]),
+            writes_through: rng.chance(0.8),
             ..Self::default()
         };
         match scenario {
@@ -115,8 +121,8 @@ impl Limits {
         (3 * self.tail_bytes).clamp(MIB, 2 * MIB)
     }
 
-    /// Sets the limits that are part of a node's configuration.
-    pub fn apply(&self, config: &mut NodeConfig) {
+    /// Sets the limits that are part of a node's configuration. Each call draws a new threshold for writing through.
+    pub fn apply(&self, config: &mut NodeConfig, rng: &Rng) {
         let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
         config.produce_bytes_max = size(self.produce_bytes);
         config.raft.recovery_window_bytes = size(self.recovery_window_bytes);
@@ -135,6 +141,10 @@ impl Limits {
             partition_segment_bytes: self.partition_segment_bytes,
             tail_bytes: self.tail_bytes,
             uncommitted_group_bytes: self.uncommitted_group_bytes,
+            write_through_bytes: match self.writes_through {
+                true => pick(rng, WRITE_THROUGH_BYTES),
+                false => u64::MAX,
+            },
             ..config.journal.clone()
         };
     }

@@ -1,7 +1,7 @@
 //! Damages log entries on the disks of stopped nodes, and runs `floe log repair` on each disk.
 //!
 //! Invariants:
-//! - A repair may report only the records of damaged entries as lost.
+//! - A repair may report only the records of damaged entries as lost, unless the damage is in the end of the log.
 //! - A record counts as lost only if every node that had it has reported it, because a gap never overrides an intact
 //!   replica.
 
@@ -135,7 +135,8 @@ pub(super) async fn repair_all(
             .iter()
             .filter(|one| one.spared != Some(server.node()))
         {
-            damaged.extend(damage(server, target, rng)?.map(|offsets| (target.group, offsets)));
+            let offsets = damage(server, target, servers.len() > 1, rng)?;
+            damaged.extend(offsets.map(|offsets| (target.group, offsets)));
         }
         let mut lost = repair(server, operator).await?;
         for (group, key) in &logs.partitions {
@@ -221,7 +222,12 @@ fn lags(
 }
 
 /// Damages an entry if the node has it in a segment. Returns the offsets that a repair may then give up.
-fn damage(server: &Server, target: &Target, rng: &Rng) -> Result<Option<Range<Offset>>, String> {
+fn damage(
+    server: &Server,
+    target: &Target,
+    has_peers: bool,
+    rng: &Rng,
+) -> Result<Option<Range<Offset>>, String> {
     let entries = stored_entries(server, target.group)?;
     let Some(entry) = entries.iter().find(|entry| entry.index == target.index) else {
         return Ok(None);
@@ -236,6 +242,8 @@ fn damage(server: &Server, target: &Target, rng: &Rng) -> Result<Option<Range<Of
     let last = entries.iter().rfind(|other| is_hit(other)).unwrap_or(entry);
     // Nothing tells where a log ended whose last entry is unreadable.
     let is_end = entries.last().is_some_and(is_hit);
+    // A replica with peers gets no gaps after its checkpoint, as with a damaged journal.
+    let is_end = is_end || (has_peers && last.index >= server.first_vital_entry(target.group));
     Ok(Some(
         first.offsets.start..if is_end { NO_END } else { last.offsets.end },
     ))

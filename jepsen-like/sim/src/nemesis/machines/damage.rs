@@ -2,7 +2,7 @@
 //!
 //! One node of such a run is fragile: its disk may be replaced, and its votes and log ends may be damaged. Floe must
 //! lose nothing and need no operator, because of these invariants:
-//! - The other nodes keep their votes and log ends.
+//! - The other nodes keep their votes and log ends, which include written-through entries that no checkpoint covers.
 //! - An entry is damaged on one of them only if the other one has it, and has never had it damaged.
 
 use std::ops::Range;
@@ -102,6 +102,9 @@ impl Machines {
         let (indexes, needed) = match kind {
             FileKind::Segment => {
                 let indexes = indexes_in(contents, &bytes);
+                if indexes.end > self.server(node).first_vital_entry(group).0 {
+                    return false;
+                }
                 (indexes.clone(), Some(indexes.end))
             }
             // These files stand for all entries before them.
