@@ -226,7 +226,7 @@ async fn a_topic_made_by_an_attempt_of_unknown_outcome_is_not_reported_as_existi
 }
 
 #[tokio::test]
-async fn a_missing_topic_is_not_found_by_everybody() {
+async fn every_api_reports_a_missing_topic_as_not_found() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     let admin = client.admin();
