@@ -12,7 +12,7 @@ use floe_metadata::{Command, MetadataEffect};
 use floe_model::{ProducerEpoch, ProducerId};
 use floe_rpc::ProducerIdentity;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::core::Core;
 use crate::error::Error;
@@ -29,6 +29,8 @@ pub(crate) struct ProducerIds {
     core: Arc<Core>,
     /// The unused ids in the block of producer ids that this node reserved in the metadata.
     producer_ids: Arc<Mutex<Range<i64>>>,
+    /// One reservation at a time may outlive its request.
+    detached: Arc<Semaphore>,
     /// The high bits of the producer ids that this process issues: random, positive and below 2^31.
     producer_id_prefix: i64,
 }
@@ -38,6 +40,7 @@ impl ProducerIds {
         Arc::new(Self {
             core: Arc::clone(core),
             producer_ids: Arc::default(),
+            detached: Arc::new(Semaphore::new(1)),
             producer_id_prefix: 1 + core.env.rng.below((1 << 31) - 1).cast_signed(),
         })
     }
@@ -53,20 +56,26 @@ impl ProducerIds {
         let taken = self.producer_ids.lock().next();
         let id = match taken {
             Some(id) => id,
-            None => {
-                // On slow disks, the client may give up before the block is reserved. Its next attempt then finds it.
-                let (core, ids) = (Arc::clone(&self.core), Arc::clone(&self.producer_ids));
-                let (done, reserved) = oneshot::channel();
-                self.core.spawn_until_stop(async move {
-                    drop(done.send(reserve_block(&core, &ids).await));
-                });
-                reserved.await.map_err(|_| Error::ShuttingDown)??
-            }
+            None => self.reserve().await?,
         };
         Ok(ProducerIdentity {
             producer_id: ProducerId(id ^ (self.producer_id_prefix << 32)),
             producer_epoch: ProducerEpoch(0),
         })
+    }
+
+    /// On slow disks, the client may give up before the block is reserved. Its next attempt then finds it.
+    async fn reserve(&self) -> Result<i64, Error> {
+        let (core, ids) = (Arc::clone(&self.core), Arc::clone(&self.producer_ids));
+        let Ok(permit) = Arc::clone(&self.detached).try_acquire_owned() else {
+            return reserve_block(&core, &ids).await;
+        };
+        let (done, reserved) = oneshot::channel();
+        self.core.spawn_until_stop(async move {
+            let _permit = permit;
+            drop(done.send(reserve_block(&core, &ids).await));
+        });
+        reserved.await.map_err(|_| Error::ShuttingDown)?
     }
 }
 
