@@ -207,7 +207,7 @@ pub trait ClientApi {
     /// Returns the id of the topic that currently has this name. The result is up to date even if this node's
     /// metadata was stale when the request arrived.
     async fn current_topic(name: TopicName) -> Result<TopicId, Failure>;
-    /// Raises the cluster's feature level (the version of its message and file formats) to the newest level that
+    /// Raises the cluster's feature level to the newest level that
     /// all nodes support. A dry run only reports the level that each node supports.
     async fn upgrade_cluster(request: UpgradeCluster) -> Result<ClusterLevel, Failure>;
     /// Returns the problems that this node has detected in itself and in the cluster.

@@ -68,8 +68,7 @@ pub(crate) async fn run(features: Arc<Features>, ports: Vec<BoundPort>) {
             let session_ended = CancellationToken::new();
             served.metrics.connections.inc();
             let limits = ServerLimits::default();
-            let budget = &served.fetch_budget;
-            let wanted = || budget.exhausted();
+            let wanted = || served.fetch_budget.exhausted();
             let me = served.identity_now();
             let tls = served.env.net.tls(listener.client_port());
             let read_gate = features.producing.read_gate();

@@ -238,10 +238,8 @@ impl Recovery<'_> {
             // Rewrite the unsynced bytes before validating them, which makes their pages dirty. The kernel may drop
             // clean pages from the page cache between two reads, but it keeps dirty pages.
             let from = growing.map_or(0, |growing| growing.len_bytes);
-            write_back(
-                &*file,
-                from.max(self.referenced_bytes(first_index))..len_bytes,
-            )?;
+            let from = from.max(self.referenced_bytes(first_index));
+            write_back(&*file, from..len_bytes)?;
         }
         let first = read_first(&*file, self.image.id, first_index)?;
         let Some(first) = first else {

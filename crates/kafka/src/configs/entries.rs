@@ -97,7 +97,7 @@ pub(crate) fn topic_entries(cx: &RequestContext, config: &TopicConfig) -> Vec<Co
     let level = cx.broker().metadata_state().level();
     let shown = SETTINGS
         .iter()
-        // Hide the settings that the cluster's feature level (the version that all nodes support) does not
+        // Hide the settings that the cluster's feature level does not
         // allow yet, because tools write back the settings that they read.
         .filter(|setting| setting.since <= level)
         .filter(|setting| setting.effect != Effect::Retired || is_set(setting));

@@ -445,7 +445,7 @@ pub(crate) fn same_cluster(ours: &PeerIdentity, theirs: &PeerIdentity) -> Result
 
 /// Checks that this node (`ours`) may accept data from a peer node (`theirs`).
 ///
-/// Each node records a feature level (a version of the data formats) in its data directory, given here as `sealed`.
+/// Each node records a feature level in its data directory, given here as `sealed`.
 /// The releases of both nodes must support the higher of the two recorded levels, and this node must already have
 /// recorded that higher level in its own data directory.
 fn levels_fit(ours: Levels, theirs: Levels) -> Result<(), Refusal> {
