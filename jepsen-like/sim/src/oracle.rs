@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_broker::Broker;
+use floe_journal::LogKind;
 use floe_model::{NodeId, Offset, RaftGroupId, ReplicaId};
 use floe_raft::{Ballot, LogProgress, RaftGroup, RaftGroupLog, Role};
 
@@ -234,6 +235,16 @@ impl Oracle {
             }
             if let Some(before) = observed.replicas.get(&group) {
                 self.durability.check_life(group, before, &seen, book);
+                // Healing would fetch a missing state from a peer, and so hide that it was never written.
+                if seen.progress.start != before.progress.start
+                    && !server.was_damaged()
+                    && seen.lacks_start_state()
+                {
+                    book.trouble(format!(
+                        "{group} on {} has no state for the start of its log",
+                        server.name()
+                    ));
+                }
             }
             observed.replicas.insert(group, seen);
         }
@@ -284,6 +295,12 @@ fn note_committed(
 }
 
 impl ObservedReplica {
+    fn lacks_start_state(&self) -> bool {
+        self.log.kind() == LogKind::Data
+            && self.progress.start.is_some()
+            && self.log.state_at_log_start().is_none()
+    }
+
     fn of(server: &Server, raft: &RaftGroup) -> Self {
         Self {
             node: server.node_id(),
