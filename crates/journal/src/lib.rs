@@ -37,7 +37,6 @@ mod segment;
 mod shared;
 mod tools;
 mod wal;
-mod write_through;
 
 pub use compacted::cleaner::{CleanerPass, CleanerRequest, CleanerStep};
 pub use compacted::status::{CompactionStatus, DirtyRange, FinishedPass};

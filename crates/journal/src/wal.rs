@@ -11,4 +11,5 @@ pub(crate) mod prewriter;
 pub(crate) mod queue;
 pub(crate) mod space;
 pub(crate) mod sync_latency;
+pub(crate) mod write_through;
 pub(crate) mod writer;

@@ -31,8 +31,8 @@ use crate::segment::reader::{ScanError, scan};
 use crate::segment::sparse_index::{IndexPoint, IndexWalk, SparseIndex};
 use crate::segment::state_file;
 use crate::shared::Node;
-use crate::write_through::preparation::trim;
-use crate::write_through::state::Prerequisite;
+use crate::wal::write_through::preparation::trim;
+use crate::wal::write_through::state::Prerequisite;
 
 /// The outcome of one write step for a group.
 #[derive(Default)]

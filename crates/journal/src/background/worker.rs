@@ -28,7 +28,7 @@ use crate::compacted::removal::remove_unused;
 use crate::io_failure::IoFailure;
 use crate::node_meta::NodeMeta;
 use crate::shared::Node;
-use crate::write_through::preparation::prepare;
+use crate::wal::write_through::preparation::prepare;
 
 /// The longest time that applied entries wait to be batched into a larger write. The effective
 /// value is capped at half the checkpoint interval.

@@ -28,7 +28,7 @@ use crate::log::position::LogPosition;
 use crate::log::state::LogState;
 use crate::log::tail::TailSlot;
 use crate::segment::format::{FileKind, file_name};
-use crate::write_through::state::{Excess, Journaled};
+use crate::wal::write_through::state::{Excess, Journaled};
 use crate::{Damage, LogKind, OpenError};
 
 /// How often an entry is read from a segment before it counts as unreadable.

@@ -25,7 +25,7 @@ use crate::log::state::LogState;
 use crate::shared::Node;
 use crate::wal::frame::FRAME_HEADER_BYTES;
 use crate::wal::queue::{FrameBody, QueuedFrame};
-use crate::write_through::state::Journaled;
+use crate::wal::write_through::state::Journaled;
 use crate::{AppendError, Damage, LogKind, OnDurable};
 
 /// The in-memory state of one group, shared by its handles and the I/O threads.

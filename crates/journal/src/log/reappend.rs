@@ -11,7 +11,7 @@ use crate::log::state::LogState;
 use crate::log::tail::TailSlot;
 use crate::shared::Node;
 use crate::wal::queue::{FrameBody, QueuedFrame};
-use crate::write_through::state::Journaled;
+use crate::wal::write_through::state::Journaled;
 
 impl RaftGroupCore {
     /// Appends the unapplied entries held by journal segments up to `seg_seq` to the journal again,

@@ -26,7 +26,7 @@ use crate::log::tail::{Tail, TailSlot};
 use crate::log::term_index::TermIndex;
 use crate::segment::cache_use::CacheUse;
 use crate::segment::list::{Roll, SegmentList};
-use crate::write_through::state::{Prerequisite, WriteThrough};
+use crate::wal::write_through::state::{Prerequisite, WriteThrough};
 use crate::{AppendError, Damage, JournalConfig, LogKind};
 
 /// The default number of bytes of entries that are applied between two snapshots of the state machine. This bounds

@@ -13,7 +13,7 @@ use floe_model::{LogIndex, Offset};
 use floe_record::Entry;
 
 use crate::log::position::LogPosition;
-use crate::write_through::state::Journaled;
+use crate::wal::write_through::state::Journaled;
 
 /// The estimated memory overhead per entry: the slot, the `Entry` struct and its vector of batches.
 const SLOT_OVERHEAD_BYTES: u64 = 256;

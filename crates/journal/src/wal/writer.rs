@@ -2,7 +2,7 @@
 //!
 //! It takes the queued frames, writes them as one bundle with one sync, and then runs their
 //! callbacks. It never waits for more frames: the next bundle fills while the current one is
-//! written. Large entries are first [written through](crate::write_through) to their segments.
+//! written. Large entries are first [written through](crate::wal::write_through) to their segments.
 //!
 //! Invariants:
 //! - At most one bundle is in flight, and its callbacks run only after the write is durable.
@@ -31,7 +31,7 @@ use crate::wal::file_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
 use crate::wal::pace::Pace;
 use crate::wal::queue::{FrameBody, QueuedFrame};
 use crate::wal::space::{FreeSegment, SealedSegment};
-use crate::write_through::round::Rounds;
+use crate::wal::write_through::round::Rounds;
 use crate::{StoreError, SyncReceipt};
 
 /// Largest bundle, unless one frame is larger.

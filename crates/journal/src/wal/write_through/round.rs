@@ -18,8 +18,8 @@ use crate::shared::Node;
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::frame::{REFERENCE_BYTES, SegmentPosition};
 use crate::wal::queue::{FrameBody, QueuedFrame};
-use crate::write_through::state::{Cursor, Excess, Journaled};
-use crate::write_through::write::{SegmentWrite, write_all};
+use crate::wal::write_through::state::{Cursor, Excess, Journaled};
+use crate::wal::write_through::write::{SegmentWrite, write_all};
 
 /// The most threads that write in one round, including the journal writer.
 const THREADS_MAX: usize = 8;

@@ -14,7 +14,7 @@ use crate::log::core::RaftGroupCore;
 use crate::log::state::LogState;
 use crate::segment::format::{FileKind, file_name};
 use crate::shared::Node;
-use crate::write_through::state::Excess;
+use crate::wal::write_through::state::Excess;
 
 /// Takes one step towards an active segment that entries may be written through to. Returns whether another step can
 /// follow now. If the segment is not prepared in the end, the journal writer asks again.
