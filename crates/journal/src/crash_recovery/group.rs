@@ -79,7 +79,7 @@ impl<'a> SlotFiles<'a> {
     }
 }
 
-fn read_entry(file: &dyn VfsFile, locator: &Locator) -> io::Result<Option<Entry>> {
+pub(super) fn read_entry(file: &dyn VfsFile, locator: &Locator) -> io::Result<Option<Entry>> {
     let bytes = file.read_vec(locator.len as usize, locator.position)?;
     let decoded = Entry::decode(&Bytes::from(bytes))
         .ok()

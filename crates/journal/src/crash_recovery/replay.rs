@@ -219,6 +219,12 @@ impl RaftGroupReplay {
         self.entries.values().rfind(|it| it.segment.is_some())
     }
 
+    /// The entries before this index are known to be committed and synced in the group's segments.
+    pub(crate) fn settled_end(&self) -> LogIndex {
+        let referenced = self.last_reference().map_or(0, |it| it.id.index.next().0);
+        LogIndex(referenced.min(self.image.applied)).max(self.image.synced.next_index())
+    }
+
     fn add(&mut self, locator: Locator) {
         let (image, index) = (&self.image, locator.id.index);
         if index >= image.start.next_index().max(image.synced.next_index()) {

@@ -10,6 +10,7 @@
 //!   journal refers to them.
 
 mod closed;
+mod holes;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -272,7 +273,7 @@ impl Recovery<'_> {
             self.push(meta);
             return Ok(true);
         }
-        let whole = self.scan_rest(&file, &mut meta, len_bytes)?;
+        let whole = self.scan_past_holes(&file, &mut meta, len_bytes)?;
         if must_be_whole && !whole {
             let position = meta.len_bytes;
             self.push(meta);
@@ -351,12 +352,16 @@ impl Recovery<'_> {
         let is_marked = self.marked == Some(meta.first.next_index());
         let mut broken = false;
         let range = meta.len_bytes..len_bytes;
+        // Below this index, an entry differs from the journal only if a repair has given it a gap.
+        let settled_end = self.replay.settled_end();
         let scanned = scan(&**file, range, |entry, _| {
             let last_term = meta.end.id.map_or(entry.term, |id| id.term);
             let continues = entry.index == meta.end.next_index()
                 && entry.term >= last_term
                 && entry.verify_offsets(meta.end.next_offset).is_ok();
-            if !continues || (is_marked && !self.replay.is_committed(&entry)) {
+            if !continues
+                || (is_marked && entry.index >= settled_end && !self.replay.is_committed(&entry))
+            {
                 broken = true;
                 return ControlFlow::Break(());
             }

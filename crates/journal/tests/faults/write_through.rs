@@ -197,6 +197,37 @@ fn a_repair_keeps_the_entries_behind_a_damaged_header() {
 }
 
 #[test]
+fn a_flipped_bit_in_a_committed_entry_costs_only_that_entry_even_before_a_checkpoint() {
+    let vfs = disk();
+    life(&vfs, async |env| {
+        drop(filled(&open(env).await, 20, 20).await)
+    });
+    vfs.crash(CrashPlan::Process);
+    let entry_bytes = replicated_entry(0, LARGE_BYTES).encoded_len() as u64;
+    assert!(vfs.flip_bit(Path::new(SEGMENT), 11 * entry_bytes, 1));
+    life(&vfs.snapshot(), async |env| {
+        let journal = open(env).await;
+        let log = journal.group(GROUP).unwrap();
+        assert_eq!((log.is_damaged(), log.last_log_id()), (None, Some(id(19))));
+    });
+    life(&vfs, async |env| {
+        let dir = Path::new("/data");
+        let damages = repair::inspect(dir, env).await.unwrap().damages;
+        let plan = repair::LogPlan {
+            gaps: repair::GapPolicy::InSegments,
+            ..Default::default()
+        };
+        let repaired = repair::repair_with(dir, env, damages, [(GROUP, plan)].into());
+        let given_up = repaired.await.unwrap().remove(0);
+        assert_eq!((given_up.gaps.len(), given_up.lost_from), (1, None));
+        assert_eq!(given_up.gaps[0], Offset(10)..Offset(11));
+        let journal = open(env).await;
+        let log = journal.group(GROUP).unwrap();
+        assert!(read(&log, 19).await == replicated_entry(19, LARGE_BYTES));
+    });
+}
+
+#[test]
 fn a_repair_without_the_journal_keeps_the_entries_but_does_not_commit_them() {
     let vfs = crashed_disk();
     vfs.remove_dir_all(Path::new("/data/journal")).unwrap();

@@ -254,6 +254,7 @@ impl<'a> Planner<'a> {
             match piece {
                 Piece::Entry(entry, _)
                     if is_marked
+                        && entry.index >= self.limit
                         && (!self.unconfirmed.is_empty() || !self.replay.is_committed(&entry)) =>
                 {
                     self.unconfirmed.push(entry)

@@ -62,7 +62,7 @@ impl Mending {
             // Entries that a snapshot covers are not needed. The repair purges them.
             (LogKind::State, _) => outline.intact_states.last().copied().unwrap_or_default(),
             (LogKind::Data, GapPolicy::Never) => LogIndex(0),
-            (LogKind::Data, _) => image.synced.next_index(),
+            (LogKind::Data, _) => replay.settled_end(),
         };
         let planner = Planner::plan(vfs, dir, &outline, replay, limit)?;
         let (segments, end) = (planner.segments, planner.end);
