@@ -19,7 +19,7 @@ pub(crate) mod offsets;
 pub(crate) mod offsets_view;
 mod old_assignments;
 pub(crate) mod rebalances;
-mod recreated_topics;
+pub(crate) mod recreated_topics;
 pub(crate) mod request;
 
 use std::sync::Arc;

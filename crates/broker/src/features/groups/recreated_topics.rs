@@ -11,10 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_group::offsets::CommittedOffset;
-use floe_group::{Claim, MemberRefusal};
-use floe_model::{
-    GroupName, LeaderEpoch, MembershipKind, NodeId, Offset, RaftGroupId, Term, TopicIdPartition,
-};
+use floe_model::{GroupName, LeaderEpoch, NodeId, Offset, RaftGroupId, Term, TopicIdPartition};
 use floe_rpc::{ClusterReply, ClusterRequest};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
@@ -32,7 +29,8 @@ const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
 type LogEnds = BTreeMap<RaftGroupId, Option<Offset>>;
 
 impl Groups {
-    /// Corrects the offsets of a commit outside a transaction.
+    /// Corrects the offsets of a commit outside a transaction. If a member may have skipped records, this commits
+    /// offset 0 and makes the group rejoin.
     pub(super) async fn correct_positions(
         &self,
         coordinator: &Coordinator,
@@ -44,47 +42,6 @@ impl Groups {
         let Claimant::Member(claim) = claimant else {
             return rewind_old_positions(&self.core, coordinator, group, true, offsets).await;
         };
-        self.correct_member(coordinator, epoch, group, claim, offsets)
-            .await?;
-        Ok(())
-    }
-
-    /// Corrects the offsets of a transaction. Fails if the group has to read again what the transaction has processed.
-    pub(crate) async fn correct_staged_positions(
-        &self,
-        coordinator: &Coordinator,
-        epoch: LeaderEpoch,
-        group: &GroupName,
-        claimant: Option<&Claimant>,
-        offsets: &mut [(TopicIdPartition, CommittedOffset)],
-    ) -> Result<(), Error> {
-        let claim = match claimant {
-            Some(Claimant::Member(claim)) => Some(claim.clone()),
-            Some(Claimant::Standalone) => None,
-            None => any_classic_member(coordinator, group),
-        };
-        let Some(claim) = claim else {
-            return rewind_old_positions(&self.core, coordinator, group, false, offsets).await;
-        };
-        match self
-            .correct_member(coordinator, epoch, group, &claim, offsets)
-            .await?
-        {
-            true => Err(MemberRefusal::IllegalGeneration.into()),
-            false => Ok(()),
-        }
-    }
-
-    /// Corrects a member's offsets. If the member may have skipped records, this commits offset 0, makes the group
-    /// rejoin and returns true.
-    async fn correct_member(
-        &self,
-        coordinator: &Coordinator,
-        epoch: LeaderEpoch,
-        group: &GroupName,
-        claim: &Claim,
-        offsets: &mut [(TopicIdPartition, CommittedOffset)],
-    ) -> Result<bool, Error> {
         let suspects = self.suspect_positions(group, claim.generation, offsets);
         // A member whose position lies beyond the end learns that from its next fetch, and need not rejoin.
         rewind_old_positions(&self.core, coordinator, group, false, offsets).await?;
@@ -96,7 +53,7 @@ impl Groups {
             }
         }
         if starts.is_empty() {
-            return Ok(false);
+            return Ok(());
         }
         let member = Claimant::Member(claim.clone());
         Box::pin(self.store_corrected(coordinator, epoch, group.clone(), member, starts)).await?;
@@ -106,27 +63,13 @@ impl Groups {
         coordinator
             .mailbox
             .try_send(rejoin)
-            .map_err(|_| Error::Busy)?;
-        Ok(true)
+            .map_err(|_| Error::Busy)
     }
-}
-
-/// Stands in for the consumer of a transaction that names none. All members of a classic group share one generation.
-fn any_classic_member(coordinator: &Coordinator, group: &GroupName) -> Option<Claim> {
-    let stored = coordinator.state.lock();
-    let fence = stored
-        .fenced(group)
-        .filter(|fence| fence.kind == MembershipKind::Classic)?;
-    Some(Claim {
-        member_id: fence.members.keys().next()?.clone(),
-        instance_id: None,
-        generation: fence.generation,
-    })
 }
 
 /// Rewinds the offsets that belong to a deleted topic. If `may_be_tool`, the committer may be copying the offsets and
 /// epochs of another cluster, so an offset must have an old epoch and also lie beyond the end.
-async fn rewind_old_positions(
+pub(crate) async fn rewind_old_positions(
     core: &Core,
     coordinator: &Coordinator,
     group: &GroupName,

@@ -22,6 +22,7 @@ use crate::features::groups::lost_offsets::check_token_holder;
 use crate::features::groups::offsets::{
     COMMIT_TRIES, Claimant, committer, is_stale, kafka_commits, native_commits,
 };
+use crate::features::groups::recreated_topics::rewind_old_positions;
 
 impl Transactions {
     /// Stages offsets of a classic or KIP-848 group in the producer's transaction. With `adds_group`, the group joins
@@ -41,13 +42,10 @@ impl Transactions {
         self.core.check_serving()?;
         let (coordinator, epoch) = self.groups.coordinator_for(&group)?;
         let producer_id = producer.identity.producer_id;
+        rewind_old_positions(&self.core, &coordinator, &group, false, &mut offsets).await?;
         let number = self
             .verify_group(producer, &coordinator, adds_group)
             .await?;
-        self.groups
-            .correct_staged_positions(&coordinator, epoch, &group, member.as_ref(), &mut offsets)
-            .await
-            .map_err(kafka_refusal)?;
         let offsets = kafka_commits(&self.core, &group, offsets);
         let mut tries_left = COMMIT_TRIES;
         loop {

@@ -1,13 +1,12 @@
 //! Transactions whose topic is deleted and created again.
 
-use floe_broker::api::MemberRefusal;
 use floe_model::Offset;
 use floe_model::TransactionError::NotInTransaction;
 use floe_model::TransactionOutcome::Commit;
 
 use super::producer::{Producer, Version, committed_values, refused};
 use crate::harness::{Cluster, create_topic, key_of, topic_name};
-use crate::members::stored;
+use crate::members::{group, stored};
 use crate::recreated_topics::{assigned, kept, recreate};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -42,22 +41,23 @@ async fn version_one_continues_in_a_recreated_topic_until_the_transaction_ends()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_position_that_may_have_skipped_records_is_refused_until_the_group_has_rejoined() {
+async fn a_position_within_a_recreated_topic_is_committed_without_a_rebalance() {
     let cluster = Cluster::start(1).await;
     let old = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
     let claim = assigned(&cluster, None).await;
     kept(&cluster, &claim, old, 2).await;
     let new = recreate(&cluster).await;
-    let producer = Producer::start(&cluster, "t", Version::Two).await;
-    for member in [None, Some(claim)] {
-        let staged = producer.stage(&cluster, member, (new, 3)).await;
-        assert_eq!(staged, Err(MemberRefusal::IllegalGeneration.into()));
-        let mut all = stored(&cluster).await.into_iter();
-        assert!(all.any(|(key, one)| key == new && one.offset == Offset::ZERO));
-    }
-    let claim = assigned(&cluster, Some("a")).await;
-    for member in [None, Some(claim)] {
+    let mut producer = Producer::start(&cluster, "t", Version::Two).await;
+    for member in [None, Some(claim.clone())] {
         producer.stage(&cluster, member, (new, 3)).await.unwrap();
     }
+    let beat = cluster.broker(1).classic_heartbeat(group(), claim).await;
+    assert_eq!(beat, Ok(()));
+    producer.end(&cluster, Commit).await.unwrap();
+    floe_test_cluster::eventually("the committed position", async || {
+        let mut all = stored(&cluster).await.into_iter();
+        all.any(|(key, one)| key == new && one.offset == Offset(3))
+    })
+    .await;
     cluster.stop().await;
 }
