@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use floe_client::{AccessFault, Error, ErrorCode, ErrorKind};
+use floe_client::{AccessFault, Error, ErrorCode, ErrorKind, PartitionIndex};
 use floe_web::{Answer, Document, StatusCode};
 use serde_json::json;
 
@@ -13,6 +13,7 @@ pub(crate) struct ApiError {
     code: &'static str,
     error: String,
     next: Option<String>,
+    unavailable_partitions: Vec<PartitionIndex>,
 }
 
 impl ApiError {
@@ -22,6 +23,7 @@ impl ApiError {
             code,
             error: error.to_string(),
             next: None,
+            unavailable_partitions: Vec::new(),
         }
     }
 
@@ -41,6 +43,12 @@ impl ApiError {
     /// Appends a remark to the message.
     pub(crate) fn noting(mut self, remark: &str) -> Self {
         self.error = format!("{}; {remark}", self.error);
+        self
+    }
+
+    /// Names the partitions that could not be searched.
+    pub(crate) fn unavailable_partitions(mut self, partitions: Vec<PartitionIndex>) -> Self {
+        self.unavailable_partitions = partitions;
         self
     }
 
@@ -64,8 +72,12 @@ impl From<ApiError> for Answer {
             code,
             error,
             next,
+            unavailable_partitions,
         } = refusal;
-        let body = json!({ "code": code, "error": error, "next": next });
+        let mut body = json!({ "code": code, "error": error, "next": next });
+        if !unavailable_partitions.is_empty() {
+            body["unavailable_partitions"] = json!(unavailable_partitions);
+        }
         Document::json(status, &body).into()
     }
 }

@@ -145,7 +145,8 @@ async fn get(table: &Table, topic: &TableTopic, keys: &[Bytes]) -> Result<Docume
                 "the key was deleted, but unavailable partitions were not searched for a newer record"
             }
         };
-        return Err(ApiError::new(StatusCode::NOT_FOUND, "no_value", reason));
+        let error = ApiError::new(StatusCode::NOT_FOUND, "no_value", reason);
+        return Err(error.unavailable_partitions(unavailable_partitions));
     };
     let found = FoundRecord {
         record: RecordRow::new(&message),

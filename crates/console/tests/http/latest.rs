@@ -57,6 +57,7 @@ async fn a_key_is_read_and_a_prefix_is_listed_in_pages() {
     ] {
         let (found, refusal) = served.ask("GET", &format!("{PATH}?{query}"), "").await;
         assert_eq!((found, &refusal["code"]), (status, &code.into()), "{query}");
+        assert_eq!(refusal.get("unavailable_partitions"), None);
     }
     let (mut keys, mut after) = (Vec::new(), String::new());
     loop {

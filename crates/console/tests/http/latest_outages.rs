@@ -39,6 +39,53 @@ async fn unreplicated_table() -> (Cluster, Client, NodeId) {
     (cluster, client, host)
 }
 
+async fn start_console(cluster: &Cluster) -> (Env, Console) {
+    let (env, node) = (Env::real().unwrap(), cluster.ids()[0]);
+    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
+    let options = ConsoleOptions {
+        client_addr: cluster.client_addr(node),
+        records: true,
+        changes: false,
+        hosts: Vec::new(),
+    };
+    let console = Console::start(listener, cluster.broker(node.0), options, &env);
+    (env, console)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_http_get_of_a_deleted_key_names_an_unavailable_partition() {
+    let (mut cluster, client, host) = unreplicated_table().await;
+    let key = (0..1000)
+        .map(|n| n.to_string())
+        .find(|key| floe_client::partition_for_key(key.as_bytes(), 3) == 0)
+        .unwrap();
+    let producer = client.producer("t").build().await.unwrap();
+    for record in [
+        Record::new("v").key(key.clone()),
+        Record::tombstone(key.clone()),
+    ] {
+        producer.send(record.partition(0)).await.unwrap();
+    }
+    cluster.kill_node(host).await;
+    let (env, console) = start_console(&cluster).await;
+    let addr = console.local_addr();
+    let request = format!(
+        "GET /api/v1/topics/t/latest?key={key} HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n"
+    );
+    floe_test_cluster::eventually("a 404 that names the partition", async || {
+        let mut stream = connect(&env, addr).await;
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let (status, body) = answer(&mut stream).await;
+        let body: Value = serde_json::from_str(&body).unwrap();
+        status.contains("404")
+            && body["code"] == "no_value"
+            && body["unavailable_partitions"] == serde_json::json!([2])
+    })
+    .await;
+    console.shutdown().await;
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_get_names_an_unavailable_partition_or_fails_if_the_key_may_be_there() {
     let (mut cluster, client, host) = unreplicated_table().await;
@@ -266,15 +313,7 @@ async fn event_streams_name_an_unavailable_partition_until_it_returns() {
             .unwrap();
     }
     cluster.kill_node(host).await;
-    let (env, node) = (Env::real().unwrap(), cluster.ids()[0]);
-    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-    let options = ConsoleOptions {
-        client_addr: cluster.client_addr(node),
-        records: true,
-        changes: false,
-        hosts: Vec::new(),
-    };
-    let console = Console::start(listener, cluster.broker(node.0), options, &env);
+    let (env, console) = start_console(&cluster).await;
     let addr = console.local_addr();
     let listen = async |query: &str| {
         let mut stream = connect(&env, addr).await;
