@@ -34,6 +34,8 @@ struct Facts {
     journal: bool,
     /// The number of writes that failed for lack of space.
     refused_writes: u64,
+    /// Whether the last of those failures was recent.
+    is_refusing: bool,
 }
 
 impl Health {
@@ -89,7 +91,17 @@ impl Health {
     /// Records that a write failed for lack of space and will be retried.
     pub(crate) fn refuse_write(&self) {
         self.facts.lock().refused_writes += 1;
+        self.set_refusing(true);
         self.set_disk_full(true);
+    }
+
+    /// Whether a write has recently failed for lack of space, so that the reported free space cannot be trusted.
+    pub(crate) fn is_refusing(&self) -> bool {
+        self.facts.lock().is_refusing
+    }
+
+    pub(crate) fn set_refusing(&self, is_refusing: bool) {
+        self.facts.lock().is_refusing = is_refusing;
     }
 
     /// The total number of writes that failed for lack of space.

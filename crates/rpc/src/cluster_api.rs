@@ -100,6 +100,11 @@ pub enum ClusterRequest {
     },
     /// Asks the seed node with the lowest id to create the cluster. The receiver must support feature level 10.
     InitCluster,
+    /// Asks a leader for the committed log start offsets of partitions. The receiver must support feature level 12.
+    LogStarts {
+        /// The partitions' Raft groups.
+        groups: Vec<RaftGroupId>,
+    },
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -156,6 +161,8 @@ pub enum ClusterReply {
     ForgottenStart(Option<Incarnation>),
     /// To `InitCluster`.
     Init(InitOutcome),
+    /// To `LogStarts`: the epoch and log start offset of each partition that the receiver leads.
+    LogStarts(Vec<(RaftGroupId, LeaderEpoch, Offset)>),
 }
 
 /// A leader's confirmation that a follower is in sync and may serve consumers.
@@ -354,6 +361,17 @@ mod tests {
         assert_eq!(encoded(&ClusterRequest::InitCluster)[..], [16]);
         let exists = ClusterReply::Init(InitOutcome::Exists { member: NodeId(3) });
         assert_eq!(encoded(&exists)[..], [15, 1, 3]);
+    }
+
+    #[test]
+    fn log_starts_keep_their_wire_format() {
+        let groups = vec![RaftGroupId(7)];
+        assert_eq!(
+            encoded(&ClusterRequest::LogStarts { groups })[..],
+            [17, 1, 7]
+        );
+        let reply = ClusterReply::LogStarts(vec![(RaftGroupId(7), LeaderEpoch(0), Offset(2))]);
+        assert_eq!(encoded(&reply)[..], [16, 1, 7, 0, 4]);
     }
 
     #[test]

@@ -124,6 +124,9 @@ impl ClusterHandler for PeerRequestHandler {
                     let forgotten = witness::check(&features.lifecycle, &from, &remembered).await?;
                     Ok(ClusterReply::ForgottenStart(forgotten))
                 }
+                ClusterRequest::LogStarts { groups } => Ok(ClusterReply::LogStarts(
+                    features.retention.log_starts(&groups),
+                )),
                 ClusterRequest::InitCluster => Ok(ClusterReply::Init(
                     Box::pin(init::init_here(&features.lifecycle)).await?,
                 )),

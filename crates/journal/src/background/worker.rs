@@ -121,6 +121,7 @@ impl BackgroundWorker {
             self.refused_at = Some(now);
         }
         let is_held = self.refused_at.is_some_and(|at| now < at + SPACE_HOLD);
+        health.set_refusing(is_held);
         if let Ok(free) = self.node.vfs.available_bytes(&config.dir) {
             // Accepted entries that are still in memory will take their space whatever happens.
             let free = free.saturating_sub(self.node.budget.unwritten_bytes());

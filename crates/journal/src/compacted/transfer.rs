@@ -21,7 +21,7 @@ use crate::compacted::segment::Segment;
 use crate::compacted::segment_file::FileError;
 use crate::compacted::store::{CompactionError, SegmentSet};
 use crate::log::core::RaftGroupCore;
-use crate::{Damage, RaftGroupLog, ReadError};
+use crate::{Damage, RaftGroupLog, ReadError, StoreError};
 
 /// The sending side of a transfer. The offered files stay on disk until it is dropped.
 pub struct OutgoingSegments {
@@ -124,7 +124,7 @@ impl RaftGroupLog {
     /// `log_start`. Returns the indexes of the segments to send, or `None` if this replica's own segments suffice.
     ///
     /// # Errors
-    /// The manifest is corrupt.
+    /// The manifest is corrupt, or the disk is too full for the segments.
     pub async fn receive_offer(
         &self,
         transfer: TransferId,
@@ -154,7 +154,11 @@ impl RaftGroupLog {
         };
         let received: Vec<_> = offered.segments.iter().map(local).collect();
         let missing = (0..).zip(&received).filter(|(_, one)| one.is_none());
-        let wanted = missing.map(|(index, _)| index).collect();
+        let wanted: Vec<u32> = missing.map(|(index, _)| index).collect();
+        let len_bytes = |index: &u32| offered.segments[*index as usize].len_bytes;
+        if !self.has_space_for_compacted(wanted.iter().map(len_bytes).sum()) {
+            return Err(StoreError::Full.into());
+        }
         *incoming = Some(Incoming {
             transfer,
             offered,

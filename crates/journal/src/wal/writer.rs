@@ -21,6 +21,7 @@ use std::time::Duration;
 use floe_env::{IoMachine, Step};
 use floe_model::{LogIndex, RaftGroupId};
 
+use crate::background::checkpointer::awaits_writes;
 use crate::io_failure::IoFailure;
 use crate::metrics::Counters;
 use crate::shared::Node;
@@ -43,6 +44,8 @@ const CLOSING_BUNDLE_AFTER: Duration = Duration::from_millis(100);
 /// A safety margin for disk space that others may consume between the free space check and the
 /// write.
 const GROWTH_MARGIN_BYTES: u64 = 1 << 20;
+/// The size of a short journal file, not counting its first bundle.
+const SHORT_FILE_BYTES: u64 = 1 << 20;
 /// The pause before a write is retried on a full disk.
 const SPACE_RETRY: Duration = Duration::from_millis(200);
 
@@ -234,9 +237,14 @@ impl JournalWriter {
                 return Err(Step::IdleFor(SPACE_RETRY));
             }
         }
+        let mut limit_bytes = segment_bytes.max(padded + segment_bytes / 16);
         let segment = match self.node.space.take() {
             Ok(segment) => segment,
-            Err(slot) => self.make_segment(slot)?,
+            Err(slot) if self.needs_short_file() => {
+                limit_bytes = padded + SHORT_FILE_BYTES;
+                self.make_segment(slot, limit_bytes + GROWTH_MARGIN_BYTES)?
+            }
+            Err(slot) => self.make_segment(slot, segment_bytes)?,
         };
         let path = self.node.space.path(segment.slot);
         self.node.write_mode.note(&path, segment.direct);
@@ -246,7 +254,7 @@ impl JournalWriter {
             seg_seq,
             segment,
             used_bytes: 0,
-            limit_bytes: segment_bytes.max(padded + segment_bytes / 16),
+            limit_bytes,
             entries: BTreeMap::new(),
         };
         if let Some(full) = self.current.replace(next) {
@@ -277,13 +285,23 @@ impl JournalWriter {
         free.map_or(true, |free| free >= padded + GROWTH_MARGIN_BYTES)
     }
 
+    /// Whether a whole journal file does not fit on the disk, and a checkpoint cannot free one either. The changes that
+    /// free disk space must still be written, also after a restart, which always begins a new file.
+    fn needs_short_file(&self) -> bool {
+        let node = &self.node;
+        let free = node.vfs.available_bytes(node.space.dir());
+        free.is_ok_and(|free| free < node.config.journal_segment_bytes)
+            && node.health.is_disk_full()
+            && awaits_writes(node)
+    }
+
     /// Creates a journal file without preallocating it. This happens at the first startup and when
     /// the free pool is empty.
-    fn make_segment(&self, slot: u32) -> Result<FreeSegment, Step> {
+    fn make_segment(&self, slot: u32, needed_bytes: u64) -> Result<FreeSegment, Step> {
         let node = &self.node;
         let path = node.space.path(slot);
         let made = node.vfs.available_bytes(node.space.dir()).and_then(|free| {
-            if free < node.config.journal_segment_bytes {
+            if free < needed_bytes {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             let (file, direct) = open_for_writing(&*node.vfs, &path)?;

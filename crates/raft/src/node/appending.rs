@@ -203,7 +203,12 @@ fn has_capacity(core: &NodeCore, replica: &Replica, request: &AppendEntries) -> 
         return true;
     }
     if matches!(*core.store_status.borrow(), StoreStatus::Full { .. }) {
-        return log.has_space_for_replicated(request.size_bytes() as u64);
+        let bytes = request.size_bytes() as u64;
+        let is_command = |entry: &WireEntry| entry.0.batches().is_empty();
+        return match request.entries.iter().all(is_command) {
+            true => log.has_space_for_replicated(bytes),
+            false => log.has_space_for_replicated_records(bytes),
+        };
     }
     let end = request.entries.last().map_or(0, |entry| entry.0.index.0);
     let is_recovery = request

@@ -3,7 +3,7 @@
 //! The sender's term is not checked. Compacted segments hold only committed records, so those of a deposed leader are
 //! as valid as those of the current one.
 
-use floe_journal::{CompactionError, RaftGroupLog, SegmentChunk, StoreStatus};
+use floe_journal::{CompactionError, RaftGroupLog, SegmentChunk, StoreError};
 use floe_rpc::{CompactedReply, CompactedStep, CompactedTransfer};
 
 use super::core::NodeCore;
@@ -11,16 +11,15 @@ use super::core::NodeCore;
 /// Performs one step of a transfer.
 pub(super) async fn receive(core: &NodeCore, request: CompactedTransfer) -> CompactedReply {
     let replica = core.addressed_replica(&request.route);
-    let is_full = matches!(
-        *core.store_status.borrow(),
-        StoreStatus::Full { disk: true, .. }
-    );
-    let Some(replica) = replica.filter(|replica| !is_full && !replica.is_stopped()) else {
+    let Some(replica) = replica.filter(|replica| !replica.is_stopped()) else {
         return CompactedReply::Failed;
     };
     let group = request.route.group;
     store(&replica.log, request).await.unwrap_or_else(|error| {
-        tracing::warn!(%group, %error, "could not store the leader's compacted segments");
+        // The leader retries twice a second, and a full disk is reported elsewhere.
+        if !matches!(error, CompactionError::Store(StoreError::Full)) {
+            tracing::warn!(%group, %error, "could not store the leader's compacted segments");
+        }
         CompactedReply::Failed
     })
 }
@@ -43,6 +42,9 @@ async fn store(
             offset_bytes,
             data,
         } => {
+            if !log.has_space_for_snapshot(data.0.len() as u64) {
+                return Err(StoreError::Full.into());
+            }
             let chunk = SegmentChunk {
                 segment,
                 position: offset_bytes,

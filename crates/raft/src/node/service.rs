@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use floe_journal::StoreStatus;
 use floe_model::{LeaderEpoch, RaftGroupId};
 use floe_rpc::{
     AgreeLeaderless, AgreeLeaderlessReply, AppendEntries, AppendReply, Beat, BeatReply,
@@ -157,7 +156,7 @@ impl PeerService {
         };
         let (group, sender) = (chunk.route.group, self.peer.node_id);
         let unchecked = !self.core.liveness.lock().may_accept_from(group, sender);
-        let full = matches!(*self.core.store_status.borrow(), StoreStatus::Full { .. });
+        let full = !replica.log.has_space_for_snapshot(chunk.total_bytes);
         if unchecked || full || replica.is_stopped() || replica.signals.restraint.is_held() {
             return SnapshotReply::Failed;
         }

@@ -65,6 +65,8 @@ pub(crate) struct TestCluster {
     pub(crate) cuts: Cuts,
     pub(crate) disks: BTreeMap<NodeId, StuckDisk>,
     pub(crate) config: fn(NodeId) -> RaftConfig,
+    /// Applies to the nodes that start from now on.
+    pub(crate) disk_reserve_bytes: u64,
     dirs: BTreeMap<NodeId, TempDir>,
     /// Of stopped nodes, too.
     ports: BTreeMap<NodeId, ReservedPort>,
@@ -82,6 +84,7 @@ impl TestCluster {
             cuts: Cuts::default(),
             disks: BTreeMap::new(),
             config,
+            disk_reserve_bytes: 0,
             dirs: BTreeMap::new(),
             ports: BTreeMap::new(),
             uuids: BTreeMap::new(),
@@ -111,7 +114,7 @@ impl TestCluster {
             journal_segment_bytes: 4 << 20,
             partition_segment_bytes: 64 << 10,
             prewrite: false,
-            disk_reserve_bytes: 0,
+            disk_reserve_bytes: self.disk_reserve_bytes,
             // Only what is synced may be dropped.
             checkpoint_interval_ms: 200,
             ..JournalConfig::new(self.dirs[&id].path())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use floe_journal::LogKind;
+use floe_journal::{LogKind, StoreStatus};
 use floe_model::{LeaderEpoch, LogIndex, NodeId, Offset, RaftGroupId};
 use floe_raft::{OnFullDisk, Proposal, ProposeError, RaftConfig, RaftGroup};
 use floe_record::{BatchBuilder, Compression, Record, StampedBatch};
@@ -255,6 +255,47 @@ async fn a_follower_whose_disk_hangs_does_not_acknowledge_a_snapshot() {
     cluster.disks[&hung].release();
     let caught_up = || (acknowledged() >= end).then_some(());
     until("the follower to acknowledge all entries", caught_up).await;
+    cluster.shutdown();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_with_a_full_disk_installs_a_snapshot() {
+    const LOCAL: RaftGroupId = RaftGroupId(1001);
+    let mut cluster = TestCluster::start(3).await;
+    let machines = cluster.open(GROUP, LogKind::Data).await;
+    cluster.propose(GROUP, "first").await;
+    for machine in machines.values() {
+        until("all to have it", || machine.has("first").then_some(())).await;
+    }
+    let (leader, epoch) = cluster.leader(GROUP).await;
+    let full = machines.keys().copied().find(|&id| id != leader).unwrap();
+    cluster.stop(full).await;
+    let group = cluster.group(leader, GROUP);
+    fill(&group, epoch).await;
+    for &node in cluster.nodes.keys() {
+        trim(&cluster.group(node, GROUP)).await;
+    }
+
+    cluster.disk_reserve_bytes = 1 << 60;
+    cluster.start_node(full).await;
+    cluster.connect();
+    // A store checks its free space only when it has something to write.
+    let mut spec = cluster.spec(LOCAL, full, LogKind::Data);
+    spec.founders.retain(|voter| voter.node_id == full);
+    cluster.open_spec(full, spec).await;
+    cluster.propose(LOCAL, "local").await;
+    let status = cluster.nodes[&full].journal.status();
+    let is_full = || matches!(*status.borrow(), StoreStatus::Full { disk: true, .. });
+    until("a full disk", || is_full().then_some(())).await;
+
+    cluster.open_on(full, GROUP, LogKind::Data).await;
+    let log = cluster.group(full, GROUP).log().clone();
+    let end = group.log().high_watermark();
+    until("the follower to catch up", || {
+        (log.high_watermark() >= end).then_some(())
+    })
+    .await;
+    assert!(log.first_offset() > Offset::ZERO);
     cluster.shutdown();
 }
 

@@ -35,8 +35,12 @@ pub(super) async fn run(
             true => KEPT_FOR_REACHABLE * (status.size_bytes + segment_bytes),
             false => KEPT_FOR_UNREACHABLE * status.size_bytes,
         };
+        // A member with a full disk may have no space for the entries, but a small snapshot fits into its reserve.
+        let prefers_snapshot = core.has_full_disk(node)
+            && status.size_bytes <= core.config.journal.disk_reserve_bytes / 8;
         // A member cannot be sent entries that are unreadable, so it needs a snapshot anyway.
         purgeable_bytes <= limit_bytes
+            && !prefers_snapshot
             && !log.has_holes()
             && !core.has_full_disk(core.config.node_id)
     };

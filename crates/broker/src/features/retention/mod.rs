@@ -9,6 +9,7 @@ mod contents;
 mod delete_records;
 mod findings;
 pub(crate) mod forecast;
+mod full_disk;
 mod producers;
 pub(crate) mod segments;
 
@@ -49,6 +50,7 @@ impl Feature for Retention {
     fn start(self: Arc<Self>) {
         let core = &self.core;
         core.spawn_until_stop(run(Arc::clone(&self)));
+        core.spawn_until_stop(full_disk::run(Arc::clone(core)));
         core.spawn_until_stop(producers::run(Arc::clone(core)));
         core.spawn_until_stop(segments::run(Arc::clone(&self)));
     }
