@@ -12,7 +12,7 @@ use floe_record::{Limits, Record, records};
 
 use super::{RETRY, TABLE_TOPIC};
 use crate::book::{Book, now};
-use crate::cluster::Server;
+use crate::cluster::{Server, wall_now_ms};
 
 /// Bytes of one read.
 const READ_BYTES: usize = 1 << 20;
@@ -68,8 +68,14 @@ async fn require_compaction(book: &Book, servers: &[Server]) {
             .map(|(log, _)| log);
         let written =
             logs.filter(|log| log.high_watermark() > Offset::ZERO && log.is_damaged().is_none());
-        let ends: Vec<_> = written.map(|log| log.compacted_end()).collect();
-        if !ends.is_empty() && ends.iter().all(Option::is_some) {
+        let ends: Vec<_> = written
+            .map(|log| (log.compacted_end(), is_dated_ahead(&log)))
+            .collect();
+        if !ends.is_empty()
+            && ends
+                .iter()
+                .all(|(end, is_ahead)| end.is_some() || *is_ahead)
+        {
             return;
         }
         if now() >= deadline {
@@ -79,6 +85,11 @@ async fn require_compaction(book: &Book, servers: &[Server]) {
         }
         tokio::time::sleep(RETRY).await;
     }
+}
+
+/// Whether all records are in an active segment that a wrong clock has dated in the future. It is not due before then.
+fn is_dated_ahead(log: &RaftGroupLog) -> bool {
+    matches!(&log.dirty_ranges(Offset::ZERO)[..], [only] if !only.is_closed && only.first_appended_at_ms > wall_now_ms())
 }
 
 /// The highest high watermark among the replicas of a partition.
