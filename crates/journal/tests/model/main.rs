@@ -114,8 +114,9 @@ fn a_crash_at_any_write_boundary_loses_nothing() {
     let mut bytes_written_once = 0;
     for seed in 0..number("FLOE_JOURNAL_SEEDS", 150).div_ceil(50) {
         for plan in PLANS {
-            let boundaries = (0..)
-                .take_while(|boundary| !boundary_life(seed, plan, *boundary, &mut bytes_written_once));
+            let boundaries = (0..).take_while(|boundary| {
+                !boundary_life(seed, plan, *boundary, &mut bytes_written_once)
+            });
             assert!(boundaries.count() > 50, "the budget was never the limit");
         }
     }
