@@ -21,7 +21,7 @@ use std::time::Duration;
 use floe_env::{IoMachine, Step};
 use floe_model::{LogIndex, RaftGroupId};
 
-use crate::background::checkpointer::awaits_writes;
+use crate::background::checkpointer::{awaits_frames, awaits_writes};
 use crate::io_failure::IoFailure;
 use crate::metrics::Counters;
 use crate::shared::Node;
@@ -292,7 +292,7 @@ impl JournalWriter {
         let free = node.vfs.available_bytes(node.space.dir());
         free.is_ok_and(|free| free < node.config.journal_segment_bytes)
             && node.health.is_disk_full()
-            && awaits_writes(node)
+            && (awaits_writes(node) || awaits_frames(node))
     }
 
     /// Creates a journal file without preallocating it. This happens at the first startup and when
