@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use floe_model::ordering::CollectMap as _;
 use floe_model::{Offset, PartitionIndex, TopicName, TopicPartition};
 use floe_rpc::PartitionKey;
 use futures::Stream;
@@ -309,7 +310,7 @@ impl Consumer {
         let stored = stored
             .into_iter()
             .filter_map(|stored| Some((names.get(&stored.key)?.clone(), stored.offset)));
-        Ok(stored.collect())
+        Ok(stored.collect_map())
     }
 
     /// Fetches the last stable offsets of the assigned partitions from their leaders.

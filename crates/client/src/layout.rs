@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use floe_model::ordering::CollectMap as _;
 use floe_model::{LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicName};
 use floe_rpc::{LeaderHint, NodeInfo, PartitionInfo, PartitionKey, TopicInfo, Topics};
 use parking_lot::Mutex;
@@ -261,7 +262,7 @@ impl KnownLayouts {
                 .iter()
                 .filter(|info| !info.client_addr.is_empty())
                 .map(|info| (info.node, info.client_addr.clone()));
-            self.nodes = addrs.collect();
+            self.nodes = addrs.collect_map();
         }
     }
 

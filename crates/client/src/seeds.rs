@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use floe_env::Env;
+use floe_model::ordering::OrderBy as _;
 use floe_rpc::ConnectError;
 use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -41,7 +42,7 @@ pub(crate) async fn resolve_any(env: &Env, seeds: &[String]) -> Result<(), Error
         let (addr, error) = (addr.clone(), Arc::new(ConnectError::Io(error)));
         attempts.push(Attempt { addr, error });
     }
-    attempts.sort_by_key(|attempt| seeds.iter().position(|seed| *seed == attempt.addr));
+    attempts.order_by_key(|attempt| seeds.iter().position(|seed| *seed == attempt.addr));
     Err(Cause::Unreachable { attempts }.into())
 }
 

@@ -7,6 +7,7 @@ use floe_client::{
     Admin, ElectLeaders, Header, Message, Offset, PartitionIndex, Record, Start, TopicName,
     TopicPartition,
 };
+use floe_model::ordering::CollectMap as _;
 use floe_model::units::setting_value;
 use floe_web::{Document, Method, Request, StatusCode};
 use serde::Deserialize;
@@ -210,9 +211,9 @@ impl Api {
         let topic_id = admin.describe_topic(seek.topic.as_str()).await?.topic_id;
         let stored = group.iter().flat_map(|group| &group.offsets);
         let stored = stored.filter(|stored| stored.key.topic_id == topic_id);
-        let stored: BTreeMap<_, _> = stored
+        let stored = stored
             .map(|stored| (stored.key.partition, stored.offset))
-            .collect();
+            .collect_map();
         let topic = TopicName::new(seek.topic.as_str()).map_err(ApiError::invalid)?;
         let targets = self
             .targets(admin, &seek.topic, seek.partition, &seek.to)

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use floe_broker::SESSION_ENDED;
 use floe_client::{Client, Consumer, Error, Message, Start};
+use floe_model::ordering::CollectMap as _;
 use floe_web::{Answer, Event, Request};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -126,6 +127,6 @@ async fn show(
 fn record(message: &Message, consumer: &Consumer) -> Event {
     let places = consumer.assignment().into_iter();
     let places = places.filter_map(|place| Some((place.partition, consumer.position(&place)?)));
-    let cursor = Cursor(places.collect());
+    let cursor = Cursor(places.collect_map());
     Event::with_id("record", &cursor.to_string(), &shown(message).to_string())
 }

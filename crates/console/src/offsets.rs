@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use floe_client::{Admin, Error, Offset, PartitionIndex, Start};
+use floe_model::ordering::CollectMap as _;
 
 use crate::LogPosition;
 
@@ -22,18 +23,21 @@ pub async fn find_offsets(
     let end = |index: PartitionIndex| ends.get(&index).copied().flatten().unwrap_or(Offset::ZERO);
     let start = match place {
         LogPosition::Start => Start::Start,
-        LogPosition::End => return Ok(ends.keys().map(|&index| (index, end(index))).collect()),
+        LogPosition::End => return Ok(ends.keys().map(|&index| (index, end(index))).collect_map()),
         LogPosition::Time(time_ms) => Start::Timestamp(time_ms),
         LogPosition::Ago(_) => unreachable!("turned into a time by the caller"),
         LogPosition::Offset(offset) => {
-            return Ok(ends.keys().map(|&index| (index, Offset(offset))).collect());
+            return Ok(ends
+                .keys()
+                .map(|&index| (index, Offset(offset)))
+                .collect_map());
         }
     };
     let found = admin.offsets(topic, start).await?;
     let found = found.into_iter();
     Ok(found
         .map(|(index, offset)| (index, offset.unwrap_or_else(|| end(index))))
-        .collect())
+        .collect_map())
 }
 
 /// Like [`find_offsets`], but for a group's offsets and for deleting records: `LogPosition::End` is the high watermark.
@@ -51,5 +55,5 @@ pub async fn find_group_offsets(
     let ends = admin.offsets(topic, Start::End).await?.into_iter();
     Ok(ends
         .map(|(index, end)| (index, end.unwrap_or(Offset::ZERO)))
-        .collect())
+        .collect_map())
 }

@@ -8,6 +8,7 @@ use floe_client::{
     Admin, ErrorKind, Message, Offset, PartitionIndex, PieceReader, Start, TopicName,
     TopicPartition,
 };
+use floe_model::ordering::CollectMap as _;
 use floe_web::header::{CONTENT_DISPOSITION, HeaderValue};
 use floe_web::{Document, Request, StatusCode};
 use serde::Serialize;
@@ -394,7 +395,7 @@ fn known(offsets: &BTreeMap<PartitionIndex, Option<Offset>>) -> BTreeMap<Partiti
     let known = offsets.iter();
     known
         .filter_map(|(partition, offset)| Some((*partition, (*offset)?)))
-        .collect()
+        .collect_map()
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use floe_model::ordering::OrderBy as _;
 use floe_model::{MemberId, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -72,7 +73,7 @@ pub fn assign(
     match assignor {
         Assignor::Range => {
             for (_, members) in &mut readers {
-                members.sort_by_key(|member| {
+                members.order_by_key(|member| {
                     let subscriber = subscribers.get(member);
                     let instance_id = subscriber.and_then(|one| one.instance_id);
                     (instance_id.is_none(), instance_id, *member)

@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 
+use floe_model::ordering::CollectMap as _;
 use floe_model::{
     FencingToken, Generation, GroupName, MemberId, MemberRecord, MembershipKind, PartitionOwner,
     TopicIdPartition,
@@ -391,7 +392,7 @@ fn next(generation: Generation) -> Generation {
 
 fn epochs(members: &BTreeMap<MemberId, MemberRecord>) -> BTreeMap<MemberId, i32> {
     let epoch = |(id, member): (&MemberId, &MemberRecord)| (id.clone(), member.member_epoch);
-    members.iter().map(epoch).collect()
+    members.iter().map(epoch).collect_map()
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use floe_model::Level;
 use floe_model::limits::{BATCH_BYTES_DEFAULT, LEGACY_BATCH_BYTES_MAX};
+use floe_model::ordering::CollectMap as _;
 use serde::{Deserialize, Serialize};
 
 pub use defaults::TopicDefaults;
@@ -134,7 +135,11 @@ impl TopicConfig {
     ) -> Result<Self, ConfigError> {
         let edit =
             |(key, value): (_, Option<_>)| (key, value.map_or(ConfigEdit::Reset, ConfigEdit::Set));
-        self.edited(changes.into_iter().map(edit).collect(), replication, level)
+        self.edited(
+            changes.into_iter().map(edit).collect_map(),
+            replication,
+            level,
+        )
     }
 
     /// Returns the settings after applying `edits`.
@@ -223,7 +228,7 @@ impl TopicConfig {
         keys.into_iter()
             .filter_map(inherited)
             .chain(self.overrides.clone())
-            .collect()
+            .collect_map()
     }
 
     /// The topic's own value, or else the cluster's default.

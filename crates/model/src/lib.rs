@@ -16,6 +16,7 @@ mod log_clock;
 mod member;
 mod name;
 mod offset;
+pub mod ordering;
 mod transaction;
 pub mod units;
 pub mod versioned;

@@ -1,5 +1,6 @@
 //! Describes the partition replicas on this node, for DescribeLogDirs, DescribeProducers and topic sizes.
 
+use floe_model::ordering::OrderBy as _;
 use floe_model::{PartitionIndex, TopicId, TopicName};
 use floe_rpc::{PartitionKey, ReplicaSize};
 
@@ -31,7 +32,7 @@ impl Broker {
                 size_bytes: partition.log().size_with_unwritten_bytes(),
             })
             .collect();
-        replicas.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        replicas.order_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         replicas
     }
 

@@ -6,6 +6,7 @@
 
 use floe_env::Port;
 use floe_metadata::{ListenerAddresses, NodeListeners};
+use floe_model::ordering::CollectMap as _;
 
 use super::NodeConfig;
 
@@ -182,7 +183,7 @@ impl NodeConfig {
             };
             (listener.name.clone(), addresses)
         };
-        self.named_listeners.iter().map(entry).collect()
+        self.named_listeners.iter().map(entry).collect_map()
     }
 }
 

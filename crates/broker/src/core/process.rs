@@ -7,6 +7,7 @@ use std::time::Duration;
 use floe_env::Env;
 use floe_metadata::NodeRegistration;
 use floe_model::NodeId;
+use floe_model::ordering::CollectMap as _;
 use floe_raft::PeerAddr;
 use floe_rpc::PeerIdentity;
 use parking_lot::Mutex;
@@ -111,7 +112,7 @@ impl Core {
             };
             (node_id, peer)
         };
-        others.map(peer).collect()
+        others.map(peer).collect_map()
     }
 
     /// The identity of this process, including the cluster id if one has been assigned since the start.

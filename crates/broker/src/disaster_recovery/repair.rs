@@ -15,6 +15,7 @@ use floe_env::Env;
 use floe_journal::repair::{GapPolicy, GivenUp, Inspection, LogPlan, StartState};
 use floe_journal::{Damage, Journal, OpenError, repair as storage};
 use floe_metadata::{Replica, ReplicaSet, State};
+use floe_model::ordering::OrderBy as _;
 use floe_model::{Level, LogIndex, NodeId, Offset, PartitionIndex, RaftGroupId, TopicName};
 use floe_raft::{Voter, survivor};
 
@@ -263,7 +264,7 @@ async fn restate_only_members(
 fn described(given_up: GivenUp, state: &State) -> RepairedGroup {
     let partition = state.partition_of(given_up.group);
     let mut gaps = given_up.gaps;
-    gaps.sort_by_key(|gap| gap.start);
+    gaps.order_by_key(|gap| gap.start);
     gaps.dedup_by(|next, gap| {
         let is_adjacent = next.start <= gap.end;
         if is_adjacent {

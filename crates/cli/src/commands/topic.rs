@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use floe_client::{Error, ErrorKind, Start, TopicId, TopicInfo, TopicSizes};
 use floe_console::documents::{PartitionRow, TopicDocument, TopicRow};
+use floe_model::ordering::OrderBy as _;
 use futures::StreamExt as _;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
@@ -254,7 +255,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
         .map(|info| TopicRow::new(info).with_sizes(info, &sizes))
         .collect();
     if args.sort == TopicOrder::Size {
-        rows.sort_by_key(|row| Reverse(row.size_bytes));
+        rows.order_by_key(|row| Reverse(row.size_bytes));
     }
     connection.note_hidden_topics(args.output.output);
     if rows.is_empty() && !connection.identity.may_miss_topics(None) {

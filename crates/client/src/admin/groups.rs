@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use floe_model::ordering::CollectMap as _;
 use floe_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use floe_rpc::{CommitOffsets, CommittedOffset, GroupDescription, GroupListing};
 
@@ -118,7 +119,7 @@ impl Admin {
         let hosts = self
             .client
             .ask_newer(addr, "member_hosts", self.timeout, ask);
-        Ok(hosts.await?.into_iter().collect())
+        Ok(hosts.await?.into_iter().collect_map())
     }
 
     /// Deletes a group and its committed offsets. The group must have no members.

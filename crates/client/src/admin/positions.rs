@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use floe_model::Offset;
+use floe_model::ordering::CollectMap as _;
 use floe_rpc::{
     ListOffsetsPart, ListedOffset, OffsetAt, PartitionKey, PositionsPage, PositionsRequest,
     RecordTime, RecordTimes,
@@ -132,6 +133,6 @@ impl Admin {
             .list_offsets_at(addr, parts, self.timeout)
             .await?;
         let found = |ListedOffset { key, outcome }| Some((key, outcome.ok()??));
-        Ok(asked.into_iter().filter_map(found).collect())
+        Ok(asked.into_iter().filter_map(found).collect_map())
     }
 }

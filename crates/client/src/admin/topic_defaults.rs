@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use floe_model::ordering::OrderBy as _;
 use floe_rpc::{PartitionKey, StricterCleanup, TopicDefault, TopicDefaultEdits};
 use futures::StreamExt as _;
 
@@ -90,7 +91,7 @@ impl Admin {
         };
         let examined = futures::stream::iter(found.topics).map(examine);
         let mut topics: Vec<_> = examined.buffer_unordered(TOPICS_AT_ONCE).collect().await;
-        topics.sort_by(|one, other| one.cleanup.topic.cmp(&other.cleanup.topic));
+        topics.order_by(|one, other| one.cleanup.topic.cmp(&other.cleanup.topic));
         Ok(TopicDefaultsPreview {
             topics,
             unlisted: found.unlisted,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use floe_model::ordering::CollectMap as _;
 use floe_model::{NodeId, Offset, PartitionIndex, RequestId, TopicId, TopicName};
 use floe_rpc::{
     AlterTopic, ClusterInfo, ClusterLevel, CreateTopic, ElectLeaders, NodeStats, OffsetAt,
@@ -207,7 +208,7 @@ impl Admin {
                     .keys()
                     .filter(|key| self.is_selected(key.partition.0))
                     .map(|key| (key.partition, Some(offset)))
-                    .collect());
+                    .collect_map());
             }
         };
         self.offsets_at(&topic, at).await
@@ -238,7 +239,7 @@ impl Admin {
         let keys = layout
             .keys()
             .filter(|key| self.is_selected(key.partition.0));
-        let wanted: BTreeMap<_, _> = keys.map(|key| (key, at)).collect();
+        let wanted = keys.map(|key| (key, at)).collect_map();
         let found = self
             .client
             .look_up_offsets(topic, wanted, self.timeout)
@@ -246,7 +247,7 @@ impl Admin {
         Ok(found
             .into_iter()
             .map(|(key, offset)| (key.partition, offset))
-            .collect())
+            .collect_map())
     }
 
     /// Deletes the records of a partition whose offset is less than `before`.

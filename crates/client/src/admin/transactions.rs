@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use floe_model::ordering::{CollectMap as _, OrderBy as _};
 use floe_model::{NodeId, TopicName};
 use floe_rpc::{
     AbortInPartition, ClusterInfo, ListTransactions, NodeInfo, OpenTransaction, TransactionInfo,
     TransactionPhase,
 };
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 
 use super::Admin;
 use crate::routing::{Call, TransactionCoordinator};
@@ -76,11 +77,11 @@ impl TransactionList {
     /// before, so only the owners in both lists remain possible.
     fn confirm(&self, suspects: &mut Vec<Suspect>) {
         let start = |one: &Suspect| (one.open.key, one.open.first_offset);
-        let again: BTreeMap<_, _> = self
+        let again = self
             .suspects()
             .into_iter()
             .map(|one| (start(&one), one))
-            .collect();
+            .collect_map();
         suspects.retain_mut(|one| {
             let later = again.get(&start(one));
             one.possible_owners
@@ -119,30 +120,35 @@ impl Admin {
 
     /// Asks the leaders of partitions first, and then the coordinators. In this order, a transaction that is open in a
     /// partition has always reached its coordinator.
-    async fn list_transactions(&self, includes_idle: bool) -> Result<TransactionList, Error> {
-        let before = self.cluster().await?;
-        let open = self.open_transactions_in(&before).await?;
-        let coordinators: BTreeSet<NodeId> =
-            before.coordinators.iter().flatten().copied().collect();
-        let nodes = before.nodes.iter();
-        let nodes = nodes.filter(|node| coordinators.contains(&node.node));
-        let lists = join_all(nodes.map(|node| self.transactions_of(node, includes_idle))).await;
-        let (mut transactions, mut answered) = (BTreeMap::new(), 0);
-        for list in lists {
-            if let Some(list) = unless_unavailable(list)? {
-                answered += 1;
-                let by_id = |one: TransactionInfo| (one.transactional_id.clone(), one);
-                transactions.extend(list.into_iter().map(by_id));
+    fn list_transactions(
+        &self,
+        includes_idle: bool,
+    ) -> BoxFuture<'_, Result<TransactionList, Error>> {
+        Box::pin(async move {
+            let before = self.cluster().await?;
+            let open = self.open_transactions_in(&before).await?;
+            let coordinators: BTreeSet<NodeId> =
+                before.coordinators.iter().flatten().copied().collect();
+            let nodes = before.nodes.iter();
+            let nodes = nodes.filter(|node| coordinators.contains(&node.node));
+            let lists = join_all(nodes.map(|node| self.transactions_of(node, includes_idle))).await;
+            let (mut transactions, mut answered) = (BTreeMap::new(), 0);
+            for list in lists {
+                if let Some(list) = unless_unavailable(list)? {
+                    answered += 1;
+                    let by_id = |one: TransactionInfo| (one.transactional_id.clone(), one);
+                    transactions.extend(list.into_iter().map(by_id));
+                }
             }
-        }
-        // A coordinator that moved during the listing may have been missed on both its old and its new node.
-        let after = self.cluster().await?.coordinators;
-        let is_stable = after == before.coordinators && after.iter().all(Option::is_some);
-        Ok(TransactionList {
-            transactions: transactions.into_values().collect(),
-            open,
-            orphaned: Vec::new(),
-            is_complete: is_stable && answered == coordinators.len(),
+            // A coordinator that moved during the listing may have been missed on both its old and its new node.
+            let after = self.cluster().await?.coordinators;
+            let is_stable = after == before.coordinators && after.iter().all(Option::is_some);
+            Ok(TransactionList {
+                transactions: transactions.into_values().collect(),
+                open,
+                orphaned: Vec::new(),
+                is_complete: is_stable && answered == coordinators.len(),
+            })
         })
     }
 
@@ -235,7 +241,7 @@ impl Admin {
             open.extend(unless_unavailable(list)?.unwrap_or_default());
         }
         // During a leader change, two nodes may report the same partition.
-        open.sort_by_key(|one| (one.key, one.first_offset));
+        open.order_by_key(|one| (one.key, one.first_offset));
         open.dedup_by_key(|one| (one.key, one.first_offset));
         Ok(open)
     }

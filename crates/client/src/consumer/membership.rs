@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_model::ordering::CollectMap as _;
 use floe_model::{ErrorCode, FencingToken};
 use floe_rpc::{
     AssignedPartition, GroupHeartbeat, GroupHeartbeatReply, JoinGroup, LeaveGroup, PartitionKey,
@@ -337,7 +338,7 @@ impl Membership {
         let committed = committed
             .into_iter()
             .map(|committed| (committed.key, committed.offset));
-        let committed: BTreeMap<_, _> = committed.collect();
+        let committed = committed.collect_map();
         let mut names = Vec::new();
         let mut holding = self.shared.holding.lock();
         for (topic, key, token) in wanted {

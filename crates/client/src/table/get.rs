@@ -71,7 +71,7 @@ impl Table {
         }
         let (mut newest, mut skipped) = (BTreeMap::new(), BTreeSet::new());
         let usual = Box::pin(self.look_up(by_partition.into_iter(), &mut newest, BTreeSet::new()));
-        let others = Box::pin(self.search_elsewhere(&placed, may_skip.then_some(&mut skipped)));
+        let others = self.search_elsewhere(&placed, may_skip.then_some(&mut skipped));
         let (_, mut elsewhere) = futures::future::try_join(usual, others).await?;
         // Librdkafka spreads the records of the empty key over all partitions.
         let is_usual = |key: &Bytes| !key.is_empty() && newest.contains_key(key);

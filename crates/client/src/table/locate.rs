@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use floe_model::PartitionIndex;
 use floe_rpc::{Latest, LocateKeys, PartitionKey, Payload};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 
 use super::{Table, key_of};
 use crate::routing::{ATTEMPT_TIMEOUT, Call};
@@ -29,46 +29,48 @@ impl Table {
 
     /// Like [`Table::newest_elsewhere`]. If `skipped` is given, its partitions are not asked, and it receives the
     /// other unavailable ones.
-    pub(super) async fn search_elsewhere(
-        &self,
-        placed: &[PlacedKey],
-        mut skipped: Option<&mut BTreeSet<u32>>,
-    ) -> Result<BTreeMap<Bytes, Message>, Error> {
-        let mut newest = BTreeMap::new();
-        if !self.searches_partitions() {
-            return Ok(newest);
-        }
-        for chunk in request_chunks(placed) {
-            let asked: Vec<_> = (0..self.partition_count)
-                .filter(|one| skipped.as_ref().is_none_or(|all| !all.contains(one)))
-                .collect();
-            let located = self.locate(&chunk, &asked).await;
-            // A partition that is known to have one of the keys is never skipped.
-            let optional = (0..self.partition_count)
-                .filter(|one| skipped.is_some() && !located.contains_key(one))
-                .collect();
-            let questions = asked.into_iter().map(move |partition| {
-                let candidates: Vec<_> = match located.get(&partition) {
-                    Some(positions) => positions
-                        .iter()
-                        .filter_map(|&at| chunk.get(usize::from(at)))
-                        .collect(),
-                    None => chunk.iter().collect(),
-                };
-                let unread = candidates
-                    .into_iter()
-                    .filter(|(read, _)| *read != partition);
-                (
-                    partition,
-                    unread.map(|(_, key)| Payload(key.clone())).collect(),
-                )
-            });
-            let unavailable = self.look_up(questions, &mut newest, optional).await?;
-            if let Some(skipped) = &mut skipped {
-                skipped.extend(unavailable);
+    pub(super) fn search_elsewhere<'a>(
+        &'a self,
+        placed: &'a [PlacedKey],
+        mut skipped: Option<&'a mut BTreeSet<u32>>,
+    ) -> BoxFuture<'a, Result<BTreeMap<Bytes, Message>, Error>> {
+        Box::pin(async move {
+            let mut newest = BTreeMap::new();
+            if !self.searches_partitions() {
+                return Ok(newest);
             }
-        }
-        Ok(newest)
+            for chunk in request_chunks(placed) {
+                let asked: Vec<_> = (0..self.partition_count)
+                    .filter(|one| skipped.as_ref().is_none_or(|all| !all.contains(one)))
+                    .collect();
+                let located = self.locate(&chunk, &asked).await;
+                // A partition that is known to have one of the keys is never skipped.
+                let optional = (0..self.partition_count)
+                    .filter(|one| skipped.is_some() && !located.contains_key(one))
+                    .collect();
+                let questions = asked.into_iter().map(move |partition| {
+                    let candidates: Vec<_> = match located.get(&partition) {
+                        Some(positions) => positions
+                            .iter()
+                            .filter_map(|&at| chunk.get(usize::from(at)))
+                            .collect(),
+                        None => chunk.iter().collect(),
+                    };
+                    let unread = candidates
+                        .into_iter()
+                        .filter(|(read, _)| *read != partition);
+                    (
+                        partition,
+                        unread.map(|(_, key)| Payload(key.clone())).collect(),
+                    )
+                });
+                let unavailable = self.look_up(questions, &mut newest, optional).await?;
+                if let Some(skipped) = &mut skipped {
+                    skipped.extend(unavailable);
+                }
+            }
+            Ok(newest)
+        })
     }
 
     /// Like [`Table::newest_elsewhere`], for the keys of `messages`.

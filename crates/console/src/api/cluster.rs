@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use floe_client::{NodeId, PartitionInfo, PartitionKey, TopicInfo};
+use floe_model::ordering::OrderBy as _;
 use floe_web::Document;
 use serde::Serialize;
 use serde_json::json;
@@ -30,9 +31,9 @@ impl Api {
             .iter()
             .map(|node| NodeView::new(&snapshot, node));
         let mut behind: Vec<_> = snapshot.groups.iter().collect();
-        behind.sort_by_key(|group| rank(group));
+        behind.order_by_key(|group| rank(group));
         let mut busiest: Vec<_> = snapshot.topics.iter().collect();
-        busiest.sort_by(|a, b| rate(&snapshot, b).total_cmp(&rate(&snapshot, a)));
+        busiest.order_by(|a, b| rate(&snapshot, b).total_cmp(&rate(&snapshot, a)));
         let groups = behind.into_iter().take(FIRST_ROWS).map(GroupView::new);
         let topics = busiest.into_iter().take(FIRST_ROWS);
         let topics = topics.map(|topic| TopicView::new(&snapshot, topic));
@@ -76,7 +77,7 @@ impl Api {
         let hosted = hosted.filter_map(|topic| HostedTopic::new(&snapshot, topic, NodeId(id)));
         let mut hosted: Vec<_> = hosted.collect();
         let topics_total = hosted.len();
-        hosted.sort_by_key(|topic| Reverse(topic.size_bytes));
+        hosted.order_by_key(|topic| Reverse(topic.size_bytes));
         hosted.truncate(HOSTED_NAMED);
         let document = json!({
             "node": node,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_client::{Admin, GroupDescription};
+use floe_model::ordering::OrderBy as _;
 use floe_web::{Document, Request};
 use serde::Serialize;
 use serde_json::json;
@@ -35,7 +36,7 @@ impl Api {
             .collect();
         let sort = request.parameter("sort").unwrap_or_default();
         match sort.as_str() {
-            "" | "lag" => found.sort_by_key(|group| rank(group)),
+            "" | "lag" => found.order_by_key(|group| rank(group)),
             "name" => {}
             _ => return Err(ApiError::invalid("sort must be lag or name")),
         }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use floe_client::{Admin, PartitionInfo, PartitionKey, TopicInfo};
+use floe_model::ordering::OrderBy as _;
 use floe_web::{Document, Request};
 use serde::Serialize;
 use serde_json::json;
@@ -30,8 +31,8 @@ impl Api {
         let sort = request.parameter("sort").unwrap_or_default();
         match sort.as_str() {
             "" | "name" => {}
-            "rate" => found.sort_by(|a, b| rate(&snapshot, b).total_cmp(&rate(&snapshot, a))),
-            "partitions" => found.sort_by_key(|topic| usize::MAX - topic.partitions.len()),
+            "rate" => found.order_by(|a, b| rate(&snapshot, b).total_cmp(&rate(&snapshot, a))),
+            "partitions" => found.order_by_key(|topic| usize::MAX - topic.partitions.len()),
             "size" => found.sort_by_cached_key(|topic| Reverse(snapshot.sizes.topic_bytes(topic))),
             _ => {
                 let error = "sort must be name, rate, size or partitions";

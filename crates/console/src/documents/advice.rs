@@ -4,12 +4,13 @@
 
 mod rows;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_client::{
     Admin, ClientReport, GroupDescription, NodeInfo, ObservedPosition, TopicInfo, UnreadQuery,
 };
+use floe_model::ordering::CollectMap as _;
 use futures::future::join_all;
 use serde::Serialize;
 
@@ -88,7 +89,7 @@ impl ClientAdvice {
             .extend(report.groups.iter().filter_map(rows::rebalancing));
         let is_long = |ms| Duration::from_millis(ms) >= stuck_after;
         let is_idle = |one: &ObservedPosition| one.client_id.is_some() && is_long(one.unmoved_ms);
-        let topics: BTreeMap<_, _> = topics.iter().map(|one| (one.topic_id, one)).collect();
+        let topics = topics.iter().map(|one| (one.topic_id, one)).collect_map();
         let mut asked = Vec::new();
         for node in nodes.iter().filter(|node| node.alive) {
             let (mut places, mut queries) = (Vec::new(), Vec::new());

@@ -11,6 +11,7 @@ use floe_client::{
     Admin, ErrorKind, FindingReport, Level, NodeFindings, NodeInfo, NodeLevel, Severity, TlsError,
     UpgradeCluster,
 };
+use floe_model::ordering::OrderBy as _;
 use serde::Serialize;
 
 /// The timeout for asking one node which problems it has detected. The node may be unreachable.
@@ -264,7 +265,7 @@ impl Diagnosis {
             }
         }
         // The summary shows the first finding, so a lasting choice of configuration must not hide a new fault.
-        findings.sort_by_key(|row| (row.severity, CONFIGURATION.contains(&row.finding.as_str())));
+        findings.order_by_key(|row| (row.severity, CONFIGURATION.contains(&row.finding.as_str())));
         let count = |severity| {
             findings
                 .iter()

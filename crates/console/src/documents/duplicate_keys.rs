@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use floe_client::{Client, Message, Severity, TopicInfo};
+use floe_model::ordering::OrderBy as _;
 use futures::stream::{self, StreamExt as _};
 
 use super::diagnosis::{Diagnosis, FindingRow};
@@ -40,7 +41,7 @@ impl Diagnosis {
             .take_until(tokio::time::sleep(CHECK_LIMIT))
             .collect()
             .await;
-        rows.sort_by(|one, other| one.what.cmp(&other.what));
+        rows.order_by(|one, other| one.what.cmp(&other.what));
         self.warnings += rows.len();
         self.findings.extend(rows);
     }

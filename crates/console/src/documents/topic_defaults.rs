@@ -1,6 +1,7 @@
 //! The effect of a change of the cluster-wide topic defaults.
 
 use floe_client::{AffectedTopic, TopicDefault, TopicDefaultsPreview};
+use floe_model::ordering::OrderBy as _;
 use floe_model::units::{show_bytes, show_ms};
 use serde::Serialize;
 
@@ -33,7 +34,7 @@ impl DefaultsChange {
     #[must_use]
     pub fn new(preview: &TopicDefaultsPreview) -> Self {
         let mut topics: Vec<_> = preview.topics.iter().map(row).collect();
-        topics.sort_by_key(|row| row.loses_records == Some(false));
+        topics.order_by_key(|row| row.loses_records == Some(false));
         Self {
             preview: true,
             topics,

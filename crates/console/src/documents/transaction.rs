@@ -9,6 +9,7 @@ use floe_client::{
     OpenTransaction, PartitionKey, ProducerId, TopicId, TopicInfo, TopicName, TransactionInfo,
     TransactionList, TransactionPhase,
 };
+use floe_model::ordering::{CollectMap as _, OrderBy as _};
 use serde::Serialize;
 
 /// A transactional id, or an orphaned transaction.
@@ -62,8 +63,8 @@ impl<'a> TransactionRows<'a> {
         let names = topics.iter().map(|topic| (topic.topic_id, &topic.name));
         let open = open.iter().map(|one| ((one.producer_id, one.key), one));
         Self {
-            names: names.collect(),
-            open: open.collect(),
+            names: names.collect_map(),
+            open: open.collect_map(),
         }
     }
 
@@ -71,7 +72,7 @@ impl<'a> TransactionRows<'a> {
     #[must_use]
     pub fn of_list(&self, list: &TransactionList) -> Vec<TransactionRow> {
         let mut known: Vec<_> = list.transactions.iter().map(|one| self.of(one)).collect();
-        known.sort_by_key(|row| std::cmp::Reverse(row.open_for_ms));
+        known.order_by_key(|row| std::cmp::Reverse(row.open_for_ms));
         let mut rows = self.of_orphaned(&list.orphaned);
         rows.append(&mut known);
         rows
@@ -125,7 +126,7 @@ impl<'a> TransactionRows<'a> {
             }
         };
         let mut partitions: Vec<_> = keys.iter().map(partition).collect();
-        partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        partitions.order_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         let held_back = partitions.iter().filter_map(|one| one.held_back);
         TransactionRow {
             transactional_id: None,

@@ -17,6 +17,7 @@ use floe_client::{
     Error, ErrorKind, Message, Offset, PartitionIndex, PieceReader, TopicName, TopicPartition,
 };
 use floe_env::Env;
+use floe_model::ordering::{CollectMap as _, OrderBy as _};
 use futures::StreamExt as _;
 
 pub(crate) use self::filter::Filter;
@@ -188,7 +189,7 @@ impl Search<'_> {
     /// Sorts the matches, closest to the start position first.
     fn sort(&self, found: &mut [Match]) {
         // Visit the records from the far end of the search. None may be sorted behind one that was visited before it.
-        found.sort_by_key(|one| one.message.offset);
+        found.order_by_key(|one| one.message.offset);
         let closer = match self.direction {
             Direction::Backwards => i64::max,
             Direction::Forwards => {
@@ -202,7 +203,7 @@ impl Search<'_> {
             *closest_ms = closer(*closest_ms, *sort_ms);
             *sort_ms = *closest_ms;
         }
-        found.sort_by_key(|one| (one.sort_ms, one.message.offset, one.message.partition));
+        found.order_by_key(|one| (one.sort_ms, one.message.offset, one.message.partition));
         if self.direction == Direction::Backwards {
             found.reverse();
         }
@@ -236,7 +237,9 @@ impl Search<'_> {
             }
         }
         let open = ranges.iter().filter(|range| !range.is_over(self.direction));
-        let open: BTreeMap<_, _> = open.map(|range| (range.partition, range.next)).collect();
+        let open = open
+            .map(|range| (range.partition, range.next))
+            .collect_map();
         SearchPage {
             messages: found.into_iter().map(|one| one.message).collect(),
             next: (!open.is_empty()).then_some(Cursor(open)),

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use floe_client::{Admin, NodeId, NodeInfo, TrafficSample};
+use floe_model::ordering::CollectMap as _;
 use serde::Serialize;
 
 use crate::history::{COARSE_STEP, FINE, HISTORY, STEP};
@@ -42,7 +43,7 @@ impl Traffic {
         let nodes = answers.filter_map(|(node, answer)| Some((node.node, answer.ok()?)));
         Self {
             at_ms,
-            nodes: nodes.collect(),
+            nodes: nodes.collect_map(),
         }
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use floe_access::{Principal, Protocol, Secret, TokenError};
 use floe_broker::OpenSession;
 use floe_client::Client;
+use floe_model::ordering::OrderBy as _;
 use floe_web::{Document, Request, StatusCode, header};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -68,7 +69,7 @@ impl Viewers {
             return Arc::clone(&known.api);
         }
         if tokens.len() >= TOKENS_MAX {
-            tokens.sort_by_key(|known| known.last_seen);
+            tokens.order_by_key(|known| known.last_seen);
             tokens.remove(0);
         }
         let login = Client::builder().token(token.expose());

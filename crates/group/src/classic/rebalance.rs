@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use floe_model::ordering::CollectMap as _;
 use floe_model::{MemberId, MembershipKind};
 
 use super::group::{ClassicGroup, GatheringWindow, Phase, refuse};
@@ -148,7 +149,7 @@ impl ClassicGroup {
             let is_leader = self.leader.as_ref() == Some(id);
             (id.clone(), member.record(&self.protocol_type, is_leader))
         };
-        let members: BTreeMap<_, _> = self.members.iter().map(record).collect();
+        let members = self.members.iter().map(record).collect_map();
         let proposal = Proposal::Rebalance {
             expected: self.replication.generation(),
             kind: MembershipKind::Classic,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use floe_model::MemberId;
+use floe_model::ordering::CollectMap as _;
 
 use super::group::{ClassicGroup, Phase, refuse};
 use super::{Sync, SyncReply};
@@ -66,11 +67,11 @@ impl ClassicGroup {
         &self,
         given: Vec<(MemberId, Vec<u8>)>,
     ) -> Result<BTreeMap<MemberId, Vec<u8>>, MemberRefusal> {
-        let mut given: BTreeMap<_, _> = given.into_iter().collect();
+        let mut given = given.into_iter().collect_map();
         let members = self.members.keys();
-        let assignments: BTreeMap<_, _> = members
+        let assignments = members
             .map(|id| (id.clone(), given.remove(id).unwrap_or_default()))
-            .collect();
+            .collect_map();
         let bytes: usize = assignments.values().map(Vec::len).sum();
         match bytes <= GROUP_BYTES_MAX {
             true => Ok(assignments),

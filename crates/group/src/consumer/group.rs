@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use floe_model::ordering::CollectMap as _;
 use floe_model::{Generation, GroupName, MemberId, MembershipKind, TopicIdPartition};
 
 use super::Heartbeat;
@@ -211,7 +212,7 @@ impl ConsumerGroup {
             expected: self.replication.generation(),
             kind: self.replication.kind(),
             protocol: self.protocol().to_owned(),
-            members: self.members.iter().map(record).collect(),
+            members: self.members.iter().map(record).collect_map(),
             owners: match is_native {
                 true => self.next_owners(),
                 false => BTreeMap::new(),

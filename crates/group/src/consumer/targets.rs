@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use floe_model::ordering::CollectMap as _;
 use floe_model::{MemberId, TopicIdPartition, TopicName};
 
 use super::group::ConsumerGroup;
@@ -64,7 +65,7 @@ impl ConsumerGroup {
     /// Maps each partition to its member, using the set of partitions that `pick` selects from each member.
     pub(super) fn owners_by(
         &self,
-        pick: impl Fn(&Member) -> &BTreeSet<TopicIdPartition>,
+        pick: fn(&Member) -> &BTreeSet<TopicIdPartition>,
     ) -> BTreeMap<TopicIdPartition, MemberId> {
         let members = self.members.iter();
         let picked = members.flat_map(|(owner, member)| {
@@ -79,7 +80,7 @@ impl ConsumerGroup {
             .members
             .iter()
             .map(|(id, member)| (id, member.reads(&self.topics)))
-            .collect();
+            .collect_map();
         let subscriber = |(&id, topics)| {
             let member = self.members.get(id);
             let instance_id = member.and_then(|member| member.client.instance_id.as_deref());
@@ -90,14 +91,14 @@ impl ConsumerGroup {
             (id, subscriber)
         };
         let subscribers: BTreeMap<&MemberId, Subscriber<'_>> =
-            reads.iter().map(subscriber).collect();
+            reads.iter().map(subscriber).collect_map();
         let present = match self.is_native() {
             true => self.settled_owners(),
             false => self.owners_by(|member| &member.target),
         };
         let owners = assign(self.assignor(), &subscribers, &self.topics, &present);
         let nothing = self.members.keys().map(|id| (id.clone(), BTreeSet::new()));
-        let mut targets: Targets = nothing.collect();
+        let mut targets: Targets = nothing.collect_map();
         for (partition, member_id) in owners {
             targets.entry(member_id).or_default().insert(partition);
         }

@@ -11,6 +11,7 @@ use floe_kafka_codec::messages::{
     AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
+use floe_model::ordering::CollectMap as _;
 
 use super::describe_user_scram_credentials::mechanism_code;
 use crate::context::RequestContext;
@@ -33,7 +34,7 @@ pub(crate) async fn handle(
         Err(error) => users
             .into_iter()
             .map(|user| (user, Err(error.clone())))
-            .collect(),
+            .collect_map(),
     };
     let result = |(user, outcome)| {
         let (error_code, error_message) = code_and_text(&outcome);

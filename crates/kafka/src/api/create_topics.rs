@@ -12,6 +12,7 @@ use floe_kafka_codec::messages::{
     CreateTopicsRequest, CreateTopicsResponse,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
+use floe_model::ordering::CollectMap as _;
 use floe_model::{NodeId, TopicId};
 use futures::stream::{self, StreamExt as _};
 
@@ -139,7 +140,7 @@ fn assigned(topic: &CreatableTopic) -> Result<Vec<Vec<NodeId>>, AdminError> {
         .assignments
         .iter()
         .map(|assignment| (assignment.partition_index, assignment))
-        .collect();
+        .collect_map();
     let dense = (0..).zip(by_index.keys()).all(|(at, &index)| at == index);
     if !dense || by_index.len() != topic.assignments.len() {
         return Err(AdminError::new(

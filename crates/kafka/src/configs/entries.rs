@@ -3,6 +3,7 @@
 
 use floe_broker::api::{Effect, SETTINGS, Setting, SettingKind, TopicConfig};
 use floe_kafka_codec::messages::{DescribeConfigsResourceResult, DescribeConfigsSynonym};
+use floe_model::ordering::OrderBy as _;
 
 use crate::configs::node_settings::{NodeSetting, node_settings};
 use crate::configs::{replication_throttle, topic_defaults};
@@ -104,7 +105,7 @@ pub(crate) fn topic_entries(cx: &RequestContext, config: &TopicConfig) -> Vec<Co
     let mut entries: Vec<_> = shown
         .map(|setting| topic_entry(setting, config, &node))
         .collect();
-    entries.sort_by_key(|entry| entry.name);
+    entries.order_by_key(|entry| entry.name);
     entries
 }
 
@@ -171,7 +172,7 @@ pub(crate) fn all_nodes_entries(cx: &RequestContext) -> Vec<ConfigEntry> {
     }
     let throttles = replication_throttle::settings(cx, None).into_iter();
     entries.extend(throttles.map(|one| node_entry(one.name, one)));
-    entries.sort_by_key(|entry| entry.name);
+    entries.order_by_key(|entry| entry.name);
     entries
 }
 

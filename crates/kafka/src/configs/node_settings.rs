@@ -7,6 +7,7 @@ use floe_broker::NodeConfig;
 use floe_broker::api::{Effect, SETTINGS, Setting};
 use floe_env::Port;
 use floe_model::limits::GROUP_MEMBERS_MAX;
+use floe_model::ordering::OrderBy as _;
 
 use crate::configs::entries::{ConfigSource, ConfigType};
 use crate::configs::features::RELEASE;
@@ -81,7 +82,7 @@ pub(crate) fn node_settings(cx: &RequestContext) -> Vec<NodeSetting> {
         doc,
     }));
     settings.extend(SETTINGS.iter().filter_map(|row| topic_default(row, config)));
-    settings.sort_by_key(|setting| setting.name);
+    settings.order_by_key(|setting| setting.name);
     settings
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use floe_model::limits::OFFSETS_PARTITIONS;
+use floe_model::ordering::OrderBy as _;
 use floe_model::{ClusterId, Incarnation, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 
 use super::topics::place;
@@ -30,7 +31,7 @@ pub(super) fn form(
     if state.formation.is_some() {
         return Err(MetadataRefusal::AlreadyFormed);
     }
-    seeds.sort_by_key(|seed| seed.node_id);
+    seeds.order_by_key(|seed| seed.node_id);
     let ids: BTreeSet<_> = seeds.iter().map(|seed| seed.node_id).collect();
     let disks: BTreeSet<_> = seeds.iter().map(|seed| seed.node_uuid).collect();
     let distinct = ids.len() == seeds.len() && disks.len() == seeds.len();

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use floe_model::ordering::OrderBy as _;
 use floe_model::{Level, NodeId, NodeUuid};
 
 use super::nodes::retire_disk;
@@ -42,7 +43,7 @@ pub(super) fn set_voters(state: &mut State, nodes: &[NodeId]) -> Change {
     let index = |node: NodeId| nodes.iter().position(|&one| one == node);
     let mut replicas = state.metadata_set.replicas.clone();
     // The sort is stable, so the other replicas keep their order.
-    replicas.sort_by_key(|one| index(one.node_id).unwrap_or(nodes.len()));
+    replicas.order_by_key(|one| index(one.node_id).unwrap_or(nodes.len()));
     let voters = Some(nodes.len() as u32);
     if replicas == state.metadata_set.replicas && voters == state.operations.voters {
         return Ok((MetadataEffect::Done, Reach::Nothing));

@@ -17,6 +17,7 @@
 use std::collections::BTreeMap;
 
 use floe_model::NodeId;
+use floe_model::ordering::OrderBy as _;
 
 use super::Cause;
 use super::cluster_view::{
@@ -72,7 +73,7 @@ impl ClusterView {
         let mut left: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
         let mut indexes: Vec<usize> = (0..self.groups.len()).collect();
         indexes.retain(|&index| self.groups[index].bytes >= BYTES_MIN);
-        indexes.sort_by_key(|&index| self.groups[index].bytes);
+        indexes.order_by_key(|&index| self.groups[index].bytes);
         for index in indexes {
             for &node in &self.groups[index].nodes {
                 left.entry(node).or_default().push(index);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_model::NodeId;
+use floe_model::ordering::OrderBy as _;
 
 use super::cluster_view::{
     ClusterView, FULL, NEARLY_FULL, Node, OPTIONAL_MOVE_MAX, RaftGroupPlacement, parts,
@@ -169,7 +170,7 @@ impl ClusterView {
             }
             let coordinators = self.groups.iter().filter(|one| one.is_coordinator);
             let first: Vec<_> = coordinators.filter_map(|one| one.nodes.first()).collect();
-            to.sort_by_key(|node| first.iter().filter(|first| **first == node).count());
+            to.order_by_key(|node| first.iter().filter(|first| **first == node).count());
             if to.len() == COORDINATOR_REPLICAS {
                 self.begin(index, to, Cause::TooFew);
             }
@@ -231,7 +232,7 @@ impl ClusterView {
         let movable =
             groups.filter(|(_, group)| self.is_whole_on(group, node_id) && group.bytes > 0);
         let mut movable: Vec<_> = movable.collect();
-        movable.sort_by_key(
+        movable.order_by_key(
             |(_, group)| match parts(group.bytes, node.size_bytes) >= excess {
                 true => (false, group.bytes),
                 false => (true, u64::MAX - group.bytes),

@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use floe_access::Resource;
+use floe_model::ordering::CollectMap as _;
 use floe_model::{Acks, GroupName, TopicId, TopicName};
 use floe_rpc::{
     ClientReport, ObservedGroup, ObservedPosition, ObservedProducer, ObservedRebalances,
@@ -192,7 +193,7 @@ impl Advice {
             .chain(members.owners.keys());
         let ids: BTreeSet<_> = keys.map(|key| key.topic_id).collect();
         let named = |id| Some((id, self.seen_topic(&id, sees)?));
-        let topics: BTreeMap<_, _> = ids.into_iter().filter_map(named).collect();
+        let topics = ids.into_iter().filter_map(named).collect_map();
         positions.retain(|one| {
             let local = core.partitions.get(&one.key);
             let is_at_end = local.is_some_and(|it| it.log().high_watermark() == one.offset);

@@ -4,6 +4,7 @@ use floe_group::classic::assigned_partitions;
 use floe_group::offsets::{Command as OffsetsCommand, OffsetsEffect};
 use floe_group::{Description, GroupState, MemberDescription};
 use floe_metadata::{Command, offsets_partition_of};
+use floe_model::ordering::OrderBy as _;
 use floe_model::{
     Generation, GroupName, LeaderEpoch, NodeAddress, NodeId, PartitionIndex, TopicName,
 };
@@ -99,7 +100,7 @@ impl Groups {
                 groups.extend(coordinator.list().await?);
             }
         }
-        groups.sort_by(|a, b| a.group.cmp(&b.group));
+        groups.order_by(|a, b| a.group.cmp(&b.group));
         Ok(groups)
     }
 

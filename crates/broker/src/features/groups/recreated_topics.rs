@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_group::offsets::CommittedOffset;
+use floe_model::ordering::CollectMap as _;
 use floe_model::{GroupName, LeaderEpoch, NodeId, Offset, RaftGroupId, Term, TopicIdPartition};
 use floe_rpc::{ClusterReply, ClusterRequest};
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -173,5 +174,5 @@ async fn log_ends(
         return None;
     };
     let ends = positions.iter().map(|one| (one.group, one.high_watermark));
-    Some((node, ends.collect()))
+    Some((node, ends.collect_map()))
 }

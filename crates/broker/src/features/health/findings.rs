@@ -13,6 +13,7 @@ mod placement;
 mod replicas;
 
 use floe_metadata::State;
+use floe_model::ordering::OrderBy as _;
 use floe_rpc::{FindingReport, NodeFindings};
 
 pub(crate) use self::finding::{Finding, MetadataVotes};
@@ -60,7 +61,7 @@ pub(super) fn all(core: &Core, state: &State, survey: &Survey) -> Vec<FindingRep
         let node = (!usage.budget.is_cluster_wide).then_some(core.config.node_id);
         findings.push(Finding::BudgetFilling { node, usage }.report());
     }
-    findings.sort_by_key(|finding| finding.severity);
+    findings.order_by_key(|finding| finding.severity);
     findings
 }
 

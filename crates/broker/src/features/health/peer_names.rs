@@ -2,10 +2,10 @@
 //!
 //! A link reports only that it is down. Operators need to know whether to look at DNS or at the peer.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_model::ordering::CollectMap as _;
 use futures::future::join_all;
 
 use crate::core::{Core, UnresolvedName};
@@ -25,7 +25,7 @@ pub(super) async fn run(core: Arc<Core>) {
             let cause = net.resolve(&address).await.err()?.to_string();
             Some((peer, UnresolvedName { address, cause }))
         });
-        let unresolved: BTreeMap<_, _> = join_all(lookups).await.into_iter().flatten().collect();
+        let unresolved = join_all(lookups).await.into_iter().flatten().collect_map();
         *core.health.unresolved_peers.lock() = unresolved;
     }
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_journal::{LogKind, StoreError};
+use floe_model::ordering::OrderBy as _;
 use floe_model::{ClusterId, ErrorCode, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::{CallError, RaftGroupSpec, Voter};
 use floe_rpc::{ClusterReply, ClusterRequest, Founder, FoundingRecord, Payload, SeedState};
@@ -340,7 +341,7 @@ async fn probe(lifecycle: &Lifecycle, others: &[NodeId]) -> Vec<(NodeId, SeedSta
         .filter_map(std::future::ready)
         .collect()
         .await;
-    answers.sort_by_key(|(peer, _)| *peer);
+    answers.order_by_key(|(peer, _)| *peer);
     answers
 }
 
@@ -356,7 +357,7 @@ async fn found(
             .iter()
             .map(|(peer, answer)| (*peer, answer.node_uuid)),
     );
-    disks.sort_by_key(|(node_id, _)| *node_id);
+    disks.order_by_key(|(node_id, _)| *node_id);
     let voters = match disks.len().min(VOTERS_MAX) {
         even if even % 2 == 0 => even - 1,
         odd => odd,

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::{Command, State};
+use floe_model::ordering::{CollectMap as _, OrderBy as _};
 use floe_model::{Level, NodeId};
 use floe_rpc::{ClusterLevel, ClusterReply, ClusterRequest, NodeLevel, UpgradeCluster};
 
@@ -105,7 +106,7 @@ pub(crate) fn obstacles(
     let nodes = state.nodes().map(|node| node.registration.node_id);
     let counted = nodes.filter(|node| !without.contains(node));
     let in_the_way = counted.filter_map(|node| Some((node, obstacle(core, node, level)?)));
-    Obstacles(in_the_way.collect())
+    Obstacles(in_the_way.collect_map())
 }
 
 fn obstacle(core: &Core, node: NodeId, level: Level) -> Option<Obstacle> {
@@ -201,7 +202,7 @@ pub(crate) async fn raise(
     // Record the new feature level on the controller first. The controller then refuses connections from older builds,
     // so its log entries no longer reach them.
     let controller = core.controller.leader();
-    nodes.sort_by_key(|&node| Some(node) != controller);
+    nodes.order_by_key(|&node| Some(node) != controller);
     for node in nodes {
         let request = ClusterRequest::Seal { level };
         let asked = core.raft.cluster_call(node, request, SEAL_LIMIT).await;

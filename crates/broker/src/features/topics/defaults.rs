@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use floe_metadata::{Command, ConfigEdit, Effect, Setting, State, Topic, TopicDefaults, apply};
 use floe_model::Level;
+use floe_model::ordering::OrderBy as _;
 use floe_rpc::{StricterCleanup, TopicDefault};
 
 use super::TopicCatalog;
@@ -44,7 +45,7 @@ impl TopicCatalog {
             }
         };
         let mut defaults: Vec<_> = TopicDefaults::settings().map(describe).collect();
-        defaults.sort_by(|one, other| one.name.cmp(&other.name));
+        defaults.order_by(|one, other| one.name.cmp(&other.name));
         defaults
     }
 
@@ -90,7 +91,7 @@ impl TopicCatalog {
             .map_err(ProposalError::from)?;
         let compare = |old: &Topic| stricter(&after, old, after.topic(&old.topic_id)?);
         let mut topics: Vec<_> = before.topics().filter_map(compare).collect();
-        topics.sort_by(|one, other| one.topic.cmp(&other.topic));
+        topics.order_by(|one, other| one.topic.cmp(&other.topic));
         Ok(topics)
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use floe_metadata::{Command, MetadataEffect, State, apply, place_on_live_nodes, setting};
 use floe_model::{Level, NodeId, TopicId};
+use futures::future::BoxFuture;
 
 use super::TopicCatalog;
 use crate::error::Error;
@@ -65,35 +66,37 @@ impl TopicCatalog {
 
     /// Proposes `command` and returns the resulting metadata. In a dry run, the command is applied to a copy of the
     /// metadata instead.
-    pub(super) async fn carry_out(
-        &self,
-        command: &Command,
+    pub(super) fn carry_out<'a>(
+        &'a self,
+        command: &'a Command,
         intent: Intent,
-    ) -> Result<Arc<State>, ProposalError> {
-        match intent {
-            Intent::Check => {
-                let confirmed = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
-                let mut copy = State::clone(&confirmed);
-                apply(&mut copy, command.clone())?;
-                let admission = &self.core.controller.admission;
-                // Other requests that are in progress do not fail a dry run.
-                if let Err(refusal @ Error::OverBudget(_)) =
-                    admission.admit_change(&confirmed, &copy)
-                {
-                    return Err(refusal.into());
+    ) -> BoxFuture<'a, Result<Arc<State>, ProposalError>> {
+        Box::pin(async move {
+            match intent {
+                Intent::Check => {
+                    let confirmed = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+                    let mut copy = State::clone(&confirmed);
+                    apply(&mut copy, command.clone())?;
+                    let admission = &self.core.controller.admission;
+                    // Other requests that are in progress do not fail a dry run.
+                    if let Err(refusal @ Error::OverBudget(_)) =
+                        admission.admit_change(&confirmed, &copy)
+                    {
+                        return Err(refusal.into());
+                    }
+                    Ok(Arc::new(copy))
                 }
-                Ok(Arc::new(copy))
-            }
-            Intent::CarryOut { limit } => {
-                let limit = limit.clamp(LIMIT_MIN, LIMIT_MAX);
-                let proposed = self.core.propose_once(command, limit);
-                let applied = proposed.await?;
-                if let MetadataEffect::TopicCreated { topic_id, .. } = applied {
-                    self.wait_for_leaders(topic_id, limit).await;
+                Intent::CarryOut { limit } => {
+                    let limit = limit.clamp(LIMIT_MIN, LIMIT_MAX);
+                    let proposed = self.core.propose_once(command, limit);
+                    let applied = proposed.await?;
+                    if let MetadataEffect::TopicCreated { topic_id, .. } = applied {
+                        self.wait_for_leaders(topic_id, limit).await;
+                    }
+                    Ok(self.core.metadata.state())
                 }
-                Ok(self.core.metadata.state())
             }
-        }
+        })
     }
 
     /// Waits up to `limit` for the partitions' first leaders, so that the client can produce to a new topic

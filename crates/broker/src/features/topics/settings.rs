@@ -4,6 +4,7 @@
 
 use floe_metadata::{Effect, SETTINGS, Setting, TopicConfig};
 use floe_model::Level;
+use floe_model::ordering::OrderBy as _;
 use floe_rpc::{TopicSetting, TopicSettingsRequest};
 
 use super::TopicCatalog;
@@ -59,7 +60,7 @@ fn effective(config: &TopicConfig, level: Level, node: NodeDefaults) -> Vec<Topi
         }
     };
     let mut settings: Vec<_> = shown.map(describe).collect();
-    settings.sort_by(|one, other| one.name.cmp(&other.name));
+    settings.order_by(|one, other| one.name.cmp(&other.name));
     settings
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use floe_model::TopicPartition;
+use floe_model::ordering::OrderBy as _;
 
 use crate::core::Core;
 
@@ -33,6 +34,6 @@ pub(crate) fn led_here(core: &Core) -> Vec<HeldBack> {
         })
     });
     let mut held_back: Vec<_> = held_back.collect();
-    held_back.sort_by_key(|one| std::cmp::Reverse(one.open_for));
+    held_back.order_by_key(|one| std::cmp::Reverse(one.open_for));
     held_back
 }

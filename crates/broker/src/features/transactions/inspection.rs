@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use floe_model::ordering::OrderBy as _;
 use floe_model::{Participant, TransactionOutcome, TransactionalId};
 use floe_raft::RoleState;
 use floe_rpc::{ListTransactions, TransactionInfo, TransactionPhase, TransactionsPage};
@@ -73,7 +74,7 @@ impl Transactions {
             let infos = infos.map(|(id, record)| info(&self.core, id, record));
             listed.extend(infos.filter(|one| keep(one)));
         }
-        listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+        listed.order_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
         Ok(listed)
     }
 
@@ -150,7 +151,7 @@ pub(crate) fn stats(transactions: &Transactions) -> TransactionStats {
 }
 
 fn first_page(mut transactions: Vec<TransactionInfo>) -> TransactionsPage {
-    transactions.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+    transactions.order_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
     let (mut count, mut partitions) = (0, 0);
     while count < transactions.len().min(PAGE_IDS_MAX) && partitions < PAGE_PARTITIONS_MAX {
         partitions += transactions[count].partitions.len();

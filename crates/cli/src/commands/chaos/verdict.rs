@@ -10,6 +10,7 @@ use floe_client::ErrorKind;
 use floe_jepsen::live::Workload;
 use floe_jepsen::report::{Page, SkippedFault};
 use floe_jepsen::{AnomalyKind, Doubt, Report, Verdict, judge, read_history};
+use floe_model::ordering::CollectMap as _;
 use serde::Serialize;
 
 use super::ChaosArgs;
@@ -179,11 +180,11 @@ fn document(
     troubles: Vec<String>,
 ) -> Document {
     let landed = |kind: &FaultKind| checked.faults.get(kind.name()).copied().unwrap_or(0);
-    let faults: BTreeMap<_, _> = args
+    let faults = args
         .faults
         .iter()
         .map(|kind| (*kind, landed(kind)))
-        .collect();
+        .collect_map();
     let mut skipped = evidence.skipped.clone();
     for (kind, count) in &faults {
         let is_named = skipped.iter().any(|line| line.fault == kind.name());

@@ -11,6 +11,7 @@ use floe_client::{
 };
 use floe_console::documents::SeekRow;
 use floe_console::{LogPosition, find_group_offsets, find_offsets};
+use floe_model::ordering::CollectMap as _;
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs, absolute_position};
@@ -130,7 +131,7 @@ async fn commit(
 
 fn rows(topic: &TopicInfo, offsets: &Offsets, before: Option<&GroupDescription>) -> Vec<ResetRow> {
     let committed = before.into_iter().flat_map(|group| &group.offsets);
-    let committed: BTreeMap<_, _> = committed.map(|one| (one.key, one.offset.0)).collect();
+    let committed = committed.map(|one| (one.key, one.offset.0)).collect_map();
     let rows = offsets.iter().map(|(&partition, offset)| {
         let key = PartitionKey {
             topic_id: topic.topic_id,

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use floe_group::{Action, Answer, Departure, Event, MemberRefusal, MemberRequest, Ticket};
 use floe_metadata::State;
+use floe_model::ordering::{CollectMap as _, OrderBy as _};
 use floe_model::{GroupName, Level, MemberId, MembershipKind};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -55,7 +56,7 @@ impl Silence {
             (member, waited_ms)
         };
         Self {
-            unheard: members.map(with_time).collect(),
+            unheard: members.map(with_time).collect_map(),
             listed: stored.keys().cloned().collect(),
             begun_ms: now_ms,
             written_ms: now_ms,
@@ -110,7 +111,7 @@ impl Silence {
         let own_ms = now_ms.saturating_sub(self.begun_ms);
         let mut members: Vec<_> = self.unheard.iter().collect();
         // Live members that have not reached this coordinator yet must not displace those that were silent before.
-        members.sort_by_key(|(_, earlier_ms)| std::cmp::Reverse(**earlier_ms));
+        members.order_by_key(|(_, earlier_ms)| std::cmp::Reverse(**earlier_ms));
         let mut list = SilentMembers::new();
         for (member, earlier_ms) in members.into_iter().take(LISTED_MAX) {
             list.insert(member.clone(), earlier_ms + own_ms);

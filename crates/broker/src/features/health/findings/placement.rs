@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_metadata::State;
+use floe_model::ordering::CollectMap as _;
 use floe_model::{NodeId, RaftGroupId};
 
 use super::finding::{Finding, MetadataVotes};
@@ -17,7 +18,7 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
     let nodes = state.nodes().map(|node| &node.registration);
     let racks: BTreeMap<NodeId, &str> = nodes
         .filter_map(|node| Some((node.node_id, node.rack.as_deref()?)))
-        .collect();
+        .collect_map();
     if racks.is_empty() {
         return Vec::new();
     }

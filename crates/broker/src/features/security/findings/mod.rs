@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use floe_access::{Access, Acl, Operation, TokenSettings, TokenVerifier, UserName};
 use floe_metadata::State;
 use floe_model::NodeId;
+use floe_model::ordering::OrderBy as _;
 use floe_rpc::FindingReport;
 
 use super::Security;
@@ -113,7 +114,7 @@ fn settings_by_node(security: &Security, state: &State) -> BTreeMap<TokenSetting
 
 fn mismatches(groups: BTreeMap<TokenSettings, Vec<NodeId>>) -> Vec<FindingReport> {
     let mut groups: Vec<_> = groups.into_iter().collect();
-    groups.sort_by_key(|(_, nodes)| (std::cmp::Reverse(nodes.len()), nodes.first().copied()));
+    groups.order_by_key(|(_, nodes)| (std::cmp::Reverse(nodes.len()), nodes.first().copied()));
     let Some(((usual, others), rest)) = groups.split_first() else {
         return Vec::new();
     };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use floe_client::{Offset, PartitionInfo, Start, TopicInfo};
 use floe_console::LogPosition;
+use floe_model::ordering::OrderBy as _;
 use serde::Serialize;
 
 use super::workload::{PartitionStats, Workload};
@@ -55,7 +56,7 @@ impl Verdict {
                 unaffected_max_ms = unaffected_max_ms.max(as_ms(stats.slowest));
             }
         }
-        outages_ms.sort_by(f64::total_cmp);
+        outages_ms.order_by(f64::total_cmp);
         Self {
             partitions: partitions.len(),
             affected,

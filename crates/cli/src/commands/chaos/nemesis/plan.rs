@@ -5,6 +5,7 @@
 
 use floe_client::{ChaosFault, NodeId};
 use floe_env::Rng;
+use floe_model::ordering::OrderBy as _;
 
 use crate::commands::chaos::fault::{FaultKind, list};
 use crate::commands::chaos::nodes::TestedNode;
@@ -76,7 +77,7 @@ fn minority(all: &[TestedNode], rng: &Rng) -> Vec<TestedNode> {
     let mut victims: Vec<TestedNode> = (0..count)
         .map(|_| left.swap_remove(pick(rng, left.len())))
         .collect();
-    victims.sort_by_key(|node| node.id);
+    victims.order_by_key(|node| node.id);
     victims
 }
 
