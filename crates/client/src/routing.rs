@@ -34,9 +34,6 @@ use crate::{Client, Error};
 
 /// The timeout of one attempt on one node, after which the client retries or tries another node.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The attempt timeout for a node that did not answer in time and is still the coordinator. Its commits may wait for
-/// slow disks, in which case no short attempt would ever succeed.
-const SLOW_COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 /// The attempt timeout for a request that only confirms another node's response.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The attempt timeout for slow operations, such as creating a topic.
@@ -241,9 +238,8 @@ impl Client {
             let error = match self.core.layouts.leader(key) {
                 None => self.core.layouts.missing_leader(key),
                 Some((_, _, addr)) => {
-                    let outcome = self
-                        .attempt(&mut retry, &addr, ATTEMPT_TIMEOUT, request)
-                        .await;
+                    let limit = retry.leader_timeout(&addr);
+                    let outcome = self.attempt(&mut retry, &addr, limit, request).await;
                     match outcome {
                         Err(error) if !is_final(&error) || is_unreachable(&error) => error,
                         outcome => return outcome,
@@ -268,7 +264,6 @@ impl Client {
     ) -> Result<Answer, Error> {
         let mut retry = RetryState::new(self, timeout);
         let mut failed: Option<String> = None;
-        let mut was_late = false;
         loop {
             let known = coordinator.cached_addr().lock().clone();
             let addr = match (known, coordinator) {
@@ -281,17 +276,13 @@ impl Client {
                     Box::pin(self.find_transaction_coordinator(transaction, &mut retry)).await?
                 }
             };
-            let limit = match was_late && failed.as_ref() == Some(&addr) {
-                true => SLOW_COORDINATOR_TIMEOUT,
-                false => ATTEMPT_TIMEOUT,
-            };
+            let limit = retry.leader_timeout(&addr);
             match self.attempt(&mut retry, &addr, limit, request).await {
                 Err(error) if !is_final(&error) || is_unreachable(&error) => {
                     if !coordinator.is_confirmed_by(&error) {
                         *coordinator.cached_addr().lock() = None;
                     }
                     failed = Some(addr);
-                    was_late = matches!(error.cause(), Cause::NoAnswer { .. });
                     retry.pause(error).await?;
                 }
                 outcome => return outcome,

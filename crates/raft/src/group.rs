@@ -161,7 +161,15 @@ impl RaftGroup {
         }
     }
 
-    fn disk_patience(&self) -> Duration {
+    /// Whether the other voters can elect a leader and commit without this node's disk.
+    #[must_use]
+    pub fn can_others_take_over(&self) -> bool {
+        self.core.liveness.lock().can_others_take_over(self.id())
+    }
+
+    /// How much longer than usual a commit may take because of slow disks.
+    #[must_use]
+    pub fn disk_patience(&self) -> Duration {
         self.core.liveness.lock().disk_patience(self.id())
     }
 
@@ -350,7 +358,8 @@ impl RaftGroup {
                 });
             };
             let read = self.replica.confirm_leadership(epoch.term());
-            match tokio::time::timeout(READ_TIMEOUT + self.disk_patience(), read).await {
+            let read = std::pin::pin!(read);
+            match crate::patient_timeout(READ_TIMEOUT, || self.disk_patience(), read).await {
                 Ok(Ok(())) => Ok(()),
                 Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
                     Err(ReadIndexError::NotLeader {

@@ -79,6 +79,8 @@ pub(crate) struct Liveness {
     metadata_accepted_from: BTreeSet<NodeId>,
     /// Whether this node's journal has stopped completing writes.
     is_disk_hanging: bool,
+    /// The peers whose disks have stalled recently, and when each was last seen to stall.
+    stalled_at: BTreeMap<NodeId, Duration>,
     /// The peers that are running, although this node cannot reach them.
     cut_off_peers: BTreeSet<NodeId>,
     slow_disks: SlowDisks,
@@ -138,6 +140,7 @@ impl Liveness {
             met: BTreeSet::new(),
             metadata_accepted_from: BTreeSet::new(),
             is_disk_hanging: false,
+            stalled_at: BTreeMap::new(),
             cut_off_peers: BTreeSet::new(),
             slow_disks: SlowDisks::default(),
             own_writes: OwnWrites::default(),

@@ -346,6 +346,12 @@ impl RaftNode {
         }
     }
 
+    /// The peers whose disks are, or a moment ago were, too slow to replace a local disk that hangs.
+    #[must_use]
+    pub fn stalled_peers(&self) -> BTreeSet<NodeId> {
+        self.core.liveness.lock().stalled_peers()
+    }
+
     /// How much longer than usual a commit of `group` may take because of slow disks. It is zero without a local replica.
     #[must_use]
     pub fn disk_patience(&self, group: RaftGroupId) -> Duration {

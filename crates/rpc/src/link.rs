@@ -233,7 +233,7 @@ impl PeerLink {
         }
     }
 
-    /// Declares whether the peer's disk is so slow that appends need twice the usual timeout.
+    /// Declares whether the peer's disk is so slow that appends need more than the usual timeout.
     pub fn set_slow_disk(&self, is_slow: bool) {
         self.shared.has_slow_disk.store(is_slow, Ordering::Relaxed);
     }

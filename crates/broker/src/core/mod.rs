@@ -113,7 +113,7 @@ impl Core {
                 metadata.clone(),
                 admission,
             ),
-            confirmer: Confirmer::new(),
+            confirmer: Confirmer::new(raft.clone()),
             metadata,
             partitions: Partitions::default(),
             offsets_partitions: OffsetsPartitions::default(),

@@ -34,7 +34,9 @@ impl Core {
     pub(crate) fn is_metadata_frozen(&self) -> bool {
         let can_answer = |node: NodeId| {
             let known = self.cluster.peer_facts.get(node);
-            self.is_alive(node) && known.is_some_and(|known| known.facts.is_fit)
+            self.is_alive(node)
+                && known.is_some_and(|known| known.facts.is_fit)
+                && !self.raft.stalled_peers().contains(&node)
         };
         self.is_disk_hanging() && self.peers().into_iter().any(can_answer)
     }

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::State;
+use floe_model::RaftGroupId;
+use floe_raft::{RaftNode, patient_timeout};
 use tokio::sync::{Notify, watch};
 
 use super::controller_client::ControllerClient;
@@ -33,25 +35,28 @@ struct Rounds {
 
 /// Shares rounds among requests.
 pub(crate) struct Confirmer {
+    raft: RaftNode,
     wanted: Notify,
     rounds: watch::Sender<Rounds>,
 }
 
 impl Confirmer {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(raft: RaftNode) -> Self {
         Self {
+            raft,
             wanted: Notify::new(),
             rounds: watch::Sender::new(Rounds::default()),
         }
     }
 
-    /// Returns metadata that contains every change acknowledged before this call.
+    /// Returns metadata that contains every change acknowledged before this call. Slow disks extend `timeout`.
     pub(crate) async fn confirm(&self, timeout: Duration) -> Result<Arc<State>, Error> {
         let mut rounds = self.rounds.subscribe();
         let next = rounds.borrow().begun + 1;
         self.wanted.notify_one();
-        let served = tokio::time::timeout(timeout, rounds.wait_for(|rounds| rounds.ended >= next));
-        match served.await {
+        let served = std::pin::pin!(rounds.wait_for(|rounds| rounds.ended >= next));
+        let patience = || self.raft.disk_patience(RaftGroupId::METADATA);
+        match patient_timeout(timeout, patience, served).await {
             Ok(Ok(rounds)) => rounds.state.clone().ok_or(Error::NotController(None)),
             Ok(Err(_)) | Err(_) => Err(Error::NotController(None)),
         }
@@ -62,8 +67,7 @@ impl Confirmer {
         loop {
             self.wanted.notified().await;
             self.rounds.send_modify(|rounds| rounds.begun += 1);
-            let timeout = ROUND_TIMEOUT + controller.disk_patience();
-            let confirmed = controller.confirm(timeout).await;
+            let confirmed = controller.confirm(ROUND_TIMEOUT).await;
             self.rounds.send_modify(|rounds| {
                 rounds.ended = rounds.begun;
                 rounds.state = confirmed.ok().map(|view| view.state);

@@ -190,7 +190,7 @@ impl ControllerClient {
                 }
             }
         };
-        tokio::time::timeout(timeout, attempts)
+        floe_raft::patient_timeout(timeout, || self.disk_patience(), Box::pin(attempts))
             .await
             .unwrap_or_else(|_| Err(timed_out(WaitTarget::Controller, timeout)))
     }

@@ -8,6 +8,7 @@
 
 use ::floe_rpc as wire;
 use floe_rpc::{Failure, OffsetAt, WireBatch};
+use futures::{StreamExt as _, stream};
 
 use crate::broker::Broker;
 use crate::error::Error;
@@ -84,14 +85,25 @@ impl From<PartitionRead> for wire::FetchPartReply {
     }
 }
 
-/// Serves a list-offsets request of Floe's own (native) protocol, looking up one partition after another.
+/// How many partitions of a request share the round trips that confirm leadership, which are long on slow disks.
+const CONCURRENT_LOOKUPS: usize = 512;
+/// Replaces `CONCURRENT_LOOKUPS` for searches by timestamp, each of which holds records in memory.
+const CONCURRENT_SEARCHES: usize = 4;
+
+/// Serves a list-offsets request of Floe's own (native) protocol.
 pub(super) async fn list_offsets(
     broker: &Broker,
     parts: Vec<wire::ListOffsetsPart>,
 ) -> Result<Vec<wire::ListedOffset>, Error> {
     broker.core().check_serving()?;
-    let mut listed = Vec::with_capacity(parts.len());
-    for wire::ListOffsetsPart { key, at } in parts {
+    let concurrent = match parts
+        .iter()
+        .any(|part| matches!(part.at, OffsetAt::Timestamp(_)))
+    {
+        true => CONCURRENT_SEARCHES,
+        false => CONCURRENT_LOOKUPS,
+    };
+    let lookups = stream::iter(parts).map(|wire::ListOffsetsPart { key, at }| async move {
         let request = ListOffset {
             key,
             current_epoch: None,
@@ -107,7 +119,7 @@ pub(super) async fn list_offsets(
         };
         let found = broker.list_offset(request).await.map_err(Failure::from);
         let outcome = found.map(|found| found.map(|found| found.offset));
-        listed.push(wire::ListedOffset { key, outcome });
-    }
-    Ok(listed)
+        wire::ListedOffset { key, outcome }
+    });
+    Ok(lookups.buffered(concurrent).collect().await)
 }

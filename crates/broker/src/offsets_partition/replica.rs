@@ -87,9 +87,17 @@ impl OffsetsReplica {
         drop(ended.await);
     }
 
+    /// Applies the timeout for work that waits for a commit of this replica.
+    pub(crate) async fn in_time<T>(
+        &self,
+        work: impl Future<Output = T> + Unpin,
+    ) -> Result<T, tokio::time::error::Elapsed> {
+        floe_raft::patient_timeout(METADATA_TIMEOUT, || self.raft.disk_patience(), work).await
+    }
+
     /// Waits until the state machine has applied every entry that was committed before this call.
     pub(crate) async fn read_index(&self) -> Result<(), Error> {
-        let read = tokio::time::timeout(METADATA_TIMEOUT, self.raft.read_index()).await;
+        let read = self.in_time(self.raft.read_index()).await;
         match read {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ReadIndexError::NotLeader { .. } | ReadIndexError::NoQuorum)) => {
@@ -109,7 +117,7 @@ impl OffsetsReplica {
         let proposed = self
             .raft
             .propose(epoch, Proposal::Control(command, OnFullDisk::Accept));
-        let applied = tokio::time::timeout(METADATA_TIMEOUT, proposed).await;
+        let applied = self.in_time(std::pin::pin!(proposed)).await;
         Ok(applied.map_err(|_| ProposeError::Unknown)??.outcome)
     }
 }

@@ -25,7 +25,7 @@ impl Partition {
     ) -> Result<(), Error> {
         let queued = self
             .queue_marker(|sequencer, state| sequencer.append_marker(&marker, timestamp_ms, state));
-        applied(queued?).await.map(drop)
+        applied(self, queued?).await.map(drop)
     }
 
     /// Aborts a producer's open transaction without its coordinator. Returns whether there was such a transaction.
@@ -38,7 +38,7 @@ impl Partition {
         let queued = self.queue_marker(|sequencer, state| {
             sequencer.append_forced_abort(producer_id, first_offset, timestamp_ms, state)
         });
-        applied(queued?).await
+        applied(self, queued?).await
     }
 
     fn queue_marker(
@@ -55,11 +55,12 @@ impl Partition {
 }
 
 /// Waits for a queued marker. Returns false if none had to be queued.
-async fn applied(answer: Option<Answer>) -> Result<bool, Error> {
+async fn applied(partition: &Partition, answer: Option<Answer>) -> Result<bool, Error> {
     let Some(answer) = answer else {
         return Ok(false);
     };
-    match tokio::time::timeout(MARKER_LIMIT, answer).await {
+    match floe_raft::patient_timeout(MARKER_LIMIT, || partition.raft.disk_patience(), answer).await
+    {
         Ok(Ok(outcome)) => outcome.map(|_| true),
         // The sender is dropped without a result only when the node stops.
         Ok(Err(_)) | Err(_) => Err(Error::Timeout),

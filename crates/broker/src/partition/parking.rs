@@ -7,8 +7,8 @@
 //! - A producer has one task for as long as it has parked requests, and only that task releases them.
 //! - A response of the coordinator applies only to the request that caused the call. For a later request it may be out
 //!   of date.
-//! - A request is parked for at most [`PARKED_MAX`]. Its memory counts against the produce budget, which bounds the
-//!   queues.
+//! - A request is parked for at most [`PARKED_MAX`], plus the allowance for slow disks. Its memory counts against the
+//!   produce budget, which bounds the queues.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -103,12 +103,20 @@ impl Partition {
         let (mut role, epoch) = (self.raft.watch_role(), Some(call.leader_epoch));
         let deposed =
             async move { drop(role.wait_for(|role| role.serving_epoch() != epoch).await) };
-        let left = call.deadline.saturating_sub(self.env.clock.now());
+        let now = self.env.clock.now();
+        let left = call.deadline.saturating_sub(now);
+        let overdue = now.saturating_sub(call.deadline);
         let verifying = (call.verifier)(self.key, call.producer);
+        let never = std::future::pending::<()>();
+        let expired = floe_raft::patient_timeout(
+            left,
+            || self.raft.disk_patience().saturating_sub(overdue),
+            never,
+        );
         tokio::select! {
             biased;
             () = deposed => Err(TransactionError::CoordinatorUnavailable),
-            () = tokio::time::sleep(left) => Err(TransactionError::CoordinatorUnavailable),
+            _ = expired => Err(TransactionError::CoordinatorUnavailable),
             verified = verifying => verified,
         }
     }

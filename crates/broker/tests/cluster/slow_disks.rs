@@ -154,3 +154,34 @@ async fn an_election_that_needs_the_vote_of_a_slow_node_succeeds() {
     cluster.heal();
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaders_stay_when_all_disks_stall_and_resume_a_second_apart() {
+    let cluster = Cluster::start(3).await;
+    let broker = cluster.broker(1);
+    let topic = create_topic(&broker, "orders", 3).await;
+    await_preferred_leaders(&broker, "orders").await;
+    let roles = |broker: &Broker| (leaders(broker, "orders"), broker.controller());
+    let before = roles(&broker);
+    for node in cluster.ids() {
+        cluster.slow_disk(node, Duration::from_secs(9 + u64::from(node.0)));
+    }
+    let record = batch(&["a"], None);
+    let observe = async {
+        for broker in cluster.brokers() {
+            found(&broker, "disk_hangs", Severity::Error, &[]).await;
+            found(&broker, "cannot_commit", Severity::Error, &[]).await;
+            assert_eq!(roles(&broker), before);
+            assert!(!broker.is_metadata_frozen());
+        }
+        // The writes in progress still take their full time.
+        cluster.heal();
+    };
+    tokio::join!(cluster.produce(key_of(&topic, 0), &record), observe);
+    for broker in cluster.brokers() {
+        let has_resumed = async || finding(&broker, "disk_hangs").is_none();
+        eventually("the disk to resume", has_resumed).await;
+        assert_eq!(roles(&broker), before);
+    }
+    cluster.stop().await;
+}

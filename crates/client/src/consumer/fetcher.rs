@@ -36,7 +36,8 @@ const SLOW_AFTER: Duration = Duration::from_millis(300);
 const ANSWER_SLACK: Duration = Duration::from_secs(5);
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
-const OFFSET_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// This leaves time for the longest attempt at a leader that waits for slow disks.
+const OFFSET_LOOKUP_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The fetcher's state.
 pub(super) struct Fetcher {
@@ -165,7 +166,7 @@ impl Fetcher {
                     partition.asked = Some(id);
                 }
             }
-            self.start_lookup(id, topic, starts);
+            self.start_lookup(id, &topic, starts);
         }
         for (node, keys) in fetches {
             self.start_fetch(&mut holding, node, keys, now);
@@ -242,7 +243,20 @@ impl Fetcher {
         self.events.push(send.boxed());
     }
 
-    fn start_lookup(&mut self, id: u64, topic: TopicName, starts: Vec<(PartitionKey, Start)>) {
+    /// Asks each leader separately, so that an unavailable partition does not delay the others.
+    fn start_lookup(&mut self, id: u64, topic: &TopicName, starts: Vec<(PartitionKey, Start)>) {
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+        for start in starts {
+            let leader = self.shared.client.core.layouts.leader(start.0);
+            let addr = leader.map(|(_, _, addr)| addr);
+            by_leader.entry(addr).or_default().push(start);
+        }
+        for starts in by_leader.into_values() {
+            self.look_up(id, topic.clone(), starts);
+        }
+    }
+
+    fn look_up(&mut self, id: u64, topic: TopicName, starts: Vec<(PartitionKey, Start)>) {
         let client = self.shared.client.clone();
         let send = async move {
             let outcome = client

@@ -12,6 +12,14 @@ use crate::{Client, Error};
 
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_LONGEST: Duration = Duration::from_millis(500);
+/// The timeouts of successive attempts at a node that does not answer in time, but remains the leader or coordinator.
+/// It may be waiting for slow disks, in which case no short attempt would ever succeed.
+const LEADER_TIMEOUTS: [Duration; 4] = [
+    ATTEMPT_TIMEOUT,
+    Duration::from_secs(4),
+    Duration::from_secs(10),
+    Duration::from_secs(20),
+];
 
 /// Attempts at one request.
 pub(crate) struct RetryState<'a> {
@@ -21,6 +29,8 @@ pub(crate) struct RetryState<'a> {
     backoff: Backoff,
     /// The error of the second-to-last attempt.
     before: Option<Error>,
+    /// The node that did not answer the last attempt, and how many attempts in a row it has not answered.
+    late: Option<(String, usize)>,
     /// Whether an attempt may have taken effect.
     pub(crate) is_unsure: bool,
 }
@@ -33,6 +43,7 @@ impl<'a> RetryState<'a> {
             deadline: client.core.env.clock.now() + timeout,
             backoff: Backoff::new(PAUSE_FIRST, PAUSE_LONGEST),
             before: None,
+            late: None,
             is_unsure: false,
         }
     }
@@ -41,6 +52,16 @@ impl<'a> RetryState<'a> {
     pub(crate) fn left(&self) -> Duration {
         self.deadline
             .saturating_sub(self.client.core.env.clock.now())
+    }
+
+    /// The timeout of the next attempt at the leader or coordinator at `addr`.
+    pub(crate) fn leader_timeout(&self, addr: &str) -> Duration {
+        LEADER_TIMEOUTS[self.unanswered_by(addr).min(LEADER_TIMEOUTS.len() - 1)]
+    }
+
+    fn unanswered_by(&self, addr: &str) -> usize {
+        let late = self.late.as_ref().filter(|(late, _)| late == addr);
+        late.map_or(0, |(_, count)| *count)
     }
 
     /// Waits for the backoff before the next attempt. Fails if the deadline would pass first.
@@ -59,6 +80,10 @@ impl<'a> RetryState<'a> {
         self.client.core.retries.fetch_add(1, Ordering::Relaxed);
         tracing::debug!(%error, pause_ms = pause.as_millis(), "retrying the request");
         tokio::time::sleep(pause).await;
+        self.late = match error.cause() {
+            Cause::NoAnswer { addr, .. } => Some((addr.clone(), self.unanswered_by(addr) + 1)),
+            _ => None,
+        };
         self.before = Some(error);
         Ok(())
     }

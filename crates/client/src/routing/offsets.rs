@@ -49,9 +49,7 @@ impl Client {
             let mut found = BTreeMap::new();
             let mut retry = RetryState::new(self, timeout);
             while !wanted.is_empty() {
-                let Err(error) = self
-                    .list_once(topic, &mut wanted, &mut found, retry.left())
-                    .await
+                let Err(error) = self.list_once(topic, &mut wanted, &mut found, &retry).await
                 else {
                     continue;
                 };
@@ -104,7 +102,7 @@ impl Client {
         topic: &TopicName,
         wanted: &mut BTreeMap<PartitionKey, OffsetAt>,
         found: &mut BTreeMap<PartitionKey, Option<Offset>>,
-        timeout: Duration,
+        retry: &RetryState<'_>,
     ) -> Result<(), Error> {
         let mut by_addr: BTreeMap<String, Vec<ListOffsetsPart>> = BTreeMap::new();
         let mut last = None;
@@ -120,9 +118,14 @@ impl Client {
                 }
             }
         }
-        for (addr, parts) in by_addr {
-            let timeout = timeout.min(ATTEMPT_TIMEOUT);
-            match self.list_offsets_at(&addr, parts, timeout).await {
+        let limit = by_addr.keys().map(|addr| retry.leader_timeout(addr)).max();
+        let timeout = retry.left().min(limit.unwrap_or(ATTEMPT_TIMEOUT));
+        let mut asked = Vec::new();
+        for (addr, parts) in &mut by_addr {
+            asked.push(self.list_offsets_at(addr, std::mem::take(parts), timeout));
+        }
+        for outcome in futures::future::join_all(asked).await {
+            match outcome {
                 Err(error) => last = Some(error.in_topic(topic)),
                 Ok(answers) => {
                     for ListedOffset { key, outcome } in answers {

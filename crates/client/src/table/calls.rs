@@ -19,7 +19,7 @@ use super::oversized::oversized_at;
 use crate::Error;
 use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
-use crate::routing::{ATTEMPT_TIMEOUT, Call, RetryState, is_final};
+use crate::routing::{Call, RetryState, is_final};
 
 /// The maximum number of requests in progress on one set of connections. A node allows 256.
 const REQUESTS_MAX: usize = 200;
@@ -83,10 +83,10 @@ impl Table {
         let wait = Duration::from_millis(request.wait_ms_max.into());
         let mut retry = RetryState::new(client, self.timeout + wait);
         loop {
-            let timeout = retry.left().min(wait + ATTEMPT_TIMEOUT);
             let leader = client.core.layouts.leader(request.key);
             let attempted = match &leader {
                 Some((_, _, addr)) => {
+                    let timeout = retry.left().min(wait + retry.leader_timeout(addr));
                     self.attempt_in_history(addr, request, history, timeout)
                         .await
                 }

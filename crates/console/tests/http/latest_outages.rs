@@ -342,3 +342,42 @@ async fn event_streams_name_an_unavailable_partition_until_it_returns() {
     console.shutdown().await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_get_beside_a_producer_waits_for_slow_disks() {
+    let cluster = Cluster::start(3).await;
+    cluster.at_newest_level().await;
+    let seed = cluster.client_addr(cluster.ids()[0]);
+    let client = Client::builder().connect(&seed).await.unwrap();
+    let topic = client.admin().create_topic("t").partitions(1);
+    topic
+        .config("key.index.enable", "true")
+        .send()
+        .await
+        .unwrap();
+    let producer = client.producer("t").build().await.unwrap();
+    producer.send(Record::new("v").key("k")).await.unwrap();
+    let table = client.table("t").await.unwrap();
+    for node in cluster.ids() {
+        cluster.slow_disk(node, std::time::Duration::from_millis(2100));
+    }
+    let mut pace = tokio::time::interval(std::time::Duration::from_millis(200));
+    let mut produce = async |count: u32| {
+        for _ in 0..count {
+            pace.tick().await;
+            drop(
+                producer
+                    .enqueue(Record::new("w").key("other"))
+                    .await
+                    .unwrap(),
+            );
+        }
+    };
+    produce(3).await;
+    tokio::select! {
+        found = table.get("k") => assert!(found.unwrap().is_some()),
+        () = produce(u32::MAX) => panic!("the producer has ended"),
+    }
+    cluster.heal();
+    cluster.stop().await;
+}

@@ -115,14 +115,27 @@ impl Liveness {
         if latencies.is_empty() && assumed.is_none() {
             return Duration::ZERO;
         }
+        let reported = self.majority_latency(facts);
+        let latency = reported.map_or(Duration::ZERO, |it| it.max(assumed.unwrap_or_default()));
+        latency.saturating_mul(WRITES_AWAITED).min(PATIENCE_MAX)
+    }
+
+    /// Whether the reported latencies explain why `group` has committed nothing for `waited`. This has no upper limit,
+    /// because another leader would wait for the same disks.
+    pub(crate) fn is_waiting_for_disks(&self, group: RaftGroupId, waited: Duration) -> bool {
+        let latency = self.facts(group).and_then(|it| self.majority_latency(it));
+        latency.is_some_and(|it| it.saturating_mul(WRITES_AWAITED) > waited)
+    }
+
+    /// The reported latency of the slowest disk in the fastest running majority, if a majority is running.
+    fn majority_latency(&self, facts: &RaftGroupFacts) -> Option<Duration> {
+        let latencies = &self.slow_disks.latencies;
         let suffices = |&limit: &Duration| {
             facts.is_majority(|node| {
                 !self.suspects(node) && latencies.get(&node).is_none_or(|&own| own <= limit)
             })
         };
         let limits = latencies.values().copied().chain([Duration::ZERO]);
-        let reported = limits.filter(suffices).min();
-        let latency = reported.map_or(Duration::ZERO, |it| it.max(assumed.unwrap_or_default()));
-        latency.saturating_mul(WRITES_AWAITED).min(PATIENCE_MAX)
+        limits.filter(suffices).min()
     }
 }

@@ -364,6 +364,60 @@ fn a_node_whose_disk_hangs_yields_to_an_unreachable_voter_only_if_that_one_is_ru
     assert_eq!(effects.fences, [GROUP]);
 }
 
+fn leading() -> Liveness {
+    let mut liveness = liveness();
+    liveness.open(GROUP, None);
+    liveness.update(GROUP, facts(Some(ME), 1), ms(0));
+    liveness
+}
+
+fn report_latency(liveness: &mut Liveness, nodes: &[NodeId], latency: Duration, now: Duration) {
+    let disks = SlowDisks {
+        latencies: nodes.iter().map(|&node| (node, latency)).collect(),
+        ..SlowDisks::default()
+    };
+    liveness.set_slow_disks(disks, now);
+}
+
+/// The second in which a leader whose write never completes is fenced, given the latency that `peers` report.
+fn yields_at(peers: &[NodeId], latency_ms: fn(u64) -> u64) -> Option<u64> {
+    let mut liveness = leading();
+    (0..600).find(|&second| {
+        let now = ms(second * 1000);
+        report_latency(&mut liveness, peers, ms(latency_ms(second)), now);
+        liveness.set_writing_for(now, now).fences == [GROUP]
+    })
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_yields_only_to_a_majority_that_can_write() {
+    let both = [OTHER, THIRD];
+    assert_eq!(yields_at(&[], |_| 0), Some(7), "no reports");
+    assert_eq!(yields_at(&both, |_| 300), Some(7), "busy peers");
+    assert_eq!(yields_at(&both, |_| 2000), Some(18), "slow peers");
+    assert_eq!(yields_at(&both, |at| at * 1000), None);
+    assert_eq!(yields_at(&[OTHER], |at| at * 1000), None);
+    let probed_late = |at: u64| at.saturating_sub(4) * 1000;
+    assert_eq!(yields_at(&both, probed_late), None);
+    let resuming = |at| if at <= 30 { at * 1000 } else { 0 };
+    assert_eq!(yields_at(&both, resuming), Some(33));
+}
+
+#[test]
+fn a_stall_of_any_length_explains_missing_commits_only_if_the_majority_needs_that_disk() {
+    let (mut liveness, hour) = (leading(), ms(3_600_000));
+    report_latency(&mut liveness, &[ME, OTHER, THIRD], ms(1000), hour);
+    assert!(!liveness.is_waiting_for_disks(GROUP, hour));
+    report_latency(&mut liveness, &[OTHER, THIRD], hour, hour);
+    assert!(liveness.is_waiting_for_disks(GROUP, hour));
+    report_latency(&mut liveness, &[ME], hour, hour);
+    assert!(!liveness.is_waiting_for_disks(GROUP, hour));
+    assert!(liveness.can_others_take_over(GROUP));
+    liveness.refused(THIRD, hour);
+    assert!(liveness.is_waiting_for_disks(GROUP, hour));
+    assert!(!liveness.can_others_take_over(GROUP));
+}
+
 /// One voter agrees but never votes. The other has a longer log, and stands whenever it is asked.
 #[test]
 fn after_a_failed_election_a_candidate_with_a_shorter_log_yields_every_other_time() {

@@ -28,7 +28,9 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 const APPEND_TIMEOUT_SLOW_DISK: Duration = Duration::from_millis(4500);
 /// Replaces `APPEND_TIMEOUT` from a latency of `VERY_SLOW_WRITE` on. An append waits for up to two writes.
 const APPEND_TIMEOUT_VERY_SLOW_DISK: Duration = Duration::from_millis(9500);
-/// Leaders double their own timeout from half of this latency on, so that it stays the longer one.
+/// The timeout grows further with the latency, up to this limit.
+const APPEND_TIMEOUT_MAX: Duration = Duration::from_millis(19_500);
+/// Leaders extend their own timeout from half of this latency on, so that it stays the longer one.
 pub(super) const VERY_SLOW_WRITE: Duration = Duration::from_secs(2);
 /// An append counts as replica recovery if it ends more than this many entries before the leader's
 /// commit position.
@@ -62,7 +64,9 @@ pub(super) fn begin_appends(
     let begin = |request: AppendEntries| (request.route.group, begin(core, sender, request, now));
     let attempts: Vec<_> = requests.into_iter().map(begin).collect();
     let timeout = match core.liveness.lock().write_latency() {
-        Some(latency) if latency >= VERY_SLOW_WRITE => APPEND_TIMEOUT_VERY_SLOW_DISK,
+        Some(latency) if latency >= VERY_SLOW_WRITE => latency
+            .saturating_mul(3)
+            .clamp(APPEND_TIMEOUT_VERY_SLOW_DISK, APPEND_TIMEOUT_MAX),
         Some(_) => APPEND_TIMEOUT_SLOW_DISK,
         None => APPEND_TIMEOUT,
     };

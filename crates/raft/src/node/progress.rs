@@ -52,6 +52,8 @@ impl NodeCore {
 struct ProgressMark {
     applied: u64,
     since: Duration,
+    /// When slow disks last explained the lack of progress.
+    excused_at: Duration,
     stuck: bool,
 }
 
@@ -93,6 +95,7 @@ fn check_progress(
     let mark = marks.entry(group).or_insert(ProgressMark {
         applied,
         since: now,
+        excused_at: now,
         stuck: false,
     });
     let quiet = core.is_quiet(&replica);
@@ -100,7 +103,11 @@ fn check_progress(
         (mark.applied, mark.since) = (applied, now);
     }
     let limit = limit.max(STUCK_AFTER + core.liveness.lock().disk_patience(group));
-    let stuck = now.saturating_sub(mark.since) >= limit;
+    let waited = now.saturating_sub(mark.since);
+    if !waited.is_zero() && core.liveness.lock().is_waiting_for_disks(group, waited) {
+        mark.excused_at = now;
+    }
+    let stuck = waited >= limit && now >= mark.excused_at + STUCK_AFTER;
     if stuck != std::mem::replace(&mut mark.stuck, stuck) {
         if stuck {
             tracing::warn!(%group, "proposals are not being committed; suspending leadership");

@@ -184,9 +184,9 @@ impl Pump {
     fn call_timeout(&self) -> Duration {
         let extended = self.limits.append_timeout * SATURATED_TIMEOUT_FACTOR;
         let saturated_at = *self.saturated_at.borrow();
-        match saturated_at.is_some_and(|at| self.clock.now() < at + extended) {
+        let is_saturated = saturated_at.is_some_and(|at| self.clock.now() < at + extended);
+        match is_saturated || self.has_slow_disk.load(Ordering::Relaxed) {
             true => extended,
-            false if self.has_slow_disk.load(Ordering::Relaxed) => 2 * self.limits.append_timeout,
             false => self.limits.append_timeout,
         }
     }

@@ -20,10 +20,15 @@ pub(crate) struct DiskUse {
 }
 
 impl Core {
-    /// Whether one write to the journal has been pending for so long that this node has stopped leading its Raft
-    /// groups.
+    /// Whether one write to the journal has been pending for so long that this node has stopped leading the Raft
+    /// groups that others can take over.
     pub(crate) fn is_disk_hanging(&self) -> bool {
         self.journal.writing_for() >= self.config.raft.disk_hangs_after
+    }
+
+    /// Whether the latest measurement of a node's disk shows a write that hangs.
+    pub(crate) fn has_hanging_disk(&self, node: NodeId) -> bool {
+        self.disk_speed(node).write_latency >= Some(self.config.raft.disk_hangs_after)
     }
 
     pub(crate) fn store_health(&self) -> StoreHealth {
@@ -66,11 +71,6 @@ impl Core {
     /// Whether a node's journal writes are slow, whatever the speed of the other nodes' disks.
     pub(crate) fn has_slow_writes(&self, node: NodeId) -> bool {
         has_slow_writes(&self.disk_speed(node))
-    }
-
-    /// Whether a node's journal writes take so long that an election needs more time than usual.
-    pub(crate) fn delays_elections(&self, node: NodeId) -> bool {
-        election_delay(&self.disk_speed(node)).is_some()
     }
 
     /// Passes the latest measurements to the Raft layer, which adapts its timeouts and its order of candidates.

@@ -26,7 +26,9 @@ pub(crate) enum Fitness {
     DiskSlow,
     /// The node's disk is full or was full recently, so it transfers its leaderships immediately.
     DiskFull,
-    /// The node's disk has failed or hangs, or the node is stopping, so it transfers its leaderships immediately.
+    /// The node's disk hangs, so it immediately transfers the leaderships of the groups whose other voters can write.
+    DiskHangs,
+    /// The node's disk has failed, or the node is stopping, so it transfers its leaderships immediately.
     Unfit,
 }
 
@@ -50,8 +52,11 @@ pub(crate) fn fitness(core: &Core) -> Fitness {
     });
     let now = core.env.clock.now();
     let was_full = core.cluster.full_disk.is_recent(full, ample, now);
-    if core.journal.writing_for() >= WRITE_HANGS_AFTER || core.draining.is_cancelled() {
+    if core.draining.is_cancelled() {
         return Fitness::Unfit;
+    }
+    if core.journal.writing_for() >= WRITE_HANGS_AFTER {
+        return Fitness::DiskHangs;
     }
     if was_full {
         return Fitness::DiskFull;

@@ -84,7 +84,7 @@ impl Core {
             return false;
         }
         // An idle replica has no lag, but it could not store the next record either.
-        if self.disk_speed(node).write_latency >= Some(self.config.raft.disk_hangs_after) {
+        if self.has_hanging_disk(node) {
             return true;
         }
         // If the link between this node and the leader is down, the leader's report cannot arrive.

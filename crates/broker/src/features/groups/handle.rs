@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::Groups;
 use super::request::{CoordinatorRequest, ListedGroup, Readership};
 use crate::error::Error;
-use crate::metadata::{Budget, Grower, METADATA_TIMEOUT, Reservation};
+use crate::metadata::{Budget, Grower, Reservation};
 use crate::offsets_partition::{CoordinatorHandle, OffsetsReplica, SilentMembers};
 
 /// The coordinator of the consumer groups that hash to one offsets partition.
@@ -56,7 +56,8 @@ impl Coordinator {
     pub(crate) async fn standalone(&self, group: GroupName) -> Result<(), Error> {
         let asked = self.ask(|reply| CoordinatorRequest::Standalone { group, reply });
         let timed_out = |_| Err(Error::CoordinatorLoading);
-        tokio::time::timeout(METADATA_TIMEOUT, asked)
+        self.replica
+            .in_time(std::pin::pin!(asked))
             .await
             .unwrap_or_else(timed_out)
     }

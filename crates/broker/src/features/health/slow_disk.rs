@@ -43,7 +43,8 @@ pub(super) async fn run(core: Arc<Core>) {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let mut own = meter.sample(core.journal.disk_work());
         let mut others = recent_peer_speeds(&core);
-        others.extend(speed_of_followers(&core, &mut commits));
+        let followers = speed_of_followers(&core, &mut commits);
+        others.extend(followers.filter(|_| core.raft.stalled_peers().is_empty()));
         own.is_slow = verdict.sample(&own, &others);
         let before = std::mem::replace(&mut *core.health.disk_speed.lock(), own);
         match (before.is_slow, own.is_slow) {
@@ -70,11 +71,15 @@ fn needs_comparison(speed: &DiskSpeed) -> bool {
     has_slow_writes(speed) || speed.is_behind || speed.is_slow
 }
 
+/// Leaves out the disks that have only just resumed after a stall, because the local one may be about to follow.
 fn recent_peer_speeds(core: &Core) -> Vec<DiskSpeed> {
-    let now = core.env.clock.now();
-    let heard = core.cluster.peer_facts.all().into_values();
-    let recent = heard.filter(|heard| now.saturating_sub(heard.heard_at) <= REPORT_AGE_MAX);
-    recent.map(|heard| heard.facts.disk_speed).collect()
+    let (now, stalled) = (core.env.clock.now(), core.raft.stalled_peers());
+    let mut heard = core.cluster.peer_facts.all();
+    heard.retain(|node, heard| {
+        let has_just_resumed = stalled.contains(node) && !has_slow_writes(&heard.facts.disk_speed);
+        now.saturating_sub(heard.heard_at) <= REPORT_AGE_MAX && !has_just_resumed
+    });
+    heard.values().map(|heard| heard.facts.disk_speed).collect()
 }
 
 /// Estimates the followers' write latency from the commits since the last sample, which need no local write. This also

@@ -1,5 +1,6 @@
 //! Leadership of Raft groups: reporting elections to the controller, and moving leadership to other nodes.
 
+mod deferral;
 mod elections;
 mod handover;
 mod metrics;

@@ -2,7 +2,8 @@
 //! lead.
 //!
 //! Each leader decides for itself, so this works without a controller. A node that cannot write transfers all of
-//! its leaderships immediately, and so does a node with a slow disk if a faster majority exists. A draining node transfers a few at a time, as does a node that returns leaderships
+//! its leaderships immediately, and so does a node with a slow or hanging disk if a faster majority exists.
+//! A draining node transfers a few at a time, as does a node that returns leaderships
 //! to a restarted peer. A leader that an operator chose stays until it becomes unfit or a preferred leader election
 //! is requested.
 //!
@@ -19,6 +20,7 @@ use floe_raft::RaftGroup;
 use futures::future::join;
 
 use super::Leadership;
+use super::deferral::Deferral;
 use crate::core::Core;
 use crate::core::cluster::fitness::{Fitness, fitness};
 use crate::core::cluster::node_facts;
@@ -35,11 +37,14 @@ const ALL_MOVED_WITHIN: Duration = Duration::from_secs(3);
 /// How many leaderships a node that is being drained transfers in each periodic check. There is no need to go faster,
 /// because moving the node's replicas takes longer anyway.
 const DRAINED_PER_CHECK: usize = 20;
+/// While writes take this long, no leadership returns, because a transfer would interrupt its group for many seconds.
+const NO_RETURN_LATENCY: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
 pub(crate) async fn run(leadership: Arc<Leadership>) {
     let core = &leadership.core;
     let mut before = Fitness::Fit;
+    let mut deferral = Deferral::new(core.config.controller.leaders_return_after);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = fitness(core);
@@ -48,28 +53,51 @@ pub(crate) async fn run(leadership: Arc<Leadership>) {
             // this node, based on its outdated status.
             node_facts::broadcast(core).await;
         }
-        if now != Fitness::Fit {
+        let is_shared_stall = now == Fitness::DiskHangs && !core.raft.stalled_peers().is_empty();
+        if now != Fitness::Fit && !is_shared_stall {
             leadership.chosen_groups.lock().clear();
         }
-        let moves = moves(&leadership, now);
+        let mut moves = moves(&leadership, now);
+        sample_disks(core, &mut deferral, !moves.is_empty());
+        moves.retain(|&one| !is_deferred(core, &deferral, now, one));
         if moves.is_empty() {
             continue;
         }
         let count = moves.len();
         let moved = match now {
-            Fitness::DiskSlow | Fitness::DiskFull | Fitness::Unfit => {
+            Fitness::DiskSlow | Fitness::DiskFull | Fitness::DiskHangs | Fitness::Unfit => {
                 leadership.transfer_leaders(moves).await
             }
-            Fitness::Fit | Fitness::Leaving => one_by_one(&leadership, now, moves).await,
+            Fitness::Fit | Fitness::Leaving => {
+                one_by_one(&leadership, &mut deferral, now, moves).await
+            }
         };
         tracing::info!(count, moved, fitness = ?now, "transferred leadership");
     }
+}
+
+fn sample_disks(core: &Core, deferral: &mut Deferral, has_moves: bool) {
+    let nodes = core.peers().into_iter().chain([core.config.node_id]);
+    let speeds = nodes.map(|node| (node, core.disk_speed(node)));
+    deferral.sample(speeds, has_moves, core.env.clock.now());
+}
+
+/// Whether a transfer only serves the balance, and should wait for a saturated disk.
+fn is_deferred(
+    core: &Core,
+    deferral: &Deferral,
+    fitness: Fitness,
+    (group, target): (RaftGroupId, NodeId),
+) -> bool {
+    let is_optional = fitness == Fitness::Fit && group != RaftGroupId::METADATA;
+    is_optional && (deferral.waits_for(core.config.node_id) || deferral.waits_for(target))
 }
 
 /// Transfers the leadership of the Raft groups one at a time, so that only one group blocks its producers at any
 /// moment. Stops early if this node's ability to lead changes from the value in `begun`.
 async fn one_by_one(
     leadership: &Leadership,
+    deferral: &mut Deferral,
     begun: Fitness,
     moves: Vec<(RaftGroupId, NodeId)>,
 ) -> u32 {
@@ -81,6 +109,8 @@ async fn one_by_one(
         // Choose the new leader again: the node chosen earlier may have fallen behind, or an operator may have elected
         // a leader in the meantime.
         let node = target_leader(leadership, &core.metadata.state(), group, begun);
+        sample_disks(core, deferral, true);
+        let node = node.filter(|&node| !is_deferred(core, deferral, begun, (group, node)));
         let still_due = Vec::from_iter(node.map(|node| (group, node)));
         let transfer = leadership.transfer_leaders(still_due);
         moved += join(transfer, tokio::time::sleep(pause)).await.0;
@@ -103,7 +133,11 @@ fn moves(leadership: &Leadership, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)
             let groups = offsets.chain(state.led_elsewhere());
             groups.chain(core.unreported_leaders(&state)).collect()
         }
-        Fitness::Leaving | Fitness::DiskSlow | Fitness::DiskFull | Fitness::Unfit => {
+        Fitness::Leaving
+        | Fitness::DiskSlow
+        | Fitness::DiskFull
+        | Fitness::DiskHangs
+        | Fitness::Unfit => {
             let hosted = state.hosted_by(core.config.node_id);
             hosted.map(|set| set.raft_group).collect()
         }
@@ -114,7 +148,11 @@ fn moves(leadership: &Leadership, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)
         .filter_map(|group| Some((group, target_leader(leadership, &state, group, fitness)?)));
     match fitness {
         Fitness::Leaving => targets.take(DRAINED_PER_CHECK).collect(),
-        Fitness::Fit | Fitness::DiskSlow | Fitness::DiskFull | Fitness::Unfit => targets.collect(),
+        Fitness::Fit
+        | Fitness::DiskSlow
+        | Fitness::DiskFull
+        | Fitness::DiskHangs
+        | Fitness::Unfit => targets.collect(),
     }
 }
 
@@ -135,6 +173,7 @@ fn target_leader(
     match fitness {
         Fitness::Fit => first_before_this(leadership, set, &raft),
         Fitness::Leaving | Fitness::Unfit => first_fit(core, set, &raft),
+        Fitness::DiskHangs => first_fit(core, set, &raft).filter(|_| raft.can_others_take_over()),
         Fitness::DiskSlow => {
             let is_drained = state.desired_state(core.config.node_id) != DesiredNodeState::Stay;
             first_fit(core, set, &raft).filter(|_| is_drained || has_fast_majority(core, &raft))
@@ -194,15 +233,13 @@ fn first_before_this(
     let core = &leadership.core;
     let me = core.config.node_id;
     let is_chosen = leadership.chosen_groups.lock().contains(&set.raft_group);
-    // With slow writes, a transfer would interrupt the group for seconds.
-    if set.preferred_leader() == Some(me) || is_chosen || core.delays_elections(me) {
+    let is_too_slow = |node| core.disk_speed(node).write_latency >= Some(NO_RETURN_LATENCY);
+    if set.preferred_leader() == Some(me) || is_chosen || is_too_slow(me) {
         return None;
     }
     let nodes = set.replicas.iter().map(|one| one.node_id);
     let mut before = nodes.take_while(|&node| node != me);
-    before.find(|&node| {
-        has_settled(core, node) && !core.delays_elections(node) && can_lead(core, raft, node)
-    })
+    before.find(|&node| has_settled(core, node) && !is_too_slow(node) && can_lead(core, raft, node))
 }
 
 /// The metadata voter that should be the controller instead of this node, if any.
@@ -221,7 +258,8 @@ fn next_controller(core: &Core, state: &State, fitness: Fitness) -> Option<NodeI
     let me = core.config.node_id;
     // A rank is the number of broken links, and then whether the node is only a fallback. Lower is better.
     let own = match fitness {
-        Fitness::Unfit => (usize::MAX, true),
+        Fitness::DiskHangs if !raft.can_others_take_over() => return None,
+        Fitness::DiskHangs | Fitness::Unfit => (usize::MAX, true),
         Fitness::DiskSlow => (broken_at(me), has_fast_majority(core, raft)),
         _ => (broken_at(me), fitness.is_fallback_controller()),
     };

@@ -126,7 +126,7 @@ async fn reconfigure_all(core: &Core, open: Vec<(RaftGroupId, LeaderEpoch)>) -> 
         .map(|(group, epoch)| async move {
             let step = step(core, state, group, epoch);
             // A step that hangs must not delay the other groups.
-            tokio::time::timeout(STEP_TIMEOUT, step)
+            tokio::time::timeout(STEP_TIMEOUT + 4 * core.controller.disk_patience(), step)
                 .await
                 .unwrap_or(false)
         })
@@ -296,6 +296,14 @@ async fn change(
             tracing::debug!(group = %raft.id(), ?members, %end, "a learner is not caught up yet");
             return Ok(Progress::Waiting);
         }
+        // Such a change could not commit, and would stop a group that may still have its old majority.
+        let running = members.iter().map(|one| one.replica).filter(|one| {
+            next.contains(&one.replica_id)
+                && (one.node_id == core.config.node_id || core.is_alive(one.node_id))
+        });
+        if !raft.is_joint() && 2 * running.count() <= next.len() {
+            return Ok(Progress::Waiting);
+        }
         raft.change_membership(epoch, next).await?;
     }
     if leaves {
@@ -315,7 +323,8 @@ async fn change(
 }
 
 /// Transfers leadership to the first reachable replica among those that remain voters after the membership change.
-/// A replica on a slow disk is the last choice.
+/// A replica on a slow disk is the last choice. One that does not replicate is skipped, because a failed transfer ends
+/// in an election.
 async fn hand_over(
     core: &Core,
     raft: &RaftGroup,
@@ -323,12 +332,17 @@ async fn hand_over(
 ) -> Result<Progress, ChangeError> {
     let is_successor =
         |one: &&Voter| wanted.voters.contains(&one.replica_id) && core.is_alive(one.node_id);
-    let successors = wanted.all.iter().filter(is_successor);
-    let Some(successor) = successors.min_by_key(|one| core.has_slow_disk(one.node_id)) else {
-        return Ok(Progress::Waiting);
-    };
-    raft.transfer_to(successor.node_id).await?;
-    Ok(Progress::HandedOver)
+    let mut successors: Vec<_> = wanted.all.iter().filter(is_successor).collect();
+    successors.sort_by_cached_key(|one| core.has_slow_disk(one.node_id));
+    for successor in successors {
+        match raft.prepare_transfer(successor.node_id).await {
+            Err(ChangeError::Timeout(_)) => continue,
+            prepared => prepared?,
+        }
+        raft.transfer_to(successor.node_id).await?;
+        return Ok(Progress::HandedOver);
+    }
+    Ok(Progress::Waiting)
 }
 
 /// Whether a member is within `CAUGHT_UP_ENTRIES` of the log end `end`.

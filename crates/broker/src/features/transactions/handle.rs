@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Transactions;
 use crate::error::Error;
-use crate::metadata::{Budget, Grower, METADATA_TIMEOUT, Reservation};
+use crate::metadata::{Budget, Grower, Reservation};
 use crate::offsets_partition::{
     CoordinatorHandle, OffsetsPartitionState, OffsetsReplica, Reply, transaction_entry,
 };
@@ -66,7 +66,7 @@ impl TransactionCoordinator {
                 TrySendError::Full(_) => Error::Busy,
                 TrySendError::Closed(_) => Error::NotCoordinator(None),
             })?;
-        match tokio::time::timeout(METADATA_TIMEOUT, response).await {
+        match self.replica.in_time(response).await {
             Ok(Ok(result)) => result,
             // The leadership has ended. The action may still be applied, and the next coordinator answers the retry.
             Ok(Err(_)) => Err(Error::NotCoordinator(None)),

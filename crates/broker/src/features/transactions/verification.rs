@@ -17,7 +17,7 @@ use super::{Transactions, peers};
 use crate::error::Error;
 use crate::features::transactions::handle::TransactionCoordinator;
 
-/// The time limit of a verification, including its last attempt.
+/// The time limit of a verification on fast disks, including its last attempt.
 const TIMEOUT: Duration = Duration::from_millis(1400);
 /// How long one attempt waits in the coordinator for the markers of the previous transaction. It is short because the
 /// attempt may share its message with those of other producers.
@@ -32,7 +32,8 @@ impl Transactions {
         verification: Verification,
     ) -> Result<TransactionNumber, TransactionError> {
         let attempts = Box::pin(self.verify_with_retries(verification));
-        let verified = tokio::time::timeout(TIMEOUT, attempts).await;
+        let patience = || self.core.controller.disk_patience();
+        let verified = floe_raft::patient_timeout(TIMEOUT, patience, attempts).await;
         verified.unwrap_or(Err(TransactionError::CoordinatorUnavailable))
     }
 

@@ -22,7 +22,9 @@ impl Reason {
             replicas += 1;
             if !core.is_healthy_voter(set, replica) {
                 missing.insert(replica.node_id);
-            } else if core.is_out_of_sync(set, replica.node_id, leader) {
+            } else if core.is_out_of_sync(set, replica.node_id, leader)
+                || (leader == Some(replica.node_id) && core.has_hanging_disk(replica.node_id))
+            {
                 lagging.insert(replica.node_id);
             }
         }
