@@ -306,13 +306,6 @@ pub(crate) fn awaits_writes(node: &Node) -> bool {
     })
 }
 
-/// Whether a truncation, a purge or a snapshot is not durable yet, which keeps its group's journal segments in use.
-pub(crate) fn awaits_frames(node: &Node) -> bool {
-    let groups = node.groups.lock();
-    let mut live = groups.live.values();
-    live.any(|group| group.lock().structural_in_flight > 0)
-}
-
 /// Appends the unapplied entries of the oldest journal segment to the journal again, so that the
 /// segment can be freed. Returns whether any frames are queued.
 ///

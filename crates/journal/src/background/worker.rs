@@ -400,10 +400,15 @@ impl BackgroundWorker {
         let synced = synced.map_err(|failure| self.fail(failure))?;
         let prepared = !pending.closing && self.prepare_one()?;
         let due = self.is_write_due(now, pending);
-        if due {
-            self.write_some(now)?;
+        let written = if due { self.write_some(now) } else { Ok(()) };
+        // A write that lacks space must not hold up checkpoints, because trimming a log waits for one.
+        if !matches!(written, Err(Step::IdleFor(_))) || pending.closing {
+            written?;
         }
         self.checkpoint(now, pending)?;
+        if !self.checkpointer.is_running() {
+            written?;
+        }
         self.note_segment()?;
         // Do not sleep during shutdown. A checkpoint that started before the shutdown must be followed by one more,
         // final checkpoint.

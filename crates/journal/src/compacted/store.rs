@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use floe_env::{OpenMode, VfsFile};
+use floe_model::Offset;
 use parking_lot::Mutex;
 
 use crate::compacted::manifest::{Coverage, MANIFEST_NAME, Manifest};
@@ -72,6 +73,8 @@ pub(crate) struct CompactedLog {
     pub(super) files: Mutex<Files>,
     /// The segments that are being received from the leader.
     pub(super) incoming: tokio::sync::Mutex<Option<Incoming>>,
+    /// The log start offset of the latest offer, if it was refused for lack of space.
+    pub(super) refused_start: Mutex<Option<Offset>>,
 }
 
 pub(super) struct Files {
@@ -116,6 +119,7 @@ impl RaftGroupCore {
             Box::new(CompactedLog {
                 files: Mutex::new(files),
                 incoming: tokio::sync::Mutex::default(),
+                refused_start: Mutex::default(),
             })
         })
     }

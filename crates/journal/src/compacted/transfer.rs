@@ -156,7 +156,9 @@ impl RaftGroupLog {
         let missing = (0..).zip(&received).filter(|(_, one)| one.is_none());
         let wanted: Vec<u32> = missing.map(|(index, _)| index).collect();
         let len_bytes = |index: &u32| offered.segments[*index as usize].len_bytes;
-        if !self.has_space_for_compacted(wanted.iter().map(len_bytes).sum()) {
+        let fits = self.has_space_for_compacted(wanted.iter().map(len_bytes).sum());
+        *group.compacted_log().refused_start.lock() = (!fits).then_some(log_start);
+        if !fits {
             return Err(StoreError::Full.into());
         }
         *incoming = Some(Incoming {
@@ -166,6 +168,14 @@ impl RaftGroupLog {
             partial: None,
         });
         Ok(Some(wanted))
+    }
+
+    /// Whether this replica needs the leader's compacted segments, and has refused them for lack of space.
+    #[must_use]
+    pub fn has_refused_compacted(&self) -> bool {
+        let compacted = self.core().compacted.get();
+        let refused = compacted.and_then(|log| *log.refused_start.lock());
+        refused.is_some_and(|start| self.high_watermark() < start)
     }
 
     /// Writes the next chunk of a transfer.
@@ -193,6 +203,9 @@ impl RaftGroupLog {
             }
             Some(_) | None => return Err(INVALID),
         };
+        if !self.leaves_journal_margin(chunk.data.len() as u64) {
+            return Err(StoreError::Full.into());
+        }
         let file = file.append(group, chunk.data).await?;
         if file.len_bytes < summary.len_bytes {
             incoming.partial = Some((chunk.segment, file));

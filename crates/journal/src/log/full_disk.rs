@@ -3,6 +3,7 @@
 //! Invariants:
 //! - Records that cannot be copied to their segments leave the last journal file to votes, metadata and commands.
 //! - A snapshot may use the disk reserve, because installing it deletes the replica's log.
+//! - Neither records nor compacted segments take the space that the journal needs to record that deletion.
 
 use crate::RaftGroupLog;
 use crate::background::checkpointer::awaits_writes;
@@ -10,6 +11,8 @@ use crate::shared::Node;
 
 /// The space that a snapshot leaves free for checkpoints and other small files.
 const SNAPSHOT_MARGIN_BYTES: u64 = 512 << 10;
+/// The space in which the journal can begin a short file.
+const JOURNAL_MARGIN_BYTES: u64 = 3 << 20;
 
 impl RaftGroupLog {
     /// Like [`has_space_for_replicated`](Self::has_space_for_replicated), for entries that contain records.
@@ -21,7 +24,7 @@ impl RaftGroupLog {
         self.has_space_for_replicated(bytes)
             && (!node.health.is_disk_full()
                 || has_spare_files(&node, bytes)
-                || !awaits_writes(&node))
+                || (!awaits_writes(&node) && self.leaves_journal_margin(bytes)))
     }
 
     /// Whether the disk can store `bytes` of a snapshot or of the compacted segments that precede it.
@@ -42,8 +45,20 @@ impl RaftGroupLog {
             .core()
             .node()
             .is_ok_and(|node| node.health.is_disk_full());
-        !is_full
-            || (self.has_space_for_snapshot(bytes) && bytes <= self.size_with_unwritten_bytes())
+        self.leaves_journal_margin(bytes)
+            && (!is_full
+                || (self.has_space_for_snapshot(bytes)
+                    && bytes <= self.size_with_unwritten_bytes()))
+    }
+
+    /// Whether the journal can still grow after its queued frames and `bytes` more have been written to the disk.
+    pub(crate) fn leaves_journal_margin(&self, bytes: u64) -> bool {
+        self.core().node().is_ok_and(|node| {
+            let margin_bytes = JOURNAL_MARGIN_BYTES.min(node.config.disk_reserve_bytes / 4);
+            let needed_bytes = bytes.saturating_add(node.queue.bytes() + margin_bytes);
+            let free = node.vfs.available_bytes(&node.config.dir);
+            !free.is_ok_and(|free| free < needed_bytes)
+        })
     }
 }
 

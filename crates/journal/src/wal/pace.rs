@@ -32,6 +32,8 @@ pub(crate) struct Pace {
     resume_at: Duration,
     busy_share: f64,
     round: Duration,
+    /// The size of the round's bundle, and when its write began.
+    bundle: Option<(u64, Duration)>,
 }
 
 impl Pace {
@@ -40,9 +42,18 @@ impl Pace {
         self.began_at = now;
     }
 
-    /// Notes a round that has ended with a bundle of `size_bytes`, whose write took `took`.
-    pub(crate) fn end_round(&mut self, node: &Node, size_bytes: u64, took: Duration) {
+    pub(crate) fn note_bundle(&mut self, size_bytes: u64, began_at: Duration) {
+        self.bundle = Some((size_bytes, began_at));
+    }
+
+    /// Ends the round if it has written a bundle. This belongs in the writer's next step, because the simulator delays I/O
+    /// between steps.
+    pub(crate) fn end_round(&mut self, node: &Node) {
+        let Some((size_bytes, began_at)) = self.bundle.take() else {
+            return;
+        };
         self.ended_at = node.clock.now();
+        let took = self.ended_at.saturating_sub(began_at);
         let round = self.ended_at.saturating_sub(self.began_at);
         self.busy_share += (1.0 - self.busy_share) * weight(round);
         self.round = (self.round * 7 + round) / 8;

@@ -21,7 +21,6 @@ use std::time::Duration;
 use floe_env::{IoMachine, Step};
 use floe_model::{LogIndex, RaftGroupId};
 
-use crate::background::checkpointer::{awaits_frames, awaits_writes};
 use crate::io_failure::IoFailure;
 use crate::metrics::Counters;
 use crate::shared::Node;
@@ -185,7 +184,7 @@ impl JournalWriter {
         let took = self.node.clock.now().saturating_sub(began);
         counters.record_sync(took);
         if !self.taken.is_empty() {
-            self.pace.end_round(&self.node, padded, took);
+            self.pace.note_bundle(padded, began);
         }
         Counters::add(&counters.syncs, 1);
         Counters::add(&counters.bundles_written, 1);
@@ -292,7 +291,7 @@ impl JournalWriter {
         let free = node.vfs.available_bytes(node.space.dir());
         free.is_ok_and(|free| free < node.config.journal_segment_bytes)
             && node.health.is_disk_full()
-            && (awaits_writes(node) || awaits_frames(node))
+            && !can_checkpoint_free_file(node)
     }
 
     /// Creates a journal file without preallocating it. This happens at the first startup and when
@@ -300,6 +299,8 @@ impl JournalWriter {
     fn make_segment(&self, slot: u32, needed_bytes: u64) -> Result<FreeSegment, Step> {
         let node = &self.node;
         let path = node.space.path(slot);
+        // Peers must also see a disk that stalls here.
+        node.counters.journal_time.start(node.clock.now());
         let made = node.vfs.available_bytes(node.space.dir()).and_then(|free| {
             if free < needed_bytes {
                 return Err(io::ErrorKind::StorageFull.into());
@@ -308,6 +309,7 @@ impl JournalWriter {
             node.vfs.sync_dir(node.space.dir())?;
             Ok((file, direct))
         });
+        node.counters.journal_time.stop(node.clock.now());
         match made {
             Ok((file, direct)) => Ok(FreeSegment {
                 slot,
@@ -352,6 +354,7 @@ impl IoMachine for JournalWriter {
     fn step(&mut self) -> Step {
         self.node.counters.journal_time.stop(self.node.clock.now());
         if let Some(seg_seq) = self.written.take() {
+            self.pace.end_round(&self.node);
             self.answer(seg_seq);
         }
         if let Some(cause) = self.node.health.poisoned() {
@@ -391,6 +394,23 @@ impl IoMachine for JournalWriter {
         self.fail_all(&StoreError::Closed);
         Step::Done
     }
+}
+
+/// Whether a checkpoint alone frees the oldest journal file. The writer must not wait for anything else, because that
+/// may need disk space or one of the frames that it has yet to write.
+fn can_checkpoint_free_file(node: &Node) -> bool {
+    let Some((seg_seq, entries)) = node.space.sealed().into_iter().next() else {
+        return false;
+    };
+    let groups = node.groups.lock();
+    entries.iter().all(|(id, &highest)| {
+        groups.live.get(id).is_none_or(|group| {
+            let state = group.lock();
+            let needs_only_sync =
+                state.structural_in_flight == 0 && highest < state.written.next_index();
+            needs_only_sync || !state.pins(seg_seq, highest)
+        })
+    })
 }
 
 /// Writes `bytes` so that they are durable on success.

@@ -1,6 +1,7 @@
 //! While committed entries pile up, a checkpoint syncs several groups together and leaders bypass the page cache.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use floe_env::{CrashPlan, Env};
 use floe_journal::{Journal, JournalConfig, RaftGroupLog, StoreStatus};
@@ -125,4 +126,36 @@ fn a_leader_with_a_backlog_fills_the_page_cache_only_for_a_lagging_consumer() {
             }
         });
     }
+}
+
+#[test]
+fn producers_that_outrun_the_segment_writes_are_slowed_down_and_never_refused() {
+    let vfs = disk();
+    vfs.set_capacity(1 << 30);
+    life(&vfs, async |env| {
+        let config = JournalConfig {
+            journal_bytes: 256 << 20,
+            checkpoint_interval_ms: 3_600_000,
+            prewrite: false,
+            ..config_for_large_entries()
+        };
+        let journal = Journal::open(config, NodeId(1), env).await.unwrap();
+        let mut logs = Vec::new();
+        for nth in 0..100 {
+            logs.push(create(&journal, RaftGroupId(GROUP.0 + nth)).await);
+        }
+        // The journal takes 40 groups in one disk operation, but each segment needs its own.
+        vfs.set_stall(Duration::from_millis(5));
+        let mut turns = (0..).flat_map(|index| logs.iter().map(move |log| (log, index)));
+        for round in 0..60 {
+            let batch: Vec<_> = turns.by_ref().take(40).collect();
+            let admitted = batch[0].0.admit(VALUE_BYTES as u64);
+            assert!(admitted.is_ok(), "round {round}: {admitted:?}");
+            let are_durable = join_all(batch.iter().map(|(log, index)| lead(log, *index))).await;
+            assert!(!are_durable.contains(&false));
+            for (log, index) in batch {
+                applied(log, index);
+            }
+        }
+    });
 }

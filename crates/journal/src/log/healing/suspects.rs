@@ -232,6 +232,12 @@ impl RaftGroupLog {
         self.core().lock().suspects.unsettled.is_empty()
     }
 
+    /// Whether a file of this replica may be damaged and has not been healed.
+    #[must_use]
+    pub fn has_suspects(&self) -> bool {
+        !self.core().lock().suspects.files.is_empty()
+    }
+
     /// Whether some entries of the log are known to be unreadable.
     #[must_use]
     pub fn has_holes(&self) -> bool {
