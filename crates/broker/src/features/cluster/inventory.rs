@@ -120,7 +120,7 @@ async fn take(cluster: &Cluster, state: &State) -> Arc<Inventory> {
 }
 
 /// Asks `node` for all replicas that it stores. Returns `None` if the node does not respond.
-async fn ask(core: &Core, node: NodeId) -> Option<StoredReplicas> {
+pub(crate) async fn ask(core: &Core, node: NodeId) -> Option<StoredReplicas> {
     let mut all = StoredReplicas::default();
     let mut from = Some(RaftGroupId::METADATA);
     while let Some(first) = from {
@@ -150,7 +150,8 @@ pub(crate) fn stored_here(core: &Core, from: RaftGroupId) -> StoredReplicas {
     groups.truncate(PART);
     let size = |group| {
         let log = core.journal.group(group)?;
-        Some((group, log.size_bytes()))
+        // Other nodes must not rely on a copy that is being healed.
+        (!log.has_suspects()).then(|| (group, log.size_bytes()))
     };
     let disk = node_facts::own(core);
     StoredReplicas {

@@ -118,6 +118,7 @@ pub(super) async fn run(compaction: &Compaction, queue: &CleanerQueue) {
         };
         compaction.cleaner.report(group, CleanerState::KeepingUp);
         let cleaned = clean(compaction, &partition, job).await;
+        compaction.shortage.note_pass(group, cleaned.as_ref().err());
         if cleaned.is_err() || !queue.has_work_for(partition.log()) {
             queue.remove(group);
             compaction.cleaner.end_waiting(group);

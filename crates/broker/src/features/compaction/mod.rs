@@ -18,6 +18,7 @@ mod bounds;
 mod checks;
 mod cleaner;
 mod findings;
+mod full_disk;
 mod metrics;
 mod plan;
 mod purge;
@@ -47,6 +48,7 @@ pub(crate) struct Compaction {
     /// The next check of these partitions, by the cluster's clock.
     schedule: Schedule,
     pub(crate) cleaner: CleanerActivity,
+    shortage: full_disk::Shortage,
     metrics: Counters,
 }
 
@@ -58,6 +60,7 @@ impl Compaction {
             compacted: Mutex::default(),
             schedule: Schedule::default(),
             cleaner: CleanerActivity::default(),
+            shortage: full_disk::Shortage::default(),
             metrics: Counters::default(),
         })
     }
@@ -105,6 +108,8 @@ impl Compaction {
 impl Feature for Compaction {
     fn start(self: Arc<Self>) {
         self.core.spawn_until_stop(checks::run(Arc::clone(&self)));
+        self.core
+            .spawn_until_stop(full_disk::run(Arc::clone(&self)));
     }
 
     fn on_partition(&self, group: RaftGroupId, _event: PartitionEvent) {
@@ -124,5 +129,9 @@ impl Feature for Compaction {
 
     fn findings(&self, state: &State, found: &mut Findings) {
         found.add(Subject::TopicSettings, findings::check(state));
+        found.add(
+            Subject::Disk,
+            self.shortage.finding(state, self.core.config.node_id),
+        );
     }
 }

@@ -35,9 +35,9 @@ pub(super) async fn run(
             true => KEPT_FOR_REACHABLE * (status.size_bytes + segment_bytes),
             false => KEPT_FOR_UNREACHABLE * status.size_bytes,
         };
-        // A member with a full disk may have no space for the entries, but a small snapshot fits into its reserve.
+        // A member with a full disk gets a snapshot if that fits into its reserve or is smaller than the entries.
         let prefers_snapshot = core.has_full_disk(node)
-            && status.size_bytes <= core.config.journal.disk_reserve_bytes / 8;
+            && status.size_bytes <= purgeable_bytes.max(core.config.journal.disk_reserve_bytes / 8);
         // A member cannot be sent entries that are unreadable, so it needs a snapshot anyway.
         purgeable_bytes <= limit_bytes
             && !prefers_snapshot
@@ -52,7 +52,7 @@ pub(super) async fn run(
     if let Err(error) = partition.raft().trim(before).await {
         tracing::debug!(group = %partition.group(), %error, "failed to purge compacted entries");
     }
-    if freed_bytes < URGENT_BYTES {
+    if freed_bytes < URGENT_BYTES && !core.has_full_disk(core.config.node_id) {
         return Some(CHECKPOINT_POLL.min(retry_pause(core)));
     }
     if log.purgeable() <= log.log_start() {
