@@ -184,8 +184,10 @@ def java_markdown(report: Report) -> str:
     if others := report["others_percent"]:
         typical, most = cells.number(median(others)), cells.number(max(others))
         sentences.append(f"Other programs used {typical} % of the CPU time, and at most {most} %.")
-    if discarded := report.get("discarded"):
-        sentences.append(steal.sentence(discarded, report.get("abandoned", 0)))
+    if report.get("discarded"):
+        sentences.append(steal.sentence())
+    if abandoned := report.get("abandoned"):
+        sentences.append(f"**Missing measurements: {abandoned}.**")
     table = cells.table((*HEADER, "baseline", "ratio") if has_baseline else HEADER, lines)
     return f"{table}\n\n{' '.join([*sentences, *_problems(report)])}\n"
 
@@ -198,7 +200,7 @@ def load_markdown(report: Report, table: LoadTable) -> str:
         _setting(report, load["versions"], f"{times}; {load['seconds']:g} s per measurement{warm_up}"),
         HARDWARE[table],
         "A factor in parentheses is Floe's figure divided by that column's.",
-        *([steal.sentence(load["discarded"], load["abandoned"])] if table == "load" else []),
+        *([steal.sentence()] if table == "load" else []),
         *_problems(report),
     ]
     return f"{load_report.table(load)}\n\n{' '.join(sentences)}\n"

@@ -29,8 +29,5 @@ class Discards:
         return None
 
 
-def sentence(discarded: int, abandoned: int) -> str:
-    text = f"Measurements discarded because the host stole more than {STOLEN_SHARE_MAX:.0%} of the CPU time: {discarded}."
-    if abandoned:
-        text += f" **Measurements left out after {ATTEMPTS} such attempts: {abandoned}.**"
-    return text
+def sentence() -> str:
+    return f"A measurement counts only if the host stole at most {STOLEN_SHARE_MAX:.0%} of the CPU time."
