@@ -254,6 +254,12 @@ async fn restate_only_members(
             && let ([only], None) = (&set.replicas[..], &set.moving)
             && survivor::replica_of(&log).is_ok_and(|stored| stored == only.replica_id)
         {
+            // The new entry has a higher term than the former end, so the log would no longer appear to be shortened.
+            if one.lost_from.is_some() {
+                let mut marks = journal.repair_marks();
+                marks.entry(group).or_default().former_end = None;
+                journal.set_repair_marks(marks).await?;
+            }
             let restated = survivor::make_only_member(journal, &log, newest_term(state, group));
             restated.await.map_err(in_group(group))?;
         }

@@ -349,6 +349,31 @@ async fn a_lost_end_of_all_replicas_exposes_nothing_and_reuses_no_offset() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_end_of_an_only_replica_exposes_nothing_and_reuses_no_offset() {
+    let mut cluster = started(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    moves::order(&cluster, Some(&ALL[..1])).await.unwrap();
+    moves::settled(&cluster, &ALL[..1]).await;
+    let mut producer = Producer::start(&cluster, "t", Version::Two).await;
+    transact(&cluster, &mut producer, key, "aborted").await;
+    let lost = cluster.produce(key, &batch(&["lost"], None)).await;
+    stop_all(&mut cluster).await;
+    cut_before_abort(&cluster, ALL[0]).await;
+    for _ in 0..2 {
+        assert!(
+            repaired(&cluster, ALL[0]).await.groups[0]
+                .lost_from
+                .is_some()
+        );
+    }
+    start_all(&mut cluster, &ALL).await;
+    assert!(cluster.produce(key, &batch(&["new"], None)).await > lost);
+    transact(&cluster, &mut producer, key, "committed").await;
+    assert_eq!(values(&cluster, key).await, ["new", "committed"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pending_commit_does_not_expose_an_earlier_transaction_after_a_disaster() {
     let mut cluster = started(3).await;
     let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
