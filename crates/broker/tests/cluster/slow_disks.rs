@@ -170,7 +170,13 @@ async fn leaders_stay_when_all_disks_stall_and_resume_a_second_apart() {
     let observe = async {
         for broker in cluster.brokers() {
             found(&broker, "disk_hangs", Severity::Error, &[]).await;
-            found(&broker, "cannot_commit", Severity::Error, &[]).await;
+            found(
+                &broker,
+                "cannot_commit",
+                Severity::Error,
+                &["disk writes hang"],
+            )
+            .await;
             assert_eq!(roles(&broker), before);
             assert!(!broker.is_metadata_frozen());
         }

@@ -61,7 +61,8 @@ impl Shortage {
         (!names.is_empty()).then(|| {
             Message::new(
                 format!("node {node} lacks the disk space to update or compact its replica of {names}"),
-                "enlarge the disk, move replicas to other nodes, delete data, or lower min.compaction.lag.ms",
+                "start any stopped nodes; if that does not help, enlarge the disk, move replicas to other nodes, \
+                 delete data, or lower min.compaction.lag.ms",
             )
             .command("floe topic list --sort size")
             .warning("replica_does_not_fit", Some(node))

@@ -292,6 +292,8 @@ pub(crate) struct Reason {
     pub(crate) lagging: Vec<NodeId>,
     /// Those of the `incomplete` and `lagging` nodes whose disk is full, so that their replica cannot catch up.
     pub(crate) disk_full: Vec<NodeId>,
+    /// Those of the `lagging` nodes whose disk has stopped completing writes.
+    pub(crate) disk_hangs: Vec<NodeId>,
 }
 
 impl Reason {

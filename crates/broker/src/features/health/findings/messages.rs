@@ -75,7 +75,7 @@ pub(super) fn of(finding: &Finding) -> Message {
 fn cannot_commit(Shortage { groups, reason }: &Shortage) -> Message {
     let what = format!("{groups} cannot commit writes until a majority of replicas is in sync");
     let message = lacking(&what, groups, reason);
-    if !reason.disk_full.is_empty() {
+    if !reason.disk_full.is_empty() || !reason.disk_hangs.is_empty() {
         return message;
     }
     Message {
@@ -179,6 +179,7 @@ fn without_leader(Shortage { groups, reason }: &Shortage) -> Message {
     if reason.unreachable.is_empty() {
         // The lag was measured against the previous leader, and it does not prevent an election.
         reason.lagging.clear();
+        reason.disk_hangs.clear();
     }
     if reason.missing() == 0 {
         return Message::new(
@@ -226,15 +227,22 @@ fn lacking(what: &str, groups: &Names, reason: &Reason) -> Message {
             choose(reason.incomplete.len(), "has", "have"),
         ));
     }
-    if !reason.lagging.is_empty() {
+    let mut lagging = reason.lagging.clone();
+    lagging.retain(|node| !reason.disk_hangs.contains(node));
+    if !lagging.is_empty() {
         why.push(format!(
             "{} {} lagging behind the leader",
-            nodes(&reason.lagging),
-            choose(reason.lagging.len(), "is", "are"),
+            nodes(&lagging),
+            choose(lagging.len(), "is", "are"),
         ));
     }
-    let what = format!("{what}: {}", why.join("; "));
     let mut steps = Vec::new();
+    if !reason.disk_hangs.is_empty() {
+        let hanging = nodes(&reason.disk_hangs);
+        why.push(format!("disk writes hang on {hanging}"));
+        steps.push(format!("check the disk and the kernel log on {hanging}"));
+    }
+    let what = format!("{what}: {}", why.join("; "));
     if !reason.disk_full.is_empty() {
         steps.push(format!(
             "free disk space on {}, because a replica on a full disk cannot catch up",

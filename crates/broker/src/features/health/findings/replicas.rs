@@ -34,12 +34,15 @@ impl Reason {
         let disk_full = recovering
             .filter(|&node| core.has_full_disk(node))
             .collect();
+        let hanging = lagging.iter().filter(|&&node| core.has_hanging_disk(node));
+        let disk_hangs = hanging.copied().collect();
         Self {
             replicas,
             unreachable,
             incomplete,
             lagging: lagging.into_iter().collect(),
             disk_full,
+            disk_hangs,
         }
     }
 

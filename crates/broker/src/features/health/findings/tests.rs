@@ -19,6 +19,7 @@ fn shortage(groups: &[&str], replicas: usize, unreachable: &[u32], incomplete: &
             unreachable: ids(unreachable),
             incomplete: ids(incomplete),
             lagging: Vec::new(),
+            disk_hangs: Vec::new(),
             disk_full: Vec::new(),
         },
     }
