@@ -14,23 +14,22 @@ use crate::retention::create;
 
 const FULL: NodeId = NodeId(3);
 const DISK_BYTES: u64 = 1 << 30;
-/// The newest records of these keys take 6 MiB, which is more than the full disk has left.
-const KEYS: usize = 12;
 
-/// Writes `mib` MiB, and returns the newest record of each key.
-async fn overwrite(cluster: &Cluster, key: PartitionKey, mib: usize) -> Vec<Row> {
+/// Writes `mib` MiB, and returns the newest record of each key. These take `live_mib` MiB.
+async fn overwrite(cluster: &Cluster, key: PartitionKey, mib: usize, live_mib: usize) -> Vec<Row> {
+    let key_count = 2 * live_mib;
     let (value, mut rows) = ("x".repeat(512 << 10), Vec::new());
     for nth in 0..2 * mib {
-        let name = (nth % KEYS).to_string();
+        let name = (nth % key_count).to_string();
         let offset = put(cluster, key, &[(&name, Some(&value))]).await;
         rows.push(row(offset.0, &name, Some(&value)));
     }
-    rows.split_off(rows.len() - KEYS)
+    rows.split_off(rows.len() - key_count)
 }
 
-/// Starts a cluster whose third node fills up after 32 of 44 MiB, and misses the deletion of a key. Also returns the
+/// Starts a cluster whose third node has only 4 MiB left, and misses the deletion of a key. Also returns the
 /// live records.
-async fn with_full_follower(settings: &[(&str, &str)]) -> (Cluster, Vec<Row>) {
+async fn with_full_follower(settings: &[(&str, &str)], live_mib: usize) -> (Cluster, Vec<Row>) {
     let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, |config| {
         small_segments(config);
         config.journal.disk_reserve_bytes = 12 << 20;
@@ -48,9 +47,10 @@ async fn with_full_follower(settings: &[(&str, &str)]) -> (Cluster, Vec<Row>) {
     let key = key_of(&create(&cluster.broker(1), "table", settings).await, 0);
     make_leader(&cluster, key, NodeId(1)).await;
     put(&cluster, key, &[("gone", Some("1"))]).await;
-    overwrite(&cluster, key, 32).await;
+    let stored_mib = 26 + live_mib;
+    overwrite(&cluster, key, stored_mib, live_mib).await;
     eventually("the follower to store the records", || async {
-        log_of(&follower).is_some_and(|log| log.size_bytes() >= 32 << 20)
+        log_of(&follower).is_some_and(|log| log.size_bytes() >= (stored_mib as u64) << 20)
     })
     .await;
     eventually("the disk to be full", || async {
@@ -65,9 +65,9 @@ async fn with_full_follower(settings: &[(&str, &str)]) -> (Cluster, Vec<Row>) {
         files.len() == 1 && is_tight && finding(&follower, "disk_full").is_some()
     })
     .await;
-    overwrite(&cluster, key, 6).await;
+    overwrite(&cluster, key, live_mib, live_mib).await;
     let deletion = put(&cluster, key, &[("gone", None)]).await;
-    let live = overwrite(&cluster, key, 6).await;
+    let live = overwrite(&cluster, key, live_mib, live_mib).await;
     assert!(log_of(&follower).unwrap().next_offset() < deletion);
     (cluster, live)
 }
@@ -91,7 +91,7 @@ async fn recovered(cluster: &Cluster, live: &[Row]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_follower_deletes_expired_segments_before_it_receives_the_trim() {
-    let (cluster, live) = with_full_follower(&[]).await;
+    let (cluster, live) = with_full_follower(&[], 6).await;
     let replica = replica_on_full_disk(&cluster);
     let end = log_of(&cluster.broker(FULL.0)).unwrap().high_watermark();
     set(&cluster.broker(1), "retention.bytes", "14000000").await;
@@ -105,7 +105,8 @@ async fn a_full_follower_deletes_expired_segments_before_it_receives_the_trim() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_follower_is_rebuilt_once_the_compacted_partition_fits() {
     let settings = [EAGER[0], EAGER[2], ("min.compaction.lag.ms", "3600000")];
-    let (cluster, live) = with_full_follower(&settings).await;
+    // No snapshot of this size fits, even if a checkpoint removes a journal file.
+    let (cluster, live) = with_full_follower(&settings, 14).await;
     let replica = replica_on_full_disk(&cluster);
     found(
         &cluster.broker(FULL.0),
