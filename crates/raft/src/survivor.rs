@@ -28,6 +28,7 @@ use crate::binding::saved_state;
 use crate::binding::type_config::{
     LogEntry, RaftMembership, RaftVote, ReplicaLocation, StoredMembership, invalid_data, to_raft,
 };
+pub use crate::node::rejoin::term_of;
 use crate::{StateMachine, Voter};
 
 /// The amount by which disaster recovery raises the Raft term. It exceeds the number of elections that the lost

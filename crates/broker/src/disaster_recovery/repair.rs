@@ -132,9 +132,8 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
     let journal = storage::open_stopped(dir, env).await?;
     repair.has_raised_format = journal.level() > found.level;
     let examined = examine_gaps(&journal, &metadata, &mut repair, &mut plans).await;
-    let restated = restate_only_members(&journal, &state, &repair).await;
     journal.shutdown().await.map_err(SurvivalError::from)?;
-    examined.and(restated)?;
+    examined?;
     let mut refined = found.damages;
     refined.retain(|group, _| {
         plans
@@ -143,6 +142,12 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
     });
     if !refined.is_empty() {
         storage::repair_with(dir, env, refined, plans).await?;
+    }
+    if has_peers {
+        let journal = storage::open_stopped(dir, env).await?;
+        let prepared = prepare_rejoin(&journal, &state, &repair).await;
+        journal.shutdown().await.map_err(SurvivalError::from)?;
+        prepared?;
     }
     // A node that has lost the formation of its cluster has nothing to reconcile, and forms the cluster again.
     if !has_peers && state.formation().is_some() {
@@ -233,6 +238,23 @@ fn voters(replicas: &[Replica]) -> Vec<Voter> {
     replicas.iter().map(voter).collect()
 }
 
+/// Completes the repair marks, and restates the memberships of only replicas.
+async fn prepare_rejoin(
+    journal: &Journal,
+    state: &State,
+    repair: &Repair,
+) -> Result<(), SurvivalError> {
+    let mut marks = journal.repair_marks();
+    for (group, mark) in &mut marks {
+        // If only the vote still shows the jump of the term after an earlier loss, it must not pass for this one's.
+        if let Some(log) = journal.group(*group) {
+            mark.term = mark.term.max(survivor::term_of(&log));
+        }
+    }
+    journal.set_repair_marks(marks).await?;
+    restate_only_members(journal, state, repair).await
+}
+
 /// Makes each only replica the only member of its group again, because a gap may hide a change of the membership.
 /// Such a replica has made every change itself, after this node's metadata had recorded it.
 async fn restate_only_members(
@@ -240,11 +262,10 @@ async fn restate_only_members(
     state: &State,
     repair: &Repair,
 ) -> Result<(), SurvivalError> {
-    if !repair.has_peers
-        || repair
-            .groups
-            .iter()
-            .any(|one| one.group == RaftGroupId::METADATA)
+    if repair
+        .groups
+        .iter()
+        .any(|one| one.group == RaftGroupId::METADATA)
     {
         return Ok(());
     }

@@ -13,7 +13,7 @@ use floe_model::{
     LeaderEpoch, Level, Offset, ProducerEpoch, ProducerId, Term, TransactionMarker,
     TransactionNumber, TransactionOutcome,
 };
-use floe_raft::survivor::{history_of, is_after_loss};
+use floe_raft::survivor::{TERMS_AFTER_LOSS, history_of, is_after_loss};
 use floe_record::{LostMarkers, StampedBatch, gap_batches, gap_for_client, hidden, marker_batch};
 
 use super::producer::BatchIdentity;
@@ -82,7 +82,10 @@ impl Partition {
         if is_after_loss(written.term().max(base), epoch.term())
             && self.log().level() >= Level::SAFETY
         {
-            let offsets = Offset::ZERO..Offset(SKIPPED_OFFSETS);
+            // The lost end may have contained the gaps of earlier losses.
+            let terms = epoch.term().0 - written.term().max(base).0;
+            let losses = (terms + TERMS_AFTER_LOSS / 2) / TERMS_AFTER_LOSS;
+            let offsets = Offset::ZERO..Offset(SKIPPED_OFFSETS * losses.cast_signed());
             for batch in gap_batches(offsets, epoch, &LostMarkers::Unknown) {
                 sequencer.append_gap(batch);
             }

@@ -102,7 +102,9 @@ pub(crate) fn report(core: &NodeCore, group: RaftGroupId) -> Option<LogReport> {
     Some(LogReport { end, condition })
 }
 
-pub(super) fn term_of(log: &RaftGroupLog) -> Term {
+/// The newest term in a log or its vote.
+#[must_use]
+pub fn term_of(log: &RaftGroupLog) -> Term {
     let vote = log.vote().and_then(|vote| layout::decode_vote(&vote).ok());
     let voted = Term(vote.map_or(0, |vote| vote.leader_id.term));
     voted.max(log.last_log_id().unwrap_or_default().term)

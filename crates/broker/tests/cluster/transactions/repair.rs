@@ -370,6 +370,17 @@ async fn a_lost_end_of_an_only_replica_exposes_nothing_and_reuses_no_offset() {
     assert!(cluster.produce(key, &batch(&["new"], None)).await > lost);
     transact(&cluster, &mut producer, key, "committed").await;
     assert_eq!(values(&cluster, key).await, ["new", "committed"]);
+
+    // A second loss also takes the gap of the first.
+    let lost = cluster.produce(key, &batch(&["lost"], None)).await;
+    stop_all(&mut cluster).await;
+    damage(&cluster, ALL[0], PARTITION, b"aborted");
+    let (dir, env) = (cluster.data_dir(ALL[0]), Env::real().unwrap());
+    floe_journal::repair::repair(&dir, &env).await.unwrap();
+    repaired(&cluster, ALL[0]).await;
+    start_all(&mut cluster, &ALL).await;
+    assert!(cluster.produce(key, &batch(&["newest"], None)).await > lost);
+    assert_eq!(values(&cluster, key).await, ["newest"]);
     cluster.stop().await;
 }
 
