@@ -41,8 +41,8 @@ impl States {
         for state in broker.replicated_states() {
             let (group, applied) = (state.group, state.applied);
             let mut digest = Fnv64::default();
-            match self.end_of_gaps(&broker.metadata_state(), group) {
-                Some(end) => add_from(&mut digest, &state.bytes, end),
+            match self.gaps_of(&broker.metadata_state(), group) {
+                Some(gaps) => add_around(&mut digest, &state.bytes, gaps),
                 None => digest.add(&state.bytes),
             }
             let digest = digest.0;
@@ -66,15 +66,12 @@ impl States {
         self.check_tokens(&broker.metadata_state(), book);
     }
 
-    fn end_of_gaps(&self, state: &State, group: RaftGroupId) -> Option<Offset> {
+    fn gaps_of(&self, state: &State, group: RaftGroupId) -> Option<&[(Offset, Offset)]> {
         let (topic, partition) = state.partition_of(group)?;
         let gaps = self
             .gaps
             .get(&Key(format!("{}/{}", topic.name, partition.index)))?;
-        gaps.iter()
-            .filter(|(start, end)| start < end)
-            .map(|(_, end)| *end)
-            .max()
+        gaps.iter().any(|(start, end)| start < end).then_some(gaps)
     }
 
     /// Checks that each token belongs to only one member, and that a partition's tokens increase.
@@ -109,14 +106,30 @@ impl States {
     }
 }
 
-/// Adds a partition's encoded state, without the batches below `from` that it keeps for deduplication.
+/// Adds a partition's encoded state, without the batches before the end of `gaps` that it keeps for deduplication.
 ///
 /// A replica that had saved its state after a gap still lists the lost batches, and the others list earlier ones instead.
-fn add_from(digest: &mut Fnv64, mut state: &[u8], from: Offset) {
+/// It also knows the leader epochs of the lost offsets, so only the epochs of the remaining offsets are compared.
+fn add_around(digest: &mut Fnv64, mut state: &[u8], gaps: &[(Offset, Offset)]) {
+    let ends = gaps
+        .iter()
+        .filter(|(start, end)| start < end)
+        .map(|gap| gap.1);
+    let from = ends.max().unwrap_or(Offset::ZERO);
     // The version, two offsets and the log's time.
     digest.add(&state.copy_to_bytes(25));
-    let epochs = state.get_u32_le() as usize;
-    digest.add(&state.copy_to_bytes(12 * epochs));
+    let mut epochs = BTreeMap::new();
+    for _ in 0..state.get_u32_le() {
+        let (epoch, mut first) = (state.get_i32_le(), Offset(state.get_i64_le()));
+        while let Some(gap) = gaps.iter().find(|gap| (gap.0..gap.1).contains(&first)) {
+            first = gap.1;
+        }
+        epochs.insert(first, epoch);
+    }
+    for (first, epoch) in epochs {
+        digest.add(&first.0.to_le_bytes());
+        digest.add(&epoch.to_le_bytes());
+    }
     for _ in 0..state.get_u32_le() {
         let producer = state.copy_to_bytes(18);
         for _ in 0..state.get_u8() {
