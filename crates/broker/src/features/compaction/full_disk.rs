@@ -179,14 +179,17 @@ async fn choose(
         false => sizes.excess_bytes.min(0),
     };
     let freed_bytes: i128 = compared.iter().map(freed).sum();
-    let free_bytes = i128::from(core.disk_use().free_bytes) + freed_bytes;
-    if free_bytes < i128::from(core.config.journal.disk_reserve_bytes) {
+    let spare_bytes =
+        i128::from(core.disk_use().free_bytes) - i128::from(core.config.journal.disk_reserve_bytes);
+    if spare_bytes + freed_bytes < 0 {
         return None;
     }
     let candidates = stuck.iter().filter_map(|&group| {
         let partition = core.partitions.by_group(group)?;
         let (log, sizes) = (partition.log(), *compared.get(&group)?);
-        let is_useful = (sizes.excess_bytes > 0 || log.has_refused_compacted())
+        // A disk still counts as full for a moment after it has been enlarged.
+        let is_useful = spare_bytes < i128::from(sizes.largest_bytes)
+            && (sizes.excess_bytes > 0 || log.has_refused_compacted())
             && !compaction.cleaner.is_cleaning(group)
             && history.allows_rebuild(group, log.high_watermark(), sizes.largest_bytes);
         (is_dispensable(core, group) && is_useful).then_some((partition, sizes))
