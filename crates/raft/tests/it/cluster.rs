@@ -67,7 +67,7 @@ pub(crate) struct TestCluster {
     pub(crate) config: fn(NodeId) -> RaftConfig,
     /// Applies to the nodes that start from now on.
     pub(crate) disk_reserve_bytes: u64,
-    dirs: BTreeMap<NodeId, TempDir>,
+    pub(crate) dirs: BTreeMap<NodeId, TempDir>,
     /// Of stopped nodes, too.
     ports: BTreeMap<NodeId, ReservedPort>,
     uuids: BTreeMap<NodeId, NodeUuid>,
@@ -114,6 +114,8 @@ impl TestCluster {
             journal_segment_bytes: 4 << 20,
             partition_segment_bytes: 64 << 10,
             prewrite: false,
+            // This takes effect only in tests that raise the feature level.
+            heals: true,
             disk_reserve_bytes: self.disk_reserve_bytes,
             // Only what is synced may be dropped.
             checkpoint_interval_ms: 200,

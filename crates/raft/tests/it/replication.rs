@@ -299,6 +299,48 @@ async fn a_follower_with_a_full_disk_installs_a_snapshot() {
     cluster.shutdown();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partition_with_a_damaged_snapshot_stays_closed_for_the_healer() {
+    let mut cluster = TestCluster::start(1).await;
+    cluster.open(GROUP, LogKind::Data).await;
+    let (node, epoch) = cluster.leader(GROUP).await;
+    let group = cluster.group(node, GROUP);
+    fill(&group, epoch).await;
+    trim(&group).await;
+    fill(&group, epoch).await;
+    let start = group.log().log_start().unwrap().index.next();
+    drop(group);
+    cluster.nodes[&node]
+        .journal
+        .seal(floe_model::Level::SAFETY)
+        .await
+        .unwrap();
+    cluster.stop(node).await;
+    let name = format!("p/{:016x}/{:020}.state", GROUP.0, start.0);
+    std::fs::write(cluster.dirs[&node].path().join(name), b"garbage").unwrap();
+
+    cluster.start_node(node).await;
+    let (raft, spec) = (
+        cluster.nodes[&node].raft.clone(),
+        cluster.spec(GROUP, node, LogKind::Data),
+    );
+    let machine = Box::new(crate::cluster::AppliedLog::default());
+    let opened = cluster.nodes[&node].run(async move { raft.open_group(spec, machine).await });
+    let refused = opened.await.map(|_| ());
+    assert!(
+        matches!(refused, Err(floe_raft::OpenRaftGroupError::Healing { .. })),
+        "{refused:?}"
+    );
+    assert!(
+        cluster.nodes[&node]
+            .journal
+            .group(GROUP)
+            .unwrap()
+            .awaits_healing()
+    );
+    cluster.shutdown();
+}
+
 /// Appends some segments.
 async fn fill(group: &RaftGroup, epoch: LeaderEpoch) {
     for _ in 0..60 {
