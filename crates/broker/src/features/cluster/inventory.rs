@@ -150,7 +150,7 @@ pub(crate) fn stored_here(core: &Core, from: RaftGroupId) -> StoredReplicas {
     groups.truncate(PART);
     let size = |group| {
         let log = core.journal.group(group)?;
-        // Other nodes must not rely on a copy that is being healed.
+        // Other nodes must not rely on a replica that is being healed.
         (!log.has_suspects()).then(|| (group, log.size_bytes()))
     };
     let disk = node_facts::own(core);

@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //! - This file deletes nothing. A replica is deleted only if a committed membership excludes it.
-//! - A rebuild begins only if a majority is in sync without this node, and their copies fit on this disk.
-//! - A process rebuilds a partition again only if the successor has got further, or the other copies have shrunk.
+//! - A rebuild begins only if a majority is in sync without this node, and their replicas fit on this disk.
+//! - A process rebuilds a partition again only if the successor has got further, or the other replicas have shrunk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -98,10 +98,10 @@ pub(super) async fn run(compaction: Arc<Compaction>) {
     }
 }
 
-/// Compares a local replica with the complete copies on other nodes.
+/// Compares a local replica with the complete replicas on other nodes.
 #[derive(Clone, Copy)]
 struct Sizes {
-    /// By how much it exceeds the smallest copy. The leader's copy may include entries that it keeps for this node.
+    /// By how much it exceeds the smallest replica. The leader's replica may include entries that it keeps for this node.
     excess_bytes: i128,
     largest_bytes: u64,
 }
@@ -113,7 +113,7 @@ type Progress = (Offset, Option<Offset>);
 struct History {
     /// For each replica that lacks space, the number of checks since its last progress.
     waiting: BTreeMap<RaftGroupId, (Progress, u32)>,
-    /// The local high watermark and the size of the largest copy when each partition was last rebuilt.
+    /// The local high watermark and the size of the largest replica when each partition was last rebuilt.
     rebuilt_at: BTreeMap<RaftGroupId, (Offset, u64)>,
 }
 
@@ -222,7 +222,7 @@ fn healthy_peers(core: &Core, set: &ReplicaSet) -> Vec<NodeId> {
         .collect()
 }
 
-/// The sizes of all partitions that this node follows, and whose peers report copies without known damage.
+/// The sizes of all partitions that this node follows, and whose peers report replicas without known damage.
 async fn compare_sizes(core: &Core) -> BTreeMap<RaftGroupId, Sizes> {
     let ask = |node| async move { (node, inventory::ask(core, node).await.unwrap_or_default()) };
     let mut sizes = BTreeMap::new();
