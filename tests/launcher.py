@@ -51,11 +51,14 @@ def _is_free(port: int) -> bool:
     return True
 
 
+def serve_command(binary: str | Path, settings: Iterable[str]) -> list[str]:
+    return [str(binary), "serve", *(f"--set={setting}" for setting in settings)]
+
+
 def serve(binary: str, settings: Iterable[str], log: Path) -> subprocess.Popen[bytes]:
     """Starts one node without waiting until it is ready."""
-    command = [binary, "serve", *(f"--set={setting}" for setting in settings)]
     with log.open("ab") as output:
-        return subprocess.Popen(command, stdout=output, stderr=output)
+        return subprocess.Popen(serve_command(binary, settings), stdout=output, stderr=output)
 
 
 class ScriptCluster:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Protocol
 
-from launcher import LISTENERS, ScriptCluster, address
+from launcher import LISTENERS, ScriptCluster, address, serve_command
 
 from .interruption import held_back
 
@@ -156,7 +156,7 @@ class DefaultFloe(Children):
         for node in set(NODES) - set(self.processes()):
             settings = [f"node.id={node}", f"cluster.seeds={seeds}", f"storage.data_dir={self._home(node)}/data"]
             settings += [f"listeners.{name}={address(self.base_port, node, name)}" for name in LISTENERS]
-            self._launch(node, [str(self.binary), "serve", *(f"--set={setting}" for setting in settings)])
+            self._launch(node, serve_command(self.binary, settings))
         if is_new:
             wait_until(lambda: bool(running_nodes(self)) and all(map(self._is_ready, NODES)), "the nodes are ready")
 
