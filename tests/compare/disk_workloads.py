@@ -37,9 +37,11 @@ def flood(options: str) -> Measure:
     def measure(attempt: Attempt) -> list[Figure]:
         devices = ",".join(volume.device for volume in attempt.volumes.values())
         result = attempt.load(f"{options} -devices {devices}", is_timed=False)
+        slowest = result["slowest_share"]
         return [
             *_figures(result["mb_per_s"], result["written_mb_per_s"] / REPLICAS),
             Figure("longest wait", "s", result["longest_wait_s"]),
+            Figure("slowest producer", "% of the mean", None if slowest is None else 100 * slowest),
             Figure("elections", "count", result["elections"]),
             _stolen(result["stolen_share"]),
         ]

@@ -26,6 +26,7 @@ class Result(TypedDict):
     written_mb_per_s: float
     acknowledged_mb: float
     longest_wait_s: float
+    slowest_share: float | None
     elections: int
     threads: dict[str, ThreadGroup]
     p50_ms: float | None

@@ -25,9 +25,15 @@ class Table(unittest.TestCase):
             self.assertEqual((len(chosen_disk(options)), chosen_load(options), chosen(options)), (count, [], []))
 
     def test_written_bytes_are_those_of_one_replica(self) -> None:
-        for mb_per_s, expected in ((15, [15, 50, 2, 25, 1, 0]), (0, [0, 0, None, 25, 1, 0])):
+        for mb_per_s, slowest, expected in (
+            (15, 0.75, [15, 50, 2, 25, 75, 1, 0]),
+            (15, 0, [15, 50, 2, 25, 0, 1, 0]),
+            (0, None, [0, 0, None, 25, None, 1, 0]),
+        ):
             attempt = mock.Mock(volumes={})
-            attempt.load.return_value = result(mb_per_s=mb_per_s, written_mb_per_s=90, longest_wait_s=25, elections=1)
+            attempt.load.return_value = result(
+                mb_per_s=mb_per_s, written_mb_per_s=90, longest_wait_s=25, slowest_share=slowest, elections=1
+            )
             self.assertEqual([one.value for one in disk_workloads.flood("")(attempt)], expected)
 
     def recover_in(self, seconds: float) -> list[float | None]:

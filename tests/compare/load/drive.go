@@ -3,6 +3,7 @@
 package main
 
 import (
+	"net"
 	"time"
 )
 
@@ -18,6 +19,7 @@ type producer interface {
 	// rewind resumes after the last acknowledged sequence numbers. No request may be in flight.
 	rewind()
 	SetDeadline(time.Time) error
+	RemoteAddr() net.Addr
 	Close() error
 }
 
@@ -36,7 +38,8 @@ type outcome struct {
 
 // drive returns when the interval has ended and all responses have arrived, or when the connection is lost.
 // It leaves a working connection open, so that the nodes' memory can be measured.
-func drive(one producer, index int, begin time.Duration, acks *latencies, counts *ledger) {
+func drive(one producer, index int, begin time.Duration, acks *latencies, counts *ledger) share {
+	own := share{leader: one.RemoteAddr().String()}
 	one.SetDeadline(epoch.Add(acks.until() + drainLimit))
 	slots, inFlight := make(chan struct{}, inFlightMax()), make(chan request, inFlightMax())
 	go func() {
@@ -80,8 +83,8 @@ func drive(one producer, index int, begin time.Duration, acks *latencies, counts
 			if got.failed {
 				counts.failed.Add(1)
 			}
-			if got.acknowledged > 0 {
-				acks.add(sent.due, got.acknowledged)
+			if got.acknowledged > 0 && acks.add(sent.due, got.acknowledged) {
+				own.batches += got.acknowledged
 			}
 		}
 		if lost {
@@ -90,6 +93,7 @@ func drive(one producer, index int, begin time.Duration, acks *latencies, counts
 		acks.endRequest(sent.due, now())
 		<-slots
 	}
+	return own
 }
 
 // awaitResponses takes every slot, which is possible only when no request is in flight, and releases them again.

@@ -54,16 +54,19 @@ func (l *latencies) endRequest(due, ended time.Duration) {
 	}
 }
 
-func (l *latencies) add(due time.Duration, batches int) {
+// add reports whether the batches count, because they have completed in the interval.
+func (l *latencies) add(due time.Duration, batches int) bool {
 	completed := now()
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	if l.contains(completed) {
+	isCounted := l.contains(completed)
+	if isCounted {
 		l.batches += batches
 	}
 	if l.contains(due) {
 		l.all = append(l.all, completed-due)
 	}
+	return isCounted
 }
 
 // percentileMs returns nil if there are no latencies.

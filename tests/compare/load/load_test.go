@@ -38,6 +38,24 @@ func TestLongestWaitIncludesRequestsThatOverlapTheInterval(t *testing.T) {
 	}
 }
 
+func TestSlowestShareTellsSlowConnectionsFromSlowLeaders(t *testing.T) {
+	for _, c := range []struct {
+		shares           []share
+		ofAll, ofALeader float64
+	}{
+		{[]share{{"a", 1}, {"a", 1}, {"b", 3}, {"b", 3}}, 0.5, 1},
+		{[]share{{"a", 2}, {"a", 2}, {"b", 3}, {"b", 1}}, 0.5, 0.5},
+		{[]share{{"a", 0}, {"b", 3}}, 0, 1},
+	} {
+		if ofAll, ofALeader := *slowestShare(c.shares), *slowestShareOfALeader(c.shares); ofAll != c.ofAll || ofALeader != c.ofALeader {
+			t.Errorf("%v: %v of all, %v of a leader", c.shares, ofAll, ofALeader)
+		}
+	}
+	if idle := []share{{"a", 0}}; slowestShare(idle) != nil || slowestShareOfALeader(idle) != nil {
+		t.Error("a run without acknowledgements has a share")
+	}
+}
+
 func TestThreadsAreGroupedByName(t *testing.T) {
 	started := parseStat("7 (a (b)-12) S 1 1 1 0 -1 0 0 0 0 0 150 50 0 0")
 	first := map[string]thread{"1": {"a (b)-1", 5}, "2": {"idle", 3}, "3": {"exited", 1}}
@@ -109,7 +127,9 @@ func TestIdempotentProducerResumesAfterRefusalsAndReportsALostConnection(t *test
 	one := newKafkaProducer(&kafkaConn{Conn: client, in: bufio.NewReader(client)}, []int32{0, 1, 2}, 2, newBatch(1, 8), counts)
 	one.makeIdempotent(1, 0)
 	acks.set(now(), time.Minute)
-	drive(one, 0, now(), acks, counts)
+	if own := drive(one, 0, now(), acks, counts); int64(own.batches) != counts.acknowledged() {
+		t.Errorf("the share is %d of %d batches", own.batches, counts.acknowledged())
+	}
 	if missing, surplus := counts.verify(make([]int64, 3), ends, 1); missing != 0 || surplus != 0 || slices.Min(ends) < 30 {
 		t.Errorf("end offsets %v, %d missing, %d surplus", ends, missing, surplus)
 	}

@@ -97,8 +97,9 @@ func main() {
 	begin := now() + 50*time.Millisecond
 	measured.set(begin+duration(*warm), duration(*seconds))
 	var done sync.WaitGroup
+	shares := make([]share, len(producers))
 	for index, one := range producers {
-		done.Go(func() { drive(one, index, begin, acks, counts) })
+		done.Go(func() { shares[index] = drive(one, index, begin, acks, counts) })
 	}
 	time.Sleep(measured.from() - now())
 	first := readUsage()
@@ -117,6 +118,7 @@ func main() {
 	out.MemoryAtEnd = residentBytes()
 
 	out.addMeasurements(acks, first, last)
+	out.SlowestShare, out.SlowestShareOfALeader = slowestShare(shares), slowestShareOfALeader(shares)
 	out.addCounts(counts, before, to.endOffsets())
 	if !*isNats && !*isFloor {
 		out.Elections = kafka.elections()

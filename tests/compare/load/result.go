@@ -21,6 +21,10 @@ type result struct {
 	RequestsPerS  float64  `json:"requests_per_s"`
 	// Unlike Max, this includes requests that failed or began during the warm-up.
 	LongestWait float64 `json:"longest_wait_s"`
+	// The slowest connection's acknowledged bytes, relative to the mean of all connections and of those to its leader.
+	// If only the first is low, the leaders differ, for example in their numbers of partitions or connections.
+	SlowestShare          *float64 `json:"slowest_share"`
+	SlowestShareOfALeader *float64 `json:"slowest_share_of_a_leader"`
 	// The totals of all -devices.
 	WrittenMBPerS float64                `json:"written_mb_per_s"`
 	WritesPerS    float64                `json:"writes_per_s"`
