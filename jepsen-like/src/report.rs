@@ -33,7 +33,7 @@ const STYLE: &str = include_str!("report/style.css");
 pub struct SkippedFault {
     /// The kind of fault.
     pub fault: String,
-    /// Why not.
+    /// Why the fault was not injected.
     pub reason: String,
 }
 

@@ -28,7 +28,7 @@ pub enum NodesError {
     Prepare {
         /// What was to be prepared.
         what: &'static str,
-        /// Why not.
+        /// The error from the operating system.
         source: std::io::Error,
     },
     /// The process could not be started.
@@ -36,7 +36,7 @@ pub enum NodesError {
     Start {
         /// The binary.
         program: PathBuf,
-        /// Why not.
+        /// The error from the operating system.
         source: std::io::Error,
     },
     /// A node ended by itself.
@@ -44,7 +44,7 @@ pub enum NodesError {
     Ended {
         /// The node.
         id: u32,
-        /// What it said of it.
+        /// The reason that the node gave for exiting.
         said: String,
     },
 }

@@ -41,7 +41,7 @@ pub enum DemoError {
     Map {
         /// The address that was asked for.
         addr: String,
-        /// Why not.
+        /// The error from binding the address.
         source: std::io::Error,
     },
     /// The cluster did not run.

@@ -61,7 +61,7 @@ pub(crate) struct Wakes {
 }
 
 impl Node {
-    /// The maximum size in bytes of one journal record (frame). Every segment size that a node can be configured
+    /// The maximum size in bytes of one journal frame. Every segment size that a node can be configured
     /// with allows the largest Raft entry. The smallest segment files grow to hold it.
     pub(crate) fn frame_bytes_max(&self) -> u64 {
         let segment_bytes = self.config.journal_segment_bytes;

@@ -20,7 +20,7 @@ pub const ENTRY_BYTES_MAX: usize = (8 << 20) + (64 << 10);
 pub const DATA_ENTRY_BYTES_MAX: usize = BATCH_BYTES_MAX + (64 << 10);
 /// Most batches in one Raft entry.
 pub const ENTRY_BATCHES_MAX: usize = 256;
-/// The maximum size in bytes of one message (frame) on client connections that use Floe's own protocol, and on the
+/// The maximum size in bytes of one frame on client connections that use Floe's own protocol, and on the
 /// data and bulk connections between nodes. The largest batch still fits after 4 MiB of other batches.
 pub const FRAME_BYTES_MAX: usize = 24 << 20;
 /// The largest frame that clients and nodes from before feature level 11 accept, in bytes.

@@ -13,7 +13,7 @@ use floe_rpc::LinkLimits;
 pub struct RaftConfig {
     /// This node.
     pub node_id: NodeId,
-    /// The interval between the liveness messages (beats) that this node sends to each peer.
+    /// The interval between the beats that tell each peer that this node is alive.
     pub beat_interval: Duration,
     /// A peer that has sent nothing for this long is suspected of having failed. Time in which this process got no CPU
     /// does not count.

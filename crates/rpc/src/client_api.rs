@@ -196,7 +196,7 @@ pub trait ClientApi {
     async fn fetch_offsets(request: FetchOffsets) -> Result<Vec<CommittedOffset>, Failure>;
     /// The groups this node coordinates.
     async fn list_groups() -> Result<Vec<GroupListing>, Failure>;
-    /// One group in full.
+    /// Returns a group's state, members and committed offsets.
     async fn describe_group(group: GroupName) -> Result<GroupDescription, Failure>;
     /// Deletes an empty group and its offsets.
     async fn delete_group(group: GroupName) -> Result<(), Failure>;

@@ -39,7 +39,7 @@ pub(crate) struct JournalFile {
 
 /// An item that the scan of a journal segment reports.
 pub(crate) enum ScanItem<'a> {
-    /// A valid journal record (frame): its header, its payload and the payload's position in the file.
+    /// A valid journal frame: its header, its payload and the payload's position in the file.
     Frame(&'a FrameHeader, &'a [u8], u64),
     /// A frame whose payload is damaged.
     DamagedFrame(&'a FrameHeader, Damage),
@@ -183,8 +183,8 @@ fn header_from_bundles(
         })
 }
 
-/// Reads all records of one journal segment. `next_first_lsn` is the journal position at which the following
-/// segment starts, if there is one. `prev_crc` is the CRC of the last write (bundle) before this segment.
+/// Reads all frames of one journal segment. `next_first_lsn` is the journal position at which the following
+/// segment starts, if there is one. `prev_crc` is the CRC of the last bundle before this segment.
 pub(crate) fn scan_segment(
     bytes: &[u8],
     header: &SegmentHeader,
@@ -205,8 +205,8 @@ pub(crate) fn scan_segment(
             .map(|view| at + view.header.padded_len as usize);
         let bad = view.as_ref().map(|view| scan.bad_payloads(at, view));
         if let (Some(view), Some(next), Some(bad)) = (&view, next, &bad) {
-            // A payload with a bad checksum counts as corruption if more data follows this write (bundle). In the
-            // journal's very last write, a bad checksum indicates a torn write instead.
+            // A payload with a bad checksum counts as corruption if more data follows this bundle. In the
+            // journal's very last bundle, a bad checksum indicates a torn write instead.
             if bad.is_empty() || end.is_some() || scan.bundle_after(next).is_some() {
                 scan.report(at, view, bad, &mut found);
                 prev_crc = Some(view.crc);

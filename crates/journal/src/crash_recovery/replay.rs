@@ -1,4 +1,4 @@
-//! Finds each Raft group's entries by replaying the journal's records (frames), starting from the state that the
+//! Finds each Raft group's entries by replaying the journal's frames, starting from the state that the
 //! last checkpoint saved (the checkpoint image).
 //!
 //! Invariants:
@@ -126,7 +126,7 @@ impl Replay {
         }
     }
 
-    /// For a Raft group that is listed as deleted, returns whether a journal record (frame) of this `kind` was
+    /// For a Raft group that is listed as deleted, returns whether a journal frame of this `kind` was
     /// written before the deletion and can be skipped.
     ///
     /// After journal damage, the record may instead belong to a new group with the same id whose RENEW record was

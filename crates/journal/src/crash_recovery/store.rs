@@ -220,7 +220,7 @@ impl JournalReplay {
         self.replay.damage_all(Damage::JournalGap { seg_seq });
     }
 
-    /// Replays one journal segment, and returns the CRC of the segment's last write (bundle).
+    /// Replays one journal segment, and returns the CRC of the segment's last bundle.
     fn take_segment(
         &mut self,
         bytes: &[u8],

@@ -262,7 +262,7 @@ impl RaftGroupCore {
         node.budget.dropped(freed_bytes);
     }
 
-    /// Queues a record (frame) for the journal writer, without changing the Raft group's in-memory state.
+    /// Queues a frame for the journal writer, without changing the Raft group's in-memory state.
     pub(crate) fn push_frame(
         self: &Arc<Self>,
         node: &Node,
@@ -278,7 +278,7 @@ impl RaftGroupCore {
 
     /// Like `push_frame`, for a caller that already holds the Raft group's lock.
     ///
-    /// If the journal writer has stopped, returns the record (frame) that could not be queued. The caller must
+    /// If the journal writer has stopped, returns the frame that could not be queued. The caller must
     /// release the lock and then pass the result to `refuse`.
     #[must_use]
     pub(crate) fn push_frame_locked(
@@ -298,8 +298,8 @@ impl RaftGroupCore {
         }])
     }
 
-    /// Updates the Raft group's in-memory state after one of its journal records (frames) became durable. The
-    /// journal writer calls this method in the order of the records in the journal.
+    /// Updates the Raft group's in-memory state after one of its journal frames became durable. The
+    /// journal writer calls this method in the order of the frames in the journal.
     pub(crate) fn frame_durable(self: &Arc<Self>, node: &Node, body: &FrameBody, seg_seq: u64) {
         let mut state = self.state.lock();
         match body {
@@ -493,7 +493,7 @@ pub(crate) fn check_open(node: &Node) -> Result<(), AppendError> {
     }
 }
 
-/// Passes an error to the callbacks of journal records (frames) that were submitted after the journal writer
+/// Passes an error to the callbacks of journal frames that were submitted after the journal writer
 /// stopped.
 pub(crate) fn refuse(node: &Node, frames: Vec<QueuedFrame>) {
     for done in frames.into_iter().filter_map(|frame| frame.done) {

@@ -190,7 +190,7 @@ pub(crate) fn same_group(
     }
 }
 
-/// Queues a journal record (frame) and waits until it is durable. On success, `effect` runs on the journal's writer
+/// Queues a journal frame and waits until it is durable. On success, `effect` runs on the journal's writer
 /// thread.
 pub(crate) async fn durable(
     node: &Node,

@@ -83,12 +83,12 @@ impl BundleHeader {
     }
 }
 
-/// A decoded bundle: a set of journal records (frames) that were written with one sync. The bundle's header and the
+/// A decoded bundle: a set of journal frames that were written with one sync. The bundle's header and the
 /// headers of its frames have passed the CRC check.
 pub(crate) struct BundleView {
     pub(crate) header: BundleHeader,
     pub(crate) crc: u32,
-    /// The header of each journal record (frame), with the range of the record's payload in the bundle's bytes.
+    /// The header of each journal frame, with the range of its payload in the bundle's bytes.
     pub(crate) frames: Vec<(FrameHeader, std::ops::Range<usize>)>,
 }
 

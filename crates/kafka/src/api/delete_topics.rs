@@ -14,11 +14,11 @@ use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, is_unknown, repeated, topic_name};
 use crate::security::permissions::denied;
 
-/// Topics deleted at once.
+/// The maximum number of topics that one request deletes concurrently.
 const CONCURRENT: usize = 32;
 /// From this version on topics may be named by id.
 const IDS_FROM: i16 = 6;
-/// The id that stands for none.
+/// The value of the id field when a topic is identified by its name.
 const NO_TOPIC: TopicId = TopicId([0; 16]);
 
 pub(crate) async fn handle(

@@ -1,6 +1,6 @@
 //! Tracks leadership claims: the groups that this node and each of its peers say they lead.
 //!
-//! Claims travel in the periodic liveness messages (beats), which are numbered per peer. Beat 0 carries all claims and
+//! Claims travel in beats, which are numbered per peer. Beat 0 carries all claims and
 //! later beats carry only the changes, so thousands of idle groups add no traffic.
 //!
 //! A claim ends when its node withdraws it or restarts.
@@ -63,8 +63,8 @@ impl OwnClaims {
         told.seq > 0 && told.version == self.version
     }
 
-    /// Builds the next liveness message (beat) for a peer. Returns the message, and what the peer will know of this
-    /// node's leadership claims after receiving the message.
+    /// Builds the next beat for a peer. Returns the beat, and what the peer will know of this
+    /// node's leadership claims after receiving it.
     pub(crate) fn frame(
         &self,
         told: PeerKnowledge,
@@ -107,7 +107,7 @@ pub(crate) struct PeerClaims {
     leading: BTreeMap<RaftGroupId, LeaderEpoch>,
     /// When the peer's last beat was answered.
     answered_at: Option<Duration>,
-    /// When a liveness message (beat) from the peer last proved that the peer had received this node's previous reply.
+    /// When a beat from the peer last proved that the peer had received this node's previous reply.
     confirmed_at: Option<Duration>,
 }
 

@@ -15,7 +15,7 @@ use floe_model::{Incarnation, NodeId, NodeUuid};
 
 use crate::RaftConfig;
 
-/// A peer that has answered no liveness message (beat) for this long is not expected to answer soon.
+/// A peer that has answered no beat for this long is not expected to answer soon.
 const ANSWERLESS_AFTER: Duration = Duration::from_secs(4);
 
 /// What is known of one peer.
@@ -37,7 +37,7 @@ struct Peer {
     disk: Option<NodeUuid>,
     heard: Duration,
     reached: Option<Duration>,
-    /// How long the peer has been sending messages without answering any of this node's liveness messages (beats). Time
+    /// How long the peer has been sending messages without answering any of this node's beats. Time
     /// in which this process got no CPU does not count.
     answerless: Duration,
     /// When the peer last became suspected.
@@ -63,7 +63,7 @@ pub(crate) enum HealthChange {
     Heard(NodeId),
     /// The peer has restarted.
     Restarted(NodeId),
-    /// A peer has started or stopped answering this node's liveness messages (beats).
+    /// A peer has started or stopped answering this node's beats.
     Reach,
 }
 
@@ -111,7 +111,7 @@ impl Detector {
             .is_some_and(|peer| peer.health.reached)
     }
 
-    /// Whether the peer has answered none of this node's liveness messages (beats) for a long time. Messages that the
+    /// Whether the peer has answered none of this node's beats for a long time. Messages that the
     /// peer sends on its own may still arrive.
     pub(crate) fn is_answerless(&self, node: NodeId) -> bool {
         let peer = self.peers.get(&node);
@@ -185,7 +185,7 @@ impl Detector {
         changes
     }
 
-    /// Records that `node` answered a liveness message (beat) that this node sent at the time `sent`. If the peer was
+    /// Records that `node` answered a beat that this node sent at the time `sent`. If the peer was
     /// already suspected of having failed at that time, the answer clears the suspicion.
     pub(crate) fn reached(&mut self, node: NodeId, sent: Duration) -> Vec<HealthChange> {
         let mut changes = Vec::new();

@@ -73,7 +73,7 @@ impl Liveness {
         self.after(changes, now)
     }
 
-    /// Whether this node must send a liveness message (beat) to `node` now. While nothing changes, only the node with
+    /// Whether this node must send a beat to `node` now. While nothing changes, only the node with
     /// the lower id in each pair sends beats. The beats and their replies prove to both nodes that the link works.
     pub(crate) fn must_beat(&self, node: NodeId, told: PeerKnowledge, now: Duration) -> bool {
         let claims = self.peer_claims.get(&node);

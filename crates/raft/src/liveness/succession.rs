@@ -1,6 +1,6 @@
 //! Informs former leaders that they have been replaced.
 //!
-//! A former leader to which no node can open a connection still gets replies to its own liveness messages (beats), so
+//! A former leader to which no node can open a connection still gets replies to its own beats, so
 //! it would keep serving stale data. The reply to a beat therefore lists the newer leader epochs of the Raft groups
 //! that the sender no longer leads.
 

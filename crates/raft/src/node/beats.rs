@@ -1,4 +1,4 @@
-//! Sends periodic liveness messages (beats) to the peers and drives the failure detector.
+//! Sends beats, the periodic liveness messages, to the peers and drives the failure detector.
 //!
 //! One task per peer sends a beat every interval over the control connection. The beat lists the
 //! groups that this node leads, and the reply proves that the peer is reachable. While nothing
@@ -21,17 +21,17 @@ use super::core::NodeCore;
 use crate::RoleState;
 use crate::liveness::PeerKnowledge;
 
-/// The timeout for a peer's reply to a liveness message (beat).
+/// The timeout for a peer's reply to a beat.
 const BEAT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for asking a peer to check that this node's logs lost no acknowledged data in a restart.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// The minimum time between liveness messages (beats) that are sent ahead of the regular interval.
+/// The minimum time between beats that are sent ahead of the regular interval.
 const EARLY_PACE: Duration = Duration::from_millis(10);
 /// Logs checked in one call.
 const CHECK_MAX: usize = 1000;
 
-/// Runs the node's periodic timer until the node stops. Each tick drives the failure detector and triggers the liveness
-/// messages (beats) to the peers.
+/// Runs the node's periodic timer until the node stops. Each tick drives the failure detector and triggers the beats
+/// to the peers.
 pub(crate) async fn run_ticks(core: Arc<NodeCore>) {
     let period = core.config.beat_interval;
     let mut ticks = tokio::time::interval(period);
@@ -92,7 +92,7 @@ fn tick_timed_groups(core: &NodeCore) {
     }
 }
 
-/// Sends liveness messages (beats) to one peer until the link to that peer is replaced or this node stops.
+/// Sends beats to one peer until the link to that peer is replaced or this node stops.
 pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
     let mut turns = core.beat_turn.subscribe();
     let mut state = link.state();

@@ -1,7 +1,7 @@
 //! Creates topics.
 //!
-//! Invariant: every creation is validated and turned into a command by `Broker::creation`. The protocols differ only in
-//! how they retry and in how long they wait for leaders.
+//! Invariant: every creation is validated and turned into a command by `TopicCatalog::creation`. The protocols differ
+//! only in how they retry and in how long they wait for leaders.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
