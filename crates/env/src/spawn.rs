@@ -228,7 +228,8 @@ impl Spawn {
         mut items: Vec<T>,
         work: impl Fn(&mut T) + Clone + Send + 'static,
     ) -> Vec<T> {
-        let (done, finished) = std::sync::mpsc::sync_channel(items.len());
+        let count = items.len();
+        let (done, finished) = std::sync::mpsc::sync_channel(count);
         if let Some(runtime) = self.pool.as_ref().and_then(|pool| pool.0.as_ref()) {
             for mut item in items.drain(items.len().min(1)..) {
                 let (work, done) = (work.clone(), done.clone());
@@ -242,6 +243,7 @@ impl Spawn {
         drop(done);
         items.iter_mut().for_each(work);
         items.extend(finished);
+        assert_eq!(items.len(), count, "a call has panicked");
         items
     }
 

@@ -8,4 +8,5 @@ pub(crate) mod queue;
 pub(crate) mod reclaim;
 mod reserve;
 pub(crate) mod segment_write;
+mod segment_writers;
 pub(crate) mod worker;

@@ -47,9 +47,8 @@ struct UnsyncedFiles {
 /// Tracks unsynced files and the progress of the current checkpoint.
 pub(crate) struct Checkpointer {
     dirty: BTreeMap<RaftGroupId, UnsyncedFiles>,
-    /// The Raft group whose segment file was written most recently. `sync_large` checks only this group for
-    /// unsynced bytes.
-    latest: Option<RaftGroupId>,
+    /// The Raft groups that were written since the last call of `sync_large`.
+    recent: Vec<RaftGroupId>,
     /// The groups that the running checkpoint has not synced yet.
     running: Option<VecDeque<RaftGroupId>>,
     new_group_dirs: bool,
@@ -62,7 +61,7 @@ impl Checkpointer {
     pub(crate) fn new(generation: u64, scan_from_seq: u64) -> Self {
         Self {
             dirty: BTreeMap::new(),
-            latest: None,
+            recent: Vec::new(),
             running: None,
             new_group_dirs: true,
             generation,
@@ -84,7 +83,7 @@ impl Checkpointer {
         });
         dirty.new_names |= outcome.new_names;
         dirty.unsynced_bytes += outcome.bytes;
-        self.latest = Some(group.id);
+        self.recent.push(group.id);
         dirty.files.extend(outcome.files);
     }
 
@@ -109,17 +108,19 @@ impl Checkpointer {
         }
     }
 
-    /// Syncs the most recently written group if it has at least one chunk of unsynced bytes.
+    /// Syncs the recently written groups that have at least one chunk of unsynced bytes.
     /// Returns whether a group was synced.
     pub(crate) fn sync_large(&mut self, node: &Node) -> Result<bool, IoFailure> {
         let is_large = |id: &RaftGroupId| {
             let dirty = self.dirty.get(id);
             dirty.is_some_and(|dirty| dirty.unsynced_bytes >= node.budget.chunk_bytes())
         };
-        let Some(id) = self.latest.take().filter(is_large) else {
+        let ids: Vec<_> = self.recent.drain(..).filter(is_large).collect();
+        if ids.is_empty() {
             return Ok(false);
-        };
-        self.sync_now(node, id).map(|_| true)
+        }
+        self.sync_new_dirs(node)?;
+        self.sync(node, &ids).map(|()| true)
     }
 
     /// Syncs the files of one group. Returns whether none of them is left unsynced.

@@ -64,9 +64,4 @@ impl DirectWriter {
         }
         Ok(true)
     }
-
-    /// Frees the buffer.
-    pub(crate) fn release(&mut self) {
-        self.buffer = AlignedBuffer::default();
-    }
 }

@@ -95,16 +95,30 @@ struct WritePlan {
     epoch: (u64, u64),
 }
 
+/// Estimates how much of a chunk of the usual size `group` can fill.
+pub(crate) fn next_chunk_bytes(group: &RaftGroupCore) -> u64 {
+    let state = group.lock();
+    let mut size_bytes = 0;
+    for slot in state.tail.from(state.written.next_index()) {
+        size_bytes += slot.charge_bytes;
+        if size_bytes >= WRITE_CHUNK_BYTES_MAX {
+            break;
+        }
+    }
+    size_bytes
+}
+
 /// Writes the next chunk of `group`.
 pub(crate) fn write_chunk(
     node: &Node,
     group: &Arc<RaftGroupCore>,
+    chunk_bytes: u64,
     direct: &mut DirectWriter,
 ) -> Result<WriteOutcome, IoFailure> {
     let plan = {
         let mut state = group.lock();
         let is_cached = state.cache_use.is_worthwhile(node);
-        let plan = plan(&state, node.budget.chunk_bytes(), is_cached);
+        let plan = plan(&state, chunk_bytes, is_cached);
         if matches!(plan, Plan::Write(_)) {
             (state.through.is_copying, state.through.cursor) = (true, None);
         } else if matches!(plan, Plan::Return) {

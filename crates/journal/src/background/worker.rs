@@ -18,12 +18,12 @@ use floe_env::{IoMachine, Step};
 
 use crate::StoreError;
 use crate::background::checkpointer::{Checkpointer, awaits_writes, is_late, reappend_oldest};
-use crate::background::direct_write::DirectWriter;
 use crate::background::file_removal::{clean, reclaim_group};
 use crate::background::queue::{DirtyRaftGroup, FileWork, PendingWork};
 use crate::background::reclaim::Reclaimer;
 use crate::background::reserve::HeldBack;
-use crate::background::segment_write::write_chunk;
+use crate::background::segment_write::next_chunk_bytes;
+use crate::background::segment_writers::SegmentWriters;
 use crate::compacted::removal::remove_unused;
 use crate::io_failure::IoFailure;
 use crate::node_meta::NodeMeta;
@@ -48,13 +48,16 @@ const SPACE_HOLD: Duration = Duration::from_secs(2);
 /// fill up during a checkpoint, whose steps take much longer.
 const LATE_CHUNKS_MAX: usize = 256;
 const LATE_BYTES_MAX: u64 = 16 << 20;
+/// With a backlog, this many groups are written together, or as many as hold this fraction of the memory for entries.
+const TOGETHER_GROUPS_MAX: usize = 64;
+const TOGETHER_MEMORY_DIVISOR: u64 = 32;
 
 /// The state of the background worker.
 pub(crate) struct BackgroundWorker {
     node: Arc<Node>,
     checkpointer: Checkpointer,
     reclaimer: Reclaimer,
-    direct: DirectWriter,
+    writers: SegmentWriters,
     held_back: HeldBack,
     /// See [`reappend_oldest`].
     copies_in_flight: Arc<()>,
@@ -84,10 +87,10 @@ impl BackgroundWorker {
         let now = node.clock.now();
         let interval = Duration::from_millis(node.config.checkpoint_interval_ms);
         Self {
+            writers: SegmentWriters::new(&node.spawn),
             node,
             checkpointer,
             reclaimer: Reclaimer::default(),
-            direct: DirectWriter::default(),
             held_back: HeldBack::default(),
             copies_in_flight: Arc::default(),
             linger: LINGER.min(interval / 2),
@@ -151,56 +154,81 @@ impl BackgroundWorker {
             || usage.used * 2 > usage.max
     }
 
-    fn write_one(&mut self, now: Duration) -> Result<(), Step> {
-        let Some(DirtyRaftGroup { group, since }) = self.held_back.pop_dirty(&self.node) else {
-            return Ok(());
-        };
-        let written = write_chunk(&self.node, &group, &mut self.direct);
-        match written {
-            Ok(outcome) => {
-                let more = outcome.more;
-                self.checkpointer.note(&group, outcome);
-                if more {
-                    let dirty = DirtyRaftGroup { group, since };
-                    // Under load, requeue at the back so that one busy group cannot starve the
-                    // others.
-                    if self.node.budget.is_write_due() {
-                        self.node.work.return_dirty(dirty);
-                    } else {
-                        self.node.work.push_dirty_front(dirty);
+    /// Takes the groups to write next. While the worker keeps up, that is one group, so that journal writes do not queue
+    /// behind a burst. On a full disk it is also one, because each write must see the space that the previous one left.
+    fn next_to_write(&mut self) -> Vec<DirtyRaftGroup> {
+        let node = &self.node;
+        if !node.budget.is_backlogged() || node.health.is_disk_full() {
+            return Vec::from_iter(self.held_back.pop_dirty(node));
+        }
+        let (mut groups, mut size_bytes) = (Vec::new(), 0);
+        while groups.len() < TOGETHER_GROUPS_MAX
+            && size_bytes < node.config.tail_bytes.div_ceil(TOGETHER_MEMORY_DIVISOR)
+            && let Some(dirty) = self.held_back.pop_dirty(node)
+        {
+            size_bytes += next_chunk_bytes(&dirty.group);
+            groups.push(dirty);
+        }
+        groups
+    }
+
+    /// Writes a chunk of each of the next groups, and returns their number.
+    fn write_next(&mut self, now: Duration) -> Result<usize, Step> {
+        let groups = self.next_to_write();
+        let mut result = Ok(groups.len());
+        for (dirty, written) in self.writers.write(&self.node, groups) {
+            match written {
+                Ok(outcome) => {
+                    let has_more = outcome.more;
+                    self.checkpointer.note(&dirty.group, outcome);
+                    self.requeue(dirty, has_more, now);
+                }
+                Err(failure) => {
+                    self.node.work.return_dirty(dirty);
+                    // A failure that can be retried must not hide one that has stopped the store.
+                    if result != Err(Step::Again) {
+                        result = Err(self.fail(failure));
                     }
-                    return Ok(());
                 }
-                // Check for more work under the group's lock, so that a concurrently applied entry
-                // is not missed.
-                let mut state = group.lock();
-                let again = state.has_work();
-                state.in_write_queue = again;
-                drop(state);
-                if again {
-                    let since = now;
-                    self.node.work.return_dirty(DirtyRaftGroup { group, since });
-                }
-                Ok(())
             }
-            Err(failure) => {
-                self.node.work.return_dirty(DirtyRaftGroup { group, since });
-                Err(self.fail(failure))
-            }
+        }
+        result
+    }
+
+    /// Returns a group to the write queue after a write, if it has work left.
+    fn requeue(&self, dirty: DirtyRaftGroup, has_more: bool, now: Duration) {
+        let work = &self.node.work;
+        if has_more {
+            // Under load, requeue at the back so that one busy group cannot starve the others.
+            return match self.node.budget.is_write_due() {
+                true => work.return_dirty(dirty),
+                false => work.push_dirty_front(dirty),
+            };
+        }
+        // Check for more work under the group's lock, so that a concurrently applied entry is not missed.
+        let mut state = dirty.group.lock();
+        let again = state.has_work();
+        state.in_write_queue = again;
+        drop(state);
+        if again {
+            work.return_dirty(DirtyRaftGroup {
+                since: now,
+                ..dirty
+            });
         }
     }
 
     fn write_some(&mut self, now: Duration) -> Result<(), Step> {
         let limit_bytes = self.node.counters.segment_bytes() + LATE_BYTES_MAX;
-        self.write_one(now)?;
-        for _ in 1..LATE_CHUNKS_MAX {
+        let mut chunks = 0;
+        while chunks < LATE_CHUNKS_MAX {
+            chunks += self.write_next(now)?.max(1);
             let node = &self.node;
             let is_late =
                 self.checkpointer.is_running() && is_late(node) && node.budget.is_write_due();
             if !is_late || node.counters.segment_bytes() >= limit_bytes {
                 break;
             }
-            self.write_one(now)?;
         }
         Ok(())
     }
@@ -210,7 +238,7 @@ impl BackgroundWorker {
         let Some(group) = self.node.work.pop_unprepared() else {
             return Ok(false);
         };
-        let step = prepare(&self.node, &group, &mut self.checkpointer, &mut self.direct);
+        let step = prepare(&self.node, &group, &mut self.checkpointer);
         match step {
             Ok(true) if !self.node.health.is_disk_full() => self.node.work.push_unprepared(group),
             Ok(_) | Err(_) => group.lock().through.is_preparing = false,
@@ -434,7 +462,7 @@ impl IoMachine for BackgroundWorker {
         }
         match step {
             Step::Done => self.node.work.end(),
-            Step::Idle => self.direct.release(),
+            Step::Idle => self.writers.release(),
             Step::Again | Step::IdleFor(_) => {}
         }
         step

@@ -21,7 +21,9 @@ const VALUE_BYTES: usize = 9_000;
 /// Opens a store in which a few entries are a backlog, and which takes one checkpoint after the other.
 async fn open(env: &Env) -> Journal {
     let config = JournalConfig {
-        journal_bytes: 512 << 10,
+        journal_bytes: 256 << 10,
+        // Several groups are written together.
+        tail_bytes: 512 << 10,
         checkpoint_interval_ms: 1,
         ..config()
     };

@@ -22,10 +22,14 @@ pub(crate) fn prepare(
     node: &Node,
     group: &Arc<RaftGroupCore>,
     checkpointer: &mut Checkpointer,
-    direct: &mut DirectWriter,
 ) -> Result<bool, IoFailure> {
     let Some(first_index) = settled_segment(&group.lock()) else {
-        let outcome = write_chunk(node, group, direct)?;
+        let outcome = write_chunk(
+            node,
+            group,
+            node.budget.chunk_bytes(),
+            &mut DirectWriter::default(),
+        )?;
         checkpointer.note(group, outcome);
         let state = group.lock();
         return Ok(state.has_work() || settled_segment(&state).is_some());
