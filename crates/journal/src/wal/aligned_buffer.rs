@@ -5,6 +5,8 @@
 //! Invariant: `prepare` reserves the full capacity in advance, because a later reallocation would
 //! break the alignment.
 
+use bytes::BytesMut;
+
 use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
 
 /// The buffer capacity that is kept between journal writes. A larger allocation is released at the next small
@@ -14,7 +16,7 @@ const KEPT_BYTES: usize = 4 << 20;
 /// The write buffer of the journal.
 #[derive(Default)]
 pub(crate) struct AlignedBuffer {
-    bytes: Vec<u8>,
+    bytes: BytesMut,
     start: usize,
 }
 
@@ -25,7 +27,7 @@ impl AlignedBuffer {
         let too_large = self.bytes.capacity() > KEPT_BYTES + JOURNAL_BLOCK_BYTES;
         if self.bytes.capacity() < len + JOURNAL_BLOCK_BYTES || (too_large && len <= KEPT_BYTES) {
             let capacity = len.next_power_of_two().max(64 << 10);
-            self.bytes = Vec::with_capacity(capacity + JOURNAL_BLOCK_BYTES);
+            self.bytes = BytesMut::with_capacity(capacity + JOURNAL_BLOCK_BYTES);
         }
         self.start = self.bytes.as_ptr().align_offset(JOURNAL_BLOCK_BYTES);
         self.bytes.resize(self.start, 0);
@@ -36,8 +38,8 @@ impl AlignedBuffer {
         self.bytes.len() - self.start
     }
 
-    /// The vector to append to. The caller must stay within the length passed to `prepare`.
-    pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
+    /// The bytes to append to. The caller must stay within the length passed to `prepare`.
+    pub(crate) fn tail(&mut self) -> &mut BytesMut {
         &mut self.bytes
     }
 

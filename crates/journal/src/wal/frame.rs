@@ -12,7 +12,7 @@
 //! - An APPEND frame never truncates the log. Only `TRUNCATE_FROM`, `LOG_START` and RENEW frames
 //!   remove entries from a live group.
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::{Buf as _, BufMut, Bytes};
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId, Term};
 use floe_record::{ENTRY_HEADER_BYTES, Entry};
 
@@ -128,7 +128,7 @@ pub(crate) fn header_crc(entry: &[u8]) -> u32 {
 }
 
 /// Appends the payload of a REFERENCE frame.
-pub(crate) fn put_reference(entry: &Entry, at: SegmentPosition, out: &mut Vec<u8>) {
+pub(crate) fn put_reference(entry: &Entry, at: SegmentPosition, out: &mut impl BufMut) {
     out.put_u64_le(at.first_index.0);
     out.put_u64_le(at.position);
     out.put_u32_le(u32::try_from(entry.encoded_len()).expect("an entry's size is a u32"));
@@ -147,7 +147,7 @@ pub(crate) fn read_reference(mut payload: &[u8]) -> Option<(SegmentPosition, u32
 }
 
 /// Appends the payload of a LOG_START frame.
-pub(crate) fn put_log_start(position: &LogPosition, out: &mut Vec<u8>) {
+pub(crate) fn put_log_start(position: &LogPosition, out: &mut impl BufMut) {
     out.put_i64_le(position.next_offset.0);
     out.put_i64_le(position.appended_at_ms);
 }

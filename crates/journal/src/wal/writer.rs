@@ -37,7 +37,7 @@ use crate::{StoreError, SyncReceipt};
 /// Largest bundle, unless one frame is larger.
 const BUNDLE_BYTES_MAX: u64 = 4 << 20;
 const BUNDLE_FRAMES_MAX: usize = 4096;
-/// After this much idle time, the writer appends an empty bundle (a journal write without records). Because valid
+/// After this much idle time, the writer appends an empty bundle. Because valid
 /// data then follows the last real write, crash recovery can tell corruption of that write from a torn write.
 const CLOSING_BUNDLE_AFTER: Duration = Duration::from_millis(100);
 /// A safety margin for disk space that others may consume between the free space check and the
@@ -158,7 +158,12 @@ impl JournalWriter {
             first_lsn: self.end.lsn,
             prev_bundle_crc: self.end.prev_bundle_crc,
         };
-        let crc = encode_bundle(&self.taken, &location, &mut self.buffer);
+        let crc = encode_bundle(
+            self.rounds.pool(),
+            &mut self.taken,
+            &location,
+            &mut self.buffer,
+        );
         let bytes = self.buffer.as_slice();
         let began = self.node.clock.now();
         self.node.counters.journal_time.start(began);

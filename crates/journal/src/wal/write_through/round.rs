@@ -68,6 +68,11 @@ impl Rounds {
         }
     }
 
+    /// The threads that help the journal writer.
+    pub(crate) fn pool(&self) -> &Spawn {
+        &self.pool
+    }
+
     /// Begins the round of `frames` by writing through each group that has `bytes_min` among them. Returns whether
     /// anything was written. A leader's entries pass through the page cache unless the writer `is_busy`.
     pub(crate) fn begin(
