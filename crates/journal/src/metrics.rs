@@ -21,6 +21,9 @@ pub struct JournalMetrics {
     pub segment_bytes_written: u64,
     /// Bytes of entries that were written only to their partition segment, and not to the journal.
     pub bytes_written_once: u64,
+    /// How often a replica's entry was written only to its segment although the previous one went to the journal, or
+    /// the reverse.
+    pub write_switches: u64,
     /// Bundles written.
     pub bundles_written: u64,
     /// Frames written.
@@ -65,6 +68,7 @@ pub(crate) struct Counters {
     /// What the journal writer, as opposed to the background worker, has written to partition segments.
     pub(crate) bytes_written_through: AtomicU64,
     pub(crate) bytes_written_once: AtomicU64,
+    pub(crate) write_switches: AtomicU64,
     pub(crate) bundles_written: AtomicU64,
     pub(crate) frames_written: AtomicU64,
     pub(crate) checkpoints: AtomicU64,
@@ -85,6 +89,7 @@ impl Counters {
             segment_bytes_written: AtomicU64::new(0),
             bytes_written_through: AtomicU64::new(0),
             bytes_written_once: AtomicU64::new(0),
+            write_switches: AtomicU64::new(0),
             bundles_written: AtomicU64::new(0),
             frames_written: AtomicU64::new(0),
             checkpoints: AtomicU64::new(0),
@@ -117,6 +122,7 @@ impl Counters {
             journal_bytes_written: get(&self.journal_bytes_written),
             segment_bytes_written: self.segment_bytes() + get(&self.bytes_written_through),
             bytes_written_once: get(&self.bytes_written_once),
+            write_switches: get(&self.write_switches),
             bundles_written: get(&self.bundles_written),
             frames_written: get(&self.frames_written),
             checkpoints: get(&self.checkpoints),

@@ -3,6 +3,8 @@
 //! Invariant: a node that exits by itself is reported as a violation, unless the current fault explains the
 //! exit. It is restarted in either case.
 
+mod written_once;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use floe_jepsen::live::Book;
 use futures::future::join_all;
 use tokio::time::Instant;
 
+use self::written_once::{WrittenOnce, fetch_metrics};
 use crate::failure::Failure;
 use crate::node::{Node, NodeTemplate};
 
@@ -32,6 +35,7 @@ pub(crate) struct Cluster {
     admin: Admin,
     /// The nodes that may have exited because of an injected fault.
     excused: BTreeSet<u32>,
+    written_once: WrittenOnce,
 }
 
 impl Cluster {
@@ -55,6 +59,7 @@ impl Cluster {
             template: template.clone(),
             admin: client.admin().timeout(ANSWER_LIMIT),
             excused: BTreeSet::new(),
+            written_once: WrittenOnce::default(),
         };
         Ok((cluster, client))
     }
@@ -121,11 +126,29 @@ impl Cluster {
         loop {
             self.revive(book)?;
             let unwell = self.unwell().await;
+            if unwell.is_empty() {
+                self.read_metrics().await;
+            }
             if unwell.is_empty() || Instant::now() >= deadline {
                 return Ok(unwell);
             }
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
+    }
+
+    /// Reads the nodes' counters. No fault may be active, because these packets would count as evidence that it landed.
+    pub(crate) async fn read_metrics(&mut self) {
+        for node in 1..=self.template.nodes {
+            let addr = self.template.http_addr(node);
+            if let Ok(Ok(text)) = tokio::time::timeout(ANSWER_LIMIT, fetch_metrics(&addr)).await {
+                self.written_once.note(node, &text);
+            }
+        }
+    }
+
+    /// A lower bound of the bytes that the nodes have written only to their segments.
+    pub(crate) fn bytes_written_once(&self) -> u64 {
+        self.written_once.total_bytes
     }
 
     async fn unwell(&self) -> Vec<u32> {

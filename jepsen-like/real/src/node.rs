@@ -72,6 +72,11 @@ impl NodeTemplate {
         self.port(node, CLIENT)
     }
 
+    /// Where it serves its metrics.
+    pub(crate) fn http_addr(&self, node: u32) -> String {
+        self.port(node, HTTP)
+    }
+
     /// Where Kafka clients reach it.
     pub(crate) fn kafka_addr(&self, node: u32) -> String {
         self.told(node, KAFKA)

@@ -230,6 +230,7 @@ impl Round<'_> {
         self.nemesis.heal().await?;
         let pulses: Vec<&Pulse> = self.workloads().map(|workload| &workload.pulse).collect();
         come_back(&self.native.book, &pulses, PROGRESS_LIMIT).await;
+        self.nemesis.cluster.read_metrics().await;
         self.end(&mut clients).await;
         self.final_crash(&mut plan).await?;
         self.read_all().await;
@@ -306,6 +307,7 @@ impl Round<'_> {
             self.nemesis.landed(),
             troubles,
             gaps.max().unwrap_or_default(),
+            self.nemesis.cluster.bytes_written_once(),
         ))
     }
 }

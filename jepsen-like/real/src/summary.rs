@@ -25,6 +25,7 @@ pub(crate) struct RoundDocument {
     /// Records acknowledged.
     pub(crate) acked: u64,
     lost: u64,
+    bytes_written_once: u64,
     faults: BTreeMap<FaultKind, u64>,
     anomalies: BTreeMap<AnomalyKind, u64>,
     doubts: Vec<Doubt>,
@@ -41,6 +42,7 @@ impl RoundDocument {
         landed: &BTreeMap<FaultKind, u64>,
         troubles: Vec<String>,
         longest_gap: Duration,
+        bytes_written_once: u64,
     ) -> Self {
         let anomalies = report.anomalies.iter();
         Self {
@@ -50,6 +52,7 @@ impl RoundDocument {
             operations: report.operations,
             acked: report.sent_ok,
             lost: report.lost,
+            bytes_written_once,
             faults: landed.clone(),
             anomalies: anomalies
                 .map(|(kind, found)| (*kind, found.count))
@@ -68,11 +71,12 @@ impl RoundDocument {
             .map(|(kind, count)| format!("{count} {kind}"))
             .collect();
         let mut line = format!(
-            "seed {}: {}, {} nodes, {} acknowledged, longest gap {} ms; {}",
+            "seed {}: {}, {} nodes, {} acknowledged, {} bytes written once, longest gap {} ms; {}",
             self.seed,
             self.verdict.name(),
             self.nodes,
             self.acked,
+            self.bytes_written_once,
             self.unavailable_ms_max,
             faults.join(", ")
         );
@@ -96,6 +100,8 @@ pub(crate) struct Summary {
     invalid: u64,
     unknown: u64,
     acked: u64,
+    /// A lower bound of the bytes that nodes wrote only to their segments.
+    bytes_written_once: u64,
     /// Faults that landed, by kind.
     faults: BTreeMap<FaultKind, u64>,
     /// Always empty, because real processes have no reproducible trace.
@@ -131,6 +137,7 @@ impl Summary {
             *self.faults.entry(*kind).or_default() += count;
         }
         self.acked += round.map_or(0, |round| round.acked);
+        self.bytes_written_once += round.map_or(0, |round| round.bytes_written_once);
     }
 
     /// Adds to `skipped` the faults that were requested and available but never landed.
@@ -164,6 +171,7 @@ mod tests {
             operations: 10,
             acked: 5,
             lost: 0,
+            bytes_written_once: 7,
             faults: [(FaultKind::Kill, kills)].into(),
             anomalies: BTreeMap::new(),
             doubts: Vec::new(),
@@ -179,6 +187,7 @@ mod tests {
         summary.add(1, Some(&round(Verdict::Valid, 2)), String::new());
         summary.add(2, Some(&round(Verdict::Valid, 3)), String::new());
         assert!(summary.is_success());
+        assert_eq!(summary.bytes_written_once, 14);
         assert_eq!(
             (summary.faults.get(&FaultKind::Kill), summary.acked),
             (Some(&5), 10)

@@ -88,6 +88,12 @@ impl Broker {
         self.core().journal.metrics().bytes_written_once
     }
 
+    /// How often a replica in this process has switched between writing entries only to their segment and journaling them.
+    #[must_use]
+    pub fn write_switches(&self) -> u64 {
+        self.core().journal.metrics().write_switches
+    }
+
     /// All metrics of the node, in the OpenMetrics text format.
     #[must_use]
     pub fn metrics_text(&self) -> String {

@@ -22,6 +22,7 @@ use crate::background::queue::FileWork;
 use crate::compacted::store::CompactedLog;
 use crate::log::position::next_index;
 use crate::log::state::LogState;
+use crate::metrics::Counters;
 use crate::shared::Node;
 use crate::wal::frame::FRAME_HEADER_BYTES;
 use crate::wal::queue::{FrameBody, QueuedFrame};
@@ -323,6 +324,10 @@ impl RaftGroupCore {
                 if !reappend {
                     let charge_bytes = crate::log::tail::charge_bytes(entry);
                     state.queued_bytes = state.queued_bytes.saturating_sub(charge_bytes);
+                    let is_through = stored_at.is_some();
+                    if state.through.took_last_entry.replace(is_through) == Some(!is_through) {
+                        Counters::add(&node.counters.write_switches, 1);
+                    }
                 }
             }
             FrameBody::TruncateFrom(_) => state.structural_in_flight -= 1,

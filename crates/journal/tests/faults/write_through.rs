@@ -247,15 +247,18 @@ fn the_journal_takes_large_entries_while_the_disk_is_full() {
         let journal = open(env).await;
         let log = filled(&journal, 100, 100).await;
         let before_bytes = journal.metrics().bytes_written_once;
+        let switches = journal.metrics().write_switches;
         vfs.set_capacity(1);
         for index in 100..105 {
             assert!(replicate(&log, index, LARGE_BYTES).await);
             applied(&log, index);
         }
         assert_eq!(journal.metrics().bytes_written_once, before_bytes);
+        assert_eq!(journal.metrics().write_switches, switches + 1);
         vfs.set_capacity(64 << 20);
         until(|| journal.metrics().unwritten_bytes == 0 && log.admit(1).is_ok()).await;
         assert!(replicate(&log, 105, LARGE_BYTES).await);
         assert!(journal.metrics().bytes_written_once > before_bytes);
+        assert_eq!(journal.metrics().write_switches, switches + 2);
     });
 }

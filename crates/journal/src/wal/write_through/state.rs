@@ -38,6 +38,8 @@ pub(crate) struct WriteThrough {
     pub(crate) is_copying: bool,
     /// Whether the group is queued for [`prepare`](super::preparation::prepare).
     pub(crate) is_preparing: bool,
+    /// Whether the last entry that this process has appended was written through. Only a counter depends on it.
+    pub(crate) took_last_entry: Option<bool>,
 }
 
 /// How the journal holds an entry.
