@@ -73,13 +73,11 @@ impl Shortage {
 /// Runs until the future is dropped.
 pub(super) async fn run(compaction: Arc<Compaction>) {
     let (core, shortage) = (&compaction.core, &compaction.shortage);
-    let (mut history, mut had_choice) = (History::default(), false);
+    let mut history = History::default();
     loop {
         tokio::time::sleep(retry_pause(core).max(INTERVAL_MIN)).await;
         let state = core.metadata.state();
-        history
-            .rebuilt_at
-            .retain(|group, _| state.replica_set(*group).is_some());
+        history.retain(|group| state.replica_set(group).is_some());
         shortage
             .failed_passes
             .lock()
@@ -87,8 +85,7 @@ pub(super) async fn run(compaction: Arc<Compaction>) {
         let stuck = history.stuck_among(short_of_space(&compaction, &state));
         let choice = choose(&compaction, &history, &stuck).await;
         *shortage.need_operator.lock() = if choice.is_none() { stuck } else { Vec::new() };
-        // Wait for one more check, because a leader that has only just compacted may send a snapshot that fits.
-        if std::mem::replace(&mut had_choice, choice.is_some())
+        if history.confirms(choice.is_some())
             && let Some((partition, sizes)) = choice
             && report(core, &partition).await
         {
@@ -106,6 +103,41 @@ struct Sizes {
     largest_bytes: u64,
 }
 
+impl Sizes {
+    /// Returns `None` unless there are peers, and each of them has reported its size.
+    fn compare(own_bytes: u64, peers: impl IntoIterator<Item = Option<u64>>) -> Option<Self> {
+        let theirs: Vec<u64> = peers.into_iter().collect::<Option<_>>()?;
+        Some(Self {
+            excess_bytes: i128::from(own_bytes) - i128::from(*theirs.iter().min()?),
+            largest_bytes: *theirs.iter().max()?,
+        })
+    }
+
+    fn needs_rebuild(self, spare_bytes: i128, has_refused_snapshot: bool) -> bool {
+        // A disk still counts as full for a moment after it has been enlarged.
+        spare_bytes < i128::from(self.largest_bytes)
+            && (self.excess_bytes > 0 || has_refused_snapshot)
+    }
+}
+
+/// Whether all replicas fit on the disk once the `stuck` ones have been rebuilt.
+fn will_fit(
+    compared: &BTreeMap<RaftGroupId, Sizes>,
+    stuck: &[RaftGroupId],
+    spare_bytes: i128,
+) -> bool {
+    // Only the stuck replicas will shrink, but all others may grow.
+    let freed = |(group, sizes): (_, &Sizes)| match stuck.contains(group) {
+        true => sizes.excess_bytes,
+        false => sizes.excess_bytes.min(0),
+    };
+    spare_bytes + compared.iter().map(freed).sum::<i128>() >= 0
+}
+
+fn is_majority(peers: usize, replicas: usize) -> bool {
+    2 * peers > replicas
+}
+
 /// A replica's high watermark and the end of its compacted segments.
 type Progress = (Offset, Option<Offset>);
 
@@ -115,9 +147,22 @@ struct History {
     waiting: BTreeMap<RaftGroupId, (Progress, u32)>,
     /// The local high watermark and the size of the largest replica when each partition was last rebuilt.
     rebuilt_at: BTreeMap<RaftGroupId, (Offset, u64)>,
+    /// Whether the previous check selected a replica.
+    had_choice: bool,
 }
 
 impl History {
+    /// Forgets the rebuilds of deleted partitions.
+    fn retain(&mut self, exists: impl Fn(RaftGroupId) -> bool) {
+        self.rebuilt_at.retain(|group, _| exists(*group));
+    }
+
+    /// Whether two checks in a row have selected a replica. One is not enough, because a leader that has only just
+    /// compacted may send a snapshot that fits.
+    fn confirms(&mut self, has_choice: bool) -> bool {
+        std::mem::replace(&mut self.had_choice, has_choice) && has_choice
+    }
+
     /// Records one check that found these replicas short of space, and returns those that are stuck.
     fn stuck_among(&mut self, replicas: Vec<(RaftGroupId, Progress)>) -> Vec<RaftGroupId> {
         let (earlier, mut stuck) = (std::mem::take(&mut self.waiting), Vec::new());
@@ -173,23 +218,15 @@ async fn choose(
         return None;
     }
     let compared = compare_sizes(core).await;
-    // Only the stuck replicas will shrink, but all others may grow.
-    let freed = |(group, sizes): (_, &Sizes)| match stuck.contains(group) {
-        true => sizes.excess_bytes,
-        false => sizes.excess_bytes.min(0),
-    };
-    let freed_bytes: i128 = compared.iter().map(freed).sum();
     let spare_bytes =
         i128::from(core.disk_use().free_bytes) - i128::from(core.config.journal.disk_reserve_bytes);
-    if spare_bytes + freed_bytes < 0 {
+    if !will_fit(&compared, stuck, spare_bytes) {
         return None;
     }
     let candidates = stuck.iter().filter_map(|&group| {
         let partition = core.partitions.by_group(group)?;
         let (log, sizes) = (partition.log(), *compared.get(&group)?);
-        // A disk still counts as full for a moment after it has been enlarged.
-        let is_useful = spare_bytes < i128::from(sizes.largest_bytes)
-            && (sizes.excess_bytes > 0 || log.has_refused_compacted())
+        let is_useful = sizes.needs_rebuild(spare_bytes, log.has_refused_compacted())
             && !compaction.cleaner.is_cleaning(group)
             && history.allows_rebuild(group, log.high_watermark(), sizes.largest_bytes);
         (is_dispensable(core, group) && is_useful).then_some((partition, sizes))
@@ -204,7 +241,7 @@ fn is_dispensable(core: &Core, group: RaftGroupId) -> bool {
         let mine = set.kept_on(core.config.node_id);
         set.moving.is_none()
             && mine.is_some_and(|mine| core.is_healthy_voter(set, mine))
-            && 2 * healthy_peers(core, set).len() > set.replicas.len()
+            && is_majority(healthy_peers(core, set).len(), set.replicas.len())
     })
 }
 
@@ -234,16 +271,9 @@ async fn compare_sizes(core: &Core) -> BTreeMap<RaftGroupId, Sizes> {
     let state = core.metadata.state();
     let compare = |set: &ReplicaSet| {
         let (group, peers) = (set.raft_group, healthy_peers(core, set));
-        let theirs = peers.iter().filter_map(|&node| sizes.get(&(group, node)));
-        if theirs.clone().count() < peers.len() {
-            return None;
-        }
+        let theirs = peers.iter().map(|&node| sizes.get(&(group, node)).copied());
         let own_bytes = core.partitions.by_group(group)?.log().size_bytes();
-        let compared = Sizes {
-            excess_bytes: i128::from(own_bytes) - i128::from(*theirs.clone().min()?),
-            largest_bytes: *theirs.max()?,
-        };
-        Some((group, compared))
+        Some((group, Sizes::compare(own_bytes, theirs)?))
     };
     state
         .hosted_by(core.config.node_id)
@@ -275,6 +305,65 @@ mod tests {
     use super::*;
 
     const GROUP: RaftGroupId = RaftGroupId(7);
+    const OTHER: RaftGroupId = RaftGroupId(8);
+
+    fn sizes(own_bytes: u64) -> Sizes {
+        Sizes::compare(own_bytes, [Some(100), Some(120)]).unwrap()
+    }
+
+    #[test]
+    fn a_missing_peer_prevents_a_rebuild() {
+        assert!(Sizes::compare(500, [Some(100), None]).is_none());
+        assert!(Sizes::compare(500, []).is_none());
+        let needed = |replicas| (0..replicas).find(|&peers| is_majority(peers, replicas));
+        assert_eq!(
+            [1, 2, 3, 4, 5].map(needed),
+            [None, None, Some(2), Some(3), Some(3)]
+        );
+    }
+
+    #[test]
+    fn space_that_was_just_freed_prevents_a_rebuild() {
+        let mut history = History::default();
+        let check = |spare_bytes| history.confirms(sizes(500).needs_rebuild(spare_bytes, true));
+        assert_eq!([0, 120, 119, 119].map(check), [false, false, false, true]);
+    }
+
+    #[test]
+    fn a_rebuild_must_help_and_leave_room_for_the_other_replicas() {
+        assert!(sizes(101).needs_rebuild(0, false) && sizes(100).needs_rebuild(0, true));
+        assert!(!sizes(100).needs_rebuild(0, false));
+        let beside = |bytes| BTreeMap::from([(GROUP, sizes(150)), (OTHER, sizes(bytes))]);
+        assert!(will_fit(&beside(50), &[GROUP], 0));
+        assert!(!will_fit(&beside(49), &[GROUP], 0));
+        assert!(!will_fit(&beside(900), &[GROUP], -51));
+        assert!(will_fit(&beside(900), &[GROUP, OTHER], -51));
+    }
+
+    #[test]
+    fn an_idle_week_neither_grows_the_history_nor_repeats_a_rebuild() {
+        let mut history = History::default();
+        history.rebuilt_at.insert(GROUP, (Offset(5), 100));
+        for minute in 0..7 * 24 * 60 {
+            history.retain(|_| true);
+            let stuck = history.stuck_among(vec![(GROUP, (Offset(5), None))]);
+            assert_eq!(stuck.contains(&GROUP), minute >= STUCK_CHECKS);
+            assert!(!history.allows_rebuild(GROUP, Offset(5), 100));
+        }
+        assert_eq!((history.waiting.len(), history.rebuilt_at.len()), (1, 1));
+    }
+
+    #[test]
+    fn the_history_holds_only_existing_partitions() {
+        let mut history = History::default();
+        for group in (0..10).map(RaftGroupId) {
+            history.rebuilt_at.insert(group, (Offset(5), 100));
+            history.retain(|existing| existing == group);
+            history.stuck_among(vec![(group, (Offset(5), None))]);
+            assert!(history.waiting.keys().eq([&group]));
+            assert!(history.rebuilt_at.keys().eq([&group]));
+        }
+    }
 
     #[test]
     fn progress_or_free_space_restarts_the_wait() {

@@ -190,7 +190,7 @@ impl Producer {
         Ok(())
     }
 
-    fn batch(&self, key: PartitionKey, value: &str) -> Bytes {
+    pub(super) fn batch(&self, key: PartitionKey, value: &str) -> Bytes {
         let sequence = self.written.iter().filter(|one| **one == key).count();
         let (identity, sequence) = (self.sender.identity, Sequence(sequence.try_into().unwrap()));
         let mut builder = BatchBuilder::new(Compression::None);
