@@ -80,6 +80,8 @@ impl Core {
             Some(current) if current > epoch => return Err(Error::UnknownEpoch),
             Some(_) | None => {}
         }
+        // The attempt after the election may have failed.
+        partition.propose_due_gap(epoch);
         if !partition.leads_for_certain(epoch).await {
             return Err(Error::NotLeader(None));
         }

@@ -8,7 +8,12 @@
 //!   by the offsets of records.
 //! - If the end of the log may be lost on all replicas, the next leader writes a gap before anything else. New records
 //!   then get no offset that a consumer has committed, and no later marker commits a transaction that was aborted.
+//!   Until that gap is applied, the leader tells nobody that an offset is beyond the end of the log.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_journal::ReadError;
 use floe_model::{
     LeaderEpoch, Level, Offset, ProducerEpoch, ProducerId, Term, TransactionMarker,
     TransactionNumber, TransactionOutcome,
@@ -18,10 +23,14 @@ use floe_record::{LostMarkers, StampedBatch, gap_batches, gap_for_client, hidden
 
 use super::producer::BatchIdentity;
 use super::sequencer::Sequencer;
-use super::{Partition, PartitionState};
+use super::{Partition, PartitionState, read_failure};
+use crate::error::Error;
 
 /// The length of the gap after a lost end of the log. It exceeds the number of records that such an end can hold.
 const SKIPPED_OFFSETS: i64 = 1 << 30;
+/// How long a request waits for that gap, and how often it checks.
+const GAP_WAIT: Duration = Duration::from_secs(1);
+const GAP_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Prepares batches for a client that may read up to `end`. `is_native` selects the stand-in that all released native
 /// clients skip.
@@ -69,6 +78,73 @@ impl Partition {
     /// The partition's history in `epoch`, which is 0 until a repair or a disaster recovery loses records.
     pub(crate) fn history(&self, epoch: LeaderEpoch) -> u32 {
         history_of(epoch.term()).saturating_sub(history_of(self.raft.base_term()))
+    }
+
+    /// Whether the leader of `epoch` has yet to apply the gap after a lost end of the log.
+    pub(crate) fn is_gap_due(&self, epoch: LeaderEpoch) -> bool {
+        let base = self.raft.base_term();
+        if !is_after_loss(base, epoch.term()) || self.log().level() < Level::SAFETY {
+            return false;
+        }
+        let state = self.state.lock();
+        let written = state.last_epoch_with_records();
+        // Retention may have removed the gap with all records. To be safe, the next write still skips offsets.
+        let may_be_trimmed = written == LeaderEpoch(0) && state.next_offset.0 >= SKIPPED_OFFSETS;
+        !may_be_trimmed && is_after_loss(written.term().max(base), epoch.term())
+    }
+
+    /// Proposes the gap that is due, without waiting for a producer.
+    pub(crate) fn propose_due_gap(self: &Arc<Self>, epoch: LeaderEpoch) {
+        if self.is_gap_due(epoch) {
+            let mut sequencer = self.sequencer.lock();
+            if self.enter(&mut sequencer).is_ok() {
+                self.propose_soon(&mut sequencer);
+            }
+        }
+    }
+
+    /// Waits briefly until no gap is due, and returns whether that happened.
+    pub(super) async fn wait_for_gap(&self, epoch: LeaderEpoch) -> bool {
+        let applied = async {
+            while self.is_gap_due(epoch) {
+                tokio::time::sleep(GAP_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(GAP_WAIT, applied).await.is_ok()
+    }
+
+    /// Whether the producer has an open transaction here, of which no gap has aborted an earlier part. The log does not
+    /// number open transactions, so any records of the same producer epoch count as such a part.
+    pub(crate) async fn can_commit(
+        &self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+    ) -> Result<bool, Error> {
+        if self.state.lock().open_epoch(id) != Some(epoch) {
+            return Ok(false);
+        }
+        let aborted = self.stable_view().aborted;
+        let last = aborted.iter().filter(|one| one.producer_id == id).last();
+        let Some(last) = last else {
+            return Ok(true);
+        };
+        let end = self.retained_batch(last.marker_offset).await?;
+        if end.is_none_or(|batch| !batch.is_gap()) {
+            return Ok(true);
+        }
+        let first = self.retained_batch(last.first_offset).await?;
+        let first = first.and_then(|batch| BatchIdentity::of(&batch.header()));
+        Ok(first.is_some_and(|one| one.producer_id == id && one.producer_epoch < epoch))
+    }
+
+    async fn retained_batch(&self, offset: Offset) -> Result<Option<StampedBatch>, Error> {
+        match self.log().batch_at(offset).await {
+            // The batch is applied, but the high watermark has not passed it yet.
+            Ok(None) => Err(Error::OffsetNotAvailable),
+            Ok(batch) => Ok(batch),
+            Err(ReadError::OffsetOutOfRange { .. } | ReadError::Purged { .. }) => Ok(None),
+            Err(error) => Err(read_failure(self, &error)),
+        }
     }
 
     /// Queues the gap that must precede the first batch of `epoch`, if there is one.

@@ -235,8 +235,11 @@ impl Partition {
     }
 
     /// Confirms with a majority of the replicas that this replica is still the leader in `epoch`. A result of true
-    /// implies that the replica has led without interruption since that epoch began.
+    /// implies that the replica has led without interruption since that epoch began, and has skipped any lost offsets.
     pub(crate) async fn leads_for_certain(&self, epoch: LeaderEpoch) -> bool {
+        if self.is_gap_due(epoch) && !Box::pin(self.wait_for_gap(epoch)).await {
+            return false;
+        }
         let confirmed = self.raft.read_index().await.is_ok();
         confirmed && self.serving_epoch().is_ok_and(|now| now == epoch)
     }
@@ -255,13 +258,14 @@ impl Partition {
         self.sequencer.lock().release_idle_memory(now);
     }
 
-    /// Notes the time if this replica has just begun to serve as the leader.
-    pub(crate) fn note_elected(&self) {
+    /// Notes the time, and skips any lost offsets, if this replica has just begun to serve as the leader.
+    pub(crate) fn note_elected(self: &Arc<Self>) {
         if let Ok(epoch) = self.serving_epoch() {
             let (voters, base) = (self.raft.voters(), self.raft.base_term());
             let is_first = voters.len() == 1 || epoch.term().0 == base.0 + 1;
             let now = self.env.clock.now();
             self.sequencer.lock().leader_term = missing::LeaderTerm::begun(epoch, now, is_first);
+            self.propose_due_gap(epoch);
         }
     }
 

@@ -19,7 +19,9 @@ const GROUPS_MAX: usize = 8192;
 pub(crate) fn led_here(core: &Core, groups: &[RaftGroupId]) -> Vec<LogPosition> {
     let position = |&group: &RaftGroupId| {
         let raft = core.raft.group(group)?;
-        let (role, progress) = (raft.role(), raft.log().progress());
+        let (role, partition) = (raft.role(), core.partitions.by_group(group));
+        let is_gap_due = partition.is_some_and(|one| one.is_gap_due(role.epoch));
+        let progress = raft.log().progress();
         let RoleState::Leader { ready } = role.state else {
             return None;
         };
@@ -31,7 +33,7 @@ pub(crate) fn led_here(core: &Core, groups: &[RaftGroupId]) -> Vec<LogPosition> 
             } else {
                 progress.last
             },
-            high_watermark: ready.then_some(progress.high_watermark),
+            high_watermark: (ready && !is_gap_due).then_some(progress.high_watermark),
         })
     };
     let groups = groups.iter().take(GROUPS_MAX);

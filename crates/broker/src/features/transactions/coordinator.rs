@@ -17,6 +17,7 @@ use floe_model::{LeaderEpoch, TransactionError, TransactionNumber, Transactional
 use floe_transaction::{Action, Command, Effect, Outcome};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::tracker::Tracker;
@@ -52,6 +53,7 @@ pub(crate) fn start(
                 replica,
                 state,
                 budget,
+                repairs: Mutex::default(),
                 mailbox,
             });
     let running = run(Arc::clone(transactions), coordinator, requests);

@@ -10,10 +10,12 @@ use floe_metadata::transaction_partition_of;
 use floe_model::{LeaderEpoch, TransactionalId};
 use floe_raft::ProposeError;
 use floe_transaction::{Action, Command, Effect, Outcome};
+use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Transactions;
+use super::lost_records::KnownRepairs;
 use crate::error::Error;
 use crate::metadata::{Budget, Grower, Reservation};
 use crate::offsets_partition::{
@@ -34,6 +36,8 @@ pub(crate) struct TransactionCoordinator {
     pub(crate) replica: Arc<OffsetsReplica>,
     pub(crate) state: OffsetsPartitionState,
     pub(super) budget: Budget,
+    /// It is locked before `state`.
+    pub(super) repairs: Mutex<KnownRepairs>,
     pub(super) mailbox: mpsc::Sender<TransactionRequest>,
 }
 

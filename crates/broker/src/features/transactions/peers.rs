@@ -19,7 +19,7 @@ use futures::future::{BoxFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::oneshot;
 
-use super::{Transactions, lost_markers, markers, pending_commits, verification};
+use super::{Transactions, lost_markers, lost_records, markers, pending_commits, verification};
 use crate::core::Core;
 use crate::error::Error;
 
@@ -168,6 +168,12 @@ async fn execute(
         TransactionCall::Verify(asked) => {
             let number = verification::verify_here(transactions, asked).await?;
             Ok(TransactionReply::Verified(number))
+        }
+        TransactionCall::WriteMarker(Participant::Partition(key), marker)
+            if marker.number == lost_records::QUESTION =>
+        {
+            Box::pin(lost_records::answer_here(&transactions.core, key, marker)).await?;
+            Ok(TransactionReply::Written)
         }
         TransactionCall::WriteMarker(participant, marker) => {
             markers::write_here(transactions, participant, marker).await?;

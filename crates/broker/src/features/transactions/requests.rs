@@ -13,7 +13,7 @@ use floe_model::{
 };
 use floe_transaction::{Action, Effect, Record};
 
-use super::Transactions;
+use super::{Transactions, lost_records};
 use crate::config::listeners::ListenerId;
 use crate::error::Error;
 
@@ -173,6 +173,7 @@ impl Transactions {
     ) -> Result<Effect, Error> {
         self.require_transactions().await?;
         let coordinator = self.coordinator_for(&id)?;
+        Box::pin(lost_records::prepare(self, &coordinator, &id, &action)).await?;
         let until = self.core.env.clock.now() + MARKERS_WAIT;
         let is_new = matches!(action, Action::Init { .. })
             && coordinator.state.transactions.lock().get(&id).is_none();

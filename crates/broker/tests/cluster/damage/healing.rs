@@ -161,3 +161,29 @@ async fn the_only_replica_serves_what_it_can_and_asks_for_a_repair() {
     cluster.produce(key, &batch(&["more"], None)).await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unreadable_records_are_no_longer_reported_once_they_are_healed() {
+    let mut cluster = Cluster::start_with(3, |config| {
+        small_segments(config);
+        config.scrub_period = Duration::from_secs(1);
+    })
+    .await;
+    filled(&cluster).await;
+    let (broker, peers) = (cluster.broker(1), [NodeId(2), NodeId(3)]);
+    for node in peers {
+        cluster.kill_node(node).await;
+    }
+    rot(&cluster.segments(NodeId(1), PARTITION)[0], 100 << 10);
+    found(&broker, "records_unreadable", Severity::Error, &[]).await;
+    for node in peers {
+        cluster.start_node(node).await;
+    }
+    eventually("the finding to clear", || async {
+        finding(&broker, "records_unreadable").is_none()
+    })
+    .await;
+    assert!(metric(&broker, "floe_storage_healed_files_total") > 0.0);
+    assert!(metric(&broker, "floe_storage_unreadable_files") < 1.0);
+    cluster.stop().await;
+}

@@ -2,9 +2,11 @@
 
 mod coordinator;
 mod failures;
+mod lost_records;
 mod offsets;
 mod partitions;
 mod producer;
 mod recreated;
 mod released;
 mod repair;
+mod slow_disks;

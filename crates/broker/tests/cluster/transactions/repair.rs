@@ -20,16 +20,16 @@ use crate::moves;
 use crate::retention::create;
 
 pub(super) const PARTITION: RaftGroupId = RaftGroupId(1000);
-const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+pub(super) const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// The keys of the two markers, with their lengths and that of the value.
-const ABORT_MARKER: &[u8] = &[8, 0, 0, 0, 0, 28];
+pub(super) const ABORT_MARKER: &[u8] = &[8, 0, 0, 0, 0, 28];
 const COMMIT_MARKER: &[u8] = &[8, 0, 0, 0, 1, 28];
 
 fn small_segments(config: &mut NodeConfig) {
     config.journal.partition_segment_bytes = 64 << 10;
 }
 
-async fn started(count: u32) -> Cluster {
+pub(super) async fn started(count: u32) -> Cluster {
     let cluster = Cluster::start_with(count, small_segments).await;
     eventually("the newest feature level", async || {
         let brokers = cluster.brokers();
@@ -60,7 +60,7 @@ pub(super) async fn stop_all(cluster: &mut Cluster) {
     }
 }
 
-async fn start_all(cluster: &mut Cluster, nodes: &[NodeId]) {
+pub(super) async fn start_all(cluster: &mut Cluster, nodes: &[NodeId]) {
     for node in nodes {
         cluster.start_node(*node).await;
     }

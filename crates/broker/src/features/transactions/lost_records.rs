@@ -1,0 +1,229 @@
+//! Aborts a transaction at its commit if a repair has taken away its part in a partition (ADR 62).
+//!
+//! The coordinator asks a partition only if the transaction may be older than that partition's history, or if the
+//! partition is about to elect a leader, whose history is not known yet. The question is a marker with the number 0,
+//! which older releases confirm without writing it.
+//!
+//! Invariants:
+//! - Any other commit sends no message and does not wait.
+//! - A partition without a leader delays a commit by at most [`ANSWER_WAIT`]. The coordinator then decides alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use floe_metadata::ReplicaSet;
+use floe_model::{
+    LeaderEpoch, Participant, ProducerId, ProducerIdentity, TopicIdPartition, TransactionError,
+    TransactionMarker, TransactionNumber, TransactionOutcome, TransactionalId,
+};
+use floe_raft::survivor::history_of;
+use floe_rpc::{TransactionCall, TransactionReply};
+use floe_transaction::{Action, Effect, Phase};
+use futures::future::join_all;
+
+use super::handle::TransactionCoordinator;
+use super::{Transactions, peers};
+use crate::core::Core;
+use crate::error::Error;
+
+/// The number of a marker that only asks about the open transaction. Transactions are numbered from 1.
+pub(super) const QUESTION: TransactionNumber = TransactionNumber(0);
+/// How long a commit waits for the answers. An attempt of the native client takes two seconds.
+const ANSWER_WAIT: Duration = Duration::from_millis(1500);
+/// The pause between two attempts to ask a partition.
+const RETRY: Duration = Duration::from_millis(20);
+/// How many histories a coordinator remembers. Forgetting them only causes further questions.
+const HISTORIES_MAX: usize = 10_000;
+
+/// What a coordinator has learned about repaired partitions in its current epoch.
+#[derive(Default)]
+pub(super) struct KnownRepairs {
+    epoch: LeaderEpoch,
+    histories: BTreeMap<TopicIdPartition, u32>,
+    /// The transactions that were unfinished when `histories` last changed.
+    older: BTreeSet<(ProducerId, TransactionNumber)>,
+}
+
+/// Must precede the proposal of a producer's action. If it aborts the transaction, the state machine refuses the commit.
+pub(super) async fn prepare(
+    transactions: &Transactions,
+    coordinator: &TransactionCoordinator,
+    id: &TransactionalId,
+    action: &Action,
+) -> Result<(), Error> {
+    let core = &transactions.core;
+    if let Action::Add { participants, .. } = action {
+        // A transaction that begins with this action then does not count as older.
+        note_repaired(core, coordinator, &partitions_of(participants))?;
+    }
+    let &Action::End {
+        producer,
+        outcome: TransactionOutcome::Commit,
+        ..
+    } = action
+    else {
+        return Ok(());
+    };
+    let Some((number, keys)) = open_transaction(coordinator, id, producer) else {
+        return Ok(());
+    };
+    // The claims are read before the histories, so that an election cannot end unnoticed in between.
+    let electing: Vec<_> = keys.iter().map(|key| is_electing(core, *key)).collect();
+    let mut repaired = note_repaired(core, coordinator, &keys)?;
+    if !coordinator
+        .repairs
+        .lock()
+        .older
+        .contains(&(producer.producer_id, number))
+    {
+        repaired.clear();
+    }
+    let mut questions = Vec::new();
+    for (key, is_electing) in keys.into_iter().zip(electing) {
+        let is_repaired = repaired.contains(&key);
+        if is_repaired || is_electing {
+            questions.push(has_lost(transactions, key, producer, is_repaired));
+        }
+    }
+    let answers = join_all(questions).await;
+    if !answers.contains(&Ok(true)) {
+        return answers.into_iter().try_for_each(|answer| answer.map(drop));
+    }
+    let aborted = coordinator.submit(id.clone(), Action::Abort { number }, core.env.clock.now());
+    if aborted.await? == Effect::Changed {
+        tracing::warn!(transactional_id = ?id.as_str(), "refused a commit, because a repair has discarded a part of the transaction");
+    }
+    Ok(())
+}
+
+/// Serves the question on the leader of a partition.
+pub(super) async fn answer_here(
+    core: &Core,
+    key: TopicIdPartition,
+    question: TransactionMarker,
+) -> Result<(), Error> {
+    let (partition, epoch) = core.led(key).await?;
+    if partition.history(epoch) == 0 {
+        return Ok(());
+    }
+    let (partition, _) = core.led_for_certain(key, Some(epoch)).await?;
+    match partition
+        .can_commit(question.producer_id, question.producer_epoch)
+        .await?
+    {
+        true => Ok(()),
+        false => Err(TransactionError::InvalidState.into()),
+    }
+}
+
+fn partitions_of<'a>(
+    participants: impl IntoIterator<Item = &'a Participant>,
+) -> Vec<TopicIdPartition> {
+    let keys = participants.into_iter().filter_map(|one| match one {
+        Participant::Partition(key) => Some(*key),
+        Participant::Offsets(_) => None,
+    });
+    keys.collect()
+}
+
+fn open_transaction(
+    coordinator: &TransactionCoordinator,
+    id: &TransactionalId,
+    producer: ProducerIdentity,
+) -> Option<(TransactionNumber, Vec<TopicIdPartition>)> {
+    let state = coordinator.state.transactions.lock();
+    let record = state.get(id)?;
+    (record.phase() == Phase::Ongoing && record.producer() == producer)
+        .then(|| (record.number(), partitions_of(record.participants())))
+}
+
+/// Returns those of `keys` that have ever been repaired, and notes their histories.
+fn note_repaired(
+    core: &Core,
+    coordinator: &TransactionCoordinator,
+    keys: &[TopicIdPartition],
+) -> Result<BTreeSet<TopicIdPartition>, Error> {
+    let state = core.metadata.state();
+    let history = |key: &TopicIdPartition| {
+        let (_, epoch) = core.newest_leader(&state.partition(key)?.replica_set);
+        let history = history_of(epoch.term());
+        (history > history_of(state.base_term(&key.topic_id))).then_some((*key, history))
+    };
+    let histories: Vec<_> = keys.iter().filter_map(history).collect();
+    if histories.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let mut known = coordinator.repairs.lock();
+    let epoch = coordinator.replica.serving_epoch()?;
+    if known.epoch != epoch || known.histories.len() > HISTORIES_MAX {
+        known.epoch = epoch;
+        known.histories.clear();
+    }
+    let mut has_changed = false;
+    for &(key, history) in &histories {
+        has_changed |= known.histories.insert(key, history) != Some(history);
+    }
+    if has_changed {
+        let records = coordinator.state.transactions.lock();
+        let unfinished = records.unfinished();
+        known.older = unfinished
+            .map(|(_, one)| (one.producer().producer_id, one.number()))
+            .collect();
+    }
+    Ok(histories.into_iter().map(|(key, _)| key).collect())
+}
+
+/// Whether no node claims to lead a partition although all of its nodes run, as after the restart that follows a repair.
+fn is_electing(core: &Core, key: TopicIdPartition) -> bool {
+    has_replicas(core, key, |set| {
+        core.claimant(set.raft_group).is_none()
+            && set.kept().all(|one| core.is_running(one.node_id))
+    })
+}
+
+fn has_replicas(
+    core: &Core,
+    key: TopicIdPartition,
+    condition: impl FnOnce(&ReplicaSet) -> bool,
+) -> bool {
+    let state = core.metadata.state();
+    state
+        .partition(&key)
+        .is_some_and(|one| condition(&one.replica_set))
+}
+
+/// Whether a partition says that it cannot commit the producer's transaction. If the leader of a repaired partition
+/// does not answer, the error makes the producer retry.
+async fn has_lost(
+    transactions: &Transactions,
+    key: TopicIdPartition,
+    producer: ProducerIdentity,
+    is_repaired: bool,
+) -> Result<bool, Error> {
+    let question = TransactionMarker {
+        producer_id: producer.producer_id,
+        producer_epoch: producer.producer_epoch,
+        number: QUESTION,
+        outcome: TransactionOutcome::Abort,
+        coordinator_epoch: LeaderEpoch(-1),
+    };
+    let asking = async {
+        loop {
+            let call = TransactionCall::WriteMarker(Participant::Partition(key), question);
+            match peers::call(transactions, call).await {
+                TransactionReply::Written => return false,
+                TransactionReply::Refused(_) => return true,
+                TransactionReply::Verified(_) | TransactionReply::Unavailable => {}
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    };
+    let core = &transactions.core;
+    match tokio::time::timeout(ANSWER_WAIT, asking).await {
+        Ok(is_lost) => Ok(is_lost),
+        Err(_) if is_repaired && has_replicas(core, key, |set| core.live_leader(set).is_some()) => {
+            Err(Error::CoordinatorLoading)
+        }
+        Err(_) => Ok(false),
+    }
+}

@@ -1,0 +1,126 @@
+//! Producers and consumers that outlive a `floe log repair` in a cluster.
+
+use floe_broker::Broker;
+use floe_broker::api::Fetch;
+use floe_env::Env;
+use floe_model::TransactionOutcome::{Abort, Commit};
+use floe_model::{Offset, TransactionError};
+use floe_rpc::PartitionKey;
+
+use super::producer::{Producer, Version, committed_values, refused};
+use super::repair::{ABORT_MARKER, ALL, PARTITION, damage, repaired, start_all, started, stop_all};
+use crate::harness::{Cluster, batch, create_topic, eventually, fetch_request, key_of};
+use crate::members::somewhere;
+
+/// A cluster with the partition that will be repaired, and one that stays intact.
+async fn two_partitions() -> (Cluster, PartitionKey, PartitionKey) {
+    let cluster = started(3).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let other = key_of(&create_topic(&cluster.broker(1), "other", 1).await, 0);
+    (cluster, key, other)
+}
+
+/// Restarts the cluster without the record `rotten` and all later ones.
+async fn lose_end(cluster: &mut Cluster) {
+    stop_all(cluster).await;
+    for node in ALL {
+        damage(cluster, node, PARTITION, b"rotten");
+        let (dir, env) = (cluster.data_dir(node), Env::real().unwrap());
+        floe_journal::repair::repair(&dir, &env).await.unwrap();
+    }
+    start_all(cluster, &ALL).await;
+}
+
+async fn begun(
+    cluster: &Cluster,
+    name: &str,
+    version: Version,
+    keys: [PartitionKey; 2],
+) -> Producer {
+    let mut producer = Producer::start(cluster, name, version).await;
+    for key in keys {
+        producer.write(cluster, key, name).await.unwrap();
+    }
+    producer
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_at_a_lost_end_aborts_in_all_partitions() {
+    let (mut cluster, key, other) = two_partitions().await;
+    let before = begun(&cluster, "before", Version::One, [key, other]).await;
+    let mut continued = begun(&cluster, "continued", Version::Two, [key, other]).await;
+    let within = begun(&cluster, "rotten", Version::Two, [key, other]).await;
+    let mut spared = Producer::start(&cluster, "spared", Version::One).await;
+    spared.write(&cluster, other, "spared").await.unwrap();
+    lose_end(&mut cluster).await;
+    continued.write(&cluster, key, "more").await.unwrap();
+    spared.write(&cluster, key, "spared").await.unwrap();
+    for mut producer in [before, continued, within] {
+        assert_eq!(
+            producer.end(&cluster, Commit).await,
+            refused(TransactionError::Fenced)
+        );
+    }
+    spared.end(&cluster, Commit).await.unwrap();
+    let mut successor = begun(&cluster, "before", Version::One, [key, other]).await;
+    successor.end(&cluster, Commit).await.unwrap();
+    for key in [key, other] {
+        assert_eq!(committed_values(&cluster, key).await, ["spared", "before"]);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_transaction_that_a_gap_has_aborted_fails_to_commit() {
+    let (mut cluster, key, other) = two_partitions().await;
+    let mut split = begun(&cluster, "split", Version::One, [key, other]).await;
+    let mut next = begun(&cluster, "aborted", Version::Two, [key, other]).await;
+    next.end(&cluster, Abort).await.unwrap();
+    for key in [key, other] {
+        next.write(&cluster, key, "next").await.unwrap();
+    }
+    split.write(&cluster, key, "more").await.unwrap();
+    stop_all(&mut cluster).await;
+    for node in ALL {
+        damage(&cluster, node, PARTITION, ABORT_MARKER);
+        assert_eq!(repaired(&cluster, node).await.groups[0].hidden.len(), 2);
+    }
+    start_all(&mut cluster, &ALL).await;
+    cluster.leader(key).await;
+    assert_eq!(
+        split.end(&cluster, Commit).await,
+        refused(TransactionError::Fenced)
+    );
+    next.end(&cluster, Commit).await.unwrap();
+    for key in [key, other] {
+        assert_eq!(committed_values(&cluster, key).await, ["next"]);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_position_in_a_lost_end_stays_in_range_without_a_write() {
+    let (mut cluster, key, _) = two_partitions().await;
+    for value in ["kept", "rotten", "lost"] {
+        cluster.produce(key, &batch(&[value], None)).await;
+    }
+    lose_end(&mut cluster).await;
+    let ask = |broker: Broker| async move {
+        let request = Fetch::from(fetch_request(key, Offset(3), 0));
+        broker.fetch(request).await?.remove(0).outcome
+    };
+    let batches = somewhere(&cluster, ask).await.unwrap();
+    let end = Offset(1 + (1 << 30));
+    assert_eq!(batches.last().unwrap().next_offset(), end);
+    // `offsets_beyond_end` compares committed offsets with these high watermarks.
+    eventually("every replica to skip the lost offsets", async || {
+        let brokers = cluster.brokers();
+        let replicas = brokers.iter().flat_map(Broker::replicas);
+        replicas
+            .filter(|one| one.id() == PARTITION)
+            .all(|one| one.log().high_watermark() == end)
+    })
+    .await;
+    assert_eq!(cluster.produce(key, &batch(&["new"], None)).await, end);
+    cluster.stop().await;
+}
