@@ -11,6 +11,7 @@ mod newer_requests;
 mod offsets;
 mod refresh;
 mod request;
+mod slow_nodes;
 mod transactions;
 
 use std::future::Future;
@@ -18,7 +19,8 @@ use std::time::Duration;
 
 use floe_model::{ErrorCode, GroupName, InvalidName, NodeAddress, TopicName};
 use floe_rpc::{
-    CallError, ClientCalls, ClusterInfo, Context, Failure, PartitionKey, ProducerIdentity,
+    CallError, ClientCalls, ClientConnection, ClusterInfo, Context, Failure, PartitionKey,
+    ProducerIdentity,
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -27,6 +29,7 @@ use tarpc::client::RpcError;
 pub(crate) use self::attempts::{RetryState, is_final};
 pub(crate) use self::newer_requests::NewerRequests;
 use self::request::{Answer, Request};
+pub(crate) use self::slow_nodes::{AttemptLimits, Role, Target};
 pub(crate) use self::transactions::TransactionCoordinator;
 use crate::connection::Connections;
 use crate::error::{Attempt, Cause};
@@ -76,7 +79,7 @@ impl Coordinator {
 
 /// The coordinator that a request is for.
 #[derive(Clone, Copy)]
-enum CoordinatorOf<'a> {
+pub(crate) enum CoordinatorOf<'a> {
     Group(&'a Coordinator),
     Transaction(&'a TransactionCoordinator),
 }
@@ -123,6 +126,15 @@ pub(crate) fn stored_group(name: impl Into<String>) -> Result<GroupName, Error> 
 }
 
 impl Connections {
+    async fn reach(&self, addr: &str, timeout: Duration) -> Result<ClientConnection, Error> {
+        self.get_within(addr, timeout).await.map_err(|error| {
+            let addr = addr.to_owned();
+            Error::from(Cause::Unreachable {
+                attempts: vec![Attempt { addr, error }],
+            })
+        })
+    }
+
     /// Sends a request once to the node at `addr`, connecting first if necessary. The request may have taken effect
     /// even if this method fails.
     pub(crate) async fn ask<T, F>(
@@ -136,13 +148,7 @@ impl Connections {
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
         let due = self.now() + timeout;
-        let connection = self.get_within(addr, timeout).await;
-        let connection = connection.map_err(|error| {
-            let addr = addr.to_owned();
-            Error::from(Cause::Unreachable {
-                attempts: vec![Attempt { addr, error }],
-            })
-        })?;
+        let connection = self.reach(addr, timeout).await?;
         let timeout = due.saturating_sub(self.now());
         let method = |api, context| {
             ask(Call {
@@ -238,8 +244,8 @@ impl Client {
             let error = match self.core.layouts.leader(key) {
                 None => self.core.layouts.missing_leader(key),
                 Some((_, _, addr)) => {
-                    let limit = retry.leader_timeout(&addr);
-                    let outcome = self.attempt(&mut retry, &addr, limit, request).await;
+                    let role = Role::Leader(topic, std::slice::from_ref(&key));
+                    let outcome = self.attempt_in_role(&mut retry, &addr, role, request).await;
                     match outcome {
                         Err(error) if !is_final(&error) || is_unreachable(&error) => error,
                         outcome => return outcome,
@@ -276,8 +282,8 @@ impl Client {
                     Box::pin(self.find_transaction_coordinator(transaction, &mut retry)).await?
                 }
             };
-            let limit = retry.leader_timeout(&addr);
-            match self.attempt(&mut retry, &addr, limit, request).await {
+            let role = Role::Coordinator(coordinator);
+            match self.attempt_in_role(&mut retry, &addr, role, request).await {
                 Err(error) if !is_final(&error) || is_unreachable(&error) => {
                     if !coordinator.is_confirmed_by(&error) {
                         *coordinator.cached_addr().lock() = None;
@@ -387,6 +393,28 @@ impl Client {
         if let Err(error) = &outcome {
             retry.is_unsure |= error.is_outcome_unknown();
         }
+        outcome
+    }
+
+    async fn attempt_in_role(
+        &self,
+        retry: &mut RetryState<'_>,
+        addr: &str,
+        role: Role<'_>,
+        request: &mut Request<'_>,
+    ) -> Result<Answer, Error> {
+        let (connections, limits) = (&self.core.control, retry.limits(retry.leader_timeout(addr)));
+        let target = Target {
+            connections,
+            addr,
+            role,
+        };
+        let is_unsure = retry.is_unsure;
+        let sent = self.attempt_patiently(target, limits, |timeout| {
+            request.send(connections, addr, timeout, is_unsure)
+        });
+        let outcome = Box::pin(sent).await;
+        retry.is_unsure |= outcome.as_ref().is_err_and(Error::is_outcome_unknown);
         outcome
     }
 

@@ -19,7 +19,11 @@ pub async fn find_offsets(
     topic: &str,
     place: LogPosition,
 ) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
-    let ends = admin.last_stable_offsets(topic).await?;
+    let ends = match place {
+        // Every partition has a start offset.
+        LogPosition::Start => BTreeMap::new(),
+        _ => admin.last_stable_offsets(topic).await?,
+    };
     let end = |index: PartitionIndex| ends.get(&index).copied().flatten().unwrap_or(Offset::ZERO);
     let start = match place {
         LogPosition::Start => Start::Start,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use floe_model::ErrorCode;
 
-use super::ATTEMPT_TIMEOUT;
+use super::{ATTEMPT_TIMEOUT, AttemptLimits};
 use crate::backoff::Backoff;
 use crate::error::Cause;
 use crate::{Client, Error};
@@ -18,8 +18,9 @@ const LEADER_TIMEOUTS: [Duration; 4] = [
     ATTEMPT_TIMEOUT,
     Duration::from_secs(4),
     Duration::from_secs(10),
-    Duration::from_secs(20),
+    ATTEMPT_LONGEST,
 ];
+const ATTEMPT_LONGEST: Duration = Duration::from_secs(20);
 
 /// Attempts at one request.
 pub(crate) struct RetryState<'a> {
@@ -57,6 +58,15 @@ impl<'a> RetryState<'a> {
     /// The timeout of the next attempt at the leader or coordinator at `addr`.
     pub(crate) fn leader_timeout(&self, addr: &str) -> Duration {
         LEADER_TIMEOUTS[self.unanswered_by(addr).min(LEADER_TIMEOUTS.len() - 1)]
+    }
+
+    /// The limits of an attempt with the `usual` timeout, within the request's deadline.
+    pub(crate) fn limits(&self, usual: Duration) -> AttemptLimits {
+        let left = self.left();
+        AttemptLimits {
+            usual: usual.min(left),
+            extended: ATTEMPT_LONGEST.min(left),
+        }
     }
 
     fn unanswered_by(&self, addr: &str) -> usize {

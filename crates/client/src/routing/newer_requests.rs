@@ -22,7 +22,7 @@ const OLDER_FOR: Duration = Duration::from_secs(30);
 
 /// The connections and state for requests that older releases do not support.
 pub(crate) struct NewerRequests {
-    connections: Connections,
+    pub(super) connections: Connections,
     /// For each node and unsupported method, how long the method is not sent again.
     older_until: Mutex<BTreeMap<(String, &'static str), Until>>,
 }

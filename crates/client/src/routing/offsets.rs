@@ -10,10 +10,15 @@ use floe_rpc::{
 };
 use futures::future::BoxFuture;
 
-use super::{ATTEMPT_TIMEOUT, Call, Coordinator, RetryState, is_final};
+use super::{
+    ATTEMPT_TIMEOUT, AttemptLimits, Call, Coordinator, RetryState, Role, Target, is_final,
+};
 use crate::consumer::Start;
 use crate::error::Cause;
 use crate::{Client, Error};
+
+/// The name under which the client remembers that a node cannot look up high watermarks.
+const HIGH_WATERMARKS: &str = "high_watermarks";
 
 impl Client {
     /// Resolves a `Start` to an offset for each given partition of one topic. The offset is `None`
@@ -119,10 +124,10 @@ impl Client {
             }
         }
         let limit = by_addr.keys().map(|addr| retry.leader_timeout(addr)).max();
-        let timeout = retry.left().min(limit.unwrap_or(ATTEMPT_TIMEOUT));
+        let limits = retry.limits(limit.unwrap_or(ATTEMPT_TIMEOUT));
         let mut asked = Vec::new();
         for (addr, parts) in &mut by_addr {
-            asked.push(self.list_offsets_at(addr, std::mem::take(parts), timeout));
+            asked.push(self.list_at_leader(topic, addr, std::mem::take(parts), limits));
         }
         for outcome in futures::future::join_all(asked).await {
             match outcome {
@@ -153,6 +158,30 @@ impl Client {
         }
     }
 
+    fn list_at_leader<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        addr: &'a str,
+        parts: Vec<ListOffsetsPart>,
+        limits: AttemptLimits,
+    ) -> BoxFuture<'a, Result<Vec<ListedOffset>, Error>> {
+        let keys: Vec<_> = parts.iter().map(|part| part.key).collect();
+        let is_newer = parts.iter().any(|part| part.at == OffsetAt::HighWatermark);
+        let connections = match is_newer && !self.is_known_to_lack(addr, HIGH_WATERMARKS) {
+            true => &self.core.newer.connections,
+            false => &self.core.control,
+        };
+        Box::pin(async move {
+            let target = Target {
+                connections,
+                addr,
+                role: Role::Leader(topic, &keys),
+            };
+            let attempt = |timeout| self.list_offsets_at(addr, parts, timeout);
+            self.attempt_patiently(target, limits, attempt).await
+        })
+    }
+
     /// Sends one lookup request to the node at `addr`, without retries.
     pub(crate) fn list_offsets_at<'a>(
         &'a self,
@@ -168,7 +197,7 @@ impl Client {
                     };
                     async move { call.api.list_offsets(call.context, request).await }
                 };
-                match Box::pin(self.ask_newer(addr, "high_watermarks", timeout, ask)).await {
+                match Box::pin(self.ask_newer(addr, HIGH_WATERMARKS, timeout, ask)).await {
                     Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {}
                     outcome => return outcome,
                 }

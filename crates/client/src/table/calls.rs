@@ -19,7 +19,7 @@ use super::oversized::oversized_at;
 use crate::Error;
 use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
-use crate::routing::{Call, RetryState, is_final};
+use crate::routing::{AttemptLimits, Call, RetryState, Role, Target, is_final};
 
 /// The maximum number of requests in progress on one set of connections. A node allows 256.
 const REQUESTS_MAX: usize = 200;
@@ -86,8 +86,12 @@ impl Table {
             let leader = client.core.layouts.leader(request.key);
             let attempted = match &leader {
                 Some((_, _, addr)) => {
-                    let timeout = retry.left().min(wait + retry.leader_timeout(addr));
-                    self.attempt_in_history(addr, request, history, timeout)
+                    let mut limits = retry.limits(wait + retry.leader_timeout(addr));
+                    // A watch has no deadline to meet, and thousands of them must not check their leader.
+                    if !wait.is_zero() {
+                        limits.extended = limits.usual;
+                    }
+                    self.attempt_in_history(addr, request, history, limits)
                         .await
                 }
                 None => Err(client.core.layouts.missing_leader(request.key)),
@@ -127,10 +131,10 @@ impl Table {
         addr: &str,
         request: &Latest,
         history: Option<u32>,
-        timeout: Duration,
+        limits: AttemptLimits,
     ) -> Result<(LatestPage, u32), Error> {
         const METHOD: &str = "latest_in_history";
-        let (client, core) = (&self.client, &self.client.core);
+        let (client, core, timeout) = (&self.client, &self.client.core, limits.usual);
         if let Some(history) = history.filter(|_| !client.is_known_to_lack(addr, METHOD)) {
             let ask = |wait_ms_max| {
                 move |call: Call| {
@@ -164,7 +168,7 @@ impl Table {
         }
         // An older release does not know histories.
         Ok((
-            self.attempt(addr, request, timeout).await?,
+            self.attempt(addr, request, limits).await?,
             history.unwrap_or(0),
         ))
     }
@@ -173,7 +177,7 @@ impl Table {
         &self,
         addr: &str,
         request: &Latest,
-        timeout: Duration,
+        limits: AttemptLimits,
     ) -> Result<LatestPage, Error> {
         let core = &self.client.core;
         let ask = |call: Call| {
@@ -182,13 +186,19 @@ impl Table {
         };
         let connections = core.tables.lease(&core.dialler);
         let is_supported = &core.tables.is_supported;
-        match connections.ask(addr, timeout, false, ask).await {
+        let target = Target {
+            connections: &connections,
+            addr,
+            role: Role::Leader(&self.topic, std::slice::from_ref(&request.key)),
+        };
+        let attempt = |timeout| connections.ask(addr, timeout, false, ask);
+        match Box::pin(self.client.attempt_patiently(target, limits, attempt)).await {
             // A node of an older release closes the connection when it receives this request.
             Err(error)
                 if matches!(error.cause(), Cause::ConnectionLost { .. })
                     && !is_supported.load(Ordering::Relaxed) =>
             {
-                Box::pin(self.client.ask_newer(addr, "latest", timeout, ask)).await
+                Box::pin(self.client.ask_newer(addr, "latest", limits.usual, ask)).await
             }
             outcome => outcome.inspect(|_| is_supported.store(true, Ordering::Relaxed)),
         }

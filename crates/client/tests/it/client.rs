@@ -417,18 +417,3 @@ fn errors_have_the_kinds_of_the_first_release_and_no_more() {
     | K::Incompatible
     | K::Internal) = K::Internal;
 }
-
-#[tokio::test]
-async fn a_coordinator_that_is_slower_than_the_first_attempt_gets_more_time() {
-    let cluster = Cluster::start(1).await;
-    cluster.shared.state.lock().groups.read_delay = Some(Duration::from_millis(2100));
-    let client = cluster.client().await;
-    assert!(
-        client
-            .admin()
-            .group_offsets("billing")
-            .await
-            .unwrap()
-            .is_empty()
-    );
-}

@@ -74,6 +74,10 @@ pub(crate) struct State {
     pub(crate) gives_hints: bool,
     /// While set, produce requests wait.
     pub(crate) holds_produce: bool,
+    /// How long each node takes to look up offsets.
+    pub(crate) lookup_delays: BTreeMap<NodeId, Duration>,
+    /// The offset lookups that have arrived.
+    pub(crate) lookups: usize,
     /// Fetches that have no answer yet.
     pub(crate) open_fetches: usize,
     /// While set, nobody gets a producer id.
@@ -123,6 +127,8 @@ impl Cluster {
                 seen: Vec::new(),
                 gives_hints: true,
                 holds_produce: false,
+                lookup_delays: BTreeMap::new(),
+                lookups: 0,
                 open_fetches: 0,
                 lacks_controller: false,
                 groups: Groups::default(),

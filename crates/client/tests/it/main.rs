@@ -6,4 +6,5 @@ mod consumer;
 mod fake;
 mod group;
 mod producer;
+mod slow_nodes;
 mod transaction;

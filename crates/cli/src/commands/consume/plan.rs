@@ -66,7 +66,12 @@ impl Plan {
         }
         if args.group.is_none() {
             let starts = offsets_at(&admin, &info, LogPosition::Start).await?;
-            let wanted = offsets_at(&admin, &info, range.start).await?;
+            // Each lookup can wait for the replicas' disks, so none is repeated.
+            let wanted = match range.start {
+                LogPosition::Start => starts.clone(),
+                LogPosition::End => ends.clone(),
+                position => offsets_at(&admin, &info, position).await?,
+            };
             for (place, &end) in &ends {
                 let start = starts.get(place).copied().unwrap_or(Offset::ZERO);
                 let begin = wanted.get(place).copied().unwrap_or(start);

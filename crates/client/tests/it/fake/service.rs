@@ -400,6 +400,17 @@ impl Service {
     }
 
     async fn list_offsets(self, request: ListOffsets) -> Result<Vec<ListedOffset>, Failure> {
+        self.shared.state.lock().lookups += 1;
+        let delay = self
+            .shared
+            .state
+            .lock()
+            .lookup_delays
+            .get(&self.id)
+            .copied();
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
+        }
         let mut state = self.shared.state.lock();
         let listed = request.parts.into_iter().map(|part| {
             let failure = state.not_led_by(part.key, self.id);
