@@ -201,9 +201,9 @@ fn a_partition_with_a_damaged_snapshot_stays_closed_and_takes_one_beyond_its_log
         trim(&two, ENTRIES.cast_signed() + 40);
         until(|| one.files(".log").len() == one.log.segments().len()).await;
         let one = one.restart(env, |one| one.flip(".state", 0, 66)).await;
-        assert!(!one.log.can_open().await);
+        assert!(one.log.hold_for_damaged_snapshot() && one.log.awaits_healing());
         let opens = floe_testkit::eventually_within(PERIOD, "a snapshot", async || {
-            one.log.can_open().await
+            one.log.can_open().await && !one.log.hold_for_damaged_snapshot()
         });
         healing(&[&one, &two], opens).await;
         assert_eq!(one.log.state_at_log_start(), two.log.state_at_log_start());

@@ -113,12 +113,7 @@ impl NodeCore {
         };
         // No state, key index or cleaner may see a gap that a peer can fill.
         let has_open_gaps = !log.gaps_settled() && self.repaired.lock().contains_key(&group);
-        // Openraft would wait for a damaged snapshot, but only a closed replica can take a peer's later one instead.
-        if spec.kind == LogKind::Data && log.state_at_log_start().is_none() && log.lacks_state() {
-            log.note_failed_opening();
-            return Err(OpenRaftGroupError::Healing { group });
-        }
-        if log.awaits_healing() || has_open_gaps {
+        if log.hold_for_damaged_snapshot() || log.awaits_healing() || has_open_gaps {
             return Err(OpenRaftGroupError::Healing { group });
         }
         let started = self.start_raft(spec, log.clone(), machine).await;

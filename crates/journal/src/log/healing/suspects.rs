@@ -192,17 +192,26 @@ impl RaftGroupLog {
         needed.any(|at| state.suspects.has(GroupFile::State(at.next_index())))
     }
 
-    /// Reads what opening the replica would read, and returns whether that needs no healing first.
+    /// Reads a partition's snapshot. If it is damaged, keeps the replica closed and returns `true`, because only a
+    /// closed replica can take a peer's later snapshot instead.
+    #[must_use]
+    pub fn hold_for_damaged_snapshot(&self) -> bool {
+        let is_damaged = self.kind() == LogKind::Data
+            && self.state_at_log_start().is_none()
+            && self.lacks_state();
+        if is_damaged {
+            self.note_failed_opening();
+        }
+        is_damaged
+    }
+
+    /// Reads the latest state and the applied entries after it, and returns whether they need no healing first.
     pub async fn can_open(&self) -> bool {
         if self.is_damaged().is_some() || !self.core().node().is_ok_and(|node| node.heals()) {
             return true;
         }
         if self.awaits_healing() {
             return false;
-        }
-        if self.kind() == LogKind::Data {
-            // Opening reads the snapshot too, and only a closed replica can take a peer's later one instead.
-            drop(self.state_at_log_start());
         }
         let mut next = next_index(self.latest_state().map(|(id, _)| id));
         let (end, mut is_readable) = (next_index(self.applied_floor()), !self.lacks_state());
