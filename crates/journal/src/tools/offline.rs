@@ -16,6 +16,7 @@ use floe_env::{DirLock, OpenMode, Vfs};
 use floe_model::{LogIndex, RaftGroupId};
 use floe_record::{Entry, EntryBody};
 
+use crate::background::checkpoint_image::CheckpointImage;
 use crate::compacted::segment_file::{self, FileError, SegmentFile};
 use crate::crash_recovery::group::{SlotFiles, recover_group};
 use crate::crash_recovery::segments::RecoveryMode;
@@ -68,6 +69,28 @@ pub enum EntryLocation {
     Compacted(PathBuf, u64),
     /// Only in the journal.
     Journal,
+}
+
+/// What a checkpoint file says about one group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Checkpointed {
+    /// Recovery uses the valid file with the higher generation.
+    pub generation: u64,
+    /// The group's kind and its first entry that the checkpoint does not cover, if the file lists the group.
+    pub uncovered: Option<(LogKind, LogIndex)>,
+}
+
+impl Checkpointed {
+    /// Decodes the contents of a checkpoint file. Returns `None` if they are damaged or have a newer format.
+    #[must_use]
+    pub fn decode(bytes: &[u8], group: RaftGroupId) -> Option<Self> {
+        let image = CheckpointImage::decode(bytes).ok()?;
+        let found = image.groups.iter().find(|one| one.id == group);
+        Some(Self {
+            generation: image.generation,
+            uncovered: found.map(|one| (one.kind, one.synced.next_index())),
+        })
+    }
 }
 
 impl OfflineStore {
