@@ -7,7 +7,6 @@
 //! - A client cannot learn whether a topic exists unless it may describe that topic.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 use crate::broker::Broker;
 use crate::broker::admin::Admin;
 use crate::error::Error;
-use crate::features::security::audit::AuditedChange;
 use crate::features::security::authorization::{Authorization, Denial};
 use crate::features::security::sessions::{OpenSession, SESSION_ENDED};
 use crate::metadata::METADATA_TIMEOUT;
@@ -112,11 +110,6 @@ impl ClientService {
     /// Makes changes on behalf of this client. `authorized` is the result of the ACL check for the change.
     pub(super) fn admin<'a>(&'a self, authorized: &'a Broker) -> Admin<'a> {
         Admin::new(authorized, &self.principal)
-    }
-
-    /// Starts the audit record of a change that this client is authorized to make.
-    pub(crate) fn audit(&self, action: &'static str, resource: impl Display) -> AuditedChange {
-        AuditedChange::begin(&self.principal, action, resource)
     }
 
     /// Runs a fetch that may wait for new records. If the client loses the permission to read a topic during the wait,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use floe_access::{Operation, Resource};
-use floe_metadata::{ConfigEdit, TopicDefaults};
+use floe_metadata::ConfigEdit;
 use floe_rpc::{StricterCleanups, TopicDefault, TopicDefaultEdits};
 
 use crate::error::Error;
@@ -22,7 +22,7 @@ impl ClientService {
         let broker = self
             .with(Operation::AlterConfigs, Resource::Cluster)
             .await?;
-        let mut topics = broker.preview_topic_defaults(resolve(edits)?).await?;
+        let mut topics = broker.preview_topic_defaults(decode(edits)).await?;
         let count = topics.len();
         topics.retain(|one| self.sees_topic(&one.topic));
         topics.truncate(LISTED_MAX);
@@ -37,35 +37,19 @@ impl ClientService {
         let broker = self
             .with(Operation::AlterConfigs, Resource::Cluster)
             .await?;
-        let edits = resolve(edits).inspect_err(|error| {
-            self.audit("alter_topic_defaults", Resource::Cluster)
-                .failed(error);
-        })?;
         let intent = Intent::CarryOut {
             limit: METADATA_TIMEOUT,
         };
         self.admin(broker)
-            .edit_topic_defaults(false, edits, intent)
+            .edit_topic_defaults(false, decode(edits), intent)
             .await?;
         Ok(broker.defaults_in(&broker.metadata_state()))
     }
 }
 
-/// Translates either name of each setting to the name of the topic setting.
-fn resolve(edits: TopicDefaultEdits) -> Result<BTreeMap<String, ConfigEdit>, Error> {
-    let mut resolved = BTreeMap::new();
-    for (name, value) in edits {
-        let Some(setting) = TopicDefaults::setting(&name) else {
-            return Err(Error::invalid_request(format!(
-                "'{name}' cannot have a cluster-wide default"
-            )));
-        };
-        let edit = value.map_or(ConfigEdit::Reset, ConfigEdit::Set);
-        if resolved.insert(setting.key.to_owned(), edit).is_some() {
-            return Err(Error::invalid_request(format!(
-                "'{name}' is given under both of its names"
-            )));
-        }
-    }
-    Ok(resolved)
+fn decode(edits: TopicDefaultEdits) -> BTreeMap<String, ConfigEdit> {
+    edits
+        .into_iter()
+        .map(|(name, value)| (name, value.map_or(ConfigEdit::Reset, ConfigEdit::Set)))
+        .collect()
 }

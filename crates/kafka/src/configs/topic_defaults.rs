@@ -61,15 +61,15 @@ pub(crate) async fn alter(
     replication_throttle::alter(cx, "", configs, validate_only).await
 }
 
-/// Returns the edits of topic defaults, and validates all other settings.
+/// Decodes the edits of topic defaults, and validates all other settings. The first invalid entry decides the error.
 fn edits(
     configs: &[IncrementalAlterableConfig],
 ) -> Result<BTreeMap<String, ConfigEdit>, AdminError> {
     let mut edits = BTreeMap::new();
     for config in configs {
         let name = &config.name;
-        if let Some(row) = setting(name) {
-            if edits.insert(row.key.to_owned(), edit(config)?).is_some() {
+        if setting(name).is_some() {
+            if edits.insert(name.clone(), edit(config)?).is_some() {
                 return Err(AdminError::duplicate("a setting"));
             }
         } else if replication_throttle::is_throttle(name) {

@@ -11,6 +11,7 @@ use super::Admin;
 use crate::error::Error;
 use crate::features::security::audit::AuditedChange;
 use crate::features::topics::creation::{PlannedTopic, TopicPlan};
+use crate::features::topics::defaults::resolve_names;
 use crate::features::topics::plan::Intent;
 
 impl Admin<'_> {
@@ -106,7 +107,7 @@ impl Admin<'_> {
             .with_some("partitions", partitions)
     }
 
-    /// Changes the topic defaults, or validates the change. The values are logged, so the keys must be known settings.
+    /// Changes the topic defaults, or validates the change. A setting can have its topic name or its broker name.
     pub async fn edit_topic_defaults(
         self,
         replace: bool,
@@ -117,6 +118,11 @@ impl Admin<'_> {
             .audit("alter_topic_defaults", Resource::Cluster)
             .with_some("replace_all", replace.then_some(true))
             .unless(intent == Intent::Check);
+        // The names are checked first, because the value of an unknown setting could be a password.
+        let edits = match resolve_names(edits) {
+            Ok(edits) => edits,
+            Err(error) => return change.record(Err(error)),
+        };
         for (key, edit) in &edits {
             change = change.with(key, edit);
         }

@@ -79,11 +79,12 @@ impl TopicCatalog {
         Ok(())
     }
 
-    /// The topics that would remove records sooner after `edits`, sorted by name.
+    /// The topics that would remove records sooner after `edits`, sorted by name. A setting can have either of its names.
     pub(crate) async fn preview_topic_defaults(
         &self,
         edits: BTreeMap<String, ConfigEdit>,
     ) -> Result<Vec<StricterCleanup>, Error> {
+        let edits = resolve_names(edits)?;
         self.core.await_level(Level::COMPATIBILITY).await;
         let before = self.core.confirmed_metadata().await?;
         let (mut after, replace) = (State::clone(&before), false);
@@ -94,6 +95,26 @@ impl TopicCatalog {
         topics.order_by(|one, other| one.topic.cmp(&other.topic));
         Ok(topics)
     }
+}
+
+/// Translates either name of each setting to the name of the topic setting.
+pub(crate) fn resolve_names(
+    edits: BTreeMap<String, ConfigEdit>,
+) -> Result<BTreeMap<String, ConfigEdit>, Error> {
+    let mut resolved = BTreeMap::new();
+    for (name, edit) in edits {
+        let Some(setting) = TopicDefaults::setting(&name) else {
+            return Err(Error::invalid_request(format!(
+                "'{name}' cannot have a cluster-wide default"
+            )));
+        };
+        if resolved.insert(setting.key.to_owned(), edit).is_some() {
+            return Err(Error::invalid_request(format!(
+                "'{name}' is given under both of its names"
+            )));
+        }
+    }
+    Ok(resolved)
 }
 
 fn stricter(state: &State, old: &Topic, new: &Topic) -> Option<StricterCleanup> {
@@ -112,4 +133,34 @@ fn stricter(state: &State, old: &Topic, new: &Topic) -> Option<StricterCleanup> 
         retention_bytes,
         compacts_sooner,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resets(names: &[&str]) -> BTreeMap<String, ConfigEdit> {
+        names
+            .iter()
+            .map(|&name| (name.to_owned(), ConfigEdit::Reset))
+            .collect()
+    }
+
+    #[test]
+    fn both_names_of_every_default_resolve_to_its_topic_setting() {
+        for setting in TopicDefaults::settings() {
+            for name in setting.node_key.into_iter().chain([setting.key]) {
+                assert_eq!(resolve_names(resets(&[name])), Ok(resets(&[setting.key])));
+            }
+        }
+    }
+
+    #[test]
+    fn unknown_and_repeated_settings_are_refused() {
+        let unknown = Error::invalid_request("'color' cannot have a cluster-wide default");
+        assert_eq!(resolve_names(resets(&["color"])), Err(unknown));
+        let both = resets(&["log.retention.ms", "retention.ms"]);
+        let repeated = Error::invalid_request("'retention.ms' is given under both of its names");
+        assert_eq!(resolve_names(both), Err(repeated));
+    }
 }

@@ -3,7 +3,7 @@
 mod alteration;
 mod budgets;
 pub(crate) mod creation;
-mod defaults;
+pub(crate) mod defaults;
 mod description;
 pub(crate) mod plan;
 mod replication_factor;
