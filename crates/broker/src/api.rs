@@ -19,6 +19,7 @@ pub use floe_rpc::{
     TransactionsPage, Trim, WaitTarget,
 };
 
+pub use crate::broker::admin::offset_deletion::{OffsetDeletion, OffsetRefusal};
 pub use crate::broker::hosted::HostedReplica;
 pub use crate::broker::lookup::{KnownNode, LogEnds};
 pub use crate::config::listeners::{

@@ -1,7 +1,5 @@
 //! Audited changes of consumer groups and their committed offsets.
 
-use std::collections::BTreeSet;
-
 use floe_access::Resource;
 use floe_group::offsets::CommittedOffset;
 use floe_group::{Departure, MemberRefusal};
@@ -11,7 +9,6 @@ use floe_rpc::{CommitOffsets, PartitionKey};
 use super::Admin;
 use crate::error::Error;
 use crate::features::groups::offsets::Claimant;
-use crate::features::groups::request::Readership;
 use crate::features::security::audit::AuditedChange;
 
 impl Admin<'_> {
@@ -52,25 +49,6 @@ impl Admin<'_> {
             let topic = self.topic_resource(key.topic_id);
             change.with(&format!("{topic}/{}", key.partition), offset.0)
         })
-    }
-
-    /// Deletes the group's offsets for `partitions`. `topics` are the names in the request.
-    pub async fn delete_offsets(
-        self,
-        group: GroupName,
-        topics: &[&str],
-        readership: &Readership,
-        partitions: BTreeSet<PartitionKey>,
-    ) -> Result<(), Error> {
-        let change = self
-            .audit("delete_offsets", Resource::Group(group.as_str()))
-            .with("topics", topics)
-            .with("partition_count", partitions.len());
-        change.record(
-            self.broker
-                .delete_offsets(group, readership, partitions)
-                .await,
-        )
     }
 
     /// Removes members from a group. Only those in `removed` are logged, because the others leave by themselves.

@@ -11,6 +11,7 @@
 mod cluster;
 mod groups;
 mod lifecycle;
+pub(crate) mod offset_deletion;
 mod topics;
 mod transactions;
 
