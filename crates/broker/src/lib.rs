@@ -39,7 +39,6 @@ pub use self::disaster_recovery::{
     SurvivalError, repair, survive,
 };
 pub use self::error::{NodeFailure, ShutdownError, StartError};
-pub use self::features::health::budgets::local::GatewayBudget;
 pub use self::features::produce::ProduceAdmission;
 pub use self::features::responses::ResponseKind;
 pub use self::features::security::access_log::{LetThroughRequest, WITHOUT_TLS};
@@ -51,4 +50,5 @@ pub use self::features::tables::indexing::remove_key_files;
 pub use self::native::accept::{BoundPort, accept_all, bind_client_port};
 pub use self::node::{Node, start_node};
 pub use self::partition::ProducerAccount;
+pub use self::report::budget::GatewayBudget;
 pub use self::report::status::{NodeStatus, NotReadyReason, PartitionStatus};

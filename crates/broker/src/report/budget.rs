@@ -1,5 +1,7 @@
 //! The description of a budget and of its usage. The node exports each as metrics, and reports one that is filling.
 
+use parking_lot::Mutex;
+
 /// A budget is reported from this usage on.
 const USED_PERCENT_REPORTED: u128 = 80;
 
@@ -44,5 +46,34 @@ impl BudgetUsage {
     /// Whether `floe doctor` warns about this budget.
     pub(crate) fn is_filling(self) -> bool {
         self.used_percent() >= USED_PERCENT_REPORTED
+    }
+}
+
+/// Returns the usage and the limit of a budget.
+type ReadUsage = Box<dyn Fn() -> (usize, usize) + Send>;
+
+/// A budget that the Kafka gateway or the HTTP server enforces, and that the node reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GatewayBudget {
+    /// The fetch sessions in use.
+    FetchSessions,
+    /// The partitions of those sessions.
+    FetchSessionPartitions,
+    /// The watches over HTTP.
+    HttpWatches,
+}
+
+/// Reads the usage of one [`GatewayBudget`], once its gateway has started.
+#[derive(Default)]
+pub(crate) struct GatewayUsage(Mutex<Option<ReadUsage>>);
+
+impl GatewayUsage {
+    pub(crate) fn set(&self, read: ReadUsage) {
+        *self.0.lock() = Some(read);
+    }
+
+    pub(crate) fn usage(&self, budget: &'static Budget) -> Option<BudgetUsage> {
+        let (used, limit) = self.0.lock().as_ref().map(|read| read())?;
+        Some(budget.usage(used as u64, limit as u64))
     }
 }

@@ -1,18 +1,24 @@
-//! The methods of [`Broker`] that `features/health/` implements.
+//! The methods of [`Broker`] for budgets and findings, which `features/health/` reports.
 
 use floe_rpc::NodeFindings;
 
 use crate::broker::Broker;
-use crate::features::health::budgets::local::GatewayBudget;
+use crate::report::budget::GatewayBudget;
 
 impl Broker {
-    /// Includes a gateway's budget in the metrics and findings.
+    /// Includes a gateway's budget in the metrics and findings. `read` returns the usage and the limit. The node keeps
+    /// it, so it must not own a `Broker`.
     pub fn report_budget(
         &self,
         budget: GatewayBudget,
         read: impl Fn() -> (usize, usize) + Send + 'static,
     ) {
-        self.features.health.report_budget(budget, read)
+        let usage = match budget {
+            GatewayBudget::FetchSessions => &self.features.fetching.sessions,
+            GatewayBudget::FetchSessionPartitions => &self.features.fetching.session_partitions,
+            GatewayBudget::HttpWatches => &self.features.health.http_watches,
+        };
+        usage.set(Box::new(read));
     }
 
     /// The problems that this node detects in itself and in the cluster, as `floe doctor` reports them.

@@ -2,7 +2,7 @@
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use prometheus_client::registry::Registry;
+use prometheus_client::registry::{Registry, Unit};
 
 use super::Fetching;
 use crate::report::gauges::value;
@@ -37,6 +37,12 @@ impl Counters {
 
 pub(super) fn add(fetching: &Fetching, to: &mut Registry) {
     fetching.metrics.register(to);
+    to.register_with_unit(
+        "fetch_in_progress",
+        "Size of the fetched records that have not been sent to clients yet",
+        Unit::Bytes,
+        ConstGauge::new(value(fetching.core.fetch_budget.bytes_in_use())),
+    );
     let now = fetching.core.env.clock.now();
     let leases = fetching.read_leases.held.lock().valid_count(now);
     to.register(

@@ -7,6 +7,7 @@
 //! - A member of a native group receives records only if metadata that was confirmed after the fetch arrived
 //!   still shows it as the partition's owner.
 
+mod budgets;
 mod follower;
 mod leases;
 mod metrics;
@@ -17,6 +18,7 @@ pub(crate) mod redirect;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_metadata::State;
 use floe_model::{FencingToken, GroupName, LeaderEpoch, Offset};
 use floe_record::StampedBatch;
 use floe_rpc::PartitionKey;
@@ -31,6 +33,7 @@ use self::read_pass::ReadPass;
 use crate::core::{Core, Feature};
 use crate::error::Error;
 use crate::partition::{AbortedTransaction, Partition};
+use crate::report::budget::{BudgetUsage, GatewayUsage};
 use crate::report::gauges::Scrape;
 
 /// The upper limit on a request's `wait_ms_max`.
@@ -43,6 +46,8 @@ pub(crate) struct Fetching {
     core: Arc<Core>,
     read_leases: ReadLeases,
     pub(crate) metrics: Counters,
+    pub(crate) sessions: GatewayUsage,
+    pub(crate) session_partitions: GatewayUsage,
 }
 
 impl Fetching {
@@ -51,6 +56,8 @@ impl Fetching {
             core: Arc::clone(core),
             read_leases: ReadLeases::default(),
             metrics: Counters::default(),
+            sessions: GatewayUsage::default(),
+            session_partitions: GatewayUsage::default(),
         })
     }
 }
@@ -62,6 +69,10 @@ impl Feature for Fetching {
 
     fn metrics(&self, scrape: &mut Scrape<'_>) {
         metrics::add(self, scrape.registry);
+    }
+
+    fn budgets(&self, _state: &State) -> Vec<BudgetUsage> {
+        budgets::all(self)
     }
 }
 

@@ -24,14 +24,13 @@ use floe_rpc::{HealthReport, TrafficSample};
 use parking_lot::Mutex;
 
 use self::back_pressure::BackPressure;
-use self::budgets::local::{GatewayBudget, ReadUsage};
 use self::findings::Finding;
 use self::replica_lag::LagTracker;
 use crate::core::{Core, Feature};
 use crate::features::fetch::Fetching;
 use crate::features::produce::Producing;
 use crate::features::replicas::Replicas;
-use crate::report::budget::BudgetUsage;
+use crate::report::budget::{BudgetUsage, GatewayUsage};
 use crate::report::findings::{Findings, Subject};
 
 /// The interval at which this node samples the health of its peers and followers. The health thresholds are numbers of
@@ -54,7 +53,7 @@ pub(crate) struct Health {
     has_back_pressure: AtomicBool,
     /// The traffic counters of the last hour, oldest first.
     traffic: Mutex<VecDeque<TrafficSample>>,
-    gateway_budgets: Mutex<BTreeMap<GatewayBudget, ReadUsage>>,
+    pub(crate) http_watches: GatewayUsage,
 }
 
 impl Health {
@@ -72,7 +71,7 @@ impl Health {
             recovering_replicas: Mutex::default(),
             has_back_pressure: AtomicBool::default(),
             traffic: Mutex::default(),
-            gateway_budgets: Mutex::default(),
+            http_watches: GatewayUsage::default(),
         })
     }
 }

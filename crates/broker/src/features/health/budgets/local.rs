@@ -1,4 +1,4 @@
-//! The budgets of a node's memory, segments and sockets, and of what its gateways keep for their clients.
+//! The budgets of a node's memory, segments and sockets, and of its watches over HTTP.
 
 use floe_env::ClientPriority;
 
@@ -30,20 +30,6 @@ const CLIENT_DESCRIPTORS: Budget = Budget {
     advice: "raise the hard limit on open files (ulimit -Hn, or LimitNOFILE with systemd) and restart the node, or add nodes",
 };
 
-/// Returns the usage and the limit of a budget.
-pub(crate) type ReadUsage = Box<dyn Fn() -> (usize, usize) + Send>;
-
-/// A budget that the Kafka gateway or the HTTP server enforces, and that the node reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum GatewayBudget {
-    /// The fetch sessions in use.
-    FetchSessions,
-    /// The partitions of those sessions.
-    FetchSessionPartitions,
-    /// The watches over HTTP.
-    HttpWatches,
-}
-
 const MEMORY: Budget = Budget {
     kind: "resident_bytes",
     what: "resident memory",
@@ -60,20 +46,6 @@ const SOCKETS: Budget = Budget {
     advice: "find the clients that leak connections, add nodes, or raise limits.memory",
 };
 
-const FETCH_SESSIONS: Budget = Budget {
-    kind: "fetch_sessions",
-    what: "fetch sessions",
-    is_cluster_wide: false,
-    at_limit: "further consumers send full fetch requests, which cost more CPU",
-    advice: "run fewer consumers, or add nodes",
-};
-
-const SESSION_PARTITIONS: Budget = Budget {
-    kind: "fetch_session_partitions",
-    what: "the partitions of fetch sessions",
-    ..FETCH_SESSIONS
-};
-
 const HTTP_WATCHES: Budget = Budget {
     kind: "http_watches",
     what: "watches over HTTP",
@@ -81,19 +53,6 @@ const HTTP_WATCHES: Budget = Budget {
     at_limit: "further watches are refused",
     advice: "spread the watches over more nodes, and allow the process at least 20,000 open files",
 };
-
-impl Health {
-    /// Includes a gateway's budget in the metrics and findings. `read` returns the usage and the limit. The node keeps
-    /// it, so it must not own a `Broker`.
-    pub(crate) fn report_budget(
-        &self,
-        budget: GatewayBudget,
-        read: impl Fn() -> (usize, usize) + Send + 'static,
-    ) {
-        let budgets = &self.gateway_budgets;
-        budgets.lock().insert(budget, Box::new(read));
-    }
-}
 
 pub(crate) fn all(health: &Health) -> Vec<BudgetUsage> {
     let core = &health.core;
@@ -108,15 +67,7 @@ pub(crate) fn all(health: &Health) -> Vec<BudgetUsage> {
         let used = config.client_descriptors.used();
         all.push(CLIENT_DESCRIPTORS.usage(used as u64, limit as u64));
     }
-    for (kind, read) in health.gateway_budgets.lock().iter() {
-        let budget = match kind {
-            GatewayBudget::FetchSessions => &FETCH_SESSIONS,
-            GatewayBudget::FetchSessionPartitions => &SESSION_PARTITIONS,
-            GatewayBudget::HttpWatches => &HTTP_WATCHES,
-        };
-        let (used, limit) = read();
-        all.push(budget.usage(used as u64, limit as u64));
-    }
+    all.extend(health.http_watches.usage(&HTTP_WATCHES));
     all
 }
 

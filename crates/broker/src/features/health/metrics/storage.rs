@@ -73,11 +73,6 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
             "Size of the log entries that are waiting to be written to the journal",
             journal.queued_bytes,
         ),
-        (
-            "fetch_in_progress",
-            "Size of the fetched records that have not been sent to clients yet",
-            core.fetch_budget.bytes_in_use() as u64,
-        ),
     ];
     for (name, help, bytes) in in_memory {
         to.register_with_unit(name, help, Unit::Bytes, ConstGauge::new(bytes));
