@@ -410,7 +410,7 @@ impl Client {
             role,
         };
         let is_unsure = retry.is_unsure;
-        let sent = self.attempt_patiently(target, limits, |timeout| {
+        let sent = self.attempt_with_probes(target, limits, |timeout| {
             request.send(connections, addr, timeout, is_unsure)
         });
         let outcome = Box::pin(sent).await;

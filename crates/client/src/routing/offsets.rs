@@ -178,7 +178,7 @@ impl Client {
                 role: Role::Leader(topic, &keys),
             };
             let attempt = |timeout| self.list_offsets_at(addr, parts, timeout);
-            self.attempt_patiently(target, limits, attempt).await
+            self.attempt_with_probes(target, limits, attempt).await
         })
     }
 

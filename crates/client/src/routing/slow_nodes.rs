@@ -47,7 +47,7 @@ pub(crate) struct Target<'a> {
 
 impl Client {
     /// Runs one `attempt`, which receives its timeout, and abandons it if `target` fails a check.
-    pub(crate) async fn attempt_patiently<T, F>(
+    pub(crate) async fn attempt_with_probes<T, F>(
         &self,
         target: Target<'_>,
         limits: AttemptLimits,

@@ -192,7 +192,7 @@ impl Table {
             role: Role::Leader(&self.topic, std::slice::from_ref(&request.key)),
         };
         let attempt = |timeout| connections.ask(addr, timeout, false, ask);
-        match Box::pin(self.client.attempt_patiently(target, limits, attempt)).await {
+        match Box::pin(self.client.attempt_with_probes(target, limits, attempt)).await {
             // A node of an older release closes the connection when it receives this request.
             Err(error)
                 if matches!(error.cause(), Cause::ConnectionLost { .. })
