@@ -142,7 +142,7 @@ impl Security {
         let Some(&required) = permissions.first() else {
             return Ok(());
         };
-        self.note_denied(principal, required, is_closed);
+        self.note_denied(principal, required, is_closed, is_certain);
         let denial = Denial {
             principal: principal.to_string(),
             operation: required.operation(),
@@ -184,7 +184,7 @@ impl Security {
             .zip(&are_met)
             .filter(|&(_, &is_met)| !is_met);
         for (&required, _) in denied {
-            self.note_denied(principal, required, is_closed);
+            self.note_denied(principal, required, is_closed, is_certain);
         }
         match is_closed {
             true => Authorization::Some {
@@ -208,7 +208,7 @@ impl Security {
         match self.acls_in_force() {
             Some((access, is_closed)) if !self.is_granted_locally(&access, principal, required) => {
                 if !is_closed {
-                    self.note_denied(principal, required, false);
+                    self.note_denied(principal, required, false, true);
                 }
                 !is_closed
             }
@@ -288,15 +288,20 @@ impl Security {
         principal: &Principal,
         required: RequiredPermission<'_>,
         is_refused: bool,
+        is_certain: bool,
     ) {
         let core = &self.core;
         self.metrics.not_allowed(required.operation(), is_refused);
         if is_refused {
+            let reason = match is_certain {
+                true => "",
+                false => "the node cannot confirm the current ACLs, so the client may retry",
+            };
             self.audit_denial(
                 principal,
                 required.operation().name(),
                 &required.resource(),
-                "",
+                reason,
             );
         } else {
             let (now, wall_ms) = (core.env.clock.now(), core.env.clock.wall_ms());
