@@ -2,6 +2,7 @@
 //!
 //! Invariant: work is timed until the thread's next step, because the simulator delays I/O between steps.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,6 +14,8 @@ use crate::{Journal, StoreStatus};
 pub struct DiskWork {
     /// Synced journal writes.
     pub journal: WorkTime,
+    /// The bytes of those writes, including the entries that were written through.
+    pub journal_bytes: u64,
     /// The steps of the thread that writes partition segments and checkpoints.
     pub background: WorkTime,
     /// The bytes that this thread has written.
@@ -73,6 +76,8 @@ impl Journal {
         };
         DiskWork {
             journal: counters.journal_time.read(now),
+            journal_bytes: counters.journal_bytes_written.load(Relaxed)
+                + counters.bytes_written_through.load(Relaxed),
             background: counters.background_time.read(now),
             background_bytes: counters.segment_bytes(),
             is_behind,

@@ -21,6 +21,11 @@ use crate::core::cluster::disks::{SLOW_WRITE, has_slow_writes};
 const SLOW_FACTOR: u32 = 8;
 /// The number of slow samples after which the node gives up its leaderships.
 const SLOW_SAMPLES: u32 = 3;
+/// The same for a *busy* disk, whose journal takes `BUSY_BYTES` per sample with a latency below `BUSY_WRITE_MAX`. Equally
+/// saturated disks take their checkpoints at different times, so each is the slowest for a while.
+const BUSY_SLOW_SAMPLES: u32 = 30;
+const BUSY_BYTES: u64 = 2 << 20;
+const BUSY_WRITE_MAX: Duration = Duration::from_secs(1);
 /// A disk must be normal for this many times `leaders_return_after` before its node leads again.
 const RECOVERY_FACTOR: u32 = 8;
 /// The maximum number of times that relapses double the recovery time.
@@ -45,7 +50,7 @@ pub(super) async fn run(core: Arc<Core>) {
         let mut others = recent_peer_speeds(&core);
         let followers = speed_of_followers(&core, &mut commits);
         others.extend(followers.filter(|_| core.raft.stalled_peers().is_empty()));
-        own.is_slow = verdict.sample(&own, &others);
+        own.is_slow = verdict.sample(&own, &others, meter.is_busy);
         let before = std::mem::replace(&mut *core.health.disk_speed.lock(), own);
         match (before.is_slow, own.is_slow) {
             (false, true) => tracing::warn!(
@@ -102,6 +107,8 @@ struct Meter {
     /// The time and the size of recent segment writes, as decaying sums.
     background_s: f64,
     background_mib: f64,
+    /// Whether the disk was busy in the last sample.
+    is_busy: bool,
 }
 
 impl Meter {
@@ -111,6 +118,7 @@ impl Meter {
             mean: None,
             background_s: 0.0,
             background_mib: 0.0,
+            is_busy: false,
         }
     }
 
@@ -124,6 +132,9 @@ impl Meter {
         let running = Some(now.journal.running_for).filter(|time| !time.is_zero());
         let running = running.and(running.max(self.mean));
         let running = running.filter(|&time| time >= SLOW_WRITE);
+        self.is_busy = now.journal_bytes - before.journal_bytes >= BUSY_BYTES
+            && mean.max(running) < Some(BUSY_WRITE_MAX)
+            && !now.is_behind;
         let busy = |work: WorkTime| work.completed_time + work.running_for;
         let busy = busy(now.background).saturating_sub(busy(before.background));
         let written_bytes = now.background_bytes - before.background_bytes;
@@ -165,6 +176,8 @@ struct Verdict {
     is_slow: bool,
     /// The number of consecutive samples that contradict `is_slow`.
     contrary_samples: u32,
+    /// How many of them found the disk busy.
+    busy_samples: u32,
     /// How often the disk has become slow, unless it has been normal for `RELAPSE_SAMPLES` since.
     episodes: u32,
     normal_samples: u32,
@@ -177,28 +190,36 @@ impl Verdict {
             recovery_samples: samples.unwrap_or(u32::MAX).max(SLOW_SAMPLES),
             is_slow: false,
             contrary_samples: 0,
+            busy_samples: 0,
             episodes: 0,
             normal_samples: 0,
         }
     }
 
     /// Records one sample, and returns whether the disk counts as slow.
-    fn sample(&mut self, own: &DiskSpeed, others: &[DiskSpeed]) -> bool {
+    fn sample(&mut self, own: &DiskSpeed, others: &[DiskSpeed], is_busy: bool) -> bool {
         let strictness = if self.is_slow { 2 } else { 1 };
         match is_much_slower(own, others, strictness) {
-            Some(is_slower) if is_slower != self.is_slow => self.contrary_samples += 1,
+            Some(is_slower) if is_slower != self.is_slow => {
+                self.contrary_samples += 1;
+                self.busy_samples += u32::from(is_busy);
+            }
             None if self.is_slow || has_slow_writes(own) => {}
-            Some(_) | None => self.contrary_samples = 0,
+            Some(_) | None => (self.contrary_samples, self.busy_samples) = (0, 0),
         }
         let doublings = self.episodes.saturating_sub(1).min(DOUBLINGS_MAX);
         let needed = match self.is_slow {
             true => self.recovery_samples.saturating_mul(1 << doublings),
-            false => SLOW_SAMPLES,
+            false => (SLOW_SAMPLES + self.busy_samples).min(BUSY_SLOW_SAMPLES),
         };
         if self.contrary_samples >= needed {
             self.is_slow = !self.is_slow;
             self.episodes += u32::from(self.is_slow);
-            (self.contrary_samples, self.normal_samples) = (0, 0);
+            (
+                self.contrary_samples,
+                self.busy_samples,
+                self.normal_samples,
+            ) = (0, 0, 0);
         }
         self.normal_samples = self.normal_samples.saturating_add(u32::from(!self.is_slow));
         if self.normal_samples >= RELAPSE_SAMPLES {
@@ -234,7 +255,7 @@ mod tests {
     /// The number of samples after which the verdict changes, if it does within two hours.
     fn changes_after(verdict: &mut Verdict, own: DiskSpeed, others: &[DiskSpeed]) -> Option<u32> {
         let before = verdict.is_slow;
-        (1..7200).find(|_| verdict.sample(&own, others) != before)
+        (1..7200).find(|_| verdict.sample(&own, others, false) != before)
     }
 
     fn verdict() -> Verdict {
@@ -292,8 +313,26 @@ mod tests {
     fn separate_short_stalls_do_not_add_up() {
         let mut verdict = verdict();
         for latency_ms in [900, 900, 2].repeat(20) {
-            assert!(!verdict.sample(&writes(latency_ms), &[writes(2)]));
+            assert!(!verdict.sample(&writes(latency_ms), &[writes(2)], false));
         }
+    }
+
+    #[test]
+    fn a_busy_disk_is_slow_only_if_it_stays_slower_for_longer_than_a_checkpoint() {
+        let slow_after = |latency_ms, bytes_per_sample| {
+            let mut work = DiskWork::default();
+            let (mut meter, mut verdict) = (Meter::new(work), verdict());
+            (1..100).find(|_| {
+                work.journal.completed += 1;
+                work.journal.completed_time += Duration::from_millis(latency_ms);
+                work.journal_bytes += bytes_per_sample;
+                let own = meter.sample(work);
+                verdict.sample(&own, &[writes(30)], meter.is_busy)
+            })
+        };
+        assert_eq!(slow_after(300, 4 << 20), Some(30));
+        assert_eq!(slow_after(300, 4 << 10), Some(3));
+        assert_eq!(slow_after(1000, 4 << 20), Some(3));
     }
 
     #[test]
