@@ -29,6 +29,7 @@ use crate::metrics::Counters;
 use crate::segment::format::{FileKind, file_name};
 use crate::shared::{Node, groups_dir};
 use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
+use crate::wal::prewriter::adopt;
 
 /// The number of groups that one step of a checkpoint syncs while unwritten entries pile up. One sync after the other
 /// would limit a node with many partitions to one small chunk for each round trip to the disk.
@@ -219,8 +220,11 @@ impl Checkpointer {
         note_recorded(node, &image);
         if let Some(seg_seq) = free_up_to {
             for surplus in node.space.free_up_to(seg_seq) {
-                // If removal fails, the next startup finds the file and removes it.
-                drop(node.vfs.remove_file(&node.space.path(surplus.slot)));
+                let path = node.space.path(surplus.slot);
+                if !adopt(node, surplus) {
+                    // If removal fails, the next startup finds the file and removes it.
+                    drop(node.vfs.remove_file(&path));
+                }
             }
         }
         node.health.set_journal_full(node.space.usage().is_full);

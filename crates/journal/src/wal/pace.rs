@@ -12,7 +12,7 @@ use crate::shared::Node;
 /// Smaller bundles leave the disk enough time, and are never followed by a pause.
 const PACED_BYTES_MIN: u64 = 256 << 10;
 /// At half of the full pressure, a pause takes this multiple of the write before it.
-const PAUSE_FACTOR: f64 = 8.0;
+const PAUSE_FACTOR: f64 = 24.0;
 /// Votes wait in the same queue, so a pause stays well below the timeouts of elections.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
 /// Averages cover about this much time.
@@ -108,7 +108,7 @@ mod tests {
     fn the_pause_grows_with_the_pressure_and_is_bounded() {
         let took = Duration::from_millis(10);
         assert_eq!(pause(took, -0.3), Duration::ZERO);
-        assert!(pause(took, 0.1) < took && took < pause(took, 0.2));
+        assert!(pause(took, 0.03) < took && took < pause(took, 0.06));
         assert_eq!(pause(took, 3.0), PAUSE_MAX);
     }
 }

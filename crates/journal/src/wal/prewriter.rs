@@ -18,7 +18,9 @@ use crate::io_failure::IoFailure;
 use crate::shared::Node;
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::file::open_for_writing;
+use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
 use crate::wal::space::FreeSegment;
+use crate::wal::writer::write_synced;
 
 /// Segments kept ready.
 const AHEAD: usize = 2;
@@ -109,6 +111,31 @@ impl Prewriter {
         self.making = None;
         Ok(Step::Again)
     }
+}
+
+/// Completes a freed file that the writer has almost filled by itself, and adds it to the free files. Returns whether it
+/// did. On a saturated disk, zeroing a replacement would take as much throughput as the journal does.
+pub(crate) fn adopt(node: &Node, mut segment: FreeSegment) -> bool {
+    let segment_bytes = node.config.journal_segment_bytes;
+    let len_bytes = segment.file.len_bytes().unwrap_or(0);
+    let is_almost_full = (segment_bytes / 8 * 7..=segment_bytes).contains(&len_bytes);
+    if segment.prewritten || !is_almost_full || !node.config.prewrite || node.health.is_disk_full()
+    {
+        return false;
+    }
+    let at = len_bytes - len_bytes % JOURNAL_BLOCK_BYTES as u64;
+    if at < segment_bytes {
+        let (mut zeros, missing_bytes) = (AlignedBuffer::default(), (segment_bytes - at) as usize);
+        zeros.prepare(missing_bytes);
+        zeros.pad_to(missing_bytes);
+        let path = node.space.path(segment.slot);
+        if let Err(failure) = write_synced(&segment, &path, zeros.as_slice(), at) {
+            drop(node.fail(failure));
+            return false;
+        }
+    }
+    segment.prewritten = true;
+    node.space.readmit(segment)
 }
 
 fn open_for_zeros(vfs: &dyn Vfs, path: &Path) -> io::Result<Arc<dyn VfsFile>> {

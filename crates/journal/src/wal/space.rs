@@ -175,6 +175,17 @@ impl JournalSpace {
         self.inner.lock().free.push_back(segment);
     }
 
+    /// Takes back a file that `free_up_to` has returned, unless the journal has its maximum size.
+    pub(crate) fn readmit(&self, segment: FreeSegment) -> bool {
+        let mut inner = self.inner.lock();
+        let has_room = inner.total < self.segments_max;
+        if has_room {
+            inner.total += 1;
+            inner.free.push_back(segment);
+        }
+        has_room
+    }
+
     pub(crate) fn seal(&self, segment: SealedSegment) {
         self.inner.lock().sealed.push_back(segment);
     }
@@ -188,7 +199,7 @@ impl JournalSpace {
     }
 
     /// Frees the sealed segments up to `seg_seq`. Returns the files that will not be reused, which
-    /// the caller must remove.
+    /// the caller must remove or readmit.
     pub(crate) fn free_up_to(&self, seg_seq: u64) -> Vec<FreeSegment> {
         let mut surplus = Vec::new();
         let mut inner = self.inner.lock();

@@ -419,7 +419,7 @@ fn can_checkpoint_free_file(node: &Node) -> bool {
 }
 
 /// Writes `bytes` so that they are durable on success.
-fn write_synced(
+pub(super) fn write_synced(
     segment: &FreeSegment,
     path: &Path,
     bytes: &[u8],

@@ -161,3 +161,40 @@ fn producers_that_outrun_the_segment_writes_are_slowed_down_and_never_refused() 
         }
     });
 }
+
+#[test]
+fn a_journal_file_that_the_writer_has_filled_is_reused_without_zeroing_another() {
+    let vfs = disk();
+    let config = JournalConfig {
+        journal_segment_bytes: 256 << 10,
+        write_through_bytes: u64::MAX,
+        ..config_for_large_entries()
+    };
+    life(&vfs, async |env| {
+        let journal = Journal::open(config.clone(), NodeId(1), env).await.unwrap();
+        let log = create(&journal, GROUP).await;
+        // The first file is needed before any is preallocated.
+        let files = || env.vfs.list(&config.dir.join("journal")).unwrap();
+        let first_files = files();
+        for index in 0..200 {
+            assert!(lead(&log, index).await);
+            applied(&log, index);
+            if index % 20 == 0 {
+                let checkpoints = journal.metrics().checkpoints;
+                until(|| journal.metrics().checkpoints > checkpoints).await;
+            }
+        }
+        assert!(
+            first_files
+                .iter()
+                .all(|file| files().iter().any(|it| it.name == file.name))
+        );
+    });
+    vfs.crash(CrashPlan::KeepRandomSectors);
+    life(&vfs, async |env| {
+        let journal = Journal::open(config.clone(), NodeId(1), env).await.unwrap();
+        let log = journal.group(GROUP).unwrap();
+        assert_eq!(log.is_damaged(), None);
+        assert_eq!(log.last_log_id(), Some(super::id(199)));
+    });
+}
