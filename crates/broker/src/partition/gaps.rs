@@ -113,14 +113,14 @@ impl Partition {
         tokio::time::timeout(GAP_WAIT, applied).await.is_ok()
     }
 
-    /// Whether the producer has an open transaction here, of which no gap has aborted an earlier part. The log does not
-    /// number open transactions, so any records of the same producer epoch count as such a part.
+    /// Whether the producer has an open transaction here of which no repair can have lost or aborted a part. The log does
+    /// not number open transactions, so any records of the same producer epoch count as such a part.
     pub(crate) async fn can_commit(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
     ) -> Result<bool, Error> {
-        if self.state.lock().open_epoch(id) != Some(epoch) {
+        if self.state.lock().open_epoch(id) != Some(epoch) || self.may_lack_records(id).await? {
             return Ok(false);
         }
         let aborted = self.stable_view().aborted;
@@ -135,6 +135,20 @@ impl Partition {
         let first = self.retained_batch(last.first_offset).await?;
         let first = first.and_then(|batch| BatchIdentity::of(&batch.header()));
         Ok(first.is_some_and(|one| one.producer_id == id && one.producer_epoch < epoch))
+    }
+
+    /// Whether the producer's open transaction began here before the last repair, or continues batches that are gone. Lost
+    /// batches of a producer that the partition still knows cause a sequence error instead.
+    async fn may_lack_records(&self, id: ProducerId) -> Result<bool, Error> {
+        let Some(offset) = self.open_since(id) else {
+            return Ok(true);
+        };
+        let Some(first) = self.retained_batch(offset).await? else {
+            return Ok(false);
+        };
+        let is_older = self.history(first.leader_epoch()) < self.history(self.serving_epoch()?);
+        let has_no_marker = self.state.lock().transactions.last_ended(id) == TransactionNumber(0);
+        Ok(first.is_gap() || is_older || (has_no_marker && first.header().base_sequence.0 > 0))
     }
 
     async fn retained_batch(&self, offset: Offset) -> Result<Option<StampedBatch>, Error> {

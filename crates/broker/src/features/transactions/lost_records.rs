@@ -1,4 +1,4 @@
-//! Aborts a transaction at its commit if a repair has aborted its part in a partition (ADR 62).
+//! Aborts a transaction at its commit if a repair may have taken some of its records in a partition (ADR 62).
 //!
 //! The coordinator asks a partition only if the transaction may be older than that partition's history, or if the
 //! partition is about to elect a leader, whose history is not known yet. The question is a marker with the number 0,

@@ -50,12 +50,14 @@ async fn a_transaction_at_a_lost_end_aborts_in_all_partitions() {
     let before = begun(&cluster, "before", Version::One, [key, other]).await;
     let mut continued = begun(&cluster, "continued", Version::Two, [key, other]).await;
     let within = begun(&cluster, "rotten", Version::Two, [key, other]).await;
+    let mut forgotten = begun(&cluster, "forgotten", Version::One, [key, other]).await;
     let mut spared = Producer::start(&cluster, "spared", Version::One).await;
     spared.write(&cluster, other, "spared").await.unwrap();
     lose_end(&mut cluster).await;
     continued.write(&cluster, key, "more").await.unwrap();
+    forgotten.write(&cluster, key, "more").await.unwrap();
     spared.write(&cluster, key, "spared").await.unwrap();
-    for mut producer in [before, continued, within] {
+    for mut producer in [before, continued, within, forgotten] {
         assert_eq!(
             producer.end(&cluster, Commit).await,
             refused(TransactionError::Fenced)
@@ -71,7 +73,7 @@ async fn a_transaction_at_a_lost_end_aborts_in_all_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_transaction_that_a_gap_has_aborted_fails_to_commit() {
+async fn transactions_that_were_open_during_a_repair_abort_in_all_partitions() {
     let (mut cluster, key, other) = two_partitions().await;
     let mut split = begun(&cluster, "split", Version::One, [key, other]).await;
     let mut next = begun(&cluster, "aborted", Version::Two, [key, other]).await;
@@ -87,13 +89,16 @@ async fn only_a_transaction_that_a_gap_has_aborted_fails_to_commit() {
     }
     start_all(&mut cluster, &ALL).await;
     cluster.leader(key).await;
-    assert_eq!(
-        split.end(&cluster, Commit).await,
-        refused(TransactionError::Fenced)
-    );
-    next.end(&cluster, Commit).await.unwrap();
+    for mut producer in [split, next] {
+        assert_eq!(
+            producer.end(&cluster, Commit).await,
+            refused(TransactionError::Fenced)
+        );
+    }
+    let mut later = begun(&cluster, "later", Version::Two, [key, other]).await;
+    later.end(&cluster, Commit).await.unwrap();
     for key in [key, other] {
-        assert_eq!(committed_values(&cluster, key).await, ["next"]);
+        assert_eq!(committed_values(&cluster, key).await, ["later"]);
     }
     cluster.stop().await;
 }
