@@ -19,7 +19,9 @@ use floe_model::{
     TransactionNumber, TransactionOutcome,
 };
 use floe_raft::survivor::{TERMS_AFTER_LOSS, history_of, is_after_loss};
-use floe_record::{LostMarkers, StampedBatch, gap_batches, gap_for_client, hidden, marker_batch};
+use floe_record::{
+    LostMarkers, StampedBatch, gap_batches, gap_for_client, hidden, marker_batch, read_gap,
+};
 
 use super::producer::BatchIdentity;
 use super::sequencer::Sequencer;
@@ -129,7 +131,8 @@ impl Partition {
             return Ok(true);
         };
         let end = self.retained_batch(last.marker_offset).await?;
-        if end.is_none_or(|batch| !batch.is_gap()) {
+        // Otherwise that transaction really ended, so it is not the open one.
+        if end.as_ref().and_then(read_gap) != Some(LostMarkers::Unknown) {
             return Ok(true);
         }
         let first = self.retained_batch(last.first_offset).await?;

@@ -151,7 +151,12 @@ async fn a_gap_hides_only_what_is_unreadable_from_a_new_replica_too() {
 
     moves::order(&cluster, Some(&ALL[1..2])).await.unwrap();
     moves::settled(&cluster, &ALL[1..2]).await;
-    transact(&cluster, &mut producer, key, "third").await;
+    // After a restart, the coordinator asks the partition whether the transaction is older than the repair.
+    producer.write(&cluster, key, "third").await.unwrap();
+    stop_all(&mut cluster).await;
+    start_all(&mut cluster, &ALL).await;
+    cluster.leader(key).await;
+    producer.end(&cluster, Commit).await.unwrap();
     assert_eq!(values(&cluster, key).await, ["first", "second", "third"]);
     cluster.stop().await;
 }
