@@ -220,7 +220,7 @@ async fn step(
             term,
             is_loss_possible,
         } => {
-            let jump = match (is_loss_possible, mark.has_gaps) {
+            let jump = match (is_loss_possible, keeps_gaps(replica, mark, answers)) {
                 (true, _) if core.journal.level() >= Level::SAFETY => TERMS_AFTER_LOSS,
                 (false, false) => 0,
                 _ => TERMS_AHEAD,
@@ -236,6 +236,13 @@ async fn step(
         *restraint.floor.lock() = None;
         core.repaired.lock().remove(&group);
     }
+}
+
+/// Whether the gaps of a repair may be a loss for clients. A file stays a suspect for as long as it has a gap.
+fn keeps_gaps(replica: &Replica, mark: &RepairMark, answers: &Answers) -> bool {
+    let mut reports = answers.values().flatten();
+    let has_intact_peer = reports.any(|one| one.condition == LogCondition::Intact);
+    mark.has_gaps && (replica.log.has_suspects() || !has_intact_peer)
 }
 
 /// Votes for this replica in a term that no replica has reached. Returns whether the vote is durable.

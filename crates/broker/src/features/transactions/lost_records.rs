@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - Any other commit sends no message and does not wait.
-//! - A partition without a leader delays a commit by at most [`ANSWER_WAIT`]. The coordinator then decides alone.
+//! - A commit proceeds without an answer only if the partition lacks a running majority, and no repair of it is known.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +28,7 @@ use crate::error::Error;
 
 /// The number of a marker that only asks about the open transaction. Transactions are numbered from 1.
 pub(super) const QUESTION: TransactionNumber = TransactionNumber(0);
-/// How long a commit waits for the answers. An attempt of the native client takes two seconds.
+/// How long one attempt to commit waits for the answers. An attempt of the native client takes two seconds.
 const ANSWER_WAIT: Duration = Duration::from_millis(1500);
 /// The pause between two attempts to ask a partition.
 const RETRY: Duration = Duration::from_millis(20);
@@ -173,12 +173,16 @@ fn note_repaired(
     Ok(histories.into_iter().map(|(key, _)| key).collect())
 }
 
-/// Whether no node claims to lead a partition although all of its nodes run, as after the restart that follows a repair.
+/// Whether no node claims to lead a partition although a majority runs, as after the restart that follows a repair.
 fn is_electing(core: &Core, key: TopicIdPartition) -> bool {
     has_replicas(core, key, |set| {
-        core.claimant(set.raft_group).is_none()
-            && set.kept().all(|one| core.is_running(one.node_id))
+        core.claimant(set.raft_group).is_none() && has_running_majority(core, set)
     })
+}
+
+fn has_running_majority(core: &Core, set: &ReplicaSet) -> bool {
+    let running = set.kept().filter(|one| core.is_running(one.node_id));
+    2 * running.count() > set.kept().count()
 }
 
 fn has_replicas(
@@ -192,8 +196,8 @@ fn has_replicas(
         .is_some_and(|one| condition(&one.replica_set))
 }
 
-/// Whether a partition says that it cannot commit the producer's transaction. If the leader of a repaired partition
-/// does not answer, the error makes the producer retry.
+/// Whether a partition says that it cannot commit the producer's transaction. If an answer is needed but
+/// missing, the error makes the producer retry.
 async fn has_lost(
     transactions: &Transactions,
     key: TopicIdPartition,
@@ -219,11 +223,10 @@ async fn has_lost(
         }
     };
     let core = &transactions.core;
+    let must_answer = |set: &ReplicaSet| is_repaired || has_running_majority(core, set);
     match tokio::time::timeout(ANSWER_WAIT, asking).await {
         Ok(is_lost) => Ok(is_lost),
-        Err(_) if is_repaired && has_replicas(core, key, |set| core.live_leader(set).is_some()) => {
-            Err(Error::CoordinatorLoading)
-        }
+        Err(_) if has_replicas(core, key, must_answer) => Err(Error::CoordinatorLoading),
         Err(_) => Ok(false),
     }
 }

@@ -1,13 +1,13 @@
 //! Producers and consumers that outlive a `floe log repair` in a cluster.
 
 use floe_broker::Broker;
-use floe_broker::api::Fetch;
+use floe_broker::api::{Error, Fetch};
 use floe_env::Env;
 use floe_model::TransactionOutcome::{Abort, Commit};
 use floe_model::{Offset, TransactionError};
 use floe_rpc::PartitionKey;
 
-use super::producer::{Producer, Version, committed_values, refused};
+use super::producer::{Producer, Version, committed_values, coordinator_of, refused};
 use super::repair::{ABORT_MARKER, ALL, PARTITION, damage, repaired, start_all, started, stop_all};
 use crate::harness::{Cluster, batch, create_topic, eventually, fetch_request, key_of};
 use crate::members::somewhere;
@@ -88,7 +88,6 @@ async fn transactions_that_were_open_during_a_repair_abort_in_all_partitions() {
         assert_eq!(repaired(&cluster, node).await.groups[0].hidden.len(), 2);
     }
     start_all(&mut cluster, &ALL).await;
-    cluster.leader(key).await;
     for mut producer in [split, next] {
         assert_eq!(
             producer.end(&cluster, Commit).await,
@@ -100,6 +99,59 @@ async fn transactions_that_were_open_during_a_repair_abort_in_all_partitions() {
     for key in [key, other] {
         assert_eq!(committed_values(&cluster, key).await, ["later"]);
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_waits_while_repaired_replicas_wait_for_their_peer() {
+    let (mut cluster, key, other) = two_partitions().await;
+    let mut producer = begun(&cluster, "rotten", Version::One, [key, other]).await;
+    producer.write(&cluster, key, "kept").await.unwrap();
+    stop_all(&mut cluster).await;
+    for node in ALL {
+        damage(&cluster, node, PARTITION, b"rotten");
+        repaired(&cluster, node).await;
+    }
+    start_all(&mut cluster, &ALL[..2]).await;
+    cluster.leader(other).await;
+    eventually("the commit to be postponed", async || {
+        let broker = cluster.broker(coordinator_of(&cluster, "rotten").await.0);
+        let ended = broker.end_transaction(producer.sender.clone(), Commit, false);
+        ended.await.unwrap_err() == Error::CoordinatorLoading
+    })
+    .await;
+    start_all(&mut cluster, &ALL[2..]).await;
+    assert_eq!(
+        producer.end(&cluster, Commit).await,
+        refused(TransactionError::Fenced)
+    );
+    for key in [key, other] {
+        assert!(committed_values(&cluster, key).await.is_empty());
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_whose_gaps_the_peers_fill_aborts_no_transaction() {
+    let (mut cluster, key, other) = two_partitions().await;
+    let mut producer = begun(&cluster, "rotten", Version::One, [key, other]).await;
+    producer.write(&cluster, key, "kept").await.unwrap();
+    stop_all(&mut cluster).await;
+    damage(&cluster, ALL[0], PARTITION, b"rotten");
+    repaired(&cluster, ALL[0]).await;
+    start_all(&mut cluster, &ALL).await;
+    let offset = cluster.produce(key, &batch(&["plain"], None)).await;
+    eventually("the repaired replica to rejoin", async || {
+        let mut replicas = cluster.broker(ALL[0].0).replicas().into_iter();
+        replicas.any(|one| one.id() == PARTITION && one.log().high_watermark() > offset)
+    })
+    .await;
+    producer.end(&cluster, Commit).await.unwrap();
+    assert_eq!(
+        committed_values(&cluster, key).await,
+        ["rotten", "kept", "plain"]
+    );
+    assert_eq!(committed_values(&cluster, other).await, ["rotten"]);
     cluster.stop().await;
 }
 

@@ -20,6 +20,8 @@ use crate::{CompactionError, Damage, Journal};
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The longest pause while a repaired replica waits only for its peers to repeat their refusals.
+const SETTLING_PAUSE_MAX: Duration = Duration::from_millis(800);
 /// After this many failed attempts, which take about three seconds, a file is reported as unreadable.
 const FAILURES_REPORTED: u32 = 6;
 /// A peer may refuse entries only because it has just found damage next to them. After this many attempts, it is known
@@ -71,7 +73,7 @@ impl Journal {
                 let now = node.clock.now();
                 retries.extend(reported.into_iter().map(|id| (id, (now, PAUSE_MIN))));
                 let next = retries.iter().map(|(id, (due, pause))| (*due, *id, *pause));
-                let Some((due, id, pause)) = next.min() else {
+                let Some((due, id, mut pause)) = next.min() else {
                     node.healing.wake.notified().await;
                     continue;
                 };
@@ -84,7 +86,13 @@ impl Journal {
                 let group = self.group(id).map(|log| log.core().clone());
                 let unreadable = match group.filter(|group| group.lock().check_writable().is_ok()) {
                     Some(group) => {
-                        Box::pin(attempt(node, group, peers, repaired.contains_key(&id))).await
+                        let refusals = || group.lock().suspects.unsettled.values().sum::<u32>();
+                        let (before, is_repaired) = (refusals(), repaired.contains_key(&id));
+                        let left = Box::pin(attempt(node, group.clone(), peers, is_repaired)).await;
+                        if refusals() > before {
+                            pause = pause.min(SETTLING_PAUSE_MAX);
+                        }
+                        left
                     }
                     None => None,
                 };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_env::Env;
 use floe_journal::LogKind;
@@ -10,7 +11,7 @@ use floe_journal::repair::{GapPolicy, LogPlan, inspect, repair_with};
 use floe_model::{LogIndex, Offset, ProducerEpoch, ProducerId, Sequence, Term};
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
 
-use super::replicas::{PERIOD, Replica, expected, healing};
+use super::replicas::{PERIOD, Replica, expected, healing, healing_after};
 use crate::{GROUP, disk, life, until};
 
 /// A replica with `count` applied entries in its active segment.
@@ -75,6 +76,23 @@ fn a_lagging_peer_gives_its_unapplied_entries_unless_they_were_overwritten() {
             assert_eq!(gaps(&one).await, left);
         });
     }
+}
+
+#[test]
+fn gaps_settle_soon_after_a_long_outage_of_a_peer() {
+    life(&disk(), async |env| {
+        let one = repaired(env, filled(env, 12).await, &[3]).await;
+        let two = repaired(env, filled(env, 12).await, &[3]).await;
+        let outage = Duration::from_secs(60);
+        let checks = async {
+            // The clock is simulated.
+            tokio::time::sleep(outage).await;
+            assert!(!one.log.gaps_settled());
+            tokio::time::sleep(Duration::from_secs(15)).await;
+            assert!(one.log.gaps_settled() && one.log.has_suspects());
+        };
+        healing_after(outage, &[&one, &two], checks).await;
+    });
 }
 
 #[test]

@@ -177,6 +177,7 @@ pub(super) async fn three(env: &Env, kind: LogKind) -> [Replica; 3] {
 struct Others<'a> {
     all: &'a [&'a Replica],
     me: usize,
+    reachable_at: tokio::time::Instant,
 }
 
 impl Peers for Others<'_> {
@@ -186,7 +187,12 @@ impl Peers for Others<'_> {
     }
 
     fn ask(&self, node: NodeId, _: RaftGroupId, request: Bytes) -> BoxFuture<'_, Option<Bytes>> {
-        Box::pin(async move { Some(self.all[node.0 as usize].log.serve_peer(&request).await) })
+        Box::pin(async move {
+            if tokio::time::Instant::now() < self.reachable_at {
+                return None;
+            }
+            Some(self.all[node.0 as usize].log.serve_peer(&request).await)
+        })
     }
 
     fn replay(&self, _: RaftGroupId, state: Option<&Bytes>) -> Option<Box<dyn Replay>> {
@@ -203,8 +209,23 @@ impl Peers for Others<'_> {
 
 /// Runs `work` while `all` scrub their files and heal from each other.
 pub(super) async fn healing<T>(all: &[&Replica], work: impl Future<Output = T>) -> T {
+    healing_after(Duration::ZERO, all, work).await
+}
+
+/// Like [`healing`], but no peer replies during the first `outage`.
+pub(super) async fn healing_after<T>(
+    outage: Duration,
+    all: &[&Replica],
+    work: impl Future<Output = T>,
+) -> T {
+    let reachable_at = tokio::time::Instant::now() + outage;
     let tasks = all.iter().enumerate().map(|(me, replica)| async move {
-        let (journal, others) = (&replica.journal, Others { all, me });
+        let journal = &replica.journal;
+        let others = Others {
+            all,
+            me,
+            reachable_at,
+        };
         let no_files = |_| futures::StreamExt::boxed(futures::stream::empty());
         tokio::join!(journal.heal(&others), journal.scrub(PERIOD, &no_files));
     });

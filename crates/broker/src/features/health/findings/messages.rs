@@ -191,7 +191,8 @@ fn without_leader(Shortage { groups, reason }: &Shortage) -> Message {
     let mut message = lacking(&what, groups, &reason);
     if reason.incomplete.len() == reason.replicas {
         message.advice =
-            "no complete replica is left to recover from; see which partitions are affected"
+            "no complete replica is left to recover from, but repaired replicas resume once all of their \
+                          nodes run; see which partitions are affected"
                 .to_owned();
     } else if 2 * reason.incomplete.len() >= reason.replicas && reason.unreachable.is_empty() {
         // An unreachable node may have the only intact replica, so it must be started before anything is given up.
