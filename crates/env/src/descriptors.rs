@@ -38,7 +38,7 @@ impl DescriptorShares {
 /// Decides which connections get the last descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientPriority {
-    /// A Kafka connection or an HTTP watch.
+    /// A Kafka connection, an HTTP watch, or an HTTP connection beyond the reserved ones.
     Application,
     /// A native connection, which may belong to the command line or to another node's console.
     Native,
@@ -61,6 +61,14 @@ impl ClientDescriptors {
             total: Some(total),
             used: Arc::default(),
         }
+    }
+
+    /// A new pool for HTTP connections, so that probes reach a full node. It takes less than half of the remainder of
+    /// [`DescriptorShares`].
+    #[must_use]
+    pub fn http_reserve(&self) -> Self {
+        let reserve = |total: usize| Self::new((total / 10).clamp(4, 64).max(total / 64));
+        self.total.map_or_else(Self::default, reserve)
     }
 
     /// How many descriptors clients hold.
@@ -115,6 +123,8 @@ mod tests {
         ] {
             let expected = DescriptorShares { segments, clients };
             assert_eq!(DescriptorShares::of(all), expected);
+            let http = ClientDescriptors::new(clients).http_reserve().total;
+            assert!(http.is_some_and(|http| segments + clients + 2 * http < all as usize));
         }
     }
 

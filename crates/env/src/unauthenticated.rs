@@ -55,6 +55,13 @@ impl UnauthenticatedConnections {
         Self::new((connections_max / 4).clamp(1024, 8192))
     }
 
+    /// Evicts the connection that has been idle the longest, if there is one.
+    pub fn evict_oldest(&self) {
+        if let Some((_, end)) = self.queue.lock().ends.pop_first() {
+            end.cancel();
+        }
+    }
+
     /// Registers a new connection. `end` is cancelled if the connection is evicted.
     #[must_use]
     pub fn enter(&self, end: CancellationToken) -> UnauthenticatedSlot {

@@ -31,6 +31,8 @@ use crate::{Answer, Assets, Document, Event, EventStream, Guards, Peer, Request}
 
 /// The maximum number of connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 512;
+/// How often an accepted connection looks for a free descriptor.
+const DESCRIPTOR_RETRY: Duration = Duration::from_millis(2);
 /// The maximum number of connections with an [`Answer::Watch`]. They do not count toward [`CONNECTIONS_MAX`].
 /// They may use at most half of the process's file descriptors, because other clients need some too.
 const WATCHES_MAX: u64 = 10_000;
@@ -96,7 +98,7 @@ impl Server {
         Self::start_sharing(listener, handler, assets, guards, unlimited, env)
     }
 
-    /// Like `start`, but watches share `descriptors` with the node's other clients.
+    /// Like `start`, but shares `descriptors` with the node's other clients.
     #[must_use]
     pub fn start_sharing<H: Handler>(
         mut listener: Box<dyn Listener>,
@@ -169,20 +171,23 @@ async fn accept<H: Handler>(
     let mut connections = JoinSet::new();
     let unauthenticated = UnauthenticatedConnections::new(UNADMITTED_MAX);
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let reserved = site.descriptors.http_reserve();
     loop {
         while connections.try_join_next().is_some() {}
         let next = async {
             let permit = Arc::clone(&permits).acquire_owned().await;
-            (permit.ok(), listener.accept().await)
+            let connection = listener.accept().await?;
+            let descriptor = take_descriptor(&reserved, &site.descriptors, &unauthenticated).await;
+            std::io::Result::Ok((connection, (permit.ok(), descriptor)))
         };
         tokio::select! {
             () = stop.cancelled() => break,
-            (permit, accepted) = next => match accepted {
-                Ok(connection) => {
+            accepted = next => match accepted {
+                Ok((connection, permits)) => {
                     let end = CancellationToken::new();
                     let place = ConnectionSlots {
                         unadmitted: unauthenticated.enter(end.clone()),
-                        permit: Mutex::new((permit, None)),
+                        permit: Mutex::new(permits),
                     };
                     let serving = serve(connection, place, Arc::clone(&site), stop.clone());
                     connections.spawn(end.run_until_cancelled_owned(serving));
@@ -198,11 +203,27 @@ async fn accept<H: Handler>(
     while connections.join_next().await.is_some() {}
 }
 
+/// Waits for a descriptor, and closes unadmitted connections to free one.
+async fn take_descriptor(
+    reserved: &ClientDescriptors,
+    shared: &ClientDescriptors,
+    unadmitted: &UnauthenticatedConnections,
+) -> DescriptorPermit {
+    loop {
+        let own = reserved.take(ClientPriority::Local);
+        if let Some(descriptor) = own.or_else(|| shared.take(ClientPriority::Application)) {
+            return descriptor;
+        }
+        unadmitted.evict_oldest();
+        tokio::time::sleep(DESCRIPTOR_RETRY).await;
+    }
+}
+
 /// What one connection holds of the server's limits.
 struct ConnectionSlots {
     unadmitted: UnauthenticatedSlot,
-    /// A permit for an ordinary connection, or for a watch together with its descriptor.
-    permit: Mutex<(Option<OwnedSemaphorePermit>, Option<DescriptorPermit>)>,
+    /// A permit for an ordinary connection or for a watch, and its descriptor.
+    permit: Mutex<(Option<OwnedSemaphorePermit>, DescriptorPermit)>,
 }
 
 /// Serves one connection. Errors are not reported, because they affect only that client.
@@ -320,9 +341,7 @@ impl<H: Handler> Site<H> {
             self.descriptors.take(ClientPriority::Application),
             place.permit.lock(),
         ) {
-            (Ok(watch), Some(descriptor), Ok(mut permit)) => {
-                *permit = (Some(watch), Some(descriptor))
-            }
+            (Ok(watch), Some(descriptor), Ok(mut permit)) => *permit = (Some(watch), descriptor),
             _ => {
                 let reason = "the server has reached its limit of watches; try again later";
                 let end = serde_json::json!({ "code": "busy", "reason": reason });

@@ -200,6 +200,28 @@ async fn requests_beyond_the_limit_are_refused_and_not_queued() {
 }
 
 #[tokio::test]
+async fn connections_beyond_the_reserve_share_the_descriptors_of_clients_and_yield_to_a_probe() {
+    let (env, descriptors) = (Env::real().unwrap(), ClientDescriptors::new(3));
+    let server = serve_sharing(&env, descriptors.clone()).await;
+    let mut held = Vec::new();
+    for _ in 0..7 {
+        let mut stream = send(&server, &env, "GET / HTTP/1.1", b"").await;
+        stream.read_u8().await.unwrap();
+        held.push(stream);
+    }
+    assert_eq!(descriptors.used(), 3);
+    let (head, _) = ask(&server, &env, "GET / HTTP/1.1", b"").await;
+    assert!(head.starts_with("http/1.1 200"), "{head}");
+    drop(held[0].read_to_end(&mut Vec::new()).await);
+    assert_eq!(
+        descriptors.used(),
+        3,
+        "only the oldest connection was closed"
+    );
+    server.shutdown().await;
+}
+
+#[tokio::test]
 async fn a_watch_is_refused_while_other_clients_hold_all_descriptors() {
     let (env, descriptors) = (Env::real().unwrap(), ClientDescriptors::new(1));
     let other = descriptors.take(ClientPriority::Application).unwrap();

@@ -95,7 +95,7 @@ impl fmt::Display for Attempt {
             // The Kafka listener closes the connection on a native handshake, without a response. So does a proxy
             // or load balancer that cannot reach its node.
             ConnectError::Io(error) if is_hang_up(error) => {
-                "; is this the Kafka port, or a proxy whose node is down?"
+                "; is this the Kafka port, a node at its connection limit, or a proxy whose node is down?"
             }
             _ => "",
         };
