@@ -16,6 +16,10 @@ pub struct DiskWork {
     pub journal: WorkTime,
     /// The bytes of those writes, including the entries that were written through.
     pub journal_bytes: u64,
+    /// The bytes that now wait for a journal write.
+    pub queued_bytes: u64,
+    /// The bytes of the segment reads that took too long to have come from the page cache.
+    pub slow_read_bytes: u64,
     /// The steps of the thread that writes partition segments and checkpoints.
     pub background: WorkTime,
     /// The bytes that this thread has written.
@@ -78,6 +82,8 @@ impl Journal {
             journal: counters.journal_time.read(now),
             journal_bytes: counters.journal_bytes_written.load(Relaxed)
                 + counters.bytes_written_through.load(Relaxed),
+            queued_bytes: node.queue.bytes(),
+            slow_read_bytes: counters.slow_read_bytes.load(Relaxed),
             background: counters.background_time.read(now),
             background_bytes: counters.segment_bytes(),
             is_behind,

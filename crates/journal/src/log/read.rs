@@ -14,6 +14,7 @@ mod point;
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_model::{LogIndex, Offset, limits};
 use floe_record::{Entry, Limits, StampedBatch, records};
@@ -21,6 +22,7 @@ use floe_record::{Entry, Limits, StampedBatch, records};
 use crate::log::core::RaftGroupCore;
 use crate::log::healing::suspects::GroupFile;
 use crate::log::state::LogState;
+use crate::metrics::Counters;
 use crate::segment::cache::CachedSegment;
 use crate::segment::format::SEGMENT_HEADER_BYTES;
 use crate::segment::list::SegmentMeta;
@@ -34,6 +36,8 @@ const RECOVERED_AGE_MS: i64 = 10_000;
 /// When old entries are read for a lagging replica, this many bytes before the read position are evicted from the
 /// page cache. The range is large because the kernel drops only whole folios (groups of pages) of up to 2 MiB.
 const EVICTED_BEHIND_BYTES: u64 = 8 << 20;
+/// A read that takes this long has waited for the disk.
+const SLOW_READ: Duration = Duration::from_millis(20);
 
 /// A read of one segment, planned under the group's lock.
 struct ColdRead {
@@ -256,7 +260,7 @@ impl RaftGroupCore {
         let first_index = cold.first_index;
         let turn = node.cold_reads.turn().await;
         let read = move || {
-            let _turn = turn;
+            let (_turn, began) = (turn, blocking.clock.now());
             let _reading = group.segment_reads.read();
             let opened = group.open_cold(&blocking, &cold).map_err(ScanError::Io)?;
             let position = cold
@@ -274,6 +278,14 @@ impl RaftGroupCore {
                 }
                 collect(&mut out, entry)
             });
+            if let Ok(end) = &scanned
+                && blocking.clock.now() >= began + SLOW_READ
+            {
+                Counters::add(
+                    &blocking.counters.slow_read_bytes,
+                    end.saturating_sub(position),
+                );
+            }
             // Only Raft replication reads by log index, and it sends old entries just once, to a replica that is
             // catching up. Drop those entries from the page cache, because gigabytes of them would evict the
             // records that consumers read.

@@ -26,6 +26,9 @@ const SLOW_SAMPLES: u32 = 3;
 const BUSY_SLOW_SAMPLES: u32 = 30;
 const BUSY_BYTES: u64 = 2 << 20;
 const BUSY_WRITE_MAX: Duration = Duration::from_secs(1);
+/// Consumers explain slow writes if they have recently waited for this much from the disk, and the journal keeps up.
+const READING_MIB: f64 = 4.0;
+const READING_QUEUED_BYTES_MAX: u64 = 16 << 20;
 /// A disk must be normal for this many times `leaders_return_after` before its node leads again.
 const RECOVERY_FACTOR: u32 = 8;
 /// The maximum number of times that relapses double the recovery time.
@@ -34,7 +37,7 @@ const DOUBLINGS_MAX: u32 = 5;
 const RELAPSE_SAMPLES: u32 = 3600;
 /// A peer's measurement is not compared if it arrived longer ago than this.
 const REPORT_AGE_MAX: Duration = Duration::from_millis(1500);
-/// The weight that earlier segment writes keep in each sample.
+/// The weight that earlier segment reads and writes keep in each sample.
 const DECAY: f64 = 0.7;
 const MIB: f64 = 1_048_576.0;
 
@@ -50,7 +53,7 @@ pub(super) async fn run(core: Arc<Core>) {
         let mut others = recent_peer_speeds(&core);
         let followers = speed_of_followers(&core, &mut commits);
         others.extend(followers.filter(|_| core.raft.stalled_peers().is_empty()));
-        own.is_slow = verdict.sample(&own, &others, meter.is_busy);
+        own.is_slow = verdict.sample(&own, meter.comparable(&others), meter.is_busy);
         let before = std::mem::replace(&mut *core.health.disk_speed.lock(), own);
         match (before.is_slow, own.is_slow) {
             (false, true) => tracing::warn!(
@@ -107,6 +110,8 @@ struct Meter {
     /// The time and the size of recent segment writes, as decaying sums.
     background_s: f64,
     background_mib: f64,
+    /// The size of recent reads that waited for the disk, as a decaying sum.
+    read_mib: f64,
     /// Whether the disk was busy in the last sample.
     is_busy: bool,
 }
@@ -118,7 +123,18 @@ impl Meter {
             mean: None,
             background_s: 0.0,
             background_mib: 0.0,
+            read_mib: 0.0,
             is_busy: false,
+        }
+    }
+
+    /// The disks that this one is compared with: none while reads saturate it, because they would follow the leaderships.
+    fn comparable<'a>(&self, others: &'a [DiskSpeed]) -> &'a [DiskSpeed] {
+        let keeps_up =
+            !self.before.is_behind && self.before.queued_bytes < READING_QUEUED_BYTES_MAX;
+        match keeps_up && self.read_mib >= READING_MIB {
+            true => &[],
+            false => others,
         }
     }
 
@@ -140,6 +156,8 @@ impl Meter {
         let written_bytes = now.background_bytes - before.background_bytes;
         self.background_s = self.background_s * DECAY + busy.as_secs_f64();
         self.background_mib = self.background_mib * DECAY + written_bytes as f64 / MIB;
+        let read_bytes = now.slow_read_bytes - before.slow_read_bytes;
+        self.read_mib = self.read_mib * DECAY + read_bytes as f64 / MIB;
         let is_measured = now.is_behind || self.background_mib >= 1.0;
         let per_mib = Duration::try_from_secs_f64(self.background_s / self.background_mib.max(1.0));
         DiskSpeed {
@@ -333,6 +351,27 @@ mod tests {
         assert_eq!(slow_after(300, 4 << 20), Some(30));
         assert_eq!(slow_after(300, 4 << 10), Some(3));
         assert_eq!(slow_after(1000, 4 << 20), Some(3));
+    }
+
+    #[test]
+    fn a_disk_that_consumers_saturate_is_slow_only_if_its_journal_falls_behind() {
+        let slow_after = |read_bytes_per_sample, queued_bytes| {
+            let mut work = DiskWork {
+                queued_bytes,
+                ..DiskWork::default()
+            };
+            let (mut meter, mut verdict) = (Meter::new(work), verdict());
+            (1..100).find(|_| {
+                work.journal.completed += 1;
+                work.journal.completed_time += Duration::from_secs(1);
+                work.slow_read_bytes += read_bytes_per_sample;
+                let own = meter.sample(work);
+                verdict.sample(&own, meter.comparable(&[writes(2)]), meter.is_busy)
+            })
+        };
+        assert_eq!(slow_after(8 << 20, 0), None);
+        assert_eq!(slow_after(1 << 20, 0), Some(3));
+        assert_eq!(slow_after(8 << 20, 32 << 20), Some(3));
     }
 
     #[test]
