@@ -10,6 +10,31 @@ const WAITING_SAMPLES_MIN: usize = 8;
 /// since the previous sample.
 const WAITED_MIN_S: f64 = 0.2;
 
+/// Under load, a commit that takes longer than this has waited in the queues of the disks or links.
+const COMMIT_MAX_S: f64 = 0.25;
+/// A node is under load if its journal writes this much in a sample. Otherwise, slow commits have another cause.
+const LOADED_BYTES_MIN: u64 = 1 << 20;
+
+/// Adds up how long commits have waited under load. Producers that limit their requests in flight wait nowhere else.
+#[derive(Default)]
+pub(super) struct CommitWaits {
+    before: (u64, f64, u64),
+    total_s: f64,
+}
+
+impl CommitWaits {
+    /// Records the totals since the node started, and returns the total wait.
+    pub(super) fn sample(&mut self, commits: u64, commit_s: f64, journal_bytes: u64) -> f64 {
+        let (commits_before, before_s, before_bytes) =
+            std::mem::replace(&mut self.before, (commits, commit_s, journal_bytes));
+        if journal_bytes - before_bytes >= LOADED_BYTES_MIN {
+            let allowed_s = (commits - commits_before) as f64 * COMMIT_MAX_S;
+            self.total_s += (commit_s - before_s - allowed_s).max(0.0);
+        }
+        self.total_s
+    }
+}
+
 /// Tracks in which of the latest samples produce requests had to wait.
 #[derive(Default)]
 pub(super) struct BackPressure {
@@ -42,6 +67,14 @@ mod tests {
             pressure.sample(total_s)
         });
         states.fold(false, |_, state| state)
+    }
+
+    #[test]
+    fn slow_commits_count_as_waiting_only_under_load() {
+        let mut waits = CommitWaits::default();
+        assert_eq!(waits.sample(100, 5.0, 50 << 20), 0.0, "fast");
+        assert_eq!(waits.sample(104, 13.0, 50 << 20), 0.0, "idle");
+        assert_eq!(waits.sample(108, 21.0, 60 << 20), 7.0);
     }
 
     #[test]

@@ -23,7 +23,7 @@ use floe_model::NodeId;
 use floe_rpc::{HealthReport, TrafficSample};
 use parking_lot::Mutex;
 
-use self::back_pressure::BackPressure;
+use self::back_pressure::{BackPressure, CommitWaits};
 use self::findings::Finding;
 use self::replica_lag::LagTracker;
 use crate::core::{Core, Feature};
@@ -103,6 +103,7 @@ async fn sample(health: Arc<Health>) {
     let me = core.config.node_id;
     let mut lag = LagTracker::default();
     let mut back_pressure = BackPressure::default();
+    let mut commit_waits = CommitWaits::default();
     let mut disconnected_samples: BTreeMap<NodeId, u64> = BTreeMap::new();
     let samples_max = LINK_DOWN_SAMPLES + core.config.raft.suspect_after.as_secs();
     loop {
@@ -133,7 +134,10 @@ async fn sample(health: Arc<Health>) {
             core.health.store(me, report, core.env.clock.now());
             core.health.own_report_changed.notify_one();
         }
-        let waited_s = health.producing.metrics.throttled.get() + core.raft.back_pressure_s();
+        let (commits, work) = (&core.metrics.append_seconds, core.journal.disk_work());
+        let waited_s = health.producing.metrics.throttled.get()
+            + core.raft.back_pressure_s()
+            + commit_waits.sample(commits.count(), commits.sum(), work.journal_bytes);
         let is_sustained = back_pressure.sample(waited_s);
         let flag = &health.has_back_pressure;
         flag.store(is_sustained, Ordering::Relaxed);
