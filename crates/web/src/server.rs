@@ -331,7 +331,17 @@ impl<H: Handler> Site<H> {
             Ok(Some(Answer::Watch(events))) => self.watch(events, place),
         };
         protect(&mut response);
+        // A connection that has used the API cannot be evicted, so it must not keep a descriptor that a probe needs.
+        if self.is_full() {
+            let close = HeaderValue::from_static("close");
+            response.headers_mut().insert(CONNECTION, close);
+        }
         response
+    }
+
+    fn is_full(&self) -> bool {
+        let limit = self.descriptors.limit(ClientPriority::Application);
+        limit.is_some_and(|limit| self.descriptors.used() >= limit)
     }
 
     /// Moves a connection from the limit of ordinary connections to the limit of watches.

@@ -204,12 +204,13 @@ async fn connections_beyond_the_reserve_share_the_descriptors_of_clients_and_yie
     let (env, descriptors) = (Env::real().unwrap(), ClientDescriptors::new(3));
     let server = serve_sharing(&env, descriptors.clone()).await;
     let mut held = Vec::new();
-    for _ in 0..7 {
+    for _ in 0..6 {
         let mut stream = send(&server, &env, "GET / HTTP/1.1", b"").await;
         stream.read_u8().await.unwrap();
         held.push(stream);
     }
-    assert_eq!(descriptors.used(), 3);
+    assert_eq!(descriptors.used(), 2);
+    let _last = descriptors.take(ClientPriority::Application).unwrap();
     let (head, _) = ask(&server, &env, "GET / HTTP/1.1", b"").await;
     assert!(head.starts_with("http/1.1 200"), "{head}");
     drop(held[0].read_to_end(&mut Vec::new()).await);
@@ -218,6 +219,18 @@ async fn connections_beyond_the_reserve_share_the_descriptors_of_clients_and_yie
         3,
         "only the oldest connection was closed"
     );
+    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_full_node_keeps_no_api_connection_alive() {
+    let env = Env::real().unwrap();
+    let server = serve_sharing(&env, ClientDescriptors::new(0)).await;
+    let mut stream = send(&server, &env, "GET /api/length HTTP/1.1", b"").await;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    assert!(response.contains("connection: close"), "{response}");
     server.shutdown().await;
 }
 
