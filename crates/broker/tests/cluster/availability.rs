@@ -156,14 +156,12 @@ async fn an_isolated_node_still_directs_kafka_clients_to_the_other_nodes() {
     let nodes = leader_first(&cluster, &topic).await;
     let isolated = cluster.broker(nodes[1].0);
     cluster.cut_off(nodes[1]);
-    eventually("the node sees no leader", || async {
+    // The peers time out one after the other, and the node counts as isolated only after the second.
+    eventually("only Kafka clients to be given a leader", || async {
         leaderless(&native_topics(&isolated).await) == ["orders-0"]
+            && isolated.all_topics()[0].partitions[0].leader == Some(nodes[0])
     })
     .await;
-    assert_eq!(
-        isolated.all_topics()[0].partitions[0].leader,
-        Some(nodes[0])
-    );
     cluster.heal();
     cluster.stop().await;
 }
