@@ -327,7 +327,7 @@ impl<H: Handler> Site<H> {
             }
             Ok(Some(Answer::Document(document))) => document.into_response(),
             Ok(Some(Answer::Asset(name))) => self.assets.page(name, &path, &*self.vfs),
-            Ok(Some(Answer::Events(events))) => event_stream(events.into()),
+            Ok(Some(Answer::Events(events))) => self.events(events.into(), place),
             Ok(Some(Answer::Watch(events))) => self.watch(events, place),
         };
         protect(&mut response);
@@ -344,6 +344,16 @@ impl<H: Handler> Site<H> {
         limit.is_some_and(|limit| self.descriptors.used() >= limit)
     }
 
+    /// Moves a connection to the descriptors of clients, because a stream could keep those of probes for hours.
+    fn events(&self, mut events: EventStream, place: &ConnectionSlots) -> Response<Body> {
+        let descriptor = self.descriptors.take(ClientPriority::Application);
+        match (descriptor, place.permit.lock()) {
+            (Some(descriptor), Ok(mut permit)) => permit.1 = descriptor,
+            _ => events = refused_stream("connections"),
+        }
+        event_stream(events)
+    }
+
     /// Moves a connection from the limit of ordinary connections to the limit of watches.
     fn watch(&self, mut events: EventStream, place: &ConnectionSlots) -> Response<Body> {
         match (
@@ -352,11 +362,7 @@ impl<H: Handler> Site<H> {
             place.permit.lock(),
         ) {
             (Ok(watch), Some(descriptor), Ok(mut permit)) => *permit = (Some(watch), descriptor),
-            _ => {
-                let reason = "the server has reached its limit of watches; try again later";
-                let end = serde_json::json!({ "code": "busy", "reason": reason });
-                events = EventStream::new(futures::stream::iter([Event::json("end", &end)]));
-            }
+            _ => events = refused_stream("watches"),
         }
         let mut response = event_stream(events);
         let close = HeaderValue::from_static("close");
@@ -399,6 +405,12 @@ impl<H: Handler> Site<H> {
             Document::error(StatusCode::GATEWAY_TIMEOUT, "timed_out", error)
         })
     }
+}
+
+fn refused_stream(limit: &str) -> EventStream {
+    let reason = format!("the server has reached its limit of {limit}; try again later");
+    let end = serde_json::json!({ "code": "busy", "reason": reason });
+    EventStream::new(futures::stream::iter([Event::json("end", &end)]))
 }
 
 fn event_stream(events: EventStream) -> Response<Body> {

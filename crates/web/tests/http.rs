@@ -235,15 +235,16 @@ async fn a_full_node_keeps_no_api_connection_alive() {
 }
 
 #[tokio::test]
-async fn a_watch_is_refused_while_other_clients_hold_all_descriptors() {
+async fn streams_are_refused_while_other_clients_hold_all_descriptors() {
     let (env, descriptors) = (Env::real().unwrap(), ClientDescriptors::new(1));
     let other = descriptors.take(ClientPriority::Application).unwrap();
     let server = serve_sharing(&env, descriptors).await;
-    let watch = async || {
-        let (_, body) = ask(&server, &env, "GET /api/watch HTTP/1.1", b"").await;
+    let stream = async |name| {
+        let (_, body) = ask(&server, &env, &format!("GET /api/{name} HTTP/1.1"), b"").await;
         String::from_utf8(body).unwrap()
     };
-    assert!(watch().await.contains("limit of watches"));
+    assert!(stream("watch").await.contains("limit of watches"));
+    assert!(stream("events").await.contains("limit of connections"));
     drop(other);
-    assert!(watch().await.contains("event: count"));
+    assert!(stream("watch").await.contains("event: count"));
 }
