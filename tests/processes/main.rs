@@ -42,6 +42,7 @@ mod no_loss;
 mod nodes;
 mod process;
 mod signal;
+mod slow_disks;
 mod slow_readers;
 mod tables;
 mod tls;

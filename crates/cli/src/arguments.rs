@@ -62,7 +62,7 @@ pub(crate) struct ConnectArgs {
     /// Authenticate as the local administrator of the node that runs on this machine with this data directory
     #[arg(long, value_name = "DIR")]
     pub(crate) local: Option<PathBuf>,
-    /// How long to wait for the cluster [default: 10s for queries, 30s for changes]
+    /// How long to wait for the cluster [default: 10s for queries, 30s for changes and consume]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
 }

@@ -45,8 +45,14 @@ impl Plan {
         topic: &str,
         range: ReadRange,
     ) -> Result<(), Error> {
-        let admin = connection.admin().select_partitions(&args.partition);
+        let mut admin = connection.admin().select_partitions(&args.partition);
         let info = admin.describe_topic(topic).await?;
+        // A lookup waits for the replicas' disks, as a change does. A missing leader is reported sooner.
+        if info.partitions.iter().all(|one| one.leader.is_some()) {
+            admin = connection
+                .working_admin()
+                .select_partitions(&args.partition);
+        }
         // The high watermarks are read first, so that new records are not mistaken for an open transaction.
         let watermarks = match range.until {
             Some(_) => find_group_offsets(&admin, topic, LogPosition::End).await?,

@@ -1,0 +1,37 @@
+//! Commands work with their default timeouts while every disk takes seconds for a write.
+
+use std::time::Duration;
+
+use floe_client::{ChaosFault, ChaosRequest, Record};
+
+use crate::cluster::Cluster;
+use crate::process::stdout;
+use crate::transactions::{TOPICS, with_topics};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consume_waits_for_a_leader_whose_replicas_have_slow_disks() {
+    let cluster = Cluster::up_breakable(3);
+    let client = with_topics(&cluster).await;
+    let producer = client.producer(TOPICS[0]).build().await.unwrap();
+    producer.send(Record::new("first")).await.unwrap();
+    for addr in cluster.servers().split(',') {
+        let slow = ChaosRequest::Inject {
+            fault: ChaosFault::DiskSlow { delay_ms: 3000 },
+            length_ms: 120_000,
+        };
+        client.admin().chaos(addr, slow).await.unwrap();
+    }
+    // A lookup waits behind these appends, each of which takes several disk operations.
+    let large = || Record::new(vec![b'x'; 500_000]);
+    producer.send(large()).await.unwrap();
+    let load = tokio::spawn(async move {
+        loop {
+            drop(producer.enqueue(large()).await.unwrap());
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    });
+    let output = cluster.floe(&["consume", TOPICS[0], "--offset", "start", "-n", "1"]);
+    load.abort();
+    assert!(load.await.unwrap_err().is_cancelled());
+    assert_eq!(stdout(&output), "first\n", "{output:?}");
+}
