@@ -80,14 +80,20 @@ impl Journal {
         };
         DiskWork {
             journal: counters.journal_time.read(now),
-            journal_bytes: counters.journal_bytes_written.load(Relaxed)
-                + counters.bytes_written_through.load(Relaxed),
+            journal_bytes: self.written_bytes(),
             queued_bytes: node.queue.bytes(),
             slow_read_bytes: counters.slow_read_bytes.load(Relaxed),
             background: counters.background_time.read(now),
             background_bytes: counters.segment_bytes(),
             is_behind,
         }
+    }
+
+    /// Reads only [`DiskWork::journal_bytes`], which takes no lock.
+    #[must_use]
+    pub fn written_bytes(&self) -> u64 {
+        let counters = &self.node().counters;
+        counters.journal_bytes_written.load(Relaxed) + counters.bytes_written_through.load(Relaxed)
     }
 
     /// Makes an idle journal write one empty bundle, so that [`disk_work`](Self::disk_work) shows the current latency.

@@ -8,14 +8,22 @@
 //!   partition cannot take all of the memory, and others are not held up.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use floe_env::Clock;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
+
+use super::produce_window::{Admitted, JournalProgress, Window};
+
+/// Reads the current progress of the node's journal.
+pub(crate) type ProgressReader = Arc<dyn Fn() -> JournalProgress + Send + Sync>;
 
 /// The produce requests of one connection that are in the node's memory.
 #[derive(Debug, Default)]
 pub struct ProducerAccount {
-    held_bytes: AtomicUsize,
+    window: Mutex<Window>,
     released: Notify,
     resends_in_order: AtomicBool,
 }
@@ -30,15 +38,14 @@ pub(crate) struct ProduceMemory {
 
 struct Charge {
     account: Arc<ProducerAccount>,
-    size_bytes: usize,
+    request: Admitted,
+    progress: ProgressReader,
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        let account = &self.account;
-        account
-            .held_bytes
-            .fetch_sub(self.size_bytes, Ordering::AcqRel);
+        let (account, now) = (&self.account, (self.progress)());
+        account.window.lock().complete(&self.request, now);
         account.released.notify_one();
     }
 }
@@ -56,10 +63,32 @@ impl ProducerAccount {
         self.resends_in_order.store(in_order, Ordering::Relaxed);
     }
 
+    fn window(&self) -> Window {
+        *self.window.lock()
+    }
+
+    /// Waits until the connection's window allows another request, but at most for `limit`.
+    pub(crate) async fn wait_for_window(&self, clock: &dyn Clock, limit: Duration) {
+        let window = self.window();
+        if !window.is_full() && window.resume_at.is_zero() {
+            return;
+        }
+        let opening = async {
+            while self.window().is_full() {
+                self.released.notified().await;
+            }
+            if let Some(pause) = self.window().resume_at.checked_sub(clock.now()) {
+                tokio::time::sleep(pause).await;
+            }
+        };
+        // The window only orders connections. It must not fail a request, or let a stuck partition block the others.
+        drop(Box::pin(tokio::time::timeout(limit, opening)).await);
+    }
+
     /// Waits until the produce requests of this connection hold at most as much memory as is still free for other
     /// connections.
     pub(crate) async fn wait_for_own_requests(&self, free_bytes: impl Fn() -> usize) {
-        while self.held_bytes.load(Ordering::Acquire) > free_bytes() {
+        while self.window().held_bytes > free_bytes() {
             self.released.notified().await;
         }
     }
@@ -69,13 +98,16 @@ impl ProducerAccount {
         self: &Arc<Self>,
         permit: OwnedSemaphorePermit,
         size_bytes: usize,
+        progress: ProgressReader,
     ) -> ProduceMemory {
-        self.held_bytes.fetch_add(size_bytes, Ordering::AcqRel);
+        let now = progress();
+        let request = self.window.lock().admit(size_bytes, now);
         ProduceMemory {
             _permit: permit,
             charge: Charge {
                 account: Arc::clone(self),
-                size_bytes,
+                request,
+                progress,
             },
         }
     }
@@ -88,13 +120,33 @@ mod tests {
 
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn a_window_delays_a_request_until_it_opens_but_never_beyond_the_limit() {
+        let (clock, limit) = (floe_env::SimClock::new(0), Duration::from_secs(3));
+        let account = Arc::new(ProducerAccount::default());
+        let waited = async || {
+            let begun = clock.now();
+            account.wait_for_window(&clock, limit).await;
+            clock.now() - begun
+        };
+        let permit = Arc::new(Semaphore::new(1)).try_acquire_owned();
+        let stuck =
+            permit.map(|it| account.charge(it, 8 << 20, Arc::new(JournalProgress::default)));
+        assert_eq!(waited().await, limit);
+        drop(stuck);
+        assert_eq!(waited().await, Duration::ZERO);
+        account.window.lock().resume_at = clock.now() + limit / 3;
+        assert_eq!(waited().await, limit / 3);
+    }
+
     #[tokio::test]
     async fn a_connection_whose_requests_are_stuck_leaves_memory_to_others() {
         let budget = Arc::new(Semaphore::new(64));
         let free_bytes = || budget.available_permits();
         let take = |account: &Arc<ProducerAccount>| {
             account.wait_for_own_requests(free_bytes).now_or_never()?;
-            Some(account.charge(Arc::clone(&budget).try_acquire_owned().ok()?, 1))
+            let permit = Arc::clone(&budget).try_acquire_owned().ok()?;
+            Some(account.charge(permit, 1, Arc::new(JournalProgress::default)))
         };
         let [stuck, other] = [(); 2].map(|()| Arc::new(ProducerAccount::default()));
         let mut held: Vec<_> = std::iter::from_fn(|| take(&stuck)).collect();

@@ -48,3 +48,41 @@ async fn requests_beyond_the_memory_of_a_slow_node_wait_and_keep_their_order() {
     join_all([0, 1, 2].map(&flood)).await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_producer_does_not_wait_for_the_whole_backlog_of_a_large_one() {
+    const REQUESTS: usize = 32;
+    const ANSWERED: usize = 8;
+    let cluster = Cluster::start(1).await;
+    let key = key_of(&create_topic(&cluster.broker(1), "orders", 1).await, 0);
+    let small = batch(&["x"], None);
+    cluster.produce(key, &small).await;
+    let client = cluster.connect(NodeId(1)).await;
+    let request = Produce {
+        acks: Acks::Quorum,
+        timeout_ms: 30_000,
+        parts: vec![ProducePart {
+            key,
+            batches: vec![batch(&[&"x".repeat(1_000_000)], None).into()],
+        }],
+    };
+    cluster.slow_disks(Duration::from_millis(100));
+    let produce = |request| {
+        client.call(PATIENCE, |api, context| async move {
+            api.produce(context, request).await
+        })
+    };
+    let requests = std::iter::repeat_n(request, REQUESTS);
+    let mut replies = requests.map(produce).collect::<FuturesOrdered<_>>();
+    replies.by_ref().take(ANSWERED).count().await;
+    cluster.produce(key, &small).await;
+    cluster.heal();
+    let last = replies.collect::<Vec<_>>().await.pop().unwrap();
+    let receipt = last.unwrap().unwrap().remove(0).outcome.unwrap();
+    assert_eq!(
+        receipt.base_offsets,
+        [Offset(REQUESTS as i64 + 1)],
+        "both small records precede the last large one"
+    );
+    cluster.stop().await;
+}

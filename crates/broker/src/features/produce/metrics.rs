@@ -30,7 +30,7 @@ impl Counters {
         );
         to.register_with_unit(
             "throttled",
-            "Time that produce requests spent waiting for memory",
+            "Time that produce requests spent waiting for memory or for their share of the disks",
             Unit::Seconds,
             self.throttled.clone(),
         );

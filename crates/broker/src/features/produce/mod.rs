@@ -1,6 +1,6 @@
 //! Serves Produce: validates record batches, appends them to their partitions and returns their offsets.
 //!
-//! A request first waits until it fits into the node's memory budget (`admit_produce`). Then
+//! A request first waits until it fits into its connection's window and the node's memory budget (`admit_produce`). Then
 //! `produce` queues its batches and returns a future for the result.
 //!
 //! Invariant: there is no await between admission and the queue of each partition, so the requests of one
@@ -32,13 +32,18 @@ use crate::core::{Core, Feature};
 use crate::error::{Error, timed_out};
 use crate::features::transactions::Transactions;
 use crate::partition::{
-    BatchIdentity, NewBatch, Partition, PendingAppend, ProduceMemory, ProducerAccount, Verifier,
+    BatchIdentity, JournalProgress, NewBatch, Partition, PendingAppend, ProduceMemory,
+    ProducerAccount, ProgressReader, Verifier,
 };
 use crate::report::budget::BudgetUsage;
 use crate::report::gauges::Scrape;
 
 /// The upper limit on a request's timeout.
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
+/// A request waits for its connection's window for at most this part of its timeout, and at most `WINDOW_WAIT_MAX`. The
+/// timeouts of the requests behind it run meanwhile.
+const WINDOW_WAIT_DIVISOR: u32 = 10;
+const WINDOW_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The offset that is reported when the real one is not known, as with acks=0.
 const NO_OFFSET: Offset = Offset(-1);
 
@@ -51,6 +56,7 @@ pub(crate) struct Producing {
     budget: ByteBudget,
     /// If the node's memory is bounded, limits the native requests that are being read or are waiting for `budget` too.
     frames: Option<FrameBudget>,
+    progress: ProgressReader,
     pub(crate) metrics: Counters,
 }
 
@@ -64,6 +70,7 @@ impl Producing {
             transactions: Arc::clone(transactions),
             budget: ByteBudget::new(config.produce_bytes_max),
             frames: config.memory.total_bytes().map(|_| frames()),
+            progress: progress_reader(core),
             metrics: Counters::default(),
         })
     }
@@ -174,13 +181,22 @@ impl Producing {
         let budget = &self.budget;
         let free_bytes =
             || (budget.bytes_max() - budget.bytes_in_use()).min(free_elsewhere_bytes());
+        // Producers with acks=0 often send no timeout, but back pressure must slow them down too.
+        let limit = match timeout_ms {
+            0 => TIMEOUT_MAX,
+            _ => timeout_of(timeout_ms),
+        };
+        let window_limit = WINDOW_WAIT_MAX.min(limit / WINDOW_WAIT_DIVISOR);
         let taking = async {
+            account
+                .wait_for_window(&*self.core.env.clock, window_limit)
+                .await;
             account.wait_for_own_requests(free_bytes).await;
             let permit = match budget.take(size_bytes) {
                 Some(permit) => permit,
                 None => Box::pin(budget.wait(size_bytes)).await,
             };
-            account.charge(permit, size_bytes)
+            account.charge(permit, size_bytes, Arc::clone(&self.progress))
         };
         let mut taking = std::pin::pin!(taking);
         if let Some(memory) = taking.as_mut().now_or_never() {
@@ -189,11 +205,6 @@ impl Producing {
                 waited: Duration::ZERO,
             };
         }
-        // Producers with acks=0 often send no timeout, but back pressure must slow them down too.
-        let limit = match timeout_ms {
-            0 => TIMEOUT_MAX,
-            _ => timeout_of(timeout_ms),
-        };
         let begun = self.core.env.clock.now();
         let memory = Box::pin(tokio::time::timeout(limit, taking)).await;
         let waited = self.core.env.clock.now().saturating_sub(begun);
@@ -386,6 +397,18 @@ impl Producing {
             }
         }
     }
+}
+
+fn progress_reader(core: &Arc<Core>) -> ProgressReader {
+    // Queued batches hold the reader, and `Core` owns their partitions.
+    let core = Arc::downgrade(core);
+    Arc::new(move || {
+        let progress = core.upgrade().map(|core| JournalProgress {
+            at: core.env.clock.now(),
+            written_bytes: core.journal.written_bytes(),
+        });
+        progress.unwrap_or_default()
+    })
 }
 
 fn timeout_of(timeout_ms: u32) -> Duration {

@@ -16,7 +16,7 @@ const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
 fn permit() -> Arc<ProduceMemory> {
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-    Arc::new(Arc::<ProducerAccount>::default().charge(permit, 1))
+    Arc::new(Arc::<ProducerAccount>::default().charge(permit, 1, Arc::new(Default::default)))
 }
 
 fn new_batch(records: i32, sequence: Option<i32>) -> NewBatch {

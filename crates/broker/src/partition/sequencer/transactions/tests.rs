@@ -61,7 +61,7 @@ impl Leader {
             identity: BatchIdentity::of(&batch.header()),
             batch,
             acks: Acks::Quorum,
-            admitted: Arc::new(self.client.charge(permit, 1)),
+            admitted: Arc::new(self.client.charge(permit, 1, Arc::new(Default::default))),
         };
         self.sequencer
             .append_checked(new, verification, &self.state, self.now)

@@ -1,0 +1,184 @@
+//! The congestion window of a connection's produce requests, which shares saturated disks equally (ADR 45).
+//!
+//! The queues of partitions, links and journals serve requests in order, so a connection's rate is its bytes in flight
+//! divided by the common latency. In each round trip, a window is divided by the congestion and grows by a constant.
+//! All windows thus approach the same size, also on different nodes, and the queues stay short.
+//!
+//! Invariants:
+//! - Latency alone is no congestion. The journal must also have written enough meanwhile to keep its disk busy.
+//! - A window loses at most half of its used size in a round trip, so a single delay causes no pause.
+
+use std::time::Duration;
+
+/// The queues may hold this much work.
+const QUEUE_TIME: Duration = Duration::from_millis(250);
+/// They may always hold a full write of the journal, and `QUEUE_REQUESTS` requests.
+const QUEUE_BYTES: usize = 4 << 20;
+const QUEUE_REQUESTS: usize = 4;
+/// What a window gains in each round trip.
+const GROWTH_BYTES: f64 = 131_072.0;
+/// The limits on the divisor of one round trip.
+const CONGESTION_MIN: f64 = 1.0 / 64.0;
+const CONGESTION_MAX: f64 = 2.0;
+
+/// How much the node's journal had written at some time.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct JournalProgress {
+    pub(crate) at: Duration,
+    pub(crate) written_bytes: u64,
+}
+
+/// The requests of one connection that are in flight, and how many more it may start.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Window {
+    pub(super) held_bytes: usize,
+    size_bytes: usize,
+    /// A request that exceeds the window is followed by a pause until this time.
+    pub(super) resume_at: Duration,
+}
+
+/// A request in flight, with the state at its admission.
+pub(super) struct Admitted {
+    size_bytes: usize,
+    window: Window,
+    progress: JournalProgress,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self {
+            held_bytes: 0,
+            size_bytes: QUEUE_BYTES,
+            resume_at: Duration::ZERO,
+        }
+    }
+}
+
+impl Window {
+    pub(super) fn is_full(&self) -> bool {
+        self.held_bytes >= self.size_bytes
+    }
+
+    pub(super) fn admit(&mut self, size_bytes: usize, progress: JournalProgress) -> Admitted {
+        self.held_bytes += size_bytes;
+        Admitted {
+            size_bytes,
+            window: *self,
+            progress,
+        }
+    }
+
+    pub(super) fn complete(&mut self, request: &Admitted, now: JournalProgress) {
+        let (before, then) = (request.window, request.progress);
+        let latency = now.at.saturating_sub(then.at);
+        let queued_bytes = now.written_bytes.saturating_sub(then.written_bytes);
+        let allowed_bytes = QUEUE_BYTES.max(QUEUE_REQUESTS * request.size_bytes);
+        let congestion = (queued_bytes as f64 / allowed_bytes as f64)
+            .min(latency.div_duration_f64(QUEUE_TIME))
+            .clamp(CONGESTION_MIN, CONGESTION_MAX);
+        let is_congested = congestion > 1.0;
+        // This covers the requests before and after the completed one. An unused window must not grow without bound.
+        let used_bytes = (before.held_bytes + self.held_bytes) as f64;
+        let limit_bytes = match is_congested {
+            true => used_bytes / congestion,
+            false => used_bytes.max(QUEUE_BYTES as f64),
+        };
+        let size_bytes = (before.size_bytes as f64 / congestion).min(limit_bytes) + GROWTH_BYTES;
+        let excess = request.size_bytes as f64 / size_bytes - 1.0;
+        self.resume_at = match is_congested && excess > 0.0 {
+            true => now.at + latency.mul_f64(excess),
+            false => Duration::ZERO,
+        };
+        self.size_bytes = size_bytes as usize;
+        self.held_bytes -= request.size_bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const TICK: Duration = Duration::from_millis(1);
+    const WARM_UP: Duration = Duration::from_secs(30);
+    const MEASURED: Duration = Duration::from_secs(60);
+
+    /// The rates in MB/s of connections that share one disk. A load is a request size and a number of requests in flight.
+    fn rates(disk_mb_per_s: f64, sync: Duration, loads: &[(usize, usize)]) -> Vec<f64> {
+        let mut windows = vec![Window::default(); loads.len()];
+        let mut rates = vec![0.0; loads.len()];
+        let (mut queue, mut writing) = (VecDeque::new(), Vec::<(usize, Admitted)>::new());
+        let (mut now, mut done) = (JournalProgress::default(), JournalProgress::default());
+        while now.at < WARM_UP + MEASURED {
+            now.at += TICK;
+            for (index, (window, &(bytes, count))) in windows.iter_mut().zip(loads).enumerate() {
+                let wants_more = window.held_bytes < bytes * count;
+                if wants_more && !window.is_full() && window.resume_at <= now.at {
+                    queue.push_back((index, window.admit(bytes, now)));
+                }
+            }
+            if now.at < done.at {
+                continue;
+            }
+            now.written_bytes = done.written_bytes;
+            for (index, request) in writing.drain(..) {
+                windows[index].complete(&request, now);
+                if now.at > WARM_UP {
+                    rates[index] += request.size_bytes as f64 / 1e6 / MEASURED.as_secs_f64();
+                }
+            }
+            let mut bytes = 0;
+            while bytes < QUEUE_BYTES
+                && let Some(next) = queue.pop_front()
+            {
+                bytes += next.1.size_bytes;
+                writing.push(next);
+            }
+            done.written_bytes += bytes as u64;
+            done.at = now.at + sync + Duration::from_secs_f64(bytes as f64 / 1e6 / disk_mb_per_s);
+        }
+        rates
+    }
+
+    #[test]
+    fn connections_get_similar_shares_whatever_they_keep_in_flight() {
+        let loads = [(MIB, 32), (MIB, 1), (100_000, 64), (100_000, 5)];
+        for (disk, copies) in [(10.0, 3), (30.0, 6), (30.0, 20)] {
+            let rates = rates(disk, TICK, &loads.repeat(copies));
+            let share = disk / rates.len() as f64;
+            let similar = share * 0.6..share * 1.6;
+            assert!(rates.iter().all(|it| similar.contains(it)), "{rates:.2?}");
+            assert!(rates.iter().sum::<f64>() > disk * 0.95, "{rates:.2?}");
+        }
+    }
+
+    #[test]
+    fn the_disk_stays_busy_with_any_size_and_number_of_requests() {
+        for bytes in [100_000, MIB, 16 * MIB] {
+            for connections in [1, 2, 5, 12] {
+                let rates = rates(30.0, TICK, &vec![(bytes, 64); connections]);
+                assert!(rates.iter().sum::<f64>() > 28.0, "{bytes}: {rates:.2?}");
+            }
+        }
+    }
+
+    #[test]
+    fn latency_alone_does_not_close_a_window() {
+        let rates = rates(1000.0, Duration::from_secs(1), &[(100_000, 320)]);
+        assert!(rates[0] > 2.0, "{rates:.2?}");
+    }
+
+    #[test]
+    fn one_long_delay_causes_no_pause() {
+        let mut window = Window::default();
+        let request = window.admit(MIB, JournalProgress::default());
+        let late = JournalProgress {
+            at: Duration::from_secs(7 * 86_400),
+            written_bytes: 1 << 40,
+        };
+        window.complete(&request, late);
+        assert!(!window.is_full() && window.resume_at <= late.at);
+    }
+}
