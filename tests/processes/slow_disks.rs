@@ -21,7 +21,7 @@ async fn consume_waits_for_a_leader_whose_replicas_have_slow_disks() {
         };
         client.admin().chaos(addr, slow).await.unwrap();
     }
-    // A lookup waits behind these appends, each of which takes several disk operations.
+    // A lookup waits behind these appends.
     let large = || Record::new(vec![b'x'; 500_000]);
     producer.send(large()).await.unwrap();
     let load = tokio::spawn(async move {

@@ -21,6 +21,9 @@ const WINDOW: Duration = Duration::from_millis(500);
 const SATURATED_ROUND: Duration = Duration::from_millis(20);
 /// On a saturated disk, the threshold for writing through is divided by this.
 const SATURATED_DIVISOR: u64 = 8;
+/// A bundle that takes this much longer than `SLOW_DISK_BYTES_PER_S` explains shows that operations are the limit, not bytes.
+const SLOW_OPERATION: Duration = Duration::from_millis(500);
+const SLOW_DISK_BYTES_PER_S: f64 = 2e6;
 /// The share of its time from which the writer counts as busy.
 const BUSY_SHARE: f64 = 0.5;
 
@@ -32,6 +35,7 @@ pub(crate) struct Pace {
     resume_at: Duration,
     busy_share: f64,
     round: Duration,
+    has_slow_operations: bool,
     /// The size of the round's bundle, and when its write began.
     bundle: Option<(u64, Duration)>,
 }
@@ -54,6 +58,7 @@ impl Pace {
         };
         self.ended_at = node.clock.now();
         let took = self.ended_at.saturating_sub(began_at);
+        self.has_slow_operations = is_slow_operation(size_bytes, took);
         let round = self.ended_at.saturating_sub(self.began_at);
         self.busy_share += (1.0 - self.busy_share) * weight(round);
         self.round = (self.round * 7 + round) / 8;
@@ -73,11 +78,19 @@ impl Pace {
 
     /// The bytes that a partition needs in this round to be written through.
     pub(crate) fn write_through_bytes(&self, node: &Node) -> u64 {
+        // Writing through takes up to five operations in sequence, and a bundle only one.
+        if self.has_slow_operations {
+            return u64::MAX;
+        }
         match self.round >= SATURATED_ROUND {
             true => node.config.write_through_bytes / SATURATED_DIVISOR,
             false => node.config.write_through_bytes,
         }
     }
+}
+
+fn is_slow_operation(size_bytes: u64, took: Duration) -> bool {
+    took.saturating_sub(SLOW_OPERATION).as_secs_f64() > size_bytes as f64 / SLOW_DISK_BYTES_PER_S
 }
 
 fn weight(span: Duration) -> f64 {
@@ -103,6 +116,13 @@ fn pause(took: Duration, pressure: f64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_operation_is_slow_only_if_its_size_does_not_explain_its_time() {
+        let ms = Duration::from_millis;
+        assert!(is_slow_operation(4 << 10, ms(1000)) && is_slow_operation(4 << 20, ms(3000)));
+        assert!(!is_slow_operation(4 << 10, ms(400)) && !is_slow_operation(4 << 20, ms(1000)));
+    }
 
     #[test]
     fn the_pause_grows_with_the_pressure_and_is_bounded() {
