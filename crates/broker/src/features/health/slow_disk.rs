@@ -26,6 +26,10 @@ const SLOW_SAMPLES: u32 = 3;
 const BUSY_SLOW_SAMPLES: u32 = 30;
 const BUSY_BYTES: u64 = 2 << 20;
 const BUSY_WRITE_MAX: Duration = Duration::from_secs(1);
+/// A disk is also busy for `SHARED_LOAD_SAMPLES` after a sample in which it had recently written `SHARED_LOAD_MIB`, and commits
+/// were slow too. Commits need no local write, so the followers are saturated as well.
+const SHARED_LOAD_MIB: f64 = 4.0;
+const SHARED_LOAD_SAMPLES: u32 = 10;
 /// Consumers explain slow writes if they have recently waited for this much from the disk, and the journal keeps up.
 const READING_MIB: f64 = 4.0;
 const READING_QUEUED_BYTES_MAX: u64 = 16 << 20;
@@ -52,6 +56,7 @@ pub(super) async fn run(core: Arc<Core>) {
         let mut own = meter.sample(core.journal.disk_work());
         let mut others = recent_peer_speeds(&core);
         let followers = speed_of_followers(&core, &mut commits);
+        meter.note_followers(followers);
         others.extend(followers.filter(|_| core.raft.stalled_peers().is_empty()));
         own.is_slow = verdict.sample(&own, meter.comparable(&others), meter.is_busy);
         let before = std::mem::replace(&mut *core.health.disk_speed.lock(), own);
@@ -112,6 +117,9 @@ struct Meter {
     background_mib: f64,
     /// The size of recent reads that waited for the disk, as a decaying sum.
     read_mib: f64,
+    /// The same for journal writes.
+    journal_mib: f64,
+    shared_load_samples_left: u32,
     /// Whether the disk was busy in the last sample.
     is_busy: bool,
 }
@@ -124,8 +132,20 @@ impl Meter {
             background_s: 0.0,
             background_mib: 0.0,
             read_mib: 0.0,
+            journal_mib: 0.0,
+            shared_load_samples_left: 0,
             is_busy: false,
         }
+    }
+
+    /// Completes a sample with the speed of the followers, if anything was committed.
+    fn note_followers(&mut self, followers: Option<DiskSpeed>) {
+        let is_loaded = self.journal_mib + self.background_mib >= SHARED_LOAD_MIB;
+        self.shared_load_samples_left = match followers {
+            Some(speed) if is_loaded && has_slow_writes(&speed) => SHARED_LOAD_SAMPLES,
+            Some(_) | None => self.shared_load_samples_left.saturating_sub(1),
+        };
+        self.is_busy |= self.shared_load_samples_left > 0;
     }
 
     /// The disks that this one is compared with: none while reads saturate it, because they would follow the leaderships.
@@ -148,7 +168,9 @@ impl Meter {
         let running = Some(now.journal.running_for).filter(|time| !time.is_zero());
         let running = running.and(running.max(self.mean));
         let running = running.filter(|&time| time >= SLOW_WRITE);
-        self.is_busy = now.journal_bytes - before.journal_bytes >= BUSY_BYTES
+        let journal_bytes = now.journal_bytes - before.journal_bytes;
+        self.journal_mib = self.journal_mib * DECAY + journal_bytes as f64 / MIB;
+        self.is_busy = journal_bytes >= BUSY_BYTES
             && mean.max(running) < Some(BUSY_WRITE_MAX)
             && !now.is_behind;
         let busy = |work: WorkTime| work.completed_time + work.running_for;
@@ -337,7 +359,7 @@ mod tests {
 
     #[test]
     fn a_busy_disk_is_slow_only_if_it_stays_slower_for_longer_than_a_checkpoint() {
-        let slow_after = |latency_ms, bytes_per_sample| {
+        let slow_after = |latency_ms, bytes_per_sample, commit_ms| {
             let mut work = DiskWork::default();
             let (mut meter, mut verdict) = (Meter::new(work), verdict());
             (1..100).find(|_| {
@@ -345,12 +367,19 @@ mod tests {
                 work.journal.completed_time += Duration::from_millis(latency_ms);
                 work.journal_bytes += bytes_per_sample;
                 let own = meter.sample(work);
+                meter.note_followers(Some(writes(commit_ms)));
                 verdict.sample(&own, &[writes(30)], meter.is_busy)
             })
         };
-        assert_eq!(slow_after(300, 4 << 20), Some(30));
-        assert_eq!(slow_after(300, 4 << 10), Some(3));
-        assert_eq!(slow_after(1000, 4 << 20), Some(3));
+        assert_eq!(slow_after(300, 4 << 20, 30), Some(30));
+        assert_eq!(slow_after(300, 4 << 10, 30), Some(3));
+        assert_eq!(slow_after(1000, 4 << 20, 30), Some(3));
+        assert_eq!(
+            slow_after(1000, 4 << 20, 500),
+            Some(30),
+            "so are the followers"
+        );
+        assert_eq!(slow_after(1000, 4 << 10, 500), Some(3), "without load");
     }
 
     #[test]
