@@ -17,6 +17,11 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::produce_window::{Admitted, JournalProgress, Window};
 
+/// A request waits for its connection's window for at most this part of its timeout.
+const WINDOW_WAIT_DIVISOR: u32 = 3;
+/// A pause is shorter, because the pauses of pipelined requests add up while their timeouts run.
+const PAUSE_DIVISOR: u32 = 10;
+
 /// Reads the current progress of the node's journal.
 pub(crate) type ProgressReader = Arc<dyn Fn() -> JournalProgress + Send + Sync>;
 
@@ -67,8 +72,8 @@ impl ProducerAccount {
         *self.window.lock()
     }
 
-    /// Waits until the connection's window allows another request, but at most for `limit`.
-    pub(crate) async fn wait_for_window(&self, clock: &dyn Clock, limit: Duration) {
+    /// Waits until the connection's window allows another request, but only for a part of its `timeout`.
+    pub(crate) async fn wait_for_window(&self, clock: &dyn Clock, timeout: Duration) {
         let window = self.window();
         if !window.is_full() && window.resume_at.is_zero() {
             return;
@@ -78,11 +83,11 @@ impl ProducerAccount {
                 self.released.notified().await;
             }
             if let Some(pause) = self.window().resume_at.checked_sub(clock.now()) {
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(pause.min(timeout / PAUSE_DIVISOR)).await;
             }
         };
         // The window only orders connections. It must not fail a request, or let a stuck partition block the others.
-        drop(Box::pin(tokio::time::timeout(limit, opening)).await);
+        drop(Box::pin(tokio::time::timeout(timeout / WINDOW_WAIT_DIVISOR, opening)).await);
     }
 
     /// Waits until the produce requests of this connection hold at most as much memory as is still free for other
@@ -121,22 +126,24 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_window_delays_a_request_until_it_opens_but_never_beyond_the_limit() {
-        let (clock, limit) = (floe_env::SimClock::new(0), Duration::from_secs(3));
+    async fn a_window_delays_a_request_until_it_opens_but_only_for_a_part_of_its_timeout() {
+        let (clock, second) = (floe_env::SimClock::new(0), Duration::from_secs(1));
         let account = Arc::new(ProducerAccount::default());
         let waited = async || {
             let begun = clock.now();
-            account.wait_for_window(&clock, limit).await;
+            account.wait_for_window(&clock, 30 * second).await;
             clock.now() - begun
         };
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned();
         let stuck =
             permit.map(|it| account.charge(it, 8 << 20, Arc::new(JournalProgress::default)));
-        assert_eq!(waited().await, limit);
+        assert_eq!(waited().await, 10 * second);
         drop(stuck);
         assert_eq!(waited().await, Duration::ZERO);
-        account.window.lock().resume_at = clock.now() + limit / 3;
-        assert_eq!(waited().await, limit / 3);
+        for (pause_s, expected_s) in [(1, 1), (8, 3)] {
+            account.window.lock().resume_at = clock.now() + pause_s * second;
+            assert_eq!(waited().await, expected_s * second);
+        }
     }
 
     #[tokio::test]

@@ -6,17 +6,21 @@
 //!
 //! Invariants:
 //! - Latency alone is no congestion. The journal must also have written enough meanwhile to keep its disk busy.
-//! - A window loses at most half of its used size in a round trip, so a single delay causes no pause.
+//! - A window loses at most half of its used size in a round trip, and a single delay causes no pause.
 
 use std::time::Duration;
 
 /// The queues may hold this much work.
 const QUEUE_TIME: Duration = Duration::from_millis(250);
-/// They may always hold a full write of the journal, and `QUEUE_REQUESTS` requests.
-const QUEUE_BYTES: usize = 4 << 20;
-const QUEUE_REQUESTS: usize = 4;
+/// They may always hold these bytes, and `QUEUE_REQUESTS` requests.
+const QUEUE_BYTES: usize = 2 << 20;
+const QUEUE_REQUESTS: usize = 2;
+/// The window of a new or quiet connection. It is small, because many connections can begin a burst together.
+const INITIAL_BYTES: usize = 768 << 10;
 /// What a window gains in each round trip.
 const GROWTH_BYTES: f64 = 131_072.0;
+/// Larger requests pause no longer, because a few of them would leave the disk idle.
+const PAUSED_BYTES_MAX: usize = 1 << 20;
 /// The limits on the divisor of one round trip.
 const CONGESTION_MIN: f64 = 1.0 / 64.0;
 const CONGESTION_MAX: f64 = 2.0;
@@ -33,6 +37,8 @@ pub(crate) struct JournalProgress {
 pub(super) struct Window {
     pub(super) held_bytes: usize,
     size_bytes: usize,
+    /// Whether the last completed request met congestion.
+    is_congested: bool,
     /// A request that exceeds the window is followed by a pause until this time.
     pub(super) resume_at: Duration,
 }
@@ -48,7 +54,8 @@ impl Default for Window {
     fn default() -> Self {
         Self {
             held_bytes: 0,
-            size_bytes: QUEUE_BYTES,
+            size_bytes: INITIAL_BYTES,
+            is_congested: false,
             resume_at: Duration::ZERO,
         }
     }
@@ -81,11 +88,12 @@ impl Window {
         let used_bytes = (before.held_bytes + self.held_bytes) as f64;
         let limit_bytes = match is_congested {
             true => used_bytes / congestion,
-            false => used_bytes.max(QUEUE_BYTES as f64),
+            false => (2.0 * used_bytes).max(INITIAL_BYTES as f64),
         };
         let size_bytes = (before.size_bytes as f64 / congestion).min(limit_bytes) + GROWTH_BYTES;
-        let excess = request.size_bytes as f64 / size_bytes - 1.0;
-        self.resume_at = match is_congested && excess > 0.0 {
+        let excess = request.size_bytes.min(PAUSED_BYTES_MAX) as f64 / size_bytes - 1.0;
+        let was_congested = std::mem::replace(&mut self.is_congested, is_congested);
+        self.resume_at = match was_congested && is_congested && excess > 0.0 {
             true => now.at + latency.mul_f64(excess),
             false => Duration::ZERO,
         };
@@ -130,7 +138,7 @@ mod tests {
                 }
             }
             let mut bytes = 0;
-            while bytes < QUEUE_BYTES
+            while bytes < 4 * MIB
                 && let Some(next) = queue.pop_front()
             {
                 bytes += next.1.size_bytes;
@@ -167,7 +175,7 @@ mod tests {
     #[test]
     fn latency_alone_does_not_close_a_window() {
         let rates = rates(1000.0, Duration::from_secs(1), &[(100_000, 320)]);
-        assert!(rates[0] > 2.0, "{rates:.2?}");
+        assert!(rates[0] > 1.0, "{rates:.2?}");
     }
 
     #[test]

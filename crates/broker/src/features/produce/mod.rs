@@ -40,10 +40,8 @@ use crate::report::gauges::Scrape;
 
 /// The upper limit on a request's timeout.
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
-/// A request waits for its connection's window for at most this part of its timeout, and at most `WINDOW_WAIT_MAX`. The
-/// timeouts of the requests behind it run meanwhile.
-const WINDOW_WAIT_DIVISOR: u32 = 10;
-const WINDOW_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Longer timeouts do not lengthen the wait for a connection's window.
+const WINDOW_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// The offset that is reported when the real one is not known, as with acks=0.
 const NO_OFFSET: Offset = Offset(-1);
 
@@ -186,10 +184,10 @@ impl Producing {
             0 => TIMEOUT_MAX,
             _ => timeout_of(timeout_ms),
         };
-        let window_limit = WINDOW_WAIT_MAX.min(limit / WINDOW_WAIT_DIVISOR);
+        let window_timeout = limit.min(WINDOW_TIMEOUT_MAX);
         let taking = async {
             account
-                .wait_for_window(&*self.core.env.clock, window_limit)
+                .wait_for_window(&*self.core.env.clock, window_timeout)
                 .await;
             account.wait_for_own_requests(free_bytes).await;
             let permit = match budget.take(size_bytes) {
