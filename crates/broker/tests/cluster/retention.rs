@@ -169,7 +169,8 @@ async fn what_is_too_old_goes_and_the_segment_of_a_young_record_stays() {
     cluster.broker(2).alter_topic(age).await.unwrap();
     let start = trimmed(&cluster, Offset(8), 3 * MIB).await;
     let (_, broker) = cluster.leader(key).await;
-    let kept = fetch(&broker, key, start, 0).await.unwrap();
+    // A second trim can still remove older records.
+    let kept = fetch(&broker, key, Offset(16), 0).await.unwrap();
     assert!(
         start <= Offset(16) && !kept.is_empty(),
         "the last segment stays"

@@ -15,19 +15,18 @@ use crate::retention::create;
 const FULL: NodeId = NodeId(3);
 const DISK_BYTES: u64 = 1 << 30;
 
-/// Writes `mib` MiB, and returns the newest record of each key. These take `live_mib` MiB.
-async fn overwrite(cluster: &Cluster, key: PartitionKey, mib: usize, live_mib: usize) -> Vec<Row> {
-    let key_count = 2 * live_mib;
+/// Writes `mib` MiB under different keys that begin with `prefix`, and returns the records.
+async fn write(cluster: &Cluster, key: PartitionKey, prefix: &str, mib: usize) -> Vec<Row> {
     let (value, mut rows) = ("x".repeat(512 << 10), Vec::new());
     for nth in 0..2 * mib {
-        let name = (nth % key_count).to_string();
+        let name = format!("{prefix}-{nth}");
         let offset = put(cluster, key, &[(&name, Some(&value))]).await;
         rows.push(row(offset.0, &name, Some(&value)));
     }
-    rows.split_off(rows.len() - key_count)
+    rows
 }
 
-/// Starts a cluster whose third node has only 4 MiB left, and misses the deletion of a key. Also returns the
+/// Starts a cluster whose third node has only 4 MiB left, and misses the deletion of its keys. Also returns the
 /// live records.
 async fn with_full_follower(settings: &[(&str, &str)], live_mib: usize) -> (Cluster, Vec<Row>) {
     let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, |config| {
@@ -48,7 +47,8 @@ async fn with_full_follower(settings: &[(&str, &str)], live_mib: usize) -> (Clus
     make_leader(&cluster, key, NodeId(1)).await;
     put(&cluster, key, &[("gone", Some("1"))]).await;
     let stored_mib = 26 + live_mib;
-    overwrite(&cluster, key, stored_mib, live_mib).await;
+    // No key repeats, so the follower cannot make room by compacting its own log.
+    let old = write(&cluster, key, "old", stored_mib).await;
     eventually("the follower to store the records", || async {
         log_of(&follower).is_some_and(|log| log.size_bytes() >= (stored_mib as u64) << 20)
     })
@@ -65,9 +65,11 @@ async fn with_full_follower(settings: &[(&str, &str)], live_mib: usize) -> (Clus
         files.len() == 1 && is_tight && finding(&follower, "disk_full").is_some()
     })
     .await;
-    overwrite(&cluster, key, live_mib, live_mib).await;
+    write(&cluster, key, "live", live_mib).await;
     let deletion = put(&cluster, key, &[("gone", None)]).await;
-    let live = overwrite(&cluster, key, live_mib, live_mib).await;
+    let tombstones: Vec<_> = old.iter().map(|row| (row.1.as_str(), None)).collect();
+    put(&cluster, key, &tombstones).await;
+    let live = write(&cluster, key, "live", live_mib).await;
     assert!(log_of(&follower).unwrap().next_offset() < deletion);
     (cluster, live)
 }
