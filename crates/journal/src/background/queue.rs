@@ -105,6 +105,10 @@ impl BackgroundQueue {
         self.wake.wake();
     }
 
+    pub(crate) fn has_unprepared(&self) -> bool {
+        !self.inner.lock().unprepared.is_empty()
+    }
+
     pub(crate) fn pop_unprepared(&self) -> Option<Arc<RaftGroupCore>> {
         self.inner.lock().unprepared.pop_front()
     }

@@ -13,6 +13,9 @@ use crate::shared::Node;
 const PACED_BYTES_MIN: u64 = 256 << 10;
 /// At half of the full pressure, a pause takes this multiple of the write before it.
 const PAUSE_FACTOR: f64 = 24.0;
+/// While new segments wait to be prepared for write-through, a pause is as long as the write before it. Each sync of the
+/// preparation would otherwise wait for a whole bundle, whose entries are then written twice.
+const PREPARING_PRESSURE: f64 = 1.0 / (PAUSE_FACTOR + 1.0);
 /// Votes wait in the same queue, so a pause stays well below the timeouts of elections.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
 /// Averages cover about this much time.
@@ -63,7 +66,11 @@ impl Pace {
         self.busy_share += (1.0 - self.busy_share) * weight(round);
         self.round = (self.round * 7 + round) / 8;
         if size_bytes >= PACED_BYTES_MIN && !node.health.is_disk_full() {
-            self.resume_at = self.ended_at + pause(took, pressure(node));
+            let pressure = match self.round >= SATURATED_ROUND && node.work.has_unprepared() {
+                true => pressure(node).max(PREPARING_PRESSURE),
+                false => pressure(node),
+            };
+            self.resume_at = self.ended_at + pause(took, pressure);
         }
     }
 
