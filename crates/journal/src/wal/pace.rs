@@ -18,6 +18,8 @@ const PAUSE_FACTOR: f64 = 24.0;
 const PREPARING_PRESSURE: f64 = 1.0 / (PAUSE_FACTOR + 1.0);
 /// Votes wait in the same queue, so a pause stays well below the timeouts of elections.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
+/// Pauses alone never slow the journal below this rate. Producers' windows shrink as latency grows, and so do the bundles.
+const PACED_BYTES_PER_S_MIN: f64 = 10e6;
 /// Averages cover about this much time.
 const WINDOW: Duration = Duration::from_millis(500);
 /// If rounds take this long on average, the disk is the limit, and saving bytes matters more than saving syncs.
@@ -70,7 +72,7 @@ impl Pace {
                 true => pressure(node).max(PREPARING_PRESSURE),
                 false => pressure(node),
             };
-            self.resume_at = self.ended_at + pause(took, pressure);
+            self.resume_at = self.ended_at + pause(size_bytes, took, pressure);
         }
     }
 
@@ -114,10 +116,13 @@ fn pressure(node: &Node) -> f64 {
     of_journal.max(node.budget.pressure())
 }
 
-fn pause(took: Duration, pressure: f64) -> Duration {
+fn pause(size_bytes: u64, took: Duration, pressure: f64) -> Duration {
     let pressure = pressure.clamp(0.0, 0.9);
     took.mul_f64(PAUSE_FACTOR * pressure / (1.0 - pressure))
         .min(PAUSE_MAX)
+        .min(Duration::from_secs_f64(
+            size_bytes as f64 / PACED_BYTES_PER_S_MIN,
+        ))
 }
 
 #[cfg(test)]
@@ -134,6 +139,8 @@ mod tests {
     #[test]
     fn the_pause_grows_with_the_pressure_and_is_bounded() {
         let took = Duration::from_millis(10);
+        assert_eq!(pause(1_250_000, took, 3.0), Duration::from_millis(125));
+        let pause = |took, pressure| pause(4 << 20, took, pressure);
         assert_eq!(pause(took, -0.3), Duration::ZERO);
         assert!(pause(took, 0.03) < took && took < pause(took, 0.06));
         assert_eq!(pause(took, 3.0), PAUSE_MAX);
