@@ -18,11 +18,13 @@ use crate::replica::Replica;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A leader counts as stuck if it has unanswered proposals and applies nothing for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// Replaces `STUCK_AFTER` while a network link to a peer is saturated. Appends then wait in the link's send queue for
+/// Replaces `STUCK_AFTER` while the disk or a network link to a peer is saturated. Appends then wait in queues for
 /// many seconds, and an election would only discard that work.
 const STUCK_AFTER_SATURATED: Duration = Duration::from_secs(30);
-/// A link to a peer counts as saturated for this long after the last slow request on that link.
+/// A link or the disk counts as saturated for this long after its last slow request.
 const SATURATED_FOR: Duration = Duration::from_secs(15);
+/// A journal with slow writes is saturated if it takes this much between two checks.
+const SATURATED_BYTES: u64 = 1 << 20;
 
 /// How long a leader may go without applying anything.
 fn patience(now: Duration, saturated_at: Option<Duration>) -> Duration {
@@ -59,6 +61,7 @@ struct ProgressMark {
 
 pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
     let mut marks = BTreeMap::new();
+    let mut disk_saturated_at = None;
     loop {
         if core.waiting.lock().is_empty() {
             tokio::select! {
@@ -66,12 +69,18 @@ pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
                 () = core.waiting_wake.notified() => {}
             }
         }
+        let before_bytes = core.journal.written_bytes();
         tokio::select! {
             () = core.stop.cancelled() => return,
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         let waiting: Vec<_> = core.waiting.lock().iter().copied().collect();
-        let limit = patience(core.now(), core.links.saturated_at());
+        // The followers take the same load, and their reported latencies omit pauses and waits for a checkpoint.
+        let is_loaded = core.journal.written_bytes() - before_bytes >= SATURATED_BYTES;
+        if is_loaded && core.liveness.lock().write_latency().is_some() {
+            disk_saturated_at = Some(core.now());
+        }
+        let limit = patience(core.now(), core.links.saturated_at().max(disk_saturated_at));
         for group in waiting {
             check_progress(&core, group, limit, &mut marks);
         }
