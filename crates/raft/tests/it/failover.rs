@@ -241,6 +241,33 @@ async fn a_leader_whose_proposals_hang_in_the_journals_withdraws() {
     assert!(end.is_some());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_on_a_saturated_disk_waits_longer_for_its_followers() {
+    let cluster = TestCluster::start_with(3, patient).await;
+    cluster.open(GROUP, LogKind::Data).await;
+    cluster.propose(GROUP, "before").await;
+    let (leader, epoch) = cluster.leader(GROUP).await;
+    let group = cluster.group(leader, GROUP);
+    let large = || Proposal::Data(vec![crate::replication::batch(900_000)]);
+    // Each write of the leader takes 150 ms.
+    for _ in 0..12 {
+        cluster.disks[&leader].hang();
+        group.propose(epoch, large()).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(150)).await;
+        cluster.disks[&leader].release();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let followers = || others(leader).into_iter().map(|node| &cluster.disks[&node]);
+    followers().for_each(|disk| disk.hang());
+    let waiting = tokio::spawn(group.propose(epoch, large()));
+    // Without the saturation, the leader would withdraw in this time.
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    let serving = group.role().serving_epoch();
+    followers().for_each(|disk| disk.release());
+    assert_eq!(serving, Some(epoch));
+    waiting.await.unwrap().unwrap();
+}
+
 /// Openraft's default pre-vote succeeds without asking anyone. An isolated node would keep raising
 /// its term and would depose the leader when it returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
