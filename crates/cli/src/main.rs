@@ -32,8 +32,7 @@ use crate::server::config;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
-/// The program uses mimalloc because Openraft allocates large queues for every Raft group and rarely uses them. With
-/// the system allocator, fragmentation and huge pages would keep the unused queues in resident memory.
+/// With the system allocator, fragmentation would keep the memory of deleted Raft groups resident (ADR 20).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -12,6 +12,7 @@ use floe_model::{LeaderEpoch, LogId, NodeId, ReplicaId, Term};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::metrics::RaftServerMetrics;
+use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{Raft, ReadPolicy, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -20,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::binding::acknowledged::Acknowledgements;
 use crate::binding::apply::{Applier, ApplyWatch};
 use crate::binding::direct_appends::{DirectAppends, Pause};
-use crate::binding::type_config::{StoredMembership, Types};
+use crate::binding::type_config::{RaftLogId, RaftVote, StoredMembership, Types};
 use crate::liveness::RaftGroupFacts;
 use crate::node::rejoin::Restraint;
 use crate::node::snapshot_inbox::SnapshotInbox;
@@ -162,6 +163,30 @@ impl Replica {
             drop(Box::pin(self.raft.append_entries(report)).await);
         }
         pause
+    }
+
+    /// Decides on a vote request as if the current leader had no lease, which lasts a day in groups without timers.
+    /// Raft's checks of the candidate's log and term still apply. The caller must have paused direct appends.
+    pub(crate) async fn vote_despite_lease(
+        &self,
+        vote: RaftVote,
+        last_log_id: Option<RaftLogId>,
+    ) -> Result<VoteResponse<Types>, RaftError<Types>> {
+        // Openraft ignores the lease of the vote that a request names as the origin of a leader transfer.
+        let ask = |leased| {
+            self.raft.vote(VoteRequest {
+                vote,
+                last_log_id,
+                leadership_transfer_from: Some(leased),
+            })
+        };
+        let saved = self.raft.server_metrics().borrow_watched().vote;
+        let response = ask(saved).await?;
+        // The metrics lag behind a vote that is being written.
+        match response.vote_granted || response.vote == saved {
+            true => Ok(response),
+            false => ask(response.vote).await,
+        }
     }
 
     /// Waits until a majority has confirmed that this replica leads in `term` or later, and until all previously

@@ -1,8 +1,7 @@
 //! The budgets of the replicated state that clients can grow.
 
 const MIB: u64 = 1 << 20;
-/// The part of a memory bound that an idle replica needs, so that a node can always load its replicas. A busy one takes
-/// more, because openraft's ring of 4,096 commands becomes resident as entries pass through it (ADR 59).
+/// The part of a memory bound that each replica needs, including its share of the buffers and caches (ADR 59).
 const REPLICA_BYTES: u64 = 256 << 10;
 /// The memory of a closed segment.
 const SEGMENT_BYTES: u64 = 256;

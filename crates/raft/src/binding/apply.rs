@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use super::layout::{self, RaftGroupState};
 use super::saved_state;
 use super::type_config::{
-    LogEntry, RaftLogId, SnapshotBytes, StoredMembership, Types, from_raft, invalid_data, to_raft,
+    LogEntry, RaftLogId, StoredMembership, Types, from_raft, invalid_data, to_raft,
 };
 use crate::survivor::is_after_loss;
 use crate::{AppliedEntry, CorruptState, ReportedVoters, StateMachine};
@@ -233,7 +233,7 @@ fn state_bytes(
 }
 
 impl RaftStateMachine<Types> for Applier {
-    type SnapshotData = SnapshotBytes;
+    type SnapshotData = Bytes;
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, StoredMembership)> {
@@ -288,7 +288,7 @@ impl RaftStateMachine<Types> for Applier {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMetaOf<Types>,
-        snapshot: SnapshotBytes,
+        snapshot: Bytes,
     ) -> io::Result<()> {
         let Some(id) = meta.last_log_id.as_ref().map(from_raft) else {
             return Err(io::Error::from(io::ErrorKind::InvalidData));
@@ -302,7 +302,7 @@ impl RaftStateMachine<Types> for Applier {
         }
         // Reset the log so that it starts at the snapshot. Skip the reset if the log already starts there.
         if !starts_there {
-            let reset = self.log.reset(id, state.next_offset, *snapshot).await;
+            let reset = self.log.reset(id, state.next_offset, snapshot).await;
             reset.map_err(io::Error::other)?;
         }
         let restored = self.machine.get_mut().restore(Some(&state.machine));
@@ -314,9 +314,7 @@ impl RaftStateMachine<Types> for Applier {
         Ok(())
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> io::Result<Option<SnapshotOf<Types, SnapshotBytes>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Bytes>>> {
         saved_snapshot(&self.log)
             .await
             .map(|(id, bytes)| snapshot_of(id, bytes))
@@ -336,15 +334,15 @@ async fn saved_snapshot(log: &RaftGroupLog) -> Option<(LogId, Bytes)> {
     None
 }
 
-fn snapshot_of(id: LogId, bytes: Bytes) -> io::Result<SnapshotOf<Types, SnapshotBytes>> {
+fn snapshot_of(id: LogId, bytes: Bytes) -> io::Result<SnapshotOf<Types, Bytes>> {
     let state = layout::decode_state(&bytes).map_err(invalid_data)?;
     let meta = SnapshotMetaOf::<Types> {
         last_log_id: Some(to_raft(id)),
         last_membership: state.membership,
     };
-    Ok(SnapshotOf::<Types, SnapshotBytes> {
+    Ok(SnapshotOf::<Types, Bytes> {
         meta,
-        snapshot: Box::new(bytes),
+        snapshot: bytes,
     })
 }
 
@@ -357,9 +355,9 @@ pub(crate) struct SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
-    type SnapshotData = SnapshotBytes;
+    type SnapshotData = Bytes;
 
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotBytes>> {
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Bytes>> {
         let none = || io::Error::new(io::ErrorKind::NotFound, "no state is saved");
         let (id, bytes) = match self.state.take() {
             Some((id, bytes)) => match self.save(id, &bytes).await {

@@ -3,8 +3,11 @@
 //! Appends to a replica are pipelined; see [`appends`]. While a link is down, the append stream
 //! waits instead of failing, so a failed node causes no retries in its groups.
 //!
-//! Invariant: a stream that waits for its link does not block a log purge indefinitely. Openraft does not purge entries
-//! that a stream may be sending, so a waiting stream returns an error when a purge is overdue.
+//! Invariants:
+//! - A stream that waits for its link does not block a log purge indefinitely. Openraft does not purge entries that a
+//!   stream may be sending, so a waiting stream returns an error when a purge is overdue.
+//! - Openraft polls a stream to its end even after closing it. A stream therefore ends by itself once the local replica
+//!   no longer replicates to its target.
 
 mod appends;
 mod commit_delay;
@@ -15,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use floe_env::Clock;
 use floe_journal::LogKind;
 use floe_model::{LogId, NodeId, RaftGroupId, ReplicaId, Term};
@@ -29,22 +33,22 @@ use openraft::anyerror::AnyError;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{OptionalSend, RPCTypes, RaftNetworkV2};
+use tokio_util::sync::CancellationToken;
 
 use self::appends::{Append, Appends};
 use super::acknowledged::Acknowledgements;
 use super::group_tasks::disk_patience;
 use super::layout;
 use super::log_store::LogStore;
-use super::type_config::{
-    RaftLogId, RaftVote, ReplicaLocation, SnapshotBytes, Types, from_raft, to_raft,
-};
+use super::type_config::{RaftLogId, RaftVote, ReplicaLocation, Types, from_raft, to_raft};
 use crate::links::Links;
 use crate::liveness::QuorumRole;
+use crate::node::rejoin::term_of;
 use crate::readers::Readers;
 use crate::recovery::Recovery;
 
@@ -56,11 +60,12 @@ const CHUNK_BYTES: usize = 512 << 10;
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often a replication stream that waits for a connection to its follower checks whether it is blocking a purge of
-/// the log.
+/// the log, or is no longer needed.
 const PARKED_CHECK: Duration = Duration::from_secs(3);
 
 /// A condition on the local replica that is evaluated on demand.
 pub(crate) type Predicate = Arc<dyn Fn() -> bool + Send + Sync>;
+pub(crate) type ReplicaPredicate = Arc<dyn Fn(ReplicaId) -> bool + Send + Sync>;
 pub(crate) type NodePredicate = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 /// Reports how much the group's commits depend on the replica on a given node.
@@ -84,6 +89,10 @@ pub(crate) struct RaftGroupNetwork {
     pub(crate) quorum_role_of: QuorumRoleOf,
     /// Whether the local log holds entries that should have been purged by now.
     pub(crate) purge_overdue: Predicate,
+    /// Whether the local replica is running, and this replica is in its membership.
+    pub(crate) is_member: ReplicaPredicate,
+    /// Cancelled when the local replica is closed.
+    pub(crate) closed: CancellationToken,
 }
 
 impl RaftNetworkFactory<Types> for RaftGroupNetwork {
@@ -105,11 +114,25 @@ impl RaftNetworkFactory<Types> for RaftGroupNetwork {
             acknowledged: self.acknowledged.clone(),
             store: self.store.clone(),
             clock: self.clock.clone(),
-            probed: AtomicU64::new(0),
+            term: term_of(self.store.log()),
+            is_for_heartbeats: false,
             is_doubted: AtomicBool::new(false),
             may_request_votes: self.may_request_votes.clone(),
             quorum_role_of: self.quorum_role_of.clone(),
             purge_overdue: self.purge_overdue.clone(),
+            is_member: self.is_member.clone(),
+            closed: self.closed.clone(),
+        }
+    }
+
+    async fn new_heartbeat_client(
+        &mut self,
+        target: u64,
+        location: &ReplicaLocation,
+    ) -> ReplicaClient {
+        ReplicaClient {
+            is_for_heartbeats: true,
+            ..self.new_client(target, location).await
         }
     }
 }
@@ -125,15 +148,17 @@ pub(crate) struct ReplicaClient {
     acknowledged: Arc<Acknowledgements>,
     store: LogStore,
     clock: Arc<dyn Clock>,
-    /// The log index up to which this leader has answered openraft's probes itself, without asking the follower. A
-    /// probe is an append with which openraft searches for the end of the follower's log.
-    probed: AtomicU64,
-    /// Set when the follower reports a log conflict. The leader then no longer trusts the follower's earlier
-    /// acknowledgements.
+    /// The term in which openraft created this client.
+    term: Term,
+    is_for_heartbeats: bool,
+    /// Set when the follower lacks an entry that it has acknowledged. The leader then no longer trusts the follower's
+    /// earlier acknowledgements.
     is_doubted: AtomicBool,
     may_request_votes: NodePredicate,
     quorum_role_of: QuorumRoleOf,
     purge_overdue: Predicate,
+    is_member: ReplicaPredicate,
+    closed: CancellationToken,
 }
 
 impl ReplicaClient {
@@ -147,16 +172,27 @@ impl ReplicaClient {
     ///
     /// # Errors
     /// `Unreachable` when a purge is overdue, because openraft purges only while no append is in
-    /// flight. The replica later receives a snapshot instead of the purged entries.
+    /// flight. The replica later receives a snapshot instead of the purged entries. Also when this client is obsolete.
     async fn up(&self) -> RpcResult<PeerLink> {
         let mut up = std::pin::pin!(self.links.up(self.location.node_id));
         loop {
-            match tokio::time::timeout(PARKED_CHECK, up.as_mut()).await {
-                Ok(link) => return Ok(link),
-                Err(_) if (self.purge_overdue)() => return Err(unreachable(&LinkError::Down)),
-                Err(_) => {}
+            tokio::select! {
+                biased;
+                link = &mut up => return Ok(link),
+                () = self.closed.cancelled() => {}
+                () = tokio::time::sleep(PARKED_CHECK) => {}
+            }
+            if self.is_obsolete() || (self.purge_overdue)() {
+                return Err(unreachable(&LinkError::Down));
             }
         }
+    }
+
+    /// Whether openraft has no more use for this client's streams.
+    fn is_obsolete(&self) -> bool {
+        self.closed.is_cancelled()
+            || !self.is_still_in(self.term)
+            || !(self.is_member)(self.route.to)
     }
 
     /// Whether the local log has the entry `id` and this replica is still in `term`. If so, any other log with that
@@ -184,11 +220,15 @@ impl ReplicaClient {
             .filter(|_| !is_doubted)
     }
 
-    /// Records that openraft is probing whether the follower's log has the entry `prev`. Returns whether `prev` has a
-    /// higher index than the entries of all earlier probes.
-    fn note_probe(&self, prev: Option<LogId>) -> bool {
-        let next = prev.map_or(0, |prev| prev.index.0 + 1);
-        self.probed.fetch_max(next, Ordering::Relaxed) < next
+    /// Handles the replica's answer that it lacks the entry `missing`. Returns where its log ends if that is known,
+    /// which saves openraft a binary search.
+    fn hint_for(&self, missing: LogId) -> Option<ConflictHint<Types>> {
+        let known = self.known_end(self.term)?;
+        if known >= missing {
+            self.is_doubted.store(true, Ordering::Relaxed);
+            return None;
+        }
+        Some(ConflictHint::new(vec![to_raft(known)]))
     }
 
     /// The commit position to send with an append.
@@ -210,7 +250,7 @@ impl ReplicaClient {
         &self,
         link: &PeerLink,
         append: Append,
-    ) -> impl Future<Output = RpcResult<StreamAppendResult<Types>>> + Send + 'static {
+    ) -> impl Future<Output = RpcResult<AppendResult<Types>>> + Send + 'static {
         let (message, term) = self.message(append);
         let answer = self.expect_reply(&message, term);
         link.append(message).map(answer)
@@ -224,7 +264,7 @@ impl ReplicaClient {
         &self,
         link: &PeerLink,
         append: Append,
-    ) -> BoxFuture<'static, RpcResult<StreamAppendResult<Types>>> {
+    ) -> BoxFuture<'static, RpcResult<AppendResult<Types>>> {
         if self.store.log().kind() == LogKind::Data || disk_patience().is_zero() {
             return Box::pin(self.send(link, append));
         }
@@ -260,7 +300,7 @@ impl ReplicaClient {
         &self,
         message: &AppendEntries,
         term: Term,
-    ) -> impl FnOnce(Result<AppendReply, LinkError>) -> RpcResult<StreamAppendResult<Types>> + Send + use<>
+    ) -> impl FnOnce(Result<AppendReply, LinkError>) -> RpcResult<AppendResult<Types>> + Send + use<>
     {
         let prev = message.prev.map(to_raft);
         let last = message
@@ -272,7 +312,7 @@ impl ReplicaClient {
         let asked = acknowledged.ask(to);
         move |reply| {
             let result = append_result(reply, prev, last)?;
-            if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+            if !matches!(result, Err(AppendError::HigherVote(_))) {
                 acknowledged.note_followed(to, asked, term);
             }
             if let Ok(upto) = &result {
@@ -295,7 +335,7 @@ impl ReplicaClient {
             route: self.route,
             vote: layout::encode_vote(&request.vote).into(),
             last_log_id: request.last_log_id.as_ref().map(from_raft),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
         };
         // A restarted replica may request votes only after its peers have checked that its log has lost no data.
         // Openraft's election timer does not know this rule, so enforce it here.
@@ -343,7 +383,7 @@ impl ReplicaClient {
     async fn send_snapshot(
         &self,
         vote: &RaftVote,
-        snapshot: SnapshotOf<Types, SnapshotBytes>,
+        snapshot: SnapshotOf<Types, Bytes>,
     ) -> RpcResult<RaftVote> {
         let Some(last_log_id) = snapshot.meta.last_log_id.as_ref().map(from_raft) else {
             return Err(unreachable(&AnyError::error("empty snapshot")));
@@ -394,42 +434,44 @@ impl ReplicaClient {
 }
 
 impl RaftNetworkV2<Types> for ReplicaClient {
-    type SnapshotData = SnapshotBytes;
+    type SnapshotData = Bytes;
 
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<Types>> {
+    ) -> RpcResult<AppendResult<Types>> {
         let mut replies = self.stream_append(stream::iter([request]), option).await?;
-        match replies.next().await {
-            Some(reply) => Ok(AppendEntriesResponse::from(reply?)),
-            None => Err(unreachable(&AnyError::error("no answer"))),
-        }
+        let reply = replies.next().await;
+        reply.unwrap_or_else(|| Err(unreachable(&AnyError::error("no answer"))))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<Types>>>>>
+        option: RPCOption,
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<Types>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         let client: &'s Self = self;
         let replies = stream::unfold(Some(Appends::new(input)), move |appends| async move {
             let mut appends = appends?;
-            let reply = appends.next_reply(client).await?;
-            if matches!(reply, Ok(Err(StreamAppendError::Conflict(_)))) {
-                client.is_doubted.store(true, Ordering::Relaxed);
+            let mut reply = appends.next_reply(client).await?;
+            if let Ok(Err(AppendError::Conflict { log_id, hint })) = &mut reply {
+                *hint = client.hint_for(from_raft(log_id));
             }
             // An error or a conflict ends the stream and drops its input.
             let go_on = matches!(reply, Ok(Ok(_)));
             Some((reply, go_on.then_some(appends)))
         });
         Box::pin(async move {
-            let replies: BoxStream<'s, _> = Box::pin(replies);
-            Ok(replies)
+            // Openraft sends no further heartbeat while one is unanswered, however long that takes.
+            let limit = || tokio::time::sleep(option.hard_ttl() + disk_patience());
+            Ok(match client.is_for_heartbeats {
+                true => replies.take_until(limit()).boxed(),
+                false => replies.boxed(),
+            })
         })
     }
 
@@ -452,7 +494,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
     async fn full_snapshot(
         &mut self,
         vote: RaftVote,
-        snapshot: SnapshotOf<Types, SnapshotBytes>,
+        snapshot: SnapshotOf<Types, Bytes>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
@@ -499,18 +541,16 @@ fn append_result(
     reply: Result<AppendReply, LinkError>,
     prev: Option<RaftLogId>,
     last: Option<RaftLogId>,
-) -> RpcResult<StreamAppendResult<Types>> {
+) -> RpcResult<AppendResult<Types>> {
     let refused = |outcome: &AppendOutcome| unreachable(&AnyError::error(format!("{outcome:?}")));
     match reply.map_err(|error| unreachable(&error))?.outcome {
         AppendOutcome::Appended => Ok(Ok(last)),
         AppendOutcome::AppendedUpto(upto) => Ok(Ok(upto.map(to_raft))),
         AppendOutcome::Conflict => match prev {
-            Some(prev) => Ok(Err(StreamAppendError::Conflict(prev))),
+            Some(log_id) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
             None => Err(refused(&AppendOutcome::Conflict)),
         },
-        AppendOutcome::HigherVote(vote) => {
-            Ok(Err(StreamAppendError::HigherVote(read_vote(&vote)?)))
-        }
+        AppendOutcome::HigherVote(vote) => Ok(Err(AppendError::HigherVote(read_vote(&vote)?))),
         outcome @ (AppendOutcome::UnknownReplica
         | AppendOutcome::Damaged
         | AppendOutcome::Busy

@@ -1,12 +1,10 @@
 //! Builds openraft's configuration for groups with and without election timers.
 //!
-//! Groups without timers rely on the node's failure detector to trigger elections. Openraft's tick
-//! is disabled for them, and their leases last a day, so that an idle leader keeps accepting
-//! writes.
+//! Groups without timers rely on the node's failure detector to trigger elections. Their leases last a day, so that an
+//! idle leader keeps accepting writes.
 //!
 //! Groups with timers (the metadata group) use ordinary Raft timers, pre-vote and leases. Their heartbeats are sent by
-//! the node's own periodic task, not by openraft. That task also pauses openraft's tick on a follower for as long as
-//! messages from the leader arrive.
+//! the node's own periodic task, not by openraft. That task also decides when openraft's election timer runs.
 
 use std::time::Duration;
 
@@ -40,15 +38,16 @@ pub(crate) fn openraft_config(config: &RaftConfig, kind: LogKind, timers: bool) 
         log_stage_capacity: Some(1),
         enable_leader_restore: Some(false),
         removed_leader_step_down: StepDownPolicy::Never,
-        backoff: "20ms 50ms 100ms ...500ms".to_owned(),
+        backoff: Some("20ms 50ms 100ms ...500ms".to_owned()),
         install_snapshot_timeout: 30_000,
+        enable_tick: false,
+        enable_heartbeat: false,
+        enable_elect: false,
         ..Config::default()
     };
     if timers {
         Config {
-            // The node's own periodic task sends the heartbeats, not openraft. `heartbeat_interval` therefore only sets
-            // the period of openraft's tick (13/64 of the interval), and thus the precision of election timeouts.
-            enable_heartbeat: false,
+            // This is only the timeout of a heartbeat.
             heartbeat_interval: millis(config.suspect_after) * 3 / 4,
             election_timeout_min: millis(config.suspect_after),
             election_timeout_max: millis(config.suspect_after) * 2,
@@ -57,9 +56,6 @@ pub(crate) fn openraft_config(config: &RaftConfig, kind: LogKind, timers: bool) 
         }
     } else {
         Config {
-            enable_tick: false,
-            enable_heartbeat: false,
-            enable_elect: false,
             // Openraft's timers are disabled, so this value is only the timeout of an append request.
             heartbeat_interval: 1000,
             // Openraft's timers are disabled, so this value is only the timeout of a vote request.

@@ -22,9 +22,7 @@ use tempfile::TempDir;
 use super::apply::{Applier, ApplyWatch, SnapshotBuilder};
 use super::layout::{self, RaftGroupMeta, RaftGroupState, encode_meta};
 use super::log_store::LogStore;
-use super::type_config::{
-    LogEntry, RaftLogId, RaftVote, SnapshotBytes, StoredMembership, Types, from_raft,
-};
+use super::type_config::{LogEntry, RaftLogId, RaftVote, StoredMembership, Types, from_raft};
 use crate::{CorruptState, StateMachine, UnreadableEntry};
 
 struct NoWatch;
@@ -178,7 +176,7 @@ impl SuiteMachine {
 }
 
 impl RaftStateMachine<Types> for SuiteMachine {
-    type SnapshotData = SnapshotBytes;
+    type SnapshotData = Bytes;
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, StoredMembership)> {
@@ -210,14 +208,12 @@ impl RaftStateMachine<Types> for SuiteMachine {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMetaOf<Types>,
-        snapshot: SnapshotBytes,
+        snapshot: Bytes,
     ) -> io::Result<()> {
         self.applier.install_snapshot(meta, snapshot).await
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> io::Result<Option<SnapshotOf<Types, SnapshotBytes>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Bytes>>> {
         self.applier.get_current_snapshot().await
     }
 }

@@ -33,7 +33,9 @@ impl openraft::RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Command, u64, ReplicaLocation>;
+    type Membership = RaftMembership;
+    type MembershipEdit = openraft::ChangeMembers<u64, ReplicaLocation>;
+    type Payload = EntryPayload<Command, RaftMembership>;
     type Entry = LogEntry;
     type AsyncRuntime = RaftGroupRuntime;
     type Responder<T>
@@ -51,10 +53,6 @@ pub(crate) type RaftLogId = LogIdOf<Types>;
 pub(crate) type RaftVote = VoteOf<Types>;
 pub(crate) type RaftMembership = openraft::Membership<u64, ReplicaLocation>;
 pub(crate) type StoredMembership = StoredMembershipOf<Types>;
-
-/// The encoded state in a snapshot. It is boxed, because a snapshot is openraft's largest command, and so sets the size of
-/// each of the 4,096 slots in a replica's command queue.
-pub(crate) type SnapshotBytes = Box<Bytes>;
 
 /// The node and disk of a replica. They are fixed when the replica is added to a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,7 +95,7 @@ pub(crate) struct LogEntry {
     log_id: RaftLogId,
     base_offset: Offset,
     appended_at_ms: i64,
-    payload: EntryPayload<Command, u64, ReplicaLocation>,
+    payload: EntryPayload<Command, RaftMembership>,
 }
 
 /// The value of an offset that the journal has not assigned yet.
@@ -111,7 +109,7 @@ impl fmt::Display for LogEntry {
 
 impl RaftEntry for LogEntry {
     type CommittedLeaderId = CommittedLeaderIdOf<Types>;
-    type Payload = EntryPayload<Command, u64, ReplicaLocation>;
+    type Payload = EntryPayload<Command, RaftMembership>;
 
     fn new(log_id: RaftLogId, payload: Self::Payload) -> Self {
         let appended_at_ms = match &payload {
@@ -130,10 +128,6 @@ impl RaftEntry for LogEntry {
 
     fn log_id_parts(&self) -> (&Self::CommittedLeaderId, u64) {
         (self.log_id.committed_leader_id(), self.log_id.index())
-    }
-
-    fn set_log_id(&mut self, new: RaftLogId) {
-        self.log_id = new;
     }
 
     fn get_membership(&self) -> Option<RaftMembership> {

@@ -1,7 +1,7 @@
 //! Leader transfer: moves the leadership of a Raft group to another replica.
 //!
-//! Openraft accepts no writes during a transfer and never aborts a transfer, so this module must ensure that every
-//! transfer ends.
+//! Openraft accepts no writes during a transfer. Only its election timer would abort one, and that is off on leaders, so
+//! this module must ensure that every transfer ends.
 //!
 //! Invariants:
 //! - A transfer always ends, even if the caller stops waiting: either the target is elected or the
@@ -205,9 +205,7 @@ impl RaftGroup {
                 return Ok(());
             }
             let next = RaftVote::new(vote.leader_id.term + 1, NOBODY.0);
-            let mut request = openraft::raft::VoteRequest::new(next, last);
-            request.leadership_transfer = true;
-            let voted = self.replica.raft.vote(request).await;
+            let voted = self.replica.vote_despite_lease(next, last).await;
             let voted = voted.map_err(|_| ChangeError::ShuttingDown)?;
             if voted.vote_granted {
                 return Ok(());

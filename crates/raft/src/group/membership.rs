@@ -180,7 +180,8 @@ impl RaftGroup {
                 | ClientWriteError::PreconditionFailed(_),
             )) => Err(self.no_leader()),
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                ChangeMembershipError::InProgress(_),
+                ChangeMembershipError::InProgress(_)
+                | ChangeMembershipError::UncommittedLeaderLog(_),
             ))) => Err(ChangeError::InProgress),
             Err(RaftError::APIError(error)) => Err(ChangeError::Refused {
                 reason: error.to_string().into(),

@@ -11,13 +11,13 @@ use floe_model::NodeId;
 use floe_rpc::{AppendEntries, AppendOutcome, AppendReply, WireEntry};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, join};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::sync::oneshot;
 
 use super::core::NodeCore;
 use crate::binding::direct_appends::{AppendHeader, DirectState};
 use crate::binding::layout::{self, LayoutError};
-use crate::binding::type_config::{LogEntry, Types, from_raft, to_raft};
+use crate::binding::type_config::{LogEntry, Types, to_raft};
 use crate::replica::Replica;
 
 /// The timeout for an append to become durable on this follower. It is shorter than the timeout that the leader applies
@@ -179,21 +179,18 @@ fn queue(
             None => answer.await,
         };
         if let Ok(answer) = &answer
-            && !matches!(answer, AppendEntriesResponse::HigherVote(_))
+            && !matches!(answer, Err(AppendError::HigherVote(_)))
         {
             replica.signals.note_led();
         }
         match answer {
-            Ok(AppendEntriesResponse::Success) if left_out => AppendOutcome::Busy,
-            Ok(AppendEntriesResponse::Success) => {
+            Ok(Ok(_)) if left_out => AppendOutcome::Busy,
+            Ok(Ok(_)) => {
                 replica.direct.lock().accept(generation);
                 AppendOutcome::Appended
             }
-            Ok(AppendEntriesResponse::PartialSuccess(upto)) => {
-                AppendOutcome::AppendedUpto(upto.as_ref().map(from_raft))
-            }
-            Ok(AppendEntriesResponse::Conflict) => AppendOutcome::Conflict,
-            Ok(AppendEntriesResponse::HigherVote(vote)) => {
+            Ok(Err(AppendError::Conflict { .. })) => AppendOutcome::Conflict,
+            Ok(Err(AppendError::HigherVote(vote))) => {
                 AppendOutcome::HigherVote(layout::encode_vote(&vote).into())
             }
             Err(_) => AppendOutcome::Stopped,

@@ -20,6 +20,7 @@ use tokio::time::MissedTickBehavior;
 use super::core::NodeCore;
 use crate::RoleState;
 use crate::liveness::PeerKnowledge;
+use crate::replica::Replica;
 
 /// The timeout for a peer's reply to a beat.
 const BEAT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -62,33 +63,39 @@ pub(crate) async fn run_ticks(core: Arc<NodeCore>) {
 }
 
 /// Drives the Raft groups that use election timers. If this node leads such a group, sends a heartbeat.
-///
-/// On a follower, enables openraft's election timer only if no message from the leader has arrived since the previous
-/// call. The timer thus resumes within two heartbeat intervals of the leader's last message, before the leader's lease
-/// ends.
 fn tick_timed_groups(core: &NodeCore) {
-    let is_held = core.liveness.lock().is_held();
     for replica in core.timed() {
-        replica.raft.runtime_config().elect(!is_held);
-        let leads = matches!(
-            replica.role.borrow().state,
-            RoleState::Leader { .. } | RoleState::Fenced
-        );
-        let led = replica.signals.take_led();
-        // Openraft's timer would restart an election that waits for a slow disk. The election queue is patient enough.
-        let is_prompt = core
-            .liveness
-            .lock()
-            .disk_patience(replica.spec.group)
-            .is_zero();
-        replica
-            .raft
-            .runtime_config()
-            .tick(!leads && !led && is_prompt && replica.may_campaign());
+        set_election_timer(core, &replica);
+        let leads = is_leading(&replica);
         // Do not wait for a group whose queue is full. The next call sends another heartbeat.
         if leads && let Some(Err(error)) = replica.raft.trigger().heartbeat().now_or_never() {
             tracing::debug!(group = %replica.spec.group, %error, "cannot send a heartbeat");
         }
+    }
+}
+
+fn is_leading(replica: &Replica) -> bool {
+    matches!(
+        replica.role.borrow().state,
+        RoleState::Leader { .. } | RoleState::Fenced
+    )
+}
+
+/// Lets openraft's election timer run only if no message from the leader has arrived since the previous call. The timer
+/// thus resumes within two heartbeat intervals of the leader's last message, before the leader's lease ends.
+///
+/// An only voter needs no vote request, so only this function keeps it from electing itself while it must not.
+pub(super) fn set_election_timer(core: &NodeCore, replica: &Replica) {
+    let is_leaderless = !replica.signals.take_led() && !is_leading(replica);
+    let is_wanted = is_leaderless && replica.may_campaign();
+    // The lock is held until the end, so that a concurrent call cannot undo the effect of holding the node.
+    let liveness = core.liveness.lock();
+    // The timer would restart an election that waits for a slow disk. The election queue is patient enough.
+    let is_prompt = liveness.disk_patience(replica.spec.group).is_zero();
+    let is_enabled = is_wanted && is_prompt && !liveness.is_held();
+    let switches = replica.raft.runtime_config();
+    if switches.is_elect_enabled() != is_enabled {
+        switches.elect(is_enabled);
     }
 }
 

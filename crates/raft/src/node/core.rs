@@ -147,12 +147,7 @@ impl NodeCore {
     }
 
     pub(crate) fn openraft_config(&self, kind: LogKind, timers: bool) -> Arc<openraft::Config> {
-        let mut config = self.openraft_configs[&(kind, timers)].clone();
-        // An only voter needs no vote request, so its election timer must be off while the node is held.
-        if timers && self.liveness.lock().is_held() {
-            Arc::make_mut(&mut config).enable_elect = false;
-        }
-        config
+        self.openraft_configs[&(kind, timers)].clone()
     }
 
     pub(crate) fn may_ask_for_vote(&self, group: RaftGroupId, node: NodeId) -> bool {

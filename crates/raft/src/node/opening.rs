@@ -14,10 +14,12 @@ use floe_journal::{LogKind, RaftGroupLog, StoreError};
 use floe_model::{LogIndex, RaftGroupId, ReplicaId, Term};
 use floe_rpc::LogEnd;
 use openraft::Raft;
-use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::async_runtime::watch::{RecvError, WatchReceiver as _};
+use openraft::metrics::RaftServerMetrics;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
+use super::beats::set_election_timer;
 use super::core::NodeCore;
 use super::lost_membership;
 use super::snapshot_inbox::SnapshotInbox;
@@ -26,8 +28,8 @@ use crate::binding::apply::{Applier, RestoreError};
 use crate::binding::group_tasks::{DiskPatience, RaftGroupTasks};
 use crate::binding::layout::{self, RaftGroupMeta};
 use crate::binding::log_store::LogStore;
-use crate::binding::network::{Predicate, RaftGroupNetwork};
-use crate::binding::type_config::invalid_data;
+use crate::binding::network::{Predicate, RaftGroupNetwork, ReplicaPredicate};
+use crate::binding::type_config::{Types, invalid_data};
 use crate::liveness::QuorumRole;
 use crate::replica::{Replica, Signals};
 use crate::{OpenRaftGroupError, RaftGroupSpec, Role, StateMachine};
@@ -121,6 +123,9 @@ impl NodeCore {
         self.liveness.lock().open(group, restarted_with);
         self.insert(replica.clone());
         self.refresh(&replica);
+        if replica.spec.timers {
+            set_election_timer(self, &replica);
+        }
         if existed {
             self.beat_early.send_replace(());
         }
@@ -181,7 +186,7 @@ impl NodeCore {
         };
         let config = self.openraft_config(spec.kind, spec.timers);
         let kept = config.max_in_snapshot_log_to_keep;
-        let store = LogStore::new(log.clone());
+        let (store, closed) = (LogStore::new(log.clone()), self.stop.child_token());
         let network = RaftGroupNetwork {
             group,
             replica_id: spec.replica_id,
@@ -195,6 +200,8 @@ impl NodeCore {
             may_request_votes: Arc::new(may_request_votes),
             quorum_role_of: Arc::new(quorum_role_of),
             purge_overdue: purge_overdue(log.clone(), signals.clone(), kept),
+            is_member: self.membership_test_of(group, &signals),
+            closed: closed.clone(),
         };
         if !spec.founders.is_empty() {
             let founded = store.found(&spec).await;
@@ -211,10 +218,6 @@ impl NodeCore {
             group,
             reason: error.to_string().into(),
         })?;
-        if signals.restraint.is_held() {
-            // The only voter of a group would elect itself without asking anyone.
-            raft.runtime_config().tick(false);
-        }
         Ok(Replica {
             spec,
             log,
@@ -227,7 +230,7 @@ impl NodeCore {
             transfer: Arc::new(Semaphore::new(1)),
             late_writes: AtomicUsize::new(0),
             inbox: Mutex::new(SnapshotInbox::default()),
-            closed: self.stop.child_token(),
+            closed,
         })
     }
 
@@ -260,6 +263,24 @@ impl NodeCore {
             signals.restraint.hold();
         }
         Arc::new(signals)
+    }
+
+    fn membership_test_of(
+        self: &Arc<Self>,
+        group: RaftGroupId,
+        signals: &Arc<Signals>,
+    ) -> ReplicaPredicate {
+        let (core, signals) = (Arc::downgrade(self), signals.clone());
+        Arc::new(move |other| {
+            let replica = core.upgrade().and_then(|core| core.replica(group));
+            let replica =
+                replica.filter(|it| Arc::ptr_eq(&it.signals, &signals) && !it.is_stopped());
+            replica.is_some_and(|replica| {
+                let metrics = replica.raft.server_metrics();
+                let membership = &metrics.borrow_watched().membership_config;
+                membership.get_node(&other.0).is_some()
+            })
+        })
     }
 
     fn disk_patience_of(self: &Arc<Self>, group: RaftGroupId) -> DiskPatience {
@@ -361,15 +382,30 @@ fn same_replica(ours: &RaftGroupSpec, asked: &RaftGroupSpec) -> Result<(), OpenR
     }
 }
 
+/// The metrics that a role depends on. The others change with every append that a follower receives.
+fn role_inputs(metrics: &RaftServerMetrics<Types>) -> impl PartialEq + use<> {
+    let membership = *metrics.membership_config.log_id();
+    (metrics.vote, metrics.state, membership)
+}
+
 /// Keeps the role of one replica up to date until the replica is closed or openraft stops.
 async fn watch_role(core: Arc<NodeCore>, replica: Arc<Replica>) {
     let mut server = replica.raft.server_metrics();
     loop {
+        let seen = role_inputs(&server.borrow_and_update());
         core.refresh(&replica);
+        let changed = async {
+            loop {
+                server.changed().await?;
+                if role_inputs(&server.borrow_and_update()) != seen {
+                    return Ok::<_, RecvError>(());
+                }
+            }
+        };
         let alive = tokio::select! {
             () = replica.closed.cancelled() => return,
             () = replica.signals.wake.notified() => Ok(()),
-            changed = server.changed() => changed.map_err(io::Error::other),
+            changed = changed => changed.map_err(io::Error::other),
         };
         if alive.is_err() && !replica.closed.is_cancelled() {
             tracing::error!(group = %replica.spec.group, "the Raft replica stopped because of an error");

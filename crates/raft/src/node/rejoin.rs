@@ -256,11 +256,10 @@ async fn raise_term(replica: &Replica, mark: &RepairMark, reported: Term, jump: 
             1
         };
     let vote = RaftVote::new(term, replica.spec.replica_id.0);
-    let mut request =
-        openraft::raft::VoteRequest::new(vote, replica.log.last_log_id().map(to_raft));
-    request.leadership_transfer = true;
+    let last_log_id = replica.log.last_log_id().map(to_raft);
     let _pause = replica.pause_direct_appends().await;
-    let voted = tokio::time::timeout(CALL_TIMEOUT, replica.raft.vote(request)).await;
+    let voted = replica.vote_despite_lease(vote, last_log_id);
+    let voted = tokio::time::timeout(CALL_TIMEOUT, voted).await;
     matches!(voted, Ok(Ok(response)) if response.vote_granted)
 }
 

@@ -85,7 +85,6 @@ impl PeerService {
             return VoteReply::MayNotVote;
         };
         let last_log_id = request.last_log_id.map(to_raft);
-        let mut vote_request = openraft::raft::VoteRequest::new(vote, last_log_id);
         let (now, group) = (self.core.now(), request.route.group);
         // In a transfer, this vote would arrive too late to count, and thousands of them would fill the connection.
         if request.leadership_transfer && self.core.liveness.lock().may_abstain(group) {
@@ -96,12 +95,12 @@ impl PeerService {
             .liveness
             .lock()
             .may_bypass_lease(group, self.peer.node_id, now);
-        // Setting `leadership_transfer` makes openraft ignore the current leader's lease, which lasts a day. Raft's
-        // checks of the candidate's log and term still apply.
-        vote_request.leadership_transfer = request.leadership_transfer || passes;
+        let vote_request = openraft::raft::VoteRequest::new(vote, last_log_id);
         let _pause = replica.pause_direct_appends().await;
         let decision = if pre_vote {
             replica.raft.pre_vote(vote_request).await
+        } else if request.leadership_transfer || passes {
+            replica.vote_despite_lease(vote, last_log_id).await
         } else {
             replica.raft.vote(vote_request).await
         };
@@ -180,7 +179,6 @@ impl PeerService {
             last_log_id: Some(to_raft(chunk.last_log_id)),
             last_membership: state.membership,
         };
-        let snapshot = Box::new(snapshot);
         let snapshot = SnapshotOf::<Types, _> { meta, snapshot };
         let term = vote.leader_id.term;
         let pause = replica.pause_direct_appends().await;

@@ -4,13 +4,14 @@ use floe_model::NodeId;
 use floe_rpc::PeerIdentity;
 
 use super::RaftNode;
+use super::beats::set_election_timer;
 
 impl RaftNode {
     /// While a node is held, its replicas neither vote nor campaign, and accept no entries.
     pub fn set_held(&self, is_held: bool) {
         self.core.liveness.lock().set_held(is_held);
         for replica in self.core.timed() {
-            replica.raft.runtime_config().elect(!is_held);
+            set_election_timer(&self.core, &replica);
         }
         // The log checks have waited for the release.
         self.core.beat_early.send_replace(());

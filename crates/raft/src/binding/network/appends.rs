@@ -1,19 +1,18 @@
 //! Pipelines a leader's appends to one replica over one link.
 //!
 //! Two kinds of message that openraft would send are avoided:
-//! - Entries that the replica is known to have. A new leader finds the end of each follower's log
-//!   by binary search, although the follower reported it with its vote. Such entries are neither
-//!   read from disk nor sent.
+//! - Entries that the replica is known to have, because it reported the end of its log with its
+//!   vote or has acknowledged them. Such entries are neither read from disk nor sent.
 //! - Appends that only advance the commit position. At a low, steady rate they would double the
 //!   number of messages. They are delayed until new entries can carry the position, or until they
 //!   can be sent together with those of other groups. A follower that serves consumers gets them
 //!   at once.
 //!
-//! Invariant: the request stream is dropped together with the reply stream. Otherwise it would keep
-//! holding openraft's stream mutex and stall replication to the replica.
+//! Invariant: the request stream is dropped together with the reply stream. Otherwise it could keep
+//! holding openraft's log reader and stall replication to the replica.
 
 use std::collections::VecDeque;
-use std::future::{poll_fn, ready};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
@@ -25,7 +24,7 @@ use floe_record::Entry;
 use floe_rpc::PeerLink;
 use futures::future::{BoxFuture, FutureExt as _, OptionFuture};
 use futures::stream::{Peekable, Stream, StreamExt as _};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::Sleep;
 
 use super::commit_delay::CommitDelay;
@@ -40,7 +39,7 @@ const WINDOW: usize = 8;
 /// needs that replica in order to commit.
 pub(super) const RECHECK_THROTTLE: Duration = Duration::from_millis(100);
 
-type Reply = RpcResult<StreamAppendResult<Types>>;
+type Reply = RpcResult<AppendResult<Types>>;
 
 /// An append as it is sent.
 pub(super) struct Append {
@@ -141,6 +140,7 @@ where
                     None => self.open = false,
                 },
                 chunk = chunk_of(&mut self.reading), if self.reading.is_some() => match chunk {
+                    _ if client.is_obsolete() => return None,
                     Some(Ok(chunk)) => self.send_chunk(client, &link, chunk),
                     Some(Err(error)) => return Some(Err(unreachable(&error))),
                     None => self.recheck_throttle(client),
@@ -190,14 +190,6 @@ where
             return;
         };
         let known = client.known_end(Term(append.vote.leader_id.term));
-        if is_alone && known >= Some(last) && client.note_probe(append.prev) {
-            // Openraft is probing whether the follower has the entry `prev`, and the follower is known to have it.
-            // Answer the probe without contacting the follower. This answer does not count as proof that the follower
-            // is alive.
-            let matches = Ok(Ok(request.prev_log_id));
-            self.in_flight.push_back(Box::pin(ready(matches)));
-            return;
-        }
         append.prev = append.prev.max(known.min(Some(last)));
         let missing = request.entries.into_iter();
         let missing = missing.filter(|entry| Some(entry.id()) > append.prev);

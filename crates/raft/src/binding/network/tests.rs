@@ -142,6 +142,8 @@ async fn client(env: &Env, addr: String, log: RaftGroupLog) -> ReplicaClient {
         may_request_votes: Arc::new(|_| true),
         quorum_role_of: Arc::new(|_| QuorumRole::Voter),
         purge_overdue: Arc::new(|| false),
+        is_member: Arc::new(|_| true),
+        closed: CancellationToken::new(),
     };
     let location = ReplicaLocation {
         node_id: NodeId(2),
@@ -166,7 +168,7 @@ fn request(prev: u64, entries: Range<u64>) -> AppendEntriesRequest<Types> {
     }
 }
 
-type Replies<'a> = BoxStream<'a, RpcResult<StreamAppendResult<Types>>>;
+type Replies<'a> = BoxStream<'a, RpcResult<AppendResult<Types>>>;
 
 async fn send(
     client: &mut ReplicaClient,
@@ -183,8 +185,8 @@ async fn next<T>(stream: impl Future<Output = Option<T>>) -> T {
         .unwrap()
 }
 
-/// Openraft takes the mutex that the input stream holds before it opens the next stream. An input
-/// stream that outlives a failed reply would stall replication to that follower forever.
+/// An input stream that outlives a failed reply could hold openraft's log reader, and stall replication to that follower
+/// forever.
 #[tokio::test]
 async fn the_input_of_appends_is_gone_once_a_reply_failed() {
     let mut pair = pair(AppendOutcome::Busy, log_of(0..10).await).await;
@@ -210,12 +212,10 @@ async fn vote(client: &mut ReplicaClient) {
 async fn entries_that_a_voter_has_are_not_sent_to_it() {
     let mut pair = pair(AppendOutcome::Appended, log_of(0..12).await).await;
     vote(&mut pair.client).await;
-    // Openraft searches for the end of the replica's log, starting from the middle of its own log.
-    for matching in [5, 8] {
-        let mut replies = send(&mut pair.client, stream::iter([request(5, 6..9)])).await;
-        let reply = next(replies.next()).await.unwrap().unwrap();
-        assert_eq!(reply, Some(to_raft(id(matching))));
-    }
+    let mut replies = send(&mut pair.client, stream::iter([request(5, 6..9)])).await;
+    let reply = next(replies.next()).await.unwrap().unwrap();
+    assert_eq!(reply, Some(to_raft(id(8))));
+    drop(replies);
     let mut replies = send(&mut pair.client, stream::iter([request(8, 9..12)])).await;
     let reply = next(replies.next()).await.unwrap().unwrap();
     assert_eq!(reply, Some(to_raft(id(11))));
@@ -224,14 +224,31 @@ async fn entries_that_a_voter_has_are_not_sent_to_it() {
     assert_eq!((new.prev, new.entries.len()), (Some(id(9)), 2));
 }
 
+/// A new leader first probes the end of its own log.
+#[tokio::test]
+async fn a_conflict_tells_openraft_where_the_log_of_a_lagging_voter_ends() {
+    let mut pair = pair(AppendOutcome::Conflict, log_of(0..14).await).await;
+    vote(&mut pair.client).await;
+    let mut replies = send(&mut pair.client, stream::iter([request(12, 13..14)])).await;
+    let expected = AppendError::Conflict {
+        log_id: to_raft(id(12)),
+        hint: Some(ConflictHint::new(vec![to_raft(id(9))])),
+    };
+    assert_eq!(next(replies.next()).await.unwrap(), Err(expected));
+}
+
 /// The replica has lost entries, and the loss has not been detected yet.
 #[tokio::test]
 async fn a_voter_that_lacks_what_it_had_is_asked_as_openraft_would() {
     let mut pair = pair(AppendOutcome::Conflict, log_of(0..12).await).await;
     vote(&mut pair.client).await;
-    for _ in 0..3 {
+    for _ in 0..2 {
         let mut replies = send(&mut pair.client, stream::iter([request(5, 6..9)])).await;
-        drop(next(replies.next()).await);
+        let reply = next(replies.next()).await.unwrap();
+        assert!(matches!(
+            reply,
+            Err(AppendError::Conflict { hint: None, .. })
+        ));
     }
     let (known, asked) = (next(pair.got.recv()).await, next(pair.got.recv()).await);
     assert_eq!((known.prev, known.entries.len()), (Some(id(8)), 0));
@@ -275,6 +292,49 @@ async fn a_commit_is_not_delayed_for_a_follower_with_readers() {
     }
     assert_eq!(next(pair.got.recv()).await.entries.len(), 0);
     assert_eq!(next(pair.got.recv()).await.entries.len(), 2);
+}
+
+/// The leader's client for a node that is down, and the journal of its log.
+async fn client_without_link() -> (ReplicaClient, Journal) {
+    let (journal, log) = log_of(0..10).await;
+    let client = client(&Env::real().unwrap(), String::new(), log).await;
+    for (_, link) in client.links.set(BTreeMap::new()).stopped {
+        link.shutdown().await;
+    }
+    (client, journal)
+}
+
+/// Whether a stream with one request ends within an hour.
+async fn ends(client: &mut ReplicaClient) -> bool {
+    let replies = send(client, stream::iter([request(9, 10..10)])).await;
+    tokio::time::pause();
+    let ended = tokio::time::timeout(Duration::from_secs(3600), replies.count()).await;
+    tokio::time::resume();
+    ended.is_ok()
+}
+
+/// Openraft polls a closed stream to its end, so each would otherwise leak a task for as long as the node is down.
+#[tokio::test]
+async fn a_stream_waits_for_its_link_only_while_it_is_needed() {
+    let (mut client, _journal) = client_without_link().await;
+    assert!(!ends(&mut client).await);
+    client.is_member = Arc::new(|_| false);
+    assert!(ends(&mut client).await, "the replica was removed");
+
+    let (mut client, _journal) = client_without_link().await;
+    client.store.save_vote(&RaftVote::new(2, 2)).await.unwrap();
+    assert!(ends(&mut client).await, "the leader was deposed");
+
+    let (mut client, _journal) = client_without_link().await;
+    client.closed.cancel();
+    assert!(ends(&mut client).await, "the leader was closed");
+}
+
+#[tokio::test]
+async fn an_unanswered_heartbeat_makes_way_for_the_next_one() {
+    let (mut client, _journal) = client_without_link().await;
+    client.is_for_heartbeats = true;
+    assert!(ends(&mut client).await);
 }
 
 fn unread(first: u64, last: u64) -> AppendEntriesRequest<Types> {

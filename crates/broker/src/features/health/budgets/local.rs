@@ -35,7 +35,7 @@ const MEMORY: Budget = Budget {
     what: "resident memory",
     is_cluster_wide: false,
     at_limit: "the kernel can kill the node",
-    advice: "give the node more memory and raise limits.memory, or add nodes; each busy replica needs 1.5 MiB",
+    advice: "give the node more memory and raise limits.memory, or add nodes",
 };
 
 const SOCKETS: Budget = Budget {
