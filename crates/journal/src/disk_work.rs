@@ -92,8 +92,13 @@ impl Journal {
     /// Reads only [`DiskWork::journal_bytes`], which takes no lock.
     #[must_use]
     pub fn written_bytes(&self) -> u64 {
-        let counters = &self.node().counters;
-        counters.journal_bytes_written.load(Relaxed) + counters.bytes_written_through.load(Relaxed)
+        self.node().counters.journal_bytes_written.load(Relaxed) + self.written_through_bytes()
+    }
+
+    /// The part of [`written_bytes`](Self::written_bytes) that went straight to partition segments.
+    #[must_use]
+    pub fn written_through_bytes(&self) -> u64 {
+        self.node().counters.bytes_written_through.load(Relaxed)
     }
 
     /// Makes an idle journal write one empty bundle, so that [`disk_work`](Self::disk_work) shows the current latency.

@@ -23,6 +23,7 @@ use crate::segment::cold_reads::ColdReads;
 use crate::wal::file::WriteMode;
 use crate::wal::frame::FRAME_HEADER_BYTES;
 use crate::wal::queue::JournalQueue;
+use crate::wal::saturation::Saturation;
 use crate::wal::space::JournalSpace;
 use crate::{JournalConfig, StoreError};
 
@@ -46,6 +47,7 @@ pub(crate) struct Node {
     pub(crate) healing: Healing,
     pub(crate) cold_reads: ColdReads,
     pub(crate) write_mode: WriteMode,
+    pub(crate) saturation: Saturation,
     pub(crate) groups: Mutex<RaftGroupTable>,
     /// Keeps `renew_group`, which replaces a Raft group with an empty one, from overlapping with a group deletion
     /// or with another `renew_group` call. `renew_group` takes the write lock, and a deletion takes the read lock.

@@ -9,6 +9,7 @@ pub(crate) mod frame;
 mod pace;
 pub(crate) mod prewriter;
 pub(crate) mod queue;
+pub(crate) mod saturation;
 pub(crate) mod space;
 pub(crate) mod sync_latency;
 pub(crate) mod write_through;

@@ -12,6 +12,9 @@ use std::time::Duration;
 
 /// The queues may hold this much work.
 const QUEUE_TIME: Duration = Duration::from_millis(250);
+/// Replaces `QUEUE_TIME` while most entries are written twice. The journal then competes with segment writes for the
+/// disk, and holds its share only with large bundles.
+const QUEUE_TIME_WRITTEN_TWICE: Duration = Duration::from_secs(2);
 /// They may always hold these bytes, and `QUEUE_REQUESTS` requests.
 const QUEUE_BYTES: usize = 2 << 20;
 const QUEUE_REQUESTS: usize = 2;
@@ -30,6 +33,8 @@ const CONGESTION_MAX: f64 = 2.0;
 pub(crate) struct JournalProgress {
     pub(crate) at: Duration,
     pub(crate) written_bytes: u64,
+    /// The part of `written_bytes` that needs no later copy to a segment.
+    pub(crate) written_through_bytes: u64,
 }
 
 /// The requests of one connection that are in flight, and how many more it may start.
@@ -80,8 +85,15 @@ impl Window {
         let latency = now.at.saturating_sub(then.at);
         let queued_bytes = now.written_bytes.saturating_sub(then.written_bytes);
         let allowed_bytes = QUEUE_BYTES.max(QUEUE_REQUESTS * request.size_bytes);
+        let through_bytes = now
+            .written_through_bytes
+            .saturating_sub(then.written_through_bytes);
+        let allowed_time = match through_bytes >= queued_bytes / 2 {
+            true => QUEUE_TIME,
+            false => QUEUE_TIME_WRITTEN_TWICE,
+        };
         let congestion = (queued_bytes as f64 / allowed_bytes as f64)
-            .min(latency.div_duration_f64(QUEUE_TIME))
+            .min(latency.div_duration_f64(allowed_time))
             .clamp(CONGESTION_MIN, CONGESTION_MAX);
         let is_congested = congestion > 1.0;
         // This covers the requests before and after the completed one. An unused window must not grow without bound.
@@ -131,6 +143,7 @@ mod tests {
                 continue;
             }
             now.written_bytes = done.written_bytes;
+            now.written_through_bytes = done.written_bytes;
             for (index, request) in writing.drain(..) {
                 windows[index].complete(&request, now);
                 if now.at > WARM_UP {
@@ -179,12 +192,31 @@ mod tests {
     }
 
     #[test]
+    fn entries_that_are_written_twice_may_wait_longer_but_not_without_limit() {
+        let size_after = |seconds, written_through_bytes| {
+            let mut window = Window::default();
+            let request = window.admit(INITIAL_BYTES, JournalProgress::default());
+            let now = JournalProgress {
+                at: Duration::from_secs(seconds),
+                written_bytes: 14_000_000,
+                written_through_bytes,
+            };
+            window.complete(&request, now);
+            window.size_bytes
+        };
+        assert!(size_after(1, 13_000_000) < INITIAL_BYTES);
+        assert!(size_after(1, 0) > INITIAL_BYTES);
+        assert!(size_after(4, 0) < INITIAL_BYTES);
+    }
+
+    #[test]
     fn one_long_delay_causes_no_pause() {
         let mut window = Window::default();
         let request = window.admit(MIB, JournalProgress::default());
         let late = JournalProgress {
             at: Duration::from_secs(7 * 86_400),
             written_bytes: 1 << 40,
+            written_through_bytes: 1 << 40,
         };
         window.complete(&request, late);
         assert!(!window.is_full() && window.resume_at <= late.at);

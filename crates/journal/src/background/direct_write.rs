@@ -10,8 +10,25 @@ use std::io::{self, IoSlice};
 use floe_env::{OpenMode, Vfs};
 
 use crate::segment::cache::CachedSegment;
+use crate::shared::Node;
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
+
+/// The usual latency of a write to a cloud volume.
+const OPERATION_S: f64 = 0.001;
+/// Below this size, the partial blocks at both ends would cost too much on any disk.
+const SATURATED_BYTES_MIN: u64 = 32 << 10;
+
+/// The smallest segment write that bypasses the page cache.
+///
+/// The kernel writes dirty pages back in bursts, behind which the journal of a saturated disk waits for seconds. There, a
+/// write is direct as soon as its bytes take longer than the operation itself.
+pub(crate) fn direct_bytes_min(node: &Node) -> u64 {
+    let usual_bytes = node.budget.direct_write_bytes_min();
+    let rate = node.saturation.bytes_per_s(node.clock.now());
+    let worthwhile_bytes = rate.map_or(u64::MAX, |rate| (rate * OPERATION_S) as u64);
+    usual_bytes.min(worthwhile_bytes.max(SATURATED_BYTES_MIN))
+}
 
 /// The buffer for direct writes. It remembers if the file system does not support them.
 #[derive(Default)]

@@ -16,7 +16,7 @@ use floe_model::{LogIndex, Term};
 use floe_record::Entry;
 
 use crate::Damage;
-use crate::background::direct_write::DirectWriter;
+use crate::background::direct_write::{DirectWriter, direct_bytes_min};
 use crate::io_failure::{IoFailure, is_read_fault};
 use crate::log::core::RaftGroupCore;
 use crate::log::healing::suspects::GroupFile;
@@ -376,7 +376,7 @@ fn carry_out_write(
     let bytes = slices.iter().map(|slice| slice.len() as u64).sum();
     let at = if write.is_new { 0 } else { write.len_bytes };
     let is_direct = !write.is_cached
-        && bytes >= node.budget.direct_write_bytes_min()
+        && bytes >= direct_bytes_min(node)
         && direct.write(&*node.vfs, &segment, &slices, at)?;
     if !is_direct {
         segment.file.write_vectored_at(&mut slices, at)?;

@@ -38,6 +38,7 @@ use crate::wal::file::WriteMode;
 use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
 use crate::wal::prewriter::Prewriter;
 use crate::wal::queue::JournalQueue;
+use crate::wal::saturation::Saturation;
 use crate::wal::space::JournalSpace;
 use crate::wal::writer::{JournalEnd, JournalWriter};
 use crate::{Damage, Journal, JournalConfig, NodeIdentity, OpenError};
@@ -101,6 +102,7 @@ impl Journal {
             healing: Healing::default(),
             cold_reads: ColdReads::new(env.spawn.clone()),
             write_mode: WriteMode::default(),
+            saturation: Saturation::default(),
             groups: Mutex::new(RaftGroupTable::default()),
             renewals: tokio::sync::RwLock::default(),
             config,

@@ -13,14 +13,15 @@ use crate::shared::Node;
 const PACED_BYTES_MIN: u64 = 256 << 10;
 /// At half of the full pressure, a pause takes this multiple of the write before it.
 const PAUSE_FACTOR: f64 = 24.0;
-/// While new segments wait to be prepared for write-through, a pause is as long as the write before it. Each sync of the
-/// preparation would otherwise wait for a whole bundle, whose entries are then written twice.
-const PREPARING_PRESSURE: f64 = 1.0 / (PAUSE_FACTOR + 1.0);
 /// Votes wait in the same queue, so a pause stays well below the timeouts of elections.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
-/// Pauses alone never slow the journal below this rate. Producers' windows shrink as latency grows, and so do the bundles.
-const PACED_BYTES_PER_S_MIN: f64 = 10e6;
-/// Averages cover about this much time.
+/// A pause slows the journal at most to this multiple of its sustained rate, minus `RATE_FACTOR_SLOPE` times the pressure.
+/// The pressure rises and falls with each checkpoint, and the rate would otherwise swing between the extremes with it.
+const RATE_FACTOR_MAX: f64 = 1.25;
+const RATE_FACTOR_SLOPE: f64 = 2.0;
+/// The sustained rate covers about this much time, which is as long as a checkpoint takes on a saturated disk.
+const SUSTAINED_WINDOW: Duration = Duration::from_secs(20);
+/// Other averages cover about this much time.
 const WINDOW: Duration = Duration::from_millis(500);
 /// If rounds take this long on average, the disk is the limit, and saving bytes matters more than saving syncs.
 const SATURATED_ROUND: Duration = Duration::from_millis(20);
@@ -40,6 +41,8 @@ pub(crate) struct Pace {
     resume_at: Duration,
     busy_share: f64,
     round: Duration,
+    /// The long-term average of the journal's throughput, including its pauses.
+    sustained_bytes_per_s: f64,
     has_slow_operations: bool,
     /// The size of the round's bundle, and when its write began.
     bundle: Option<(u64, Duration)>,
@@ -61,19 +64,38 @@ impl Pace {
         let Some((size_bytes, began_at)) = self.bundle.take() else {
             return;
         };
-        self.ended_at = node.clock.now();
+        let before = std::mem::replace(&mut self.ended_at, node.clock.now());
+        let span = SUSTAINED_WINDOW + self.ended_at.saturating_sub(before);
+        let recent_bytes = self.sustained_bytes_per_s * SUSTAINED_WINDOW.as_secs_f64();
+        self.sustained_bytes_per_s = (recent_bytes + size_bytes as f64) / span.as_secs_f64();
         let took = self.ended_at.saturating_sub(began_at);
         self.has_slow_operations = is_slow_operation(size_bytes, took);
         let round = self.ended_at.saturating_sub(self.began_at);
         self.busy_share += (1.0 - self.busy_share) * weight(round);
         self.round = (self.round * 7 + round) / 8;
         if size_bytes >= PACED_BYTES_MIN && !node.health.is_disk_full() {
-            let pressure = match self.round >= SATURATED_ROUND && node.work.has_unprepared() {
-                true => pressure(node).max(PREPARING_PRESSURE),
-                false => pressure(node),
+            let is_saturated = self.round >= SATURATED_ROUND;
+            if is_saturated {
+                node.saturation.note(size_bytes, took, self.ended_at);
+            }
+            // Each sync that prepares a segment would otherwise wait for a whole bundle, whose entries are written twice.
+            let least = match is_saturated && node.work.has_unprepared() {
+                true => took.min(PAUSE_MAX),
+                false => Duration::ZERO,
             };
-            self.resume_at = self.ended_at + pause(size_bytes, took, pressure);
+            let pause = self.pause(size_bytes, took, pressure(node));
+            self.resume_at = self.ended_at + pause.max(least);
         }
+    }
+
+    fn pause(&self, size_bytes: u64, took: Duration, pressure: f64) -> Duration {
+        let pressure = pressure.clamp(0.0, 0.9);
+        let factor = (RATE_FACTOR_MAX - RATE_FACTOR_SLOPE * pressure).max(0.0);
+        let turn_s = size_bytes as f64 / (factor * self.sustained_bytes_per_s);
+        let turn = Duration::try_from_secs_f64(turn_s).unwrap_or(Duration::MAX);
+        took.mul_f64(PAUSE_FACTOR * pressure / (1.0 - pressure))
+            .min(turn.saturating_sub(took))
+            .min(PAUSE_MAX)
     }
 
     /// How long the writer must still wait before its next round.
@@ -116,15 +138,6 @@ fn pressure(node: &Node) -> f64 {
     of_journal.max(node.budget.pressure())
 }
 
-fn pause(size_bytes: u64, took: Duration, pressure: f64) -> Duration {
-    let pressure = pressure.clamp(0.0, 0.9);
-    took.mul_f64(PAUSE_FACTOR * pressure / (1.0 - pressure))
-        .min(PAUSE_MAX)
-        .min(Duration::from_secs_f64(
-            size_bytes as f64 / PACED_BYTES_PER_S_MIN,
-        ))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -139,10 +152,25 @@ mod tests {
     #[test]
     fn the_pause_grows_with_the_pressure_and_is_bounded() {
         let took = Duration::from_millis(10);
-        assert_eq!(pause(1_250_000, took, 3.0), Duration::from_millis(125));
-        let pause = |took, pressure| pause(4 << 20, took, pressure);
+        let pause = |took, pressure| Pace::default().pause(4 << 20, took, pressure);
         assert_eq!(pause(took, -0.3), Duration::ZERO);
         assert!(pause(took, 0.03) < took && took < pause(took, 0.06));
         assert_eq!(pause(took, 3.0), PAUSE_MAX);
+    }
+
+    #[test]
+    fn the_pressure_of_a_checkpoint_keeps_the_journal_near_its_sustained_rate() {
+        let pace = Pace {
+            sustained_bytes_per_s: 14e6,
+            ..Pace::default()
+        };
+        // The second time is that of a write that competes with segment writes.
+        for took in [130, 250].map(Duration::from_millis) {
+            for pressure in [0.09, 0.18, 0.27] {
+                let turn = took + pace.pause(4_000_000, took, pressure);
+                let rate = 4e6 / turn.as_secs_f64();
+                assert!((9e6..16e6).contains(&rate), "{took:?} {pressure}: {rate}");
+            }
+        }
     }
 }

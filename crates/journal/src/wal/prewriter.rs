@@ -54,6 +54,18 @@ impl Prewriter {
         }
     }
 
+    /// Whether the zeros would take throughput from producers. The writer then grows new files itself, and they are
+    /// [adopted](adopt) later. That needs enough space, because only preallocated files take votes on a full disk.
+    fn is_postponed(&self) -> bool {
+        let node = &self.node;
+        let ample_bytes = node.config.journal_bytes + node.config.disk_reserve_bytes;
+        let has_space = || {
+            let free = node.vfs.available_bytes(node.space.dir());
+            free.is_ok_and(|free| free >= ample_bytes)
+        };
+        node.saturation.bytes_per_s(node.clock.now()).is_some() && has_space()
+    }
+
     fn advance(&mut self) -> io::Result<Step> {
         let node = &self.node;
         let segment_bytes = node.config.journal_segment_bytes;
@@ -155,6 +167,9 @@ impl IoMachine for Prewriter {
     fn step(&mut self) -> Step {
         if self.node.space.is_closing() || self.node.health.poisoned().is_some() {
             return Step::Done;
+        }
+        if self.is_postponed() {
+            return Step::IdleFor(RETRY);
         }
         match self.advance() {
             Ok(step) => step,

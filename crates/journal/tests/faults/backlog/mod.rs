@@ -1,5 +1,7 @@
 //! While committed entries pile up, a checkpoint syncs several groups together and leaders bypass the page cache.
 
+mod saturation;
+
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 

@@ -1,0 +1,93 @@
+//! While large journal writes saturate the disk, the other threads keep their bursts away from it.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use floe_env::{Env, SimVfs};
+use floe_journal::{Journal, JournalConfig, RaftGroupLog};
+use floe_model::{NodeId, RaftGroupId};
+use futures::future::join_all;
+
+use crate::watched_disk::watched;
+use crate::{GROUP, applied, config, create, disk, life, replicate, until};
+
+/// A round has about 1 MB, in entries that are too small for direct writes on a fast disk.
+const GROUPS: u64 = 25;
+const VALUE_BYTES: usize = 40_000;
+const SLOW_OPERATION: Duration = Duration::from_millis(40);
+const JOURNAL_BYTES: u64 = 256 << 20;
+
+/// Opens a store on a disk of `capacity_bytes`, and waits until its journal files are preallocated.
+async fn open(env: &Env, vfs: &SimVfs, capacity_bytes: u64) -> (Journal, Vec<RaftGroupLog>) {
+    vfs.set_capacity(capacity_bytes);
+    let config = JournalConfig {
+        journal_bytes: JOURNAL_BYTES,
+        journal_segment_bytes: 4 << 20,
+        partition_segment_bytes: 64 << 20,
+        tail_bytes: 256 << 20,
+        uncommitted_group_bytes: 1 << 20,
+        write_through_bytes: u64::MAX,
+        checkpoint_interval_ms: 3_600_000,
+        ..config()
+    };
+    let journal = Journal::open(config, NodeId(1), env).await.unwrap();
+    let mut logs = Vec::new();
+    for nth in 0..GROUPS {
+        logs.push(create(&journal, RaftGroupId(GROUP.0 + nth)).await);
+    }
+    until(|| journal.metrics().free_journal_segments == 2).await;
+    (journal, logs)
+}
+
+/// Appends an entry to every log in each of `rounds`, without applying it.
+async fn flood(logs: &[RaftGroupLog], rounds: u64) {
+    for index in 0..rounds {
+        let appends = logs.iter().map(|log| replicate(log, index, VALUE_BYTES));
+        assert!(!join_all(appends).await.contains(&false));
+    }
+}
+
+#[test]
+fn small_chunks_bypass_the_page_cache_only_while_the_disk_is_saturated() {
+    for is_saturated in [true, false] {
+        let vfs = disk();
+        life(&vfs, async |env| {
+            let (env, cache) = watched(env);
+            let (journal, logs) = open(&env, &vfs, 1 << 30).await;
+            vfs.set_stall(SLOW_OPERATION);
+            flood(&logs, 12).await;
+            vfs.set_stall(Duration::ZERO);
+            if !is_saturated {
+                tokio::time::sleep(Duration::from_secs(7 * 86_400)).await;
+            }
+            for index in 0..4 {
+                logs.iter().for_each(|log| applied(log, index));
+            }
+            journal.shutdown().await.unwrap();
+            let cached_bytes = cache.cached_segment_bytes.load(Ordering::Relaxed);
+            let cached_share = cached_bytes as f64 / (4 * GROUPS) as f64 / VALUE_BYTES as f64;
+            match is_saturated {
+                true => assert!(cached_share < 0.1, "{cached_share}"),
+                false => assert!(cached_share > 0.9, "{cached_share}"),
+            }
+        });
+    }
+}
+
+#[test]
+fn journal_files_are_preallocated_after_the_saturation_unless_space_is_short() {
+    for (capacity_bytes, is_postponed) in [(1 << 30, true), (JOURNAL_BYTES, false)] {
+        let vfs = disk();
+        life(&vfs, async |env| {
+            let (journal, logs) = open(env, &vfs, capacity_bytes).await;
+            let free_files = || journal.metrics().free_journal_segments;
+            vfs.set_stall(SLOW_OPERATION);
+            flood(&logs, 40).await;
+            // This is time enough to preallocate a file, and less than a saturation is remembered.
+            vfs.set_stall(Duration::ZERO);
+            tokio::time::sleep(Duration::from_millis(1500)).await;
+            assert_eq!(free_files() == 0, is_postponed);
+            until(|| free_files() == 2).await;
+        });
+    }
+}
