@@ -4,18 +4,22 @@
 //! worker does can therefore overlap with a write, and no two writes concern the same group.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_env::Spawn;
 
 use crate::background::direct_write::DirectWriter;
 use crate::background::queue::DirtyRaftGroup;
-use crate::background::segment_write::{WriteOutcome, write_chunk};
+use crate::background::segment_write::{WriteOutcome, next_chunk_bytes, write_chunk};
 use crate::io_failure::IoFailure;
 use crate::log::tail_budget::WRITE_CHUNK_BYTES_MAX;
 use crate::shared::Node;
 
 /// The most threads that write in one step, including the worker.
 const COPY_THREADS_MAX: usize = 8;
+/// The threads together keep the disk's queue this long. A journal write can take several operations in sequence, and
+/// each of them waits for that queue.
+const QUEUE_TIME: Duration = Duration::from_millis(100);
 
 /// A group, and what became of its write.
 pub(super) type Written = (DirtyRaftGroup, Result<WriteOutcome, IoFailure>);
@@ -32,6 +36,8 @@ struct Share {
 pub(super) struct SegmentWriters {
     pool: Spawn,
     shares: Vec<Share>,
+    /// The bytes that the last large step wrote per `QUEUE_TIME`.
+    queue_bytes: u64,
 }
 
 impl SegmentWriters {
@@ -41,12 +47,13 @@ impl SegmentWriters {
                 .clone()
                 .with_blocking_threads("floe-copy", COPY_THREADS_MAX - 1),
             shares: Vec::new(),
+            queue_bytes: u64::MAX,
         }
     }
 
     /// Writes the next chunk of each group.
     pub(super) fn write(&mut self, node: &Arc<Node>, groups: Vec<DirtyRaftGroup>) -> Vec<Written> {
-        let count = groups.len().min(COPY_THREADS_MAX);
+        let count = self.threads_for(&groups);
         let mut shares = std::mem::take(&mut self.shares);
         // This also frees the buffers of the threads that have no work.
         shares.resize_with(count, Share::default);
@@ -54,22 +61,71 @@ impl SegmentWriters {
             shares[nth % count].waiting.push(dirty);
         }
         // The threads divide the large chunk of a deep backlog, which bounds their buffers.
-        let whole_bytes = node.budget.chunk_bytes();
+        let whole_bytes = node.budget.chunk_bytes().min(self.queue_bytes);
         let chunk_bytes =
             (whole_bytes / count.max(1) as u64).max(whole_bytes.min(WRITE_CHUNK_BYTES_MAX));
-        let node = node.clone();
+        let (began_at, before_bytes) = (node.clock.now(), node.counters.segment_bytes());
+        let shared = node.clone();
         self.shares = self.pool.for_each_blocking(shares, move |share| {
             for dirty in share.waiting.drain(..) {
-                let outcome = write_chunk(&node, &dirty.group, chunk_bytes, &mut share.direct);
+                let outcome = write_chunk(&shared, &dirty.group, chunk_bytes, &mut share.direct);
                 share.written.push((dirty, outcome));
             }
         });
+        let written_bytes = node.counters.segment_bytes() - before_bytes;
+        self.note_step(written_bytes, node.clock.now().saturating_sub(began_at));
         let shares = self.shares.iter_mut();
         shares.flat_map(|share| share.written.drain(..)).collect()
+    }
+
+    fn threads_for(&self, groups: &[DirtyRaftGroup]) -> usize {
+        let count = groups.len().min(COPY_THREADS_MAX);
+        let chunks = groups[..count].iter().map(|it| next_chunk_bytes(&it.group));
+        match count {
+            0 | 1 => count,
+            _ => self.fitting(chunks),
+        }
+    }
+
+    /// How many of the chunks may be in the disk's queue together.
+    fn fitting(&self, chunks_bytes: impl Iterator<Item = u64>) -> usize {
+        let mut queued_bytes = 0;
+        let fits = |size_bytes: &u64| {
+            queued_bytes += size_bytes;
+            queued_bytes <= self.queue_bytes
+        };
+        chunks_bytes.take_while(fits).count().max(1)
+    }
+
+    fn note_step(&mut self, written_bytes: u64, took: Duration) {
+        if written_bytes >= WRITE_CHUNK_BYTES_MAX {
+            let queue_bytes = written_bytes as f64 * QUEUE_TIME.div_duration_f64(took);
+            self.queue_bytes = (queue_bytes as u64).max(WRITE_CHUNK_BYTES_MAX);
+        }
     }
 
     /// Frees the buffers.
     pub(super) fn release(&mut self) {
         self.shares.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fewer_large_chunks_are_written_together_while_the_disk_is_slow() {
+        let mut writers = SegmentWriters::new(&Spawn::real());
+        let mut threads_after = |took_ms, chunk_bytes| {
+            writers.note_step(8 << 20, Duration::from_millis(took_ms));
+            writers.fitting([chunk_bytes; COPY_THREADS_MAX].into_iter())
+        };
+        assert_eq!(threads_after(800, 1 << 20), 1);
+        assert_eq!(threads_after(800, 16 << 20), 1);
+        assert_eq!(threads_after(800, 128 << 10), 8);
+        assert_eq!(threads_after(250, 1 << 20), 3);
+        assert_eq!(threads_after(10, 1 << 20), 8);
+        assert_eq!(threads_after(0, 1 << 20), 8);
     }
 }
