@@ -73,6 +73,8 @@ pub fn start_node(
             heals: true,
             ..config.journal.clone()
         };
+        // After a crash, this can take long on a slow disk, and no listener answers meanwhile.
+        tracing::info!(dir = %dir.display(), "opening the data directory");
         let begun = env.clock.now();
         let journal = Journal::open(settings, config.node_id, &env)
             .await
