@@ -149,8 +149,9 @@ async fn a_change_of_voters_that_stopped_half_way_is_ended_by_the_next_leader() 
     let epoch = raft.role().serving_epoch().unwrap();
     let all = raft.voters();
     let heir = *all.iter().find(|one| one.node_id != leader).unwrap();
-    let two = BTreeSet::from([raft.replica_id(), heir.replica_id]);
-    let mut change = std::pin::pin!(raft.change_membership(epoch, two));
+    // Removing a single voter would need no joint consensus.
+    let alone = BTreeSet::from([raft.replica_id()]);
+    let mut change = std::pin::pin!(raft.change_membership(epoch, alone));
     poll_fn(|cx| {
         if raft.is_joint() {
             return Poll::Ready(());
