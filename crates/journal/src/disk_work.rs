@@ -92,13 +92,14 @@ impl Journal {
     /// Reads only [`DiskWork::journal_bytes`], which takes no lock.
     #[must_use]
     pub fn written_bytes(&self) -> u64 {
-        self.node().counters.journal_bytes_written.load(Relaxed) + self.written_through_bytes()
+        let counters = &self.node().counters;
+        counters.journal_bytes_written.load(Relaxed) + counters.bytes_written_through.load(Relaxed)
     }
 
-    /// The part of [`written_bytes`](Self::written_bytes) that went straight to partition segments.
+    /// The bytes of the appends that were large enough to be written through, even if their segment was not ready.
     #[must_use]
-    pub fn written_through_bytes(&self) -> u64 {
-        self.node().counters.bytes_written_through.load(Relaxed)
+    pub fn large_append_bytes(&self) -> u64 {
+        self.node().counters.large_append_bytes.load(Relaxed)
     }
 
     /// Makes an idle journal write one empty bundle, so that [`disk_work`](Self::disk_work) shows the current latency.

@@ -67,6 +67,8 @@ pub(crate) struct Counters {
     pub(crate) segment_bytes_written: AtomicU64,
     /// What the journal writer, as opposed to the background worker, has written to partition segments.
     pub(crate) bytes_written_through: AtomicU64,
+    /// See [`Journal::large_append_bytes`](crate::Journal::large_append_bytes).
+    pub(crate) large_append_bytes: AtomicU64,
     pub(crate) bytes_written_once: AtomicU64,
     pub(crate) write_switches: AtomicU64,
     pub(crate) slow_read_bytes: AtomicU64,
@@ -89,6 +91,7 @@ impl Counters {
             journal_bytes_written: AtomicU64::new(0),
             segment_bytes_written: AtomicU64::new(0),
             bytes_written_through: AtomicU64::new(0),
+            large_append_bytes: AtomicU64::new(0),
             bytes_written_once: AtomicU64::new(0),
             write_switches: AtomicU64::new(0),
             slow_read_bytes: AtomicU64::new(0),

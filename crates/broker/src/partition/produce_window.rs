@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// The queues may hold this much work.
 const QUEUE_TIME: Duration = Duration::from_millis(250);
-/// Replaces `QUEUE_TIME` while most entries are written twice. The journal then competes with segment writes for the
-/// disk, and holds its share only with large bundles.
+/// Replaces `QUEUE_TIME` while most appends are so small that they are written twice. The journal then competes with
+/// segment writes for the disk, and holds its share only with large bundles.
 const QUEUE_TIME_WRITTEN_TWICE: Duration = Duration::from_secs(2);
 /// They may always hold these bytes, and `QUEUE_REQUESTS` requests.
 const QUEUE_BYTES: usize = 2 << 20;
@@ -33,8 +33,8 @@ const CONGESTION_MAX: f64 = 2.0;
 pub(crate) struct JournalProgress {
     pub(crate) at: Duration,
     pub(crate) written_bytes: u64,
-    /// The part of `written_bytes` that needs no later copy to a segment.
-    pub(crate) written_through_bytes: u64,
+    /// The part of `written_bytes` that was large enough to be written only once.
+    pub(crate) large_append_bytes: u64,
 }
 
 /// The requests of one connection that are in flight, and how many more it may start.
@@ -85,10 +85,10 @@ impl Window {
         let latency = now.at.saturating_sub(then.at);
         let queued_bytes = now.written_bytes.saturating_sub(then.written_bytes);
         let allowed_bytes = QUEUE_BYTES.max(QUEUE_REQUESTS * request.size_bytes);
-        let through_bytes = now
-            .written_through_bytes
-            .saturating_sub(then.written_through_bytes);
-        let allowed_time = match through_bytes >= queued_bytes / 2 {
+        let large_bytes = now
+            .large_append_bytes
+            .saturating_sub(then.large_append_bytes);
+        let allowed_time = match large_bytes >= queued_bytes / 2 {
             true => QUEUE_TIME,
             false => QUEUE_TIME_WRITTEN_TWICE,
         };
@@ -143,7 +143,7 @@ mod tests {
                 continue;
             }
             now.written_bytes = done.written_bytes;
-            now.written_through_bytes = done.written_bytes;
+            now.large_append_bytes = done.written_bytes;
             for (index, request) in writing.drain(..) {
                 windows[index].complete(&request, now);
                 if now.at > WARM_UP {
@@ -193,13 +193,13 @@ mod tests {
 
     #[test]
     fn entries_that_are_written_twice_may_wait_longer_but_not_without_limit() {
-        let size_after = |seconds, written_through_bytes| {
+        let size_after = |seconds, large_append_bytes| {
             let mut window = Window::default();
             let request = window.admit(INITIAL_BYTES, JournalProgress::default());
             let now = JournalProgress {
                 at: Duration::from_secs(seconds),
                 written_bytes: 14_000_000,
-                written_through_bytes,
+                large_append_bytes,
             };
             window.complete(&request, now);
             window.size_bytes
@@ -216,7 +216,7 @@ mod tests {
         let late = JournalProgress {
             at: Duration::from_secs(7 * 86_400),
             written_bytes: 1 << 40,
-            written_through_bytes: 1 << 40,
+            large_append_bytes: 1 << 40,
         };
         window.complete(&request, late);
         assert!(!window.is_full() && window.resume_at <= late.at);

@@ -404,7 +404,7 @@ fn progress_reader(core: &Arc<Core>) -> ProgressReader {
         let progress = core.upgrade().map(|core| JournalProgress {
             at: core.env.clock.now(),
             written_bytes: core.journal.written_bytes(),
-            written_through_bytes: core.journal.written_through_bytes(),
+            large_append_bytes: core.journal.large_append_bytes(),
         });
         progress.unwrap_or_default()
     })

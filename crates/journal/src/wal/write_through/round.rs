@@ -84,6 +84,8 @@ impl Rounds {
     ) -> bool {
         let former = std::mem::take(&mut self.claimed);
         let runs = large_runs(node, frames, bytes_min);
+        let large_bytes = runs.values().map(|run| run.size_bytes).sum();
+        Counters::add(&node.counters.large_append_bytes, large_bytes);
         let jobs: Vec<Job> = runs
             .values()
             .filter_map(|run| self.claim(node, run, is_busy))
