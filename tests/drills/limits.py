@@ -25,8 +25,8 @@ from .scale import ADMIN, PASSWORD, create_admin
 
 DIVISOR = int(os.environ.get("FLOE_DRILL_DIVISOR", "1"))
 BOUND_MIB, NODE, MIB = 512, 1, 1 << 20
-# The replicas that the sizing rule allows if they are busy, and the default limit, which assumes idle ones.
-BUSY_REPLICAS, IDLE_REPLICAS = 256, 2048
+# The limit that the node derives from the bound.
+REPLICAS = 2048
 # The budgets that the node derives from the bound. A reduced run sets a part of each.
 BUDGETS = {
     "topics_memory": 4 * MIB,
@@ -50,9 +50,10 @@ KINDS = (
 )
 FULL = 0.85
 # Most replicas are written to, because only then do they take their full memory.
-PARTITIONS, SMALL_TOPICS = 208 // DIVISOR, 32 // DIVISOR
+PARTITIONS, SMALL_TOPICS, WRITES = 2000 // DIVISOR, 32 // DIVISOR, 1000 // DIVISOR
 LONG_KEYS, KEY_BYTES = 40_000 // DIVISOR, 8 << 10
-CONNECTIONS = memory.CONNECTIONS // DIVISOR
+# The node accepts 4,096.
+CONNECTIONS = 4080 // DIVISOR
 TOPIC, TABLE, GROUP = "records", "table", "existing"
 CLIENTS, STEP_LIMIT_S = 8, 600
 # So many refusals in a row show that each of the eight coordinators is full.
@@ -73,8 +74,8 @@ def fill_all(cluster: Cluster) -> None:
     cluster.settings += [f"limits.memory={BOUND_MIB}MiB", "groups.initial_rebalance_delay=0s"]
     # Refused commits leave empty groups, which must be gone before the budget for groups is filled.
     cluster.settings.append("topics.retention_check=2s")
-    cluster.settings.append(f"limits.replicas_per_node={BUSY_REPLICAS // DIVISOR}")
     if DIVISOR > 1:
+        cluster.settings.append(f"limits.replicas_per_node={REPLICAS // DIVISOR}")
         cluster.settings += [f"limits.{name}={limit // DIVISOR}" for name, limit in BUDGETS.items()]
     goals = figures.Goals()
     with measured(cluster, goals, "before the crash"):
@@ -83,8 +84,8 @@ def fill_all(cluster: Cluster) -> None:
         create_admin(cluster)
         with closing(connect(cluster)) as link:
             check(join(link, GROUP, 0) == 0, "the first group was refused")
-        steps = (topics, access, aborts, producers, offsets, transactional_ids, long_keys, groups, waiting_sockets)
-        for step in steps:
+        steps = (topics, busy_replicas, access, aborts, producers, offsets, transactional_ids, long_keys, groups)
+        for step in (*steps, waiting_sockets):
             timed(cluster, step)
         check_full(cluster)
     cluster.kill(NODE)
@@ -105,12 +106,12 @@ def idle_replicas(cluster: Cluster) -> None:
     goals = figures.Goals()
     with measured(cluster, goals, "before the crash"):
         for number in range(8):
-            cluster.run("topic", "create", f"idle-{number}", "--partitions", IDLE_REPLICAS // 8)
-        check(usage(cluster)["replicas"] == 1, f"the limit is not {IDLE_REPLICAS} replicas")
+            cluster.run("topic", "create", f"idle-{number}", "--partitions", REPLICAS // 8)
+        check(usage(cluster)["replicas"] == 1, f"the limit is not {REPLICAS} replicas")
         check(cluster.try_ask("topic", "create", "further") is None, "a topic beyond the limit was accepted")
     cluster.kill(NODE)
     with measured(cluster, goals, "after the crash"):
-        until(lambda: cluster.count(NODE, "copies") >= IDLE_REPLICAS, "every replica is open")
+        until(lambda: cluster.count(NODE, "copies") >= REPLICAS, "every replica is open")
         cluster.run("topic", "delete", "idle-0")
     goals.check()
 
@@ -246,6 +247,14 @@ def produce_everywhere(link: Connection, transactional_id: bytes, batch: bytes) 
     return all(response.take(22)[4:6] == b"\0\0" for _ in range(PARTITIONS))
 
 
+def busy_replicas(cluster: Cluster) -> None:
+    """Each write is a Raft entry of its own, because it waits for the previous one."""
+    no_id = struct.pack(">h", -1)
+    with closing(connect(cluster)) as link:
+        for _ in range(WRITES):
+            check(produce_everywhere(link, no_id, kafka_records.batch(b"x")), "a write was refused")
+
+
 def is_filled(cluster: Cluster, kind: str, deadline: float) -> bool:
     """Whether a refused write is due to the budget. Otherwise the caller tries again."""
     check(time.monotonic() < deadline, f"{kind} is not full after {STEP_LIMIT_S} s")
@@ -305,7 +314,7 @@ def commit(link: Connection, group: str, partitions: int) -> int:
 def offsets(cluster: Cluster) -> None:
     def commit_new(link: Connection, number: int) -> int:
         # Even a refused commit creates its group, so the last groups may find the budget for groups full.
-        code = commit(link, f"offsets-{number}", PARTITIONS // 2)
+        code = commit(link, f"offsets-{number}", 100 // DIVISOR)
         return INVALID_COMMIT_OFFSET_SIZE if code == GROUP_MAX_SIZE_REACHED else code
 
     until_refused(cluster, commit_new, INVALID_COMMIT_OFFSET_SIZE)
