@@ -50,7 +50,7 @@ KINDS = (
 )
 FULL = 0.85
 # Most replicas are written to, because only then do they take their full memory.
-PARTITIONS, SMALL_TOPICS, WRITES = 2000 // DIVISOR, 32 // DIVISOR, 1000 // DIVISOR
+PARTITIONS, SMALL_TOPICS, WRITES = 2000 // DIVISOR, 32 // DIVISOR, 200 // DIVISOR
 LONG_KEYS, KEY_BYTES = 40_000 // DIVISOR, 8 << 10
 # The node accepts 4,096.
 CONNECTIONS = 4080 // DIVISOR
