@@ -10,6 +10,7 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_env::Env;
 use floe_journal::repair::{GapPolicy, GivenUp, Inspection, LogPlan, StartState};
@@ -24,6 +25,7 @@ use super::{
     ResetOffset, SurvivalError, gaps, in_group, readable, reopen_with_recorded_damage, survive_in,
 };
 use crate::features::tables::indexing::remove_key_files;
+use crate::features::transactions::lost_records::REPAIR_DURATION_MIN;
 use crate::metadata::terms::newest_term;
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
@@ -40,6 +42,20 @@ pub struct Repair {
     pub has_peers: bool,
     /// Whether the repair has marked the directory with a feature level that older releases refuse.
     pub has_raised_format: bool,
+}
+
+impl Repair {
+    /// How long the node must have been stopped before the repair is reported as finished. Until then, a coordinator
+    /// on another node may commit a transaction without asking the repaired partitions.
+    #[must_use]
+    pub fn duration_min(&self) -> Duration {
+        let has_lost_records =
+            |one: &RepairedGroup| !one.gaps.is_empty() || one.lost_from.is_some();
+        match self.has_peers && self.groups.iter().any(has_lost_records) {
+            true => REPAIR_DURATION_MIN,
+            false => Duration::ZERO,
+        }
+    }
 }
 
 /// The loss of one Raft group.

@@ -140,6 +140,21 @@ impl Partition {
         Ok(first.is_some_and(|one| one.producer_id == id && one.producer_epoch < epoch))
     }
 
+    /// The end of the oldest aborted transaction that began before the last repair and has not been compacted.
+    pub(crate) fn first_abort_before_repair(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        let history = self.history(epoch);
+        if history == 0 {
+            return None;
+        }
+        let state = self.state.lock();
+        let mut epochs = state.epochs.iter();
+        let repaired = epochs.find(|(epoch, _)| self.history(*epoch) >= history);
+        let repaired_at = repaired.map_or(state.next_offset, |(_, first)| *first);
+        let mut aborted = state.transactions.aborted.iter();
+        let oldest = aborted.find(|one| one.marker_offset >= state.compaction.before)?;
+        (oldest.first_offset < repaired_at).then_some(oldest.marker_offset)
+    }
+
     /// Whether the producer's open transaction began here before the last repair, or continues batches that are gone. Lost
     /// batches of a producer that the partition still knows cause a sequence error instead.
     async fn may_lack_records(&self, id: ProducerId) -> Result<bool, Error> {

@@ -35,8 +35,12 @@ impl HeardFacts {
     /// `probation`. For a node in a crash loop, the time doubles with each quick restart after the first.
     pub(crate) fn has_settled(&self, probation: Duration, now: Duration) -> bool {
         let doublings = self.short_lives.saturating_sub(1).min(DOUBLINGS_MAX);
-        let running = self.running() + now.saturating_sub(self.heard_at);
-        running >= probation * (1 << doublings)
+        self.since_start(now) >= probation * (1 << doublings)
+    }
+
+    /// How long ago the process started that sent the report.
+    pub(crate) fn since_start(&self, now: Duration) -> Duration {
+        self.running() + now.saturating_sub(self.heard_at)
     }
 
     fn running(&self) -> Duration {

@@ -105,7 +105,10 @@ async fn check(
     let (log, rules) = (partition.log(), rules_of(core, topic, &partition));
     limit_segment_age(&state, topic, &partition, &rules);
     let mut backlog = Backlog::of(&partition);
-    let is_held_back = backlog.hold_back_unstable(partition.last_stable_offset());
+    // This is read first, because a gap turns open transactions into aborted ones.
+    let stable = partition.last_stable_offset();
+    let repaired = compaction.repairs.limit(core, &partition);
+    let is_held_back = backlog.hold_back_unstable(repaired.map_or(stable, |at| at.min(stable)));
     let (merged_bytes, merge_span_ms) = merge_limits(compaction, topic, &partition);
     let request = CleanerRequest {
         before: marks.before,

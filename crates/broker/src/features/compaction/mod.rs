@@ -22,6 +22,7 @@ mod full_disk;
 mod metrics;
 mod plan;
 mod purge;
+mod repairs;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,6 +50,7 @@ pub(crate) struct Compaction {
     schedule: Schedule,
     pub(crate) cleaner: CleanerActivity,
     shortage: full_disk::Shortage,
+    repairs: repairs::RepairHolds,
     metrics: Counters,
 }
 
@@ -61,6 +63,7 @@ impl Compaction {
             schedule: Schedule::default(),
             cleaner: CleanerActivity::default(),
             shortage: full_disk::Shortage::default(),
+            repairs: repairs::RepairHolds::default(),
             metrics: Counters::default(),
         })
     }
@@ -98,6 +101,7 @@ impl Compaction {
         match next_ms {
             None if !self.schedule.contains(group) => {
                 compacted.remove(&group);
+                self.repairs.forget(group);
             }
             None | Some(i64::MAX) => {}
             Some(at_ms) => self.schedule.at(group, at_ms),

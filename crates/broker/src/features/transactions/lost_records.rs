@@ -1,20 +1,21 @@
 //! Aborts a transaction at its commit if a repair may have taken some of its records in a partition (ADR 62).
 //!
 //! The coordinator asks a partition only if the transaction may be older than that partition's history, or if the
-//! partition is about to elect a leader, whose history is not known yet. The question is a marker with the number 0,
+//! partition has no leader, because only an election reveals a repair. The question is a marker with the number 0,
 //! which older releases confirm without writing it.
 //!
 //! Invariants:
 //! - Any other commit sends no message and does not wait.
-//! - A commit proceeds without an answer only if the partition lacks a running majority, and no repair of it is known.
+//! - A commit proceeds without an answer only if the partition lacks a running majority, and none of its nodes can have
+//!   been down for as long as a repair takes since the transaction began.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_metadata::ReplicaSet;
 use floe_model::{
-    LeaderEpoch, Participant, ProducerId, ProducerIdentity, TopicIdPartition, TransactionError,
-    TransactionMarker, TransactionNumber, TransactionOutcome, TransactionalId,
+    LeaderEpoch, NodeId, Participant, ProducerId, ProducerIdentity, TopicIdPartition,
+    TransactionError, TransactionMarker, TransactionNumber, TransactionOutcome, TransactionalId,
 };
 use floe_raft::survivor::history_of;
 use floe_rpc::{TransactionCall, TransactionReply};
@@ -32,6 +33,11 @@ pub(super) const QUESTION: TransactionNumber = TransactionNumber(0);
 const ANSWER_WAIT: Duration = Duration::from_millis(1500);
 /// The pause between two attempts to ask a partition.
 const RETRY: Duration = Duration::from_millis(20);
+/// For this long after a node's last report, a coordinator assumes that the node has not been repaired.
+const REPORT_LEASE: Duration = Duration::from_secs(15);
+/// A repair that loses records takes at least this long. The margin covers the time that a decision takes.
+pub(crate) const REPAIR_DURATION_MIN: Duration =
+    REPORT_LEASE.saturating_add(Duration::from_secs(2));
 /// How many histories a coordinator remembers. Forgetting them only causes further questions.
 const HISTORIES_MAX: usize = 10_000;
 
@@ -64,11 +70,22 @@ pub(super) async fn prepare(
     else {
         return Ok(());
     };
-    let Some((number, keys)) = open_transaction(coordinator, id, producer) else {
+    let Some(OpenTransaction {
+        number,
+        began_at_ms,
+        keys,
+    }) = open_transaction(coordinator, id, producer)
+    else {
         return Ok(());
     };
     // The claims are read before the histories, so that an election cannot end unnoticed in between.
-    let electing: Vec<_> = keys.iter().map(|key| is_electing(core, *key)).collect();
+    let is_unknown = |set: &ReplicaSet| {
+        core.claimant(set.raft_group).is_none() && must_answer(core, set, began_at_ms)
+    };
+    let unknown: Vec<_> = keys
+        .iter()
+        .map(|key| has_replicas(core, *key, is_unknown))
+        .collect();
     let mut repaired = note_repaired(core, coordinator, &keys)?;
     if !coordinator
         .repairs
@@ -79,10 +96,12 @@ pub(super) async fn prepare(
         repaired.clear();
     }
     let mut questions = Vec::new();
-    for (key, is_electing) in keys.into_iter().zip(electing) {
+    for (key, is_unknown) in keys.into_iter().zip(unknown) {
         let is_repaired = repaired.contains(&key);
-        if is_repaired || is_electing {
-            questions.push(has_lost(transactions, key, producer, is_repaired));
+        if is_repaired || is_unknown {
+            let is_needed =
+                move |set: &ReplicaSet| is_repaired || must_answer(core, set, began_at_ms);
+            questions.push(has_lost(transactions, key, producer, is_needed));
         }
     }
     let answers = join_all(questions).await;
@@ -126,15 +145,25 @@ fn partitions_of<'a>(
     keys.collect()
 }
 
+struct OpenTransaction {
+    number: TransactionNumber,
+    began_at_ms: i64,
+    keys: Vec<TopicIdPartition>,
+}
+
 fn open_transaction(
     coordinator: &TransactionCoordinator,
     id: &TransactionalId,
     producer: ProducerIdentity,
-) -> Option<(TransactionNumber, Vec<TopicIdPartition>)> {
+) -> Option<OpenTransaction> {
     let state = coordinator.state.transactions.lock();
     let record = state.get(id)?;
-    (record.phase() == Phase::Ongoing && record.producer() == producer)
-        .then(|| (record.number(), partitions_of(record.participants())))
+    let began_at_ms = record.began_at_ms()?;
+    (record.phase() == Phase::Ongoing && record.producer() == producer).then(|| OpenTransaction {
+        number: record.number(),
+        began_at_ms,
+        keys: partitions_of(record.participants()),
+    })
 }
 
 /// Returns those of `keys` that have ever been repaired, and notes their histories.
@@ -173,11 +202,26 @@ fn note_repaired(
     Ok(histories.into_iter().map(|(key, _)| key).collect())
 }
 
-/// Whether no node claims to lead a partition although a majority runs, as after the restart that follows a repair.
-fn is_electing(core: &Core, key: TopicIdPartition) -> bool {
-    has_replicas(core, key, |set| {
-        core.claimant(set.raft_group).is_none() && has_running_majority(core, set)
-    })
+/// Whether a commit waits for a partition without a leader. It does not if the partition has just failed, because a
+/// postponed commit also holds back the consumers of the other partitions.
+fn must_answer(core: &Core, set: &ReplicaSet, began_at_ms: i64) -> bool {
+    let age_ms = core.clock.wall_ms().saturating_sub(began_at_ms);
+    let age = Duration::from_millis(u64::try_from(age_ms).unwrap_or(0));
+    has_running_majority(core, set)
+        || set
+            .kept()
+            .any(|one| may_be_repaired(core, one.node_id, age))
+}
+
+/// Whether a node may have finished a repair that began within the last `period`.
+fn may_be_repaired(core: &Core, node: NodeId, period: Duration) -> bool {
+    let now = core.env.clock.now();
+    let since_start = match core.cluster.peer_facts.get(node) {
+        _ if node == core.config.node_id => now.saturating_sub(core.process.started_at),
+        Some(heard) if now.saturating_sub(heard.heard_at) <= REPORT_LEASE => heard.since_start(now),
+        Some(_) | None => return true,
+    };
+    since_start + REPORT_LEASE < period
 }
 
 fn has_running_majority(core: &Core, set: &ReplicaSet) -> bool {
@@ -202,7 +246,7 @@ async fn has_lost(
     transactions: &Transactions,
     key: TopicIdPartition,
     producer: ProducerIdentity,
-    is_repaired: bool,
+    is_needed: impl FnOnce(&ReplicaSet) -> bool,
 ) -> Result<bool, Error> {
     let question = TransactionMarker {
         producer_id: producer.producer_id,
@@ -223,10 +267,9 @@ async fn has_lost(
         }
     };
     let core = &transactions.core;
-    let must_answer = |set: &ReplicaSet| is_repaired || has_running_majority(core, set);
     match tokio::time::timeout(ANSWER_WAIT, asking).await {
         Ok(is_lost) => Ok(is_lost),
-        Err(_) if has_replicas(core, key, must_answer) => Err(Error::CoordinatorLoading),
+        Err(_) if has_replicas(core, key, is_needed) => Err(Error::CoordinatorLoading),
         Err(_) => Ok(false),
     }
 }

@@ -17,7 +17,7 @@ mod handle;
 mod held_back;
 pub(crate) mod inspection;
 mod lost_markers;
-mod lost_records;
+pub(crate) mod lost_records;
 mod markers;
 mod metrics;
 mod partitions;

@@ -7,6 +7,7 @@ use floe_model::TransactionOutcome::{Abort, Commit};
 use floe_model::{Offset, TransactionError};
 use floe_rpc::PartitionKey;
 
+use super::failures::unreplicated;
 use super::producer::{Producer, Version, committed_values, coordinator_of, refused};
 use super::repair::{ABORT_MARKER, ALL, PARTITION, damage, repaired, start_all, started, stop_all};
 use crate::harness::{Cluster, batch, create_topic, eventually, fetch_request, key_of};
@@ -42,6 +43,16 @@ async fn begun(
         producer.write(cluster, key, name).await.unwrap();
     }
     producer
+}
+
+async fn commit_is_postponed(cluster: &Cluster, producer: &Producer) {
+    let name = producer.sender.transactional_id.as_str();
+    eventually("the commit to be postponed", async || {
+        let broker = cluster.broker(coordinator_of(cluster, name).await.0);
+        let ended = broker.end_transaction(producer.sender.clone(), Commit, false);
+        ended.await.unwrap_err() == Error::CoordinatorLoading
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -114,12 +125,7 @@ async fn a_commit_waits_while_repaired_replicas_wait_for_their_peer() {
     }
     start_all(&mut cluster, &ALL[..2]).await;
     cluster.leader(other).await;
-    eventually("the commit to be postponed", async || {
-        let broker = cluster.broker(coordinator_of(&cluster, "rotten").await.0);
-        let ended = broker.end_transaction(producer.sender.clone(), Commit, false);
-        ended.await.unwrap_err() == Error::CoordinatorLoading
-    })
-    .await;
+    commit_is_postponed(&cluster, &producer).await;
     start_all(&mut cluster, &ALL[2..]).await;
     assert_eq!(
         producer.end(&cluster, Commit).await,
@@ -127,6 +133,56 @@ async fn a_commit_waits_while_repaired_replicas_wait_for_their_peer() {
     );
     for key in [key, other] {
         assert!(committed_values(&cluster, key).await.is_empty());
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_commit_is_decided_between_a_repair_and_the_restart_of_its_partition() {
+    let mut cluster = started(3).await;
+    let (key, host) = unreplicated(&cluster).await;
+    let other = key_of(&create_topic(&cluster.broker(1), "other", 1).await, 0);
+    let mut producer = begun(&cluster, "rotten", Version::One, [key, other]).await;
+    producer.write(&cluster, key, "kept").await.unwrap();
+    cluster.stop_node(host).await;
+    damage(&cluster, host, PARTITION, b"rotten");
+    // The command waits just like this.
+    tokio::time::sleep(repaired(&cluster, host).await.duration_min()).await;
+    commit_is_postponed(&cluster, &producer).await;
+
+    // A new coordinator has never heard from the repaired node.
+    let running: Vec<_> = ALL.into_iter().filter(|node| *node != host).collect();
+    for node in &running {
+        cluster.kill_node(*node).await;
+    }
+    start_all(&mut cluster, &running).await;
+    commit_is_postponed(&cluster, &producer).await;
+
+    start_all(&mut cluster, &[host]).await;
+    assert_eq!(
+        producer.end(&cluster, Commit).await,
+        refused(TransactionError::Fenced)
+    );
+    for key in [key, other] {
+        assert!(committed_values(&cluster, key).await.is_empty());
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_postponed_commit_succeeds_when_its_partition_returns_intact() {
+    let mut cluster = started(3).await;
+    let (key, host) = unreplicated(&cluster).await;
+    let other = key_of(&create_topic(&cluster.broker(1), "other", 1).await, 0);
+    let mut producer = begun(&cluster, "intact", Version::Two, [key, other]).await;
+    stop_all(&mut cluster).await;
+    let running: Vec<_> = ALL.into_iter().filter(|node| *node != host).collect();
+    start_all(&mut cluster, &running).await;
+    commit_is_postponed(&cluster, &producer).await;
+    start_all(&mut cluster, &[host]).await;
+    producer.end(&cluster, Commit).await.unwrap();
+    for key in [key, other] {
+        assert_eq!(committed_values(&cluster, key).await, ["intact"]);
     }
     cluster.stop().await;
 }

@@ -1,15 +1,18 @@
 //! Transactions together with retention, compaction, the key index, snapshots, a full disk and disaster recovery.
 
+use std::time::Duration;
+
 use floe_broker::api::{Error, Isolation};
 use floe_broker::{Broker, NodeConfig};
 use floe_model::TransactionOutcome::{Abort, Commit};
-use floe_model::{NodeId, Offset};
+use floe_model::{Level, NodeId, Offset, TransactionError};
 use floe_rpc::{KeySelection, Latest, PartitionKey};
 
 use super::writer::{Writer, committed, keyed, on_any, read, settled};
 use crate::harness::{Cluster, eventually, key_of, produce};
 use crate::retention::{create, fill_of, lead, now_ms, often};
 use crate::survival::{recover, start};
+use crate::transactions::repair::{ALL, PARTITION, damage, start_all, stop_all};
 
 const COMPACTED: [(&str, &str); 2] = [
     ("cleanup.policy", "compact"),
@@ -78,6 +81,51 @@ async fn compaction_waits_for_an_open_transaction_and_then_removes_what_was_abor
     })
     .await;
     assert_eq!(committed(&cluster, key).await, ["a=1", "b=2", "d=1", "e=1"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compaction_keeps_what_a_repair_has_aborted_until_its_transaction_has_timed_out() {
+    const TIMEOUT_MS: u16 = 20_000;
+    let mut cluster = Cluster::start_with(3, |config| {
+        small_segments(config);
+        config.transaction_timeout_max = Duration::from_millis(TIMEOUT_MS.into());
+    })
+    .await;
+    eventually("the newest feature level", async || {
+        cluster.broker(1).metadata_state().level() >= Level::SAFETY
+    })
+    .await;
+    let key = key_of(&create(&cluster.broker(1), "table", &COMPACTED).await, 0);
+    let mut writer = Writer::with_timeout(&cluster, "a", key, TIMEOUT_MS.into()).await;
+    writer.write(&cluster, &["c=0"]).await;
+    writer.end(&cluster, Commit).await;
+    writer.write(&cluster, &["a=hidden"]).await;
+    cluster.produce(key, &keyed(&["b=rotten"]).build()).await;
+    stop_all(&mut cluster).await;
+    for node in ALL {
+        damage(&cluster, node, PARTITION, b"rotten");
+        let (dir, env) = (cluster.data_dir(node), floe_env::Env::real().unwrap());
+        floe_journal::repair::repair(&dir, &env).await.unwrap();
+    }
+    start_all(&mut cluster, &ALL).await;
+
+    // Another table shows when compaction would have passed the gap.
+    let witness = key_of(&create(&cluster.broker(1), "witness", &COMPACTED).await, 0);
+    let large = format!("c={}", "x".repeat(100 << 10));
+    for _ in 0..3 {
+        for (text, to) in [large.as_str(), "c=1"]
+            .iter()
+            .flat_map(|text| [(text, key), (text, witness)])
+        {
+            cluster.produce(to, &keyed(&[text]).build()).await;
+        }
+        compacted_to(&cluster, witness, &["c=1"]).await;
+    }
+    writer.write(&cluster, &["d=continued"]).await;
+    let fenced = Error::Transaction(TransactionError::Fenced);
+    assert_eq!(writer.try_end(&cluster, Commit).await, Err(fenced));
+    compacted_to(&cluster, key, &["c=1"]).await;
     cluster.stop().await;
 }
 

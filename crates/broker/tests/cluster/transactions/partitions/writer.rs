@@ -66,10 +66,19 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) async fn init(cluster: &Cluster, id: &str, key: PartitionKey) -> Self {
+        Self::with_timeout(cluster, id, key, TIMEOUT_MS).await
+    }
+
+    pub(super) async fn with_timeout(
+        cluster: &Cluster,
+        id: &str,
+        key: PartitionKey,
+        timeout_ms: i64,
+    ) -> Self {
         let transactional_id = TransactionalId::new(id).unwrap();
         let identity = on_any(cluster, async |broker: Broker| {
             broker
-                .init_transactions(transactional_id.clone(), TIMEOUT_MS, None)
+                .init_transactions(transactional_id.clone(), timeout_ms, None)
                 .await
         })
         .await;
@@ -130,6 +139,19 @@ impl Writer {
         .await;
         self.sequence += i32::try_from(texts.len()).unwrap();
         offset
+    }
+
+    /// Like `end`, but returns the coordinator's refusal.
+    pub(super) async fn try_end(
+        &self,
+        cluster: &Cluster,
+        outcome: TransactionOutcome,
+    ) -> Result<(), Error> {
+        let ask = |broker: Broker| {
+            let producer = self.producer.clone();
+            async move { broker.end_transaction(producer, outcome, true).await }
+        };
+        crate::members::somewhere(cluster, ask).await.map(drop)
     }
 
     /// Returns once the outcome is decided. The marker may not be written yet.

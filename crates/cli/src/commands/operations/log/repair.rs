@@ -66,7 +66,9 @@ pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     // Open the data directory only to check it, so that a directory that is missing or in use is refused before the
     // repair writes anything.
     drop(open(&args.dir)?);
-    let repaired = Box::pin(floe_broker::repair(&args.dir, &real_env()?)).await;
+    let env = real_env()?;
+    let began = env.clock.now();
+    let repaired = Box::pin(floe_broker::repair(&args.dir, &env)).await;
     let repair = repaired.map_err(|error| match error {
         RepairError::Storage(floe_journal::repair::RepairError::Open(error))
         | RepairError::Reconciliation(SurvivalError::Open(error)) => explain(&error, &args.dir),
@@ -93,6 +95,15 @@ pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     Stdout::new().rows(args.output.output, &rows, &header, RepairRow::cells)?;
     if !rows.is_empty() {
         report_consequences(&repair);
+    }
+    // The report comes first, so that an interruption of the wait cannot suppress it.
+    let left = (began + repair.duration_min()).saturating_sub(env.clock.now());
+    if !left.is_zero() {
+        say(format_args!(
+            "waiting {:.0} s, until the other nodes no longer commit transactions without asking this one",
+            left.as_secs_f64().ceil()
+        ));
+        tokio::time::sleep(left).await;
     }
     match rows.iter().filter(|row| !row.repaired).count() {
         0 => Ok(()),
