@@ -12,6 +12,9 @@
 mod appends;
 mod commit_delay;
 mod compacted;
+mod replies;
+mod snapshots;
+mod votes;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -23,14 +26,14 @@ use floe_env::Clock;
 use floe_journal::LogKind;
 use floe_model::{LogId, NodeId, RaftGroupId, ReplicaId, Term};
 use floe_rpc::{
-    AppendEntries, AppendOutcome, AppendReply, LinkError, PeerLink, Route, SnapshotChunk,
-    SnapshotReply, TransferLeader, TransferReply, VoteReply, WireEntry,
+    AppendEntries, AppendReply, LinkError, PeerLink, Route, TransferLeader, TransferReply,
+    WireEntry,
 };
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use openraft::anyerror::AnyError;
-use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse,
@@ -41,11 +44,12 @@ use openraft::{OptionalSend, RPCTypes, RaftNetworkV2};
 use tokio_util::sync::CancellationToken;
 
 use self::appends::{Append, Appends};
+use self::replies::{append_result, failed, stale_acknowledgement, streaming, unreachable};
 use super::acknowledged::Acknowledgements;
 use super::group_tasks::disk_patience;
 use super::layout;
 use super::log_store::LogStore;
-use super::type_config::{RaftLogId, RaftVote, ReplicaLocation, Types, from_raft, to_raft};
+use super::type_config::{RaftVote, ReplicaLocation, Types, from_raft, to_raft};
 use crate::links::Links;
 use crate::liveness::QuorumRole;
 use crate::node::rejoin::term_of;
@@ -54,10 +58,6 @@ use crate::recovery::Recovery;
 
 /// The minimum timeout of a vote request or a leadership transfer request.
 const CONTROL_TIMEOUT: Duration = Duration::from_millis(500);
-/// The size of one snapshot chunk. A chunk must fit into one frame of the bulk channel.
-const CHUNK_BYTES: usize = 512 << 10;
-/// The timeout for sending one snapshot chunk. For the last chunk it includes the installation.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often a replication stream that waits for a connection to its follower checks whether it is blocking a purge of
 /// the log, or is no longer needed.
@@ -195,12 +195,6 @@ impl ReplicaClient {
             || !(self.is_member)(self.route.to)
     }
 
-    /// Whether the local log has the entry `id` and this replica is still in `term`. If so, any other log with that
-    /// entry is identical to the local log up to that entry (Raft paper, section 5.3).
-    fn has_in_term(&self, id: LogId, term: Term) -> bool {
-        self.store.log().log_id_at(id.index) == Some(id) && self.is_still_in(term)
-    }
-
     /// Whether this replica's saved vote is still for `term`. If so, all log reads before this call saw the log as it
     /// was in `term`, because a replica saves the vote of a later leader before that leader can change the log.
     fn is_still_in(&self, term: Term) -> bool {
@@ -324,113 +318,6 @@ impl ReplicaClient {
             Ok(result)
         }
     }
-
-    async fn ask(
-        &self,
-        request: VoteRequest<Types>,
-        option: RPCOption,
-        pre_vote: bool,
-    ) -> RpcResult<VoteResponse<Types>> {
-        let message = floe_rpc::VoteRequest {
-            route: self.route,
-            vote: layout::encode_vote(&request.vote).into(),
-            last_log_id: request.last_log_id.as_ref().map(from_raft),
-            leadership_transfer: request.leadership_transfer_from.is_some(),
-        };
-        // A restarted replica may request votes only after its peers have checked that its log has lost no data.
-        // Openraft's election timer does not know this rule, so enforce it here.
-        if !(self.may_request_votes)(self.location.node_id) {
-            return Err(unreachable(&AnyError::error("log check pending")));
-        }
-        let timeout = option.hard_ttl().max(CONTROL_TIMEOUT) + disk_patience();
-        let term = Term(request.vote.leader_id.term);
-        let asked = self.acknowledged.ask(self.route.to);
-        let link = self.link()?;
-        let reply = if pre_vote {
-            let call = link.control(timeout, |api, ctx| async move {
-                api.pre_vote(ctx, message).await
-            });
-            call.await
-        } else {
-            let call = link.control(
-                timeout,
-                |api, ctx| async move { api.vote(ctx, message).await },
-            );
-            call.await
-        };
-        match reply.map_err(|error| failed(&error, RPCTypes::Vote, self.route, timeout))? {
-            VoteReply::Voted {
-                vote,
-                granted,
-                last_log_id,
-            } => {
-                let vote = read_vote(&vote)?;
-                if granted && !pre_vote {
-                    let shared = last_log_id.filter(|end| self.has_in_term(*end, term));
-                    let to = self.route.to;
-                    if !self.acknowledged.note_vote(to, asked, term, shared) {
-                        return Err(stale_acknowledgement());
-                    }
-                }
-                Ok(VoteResponse::new(vote, last_log_id.map(to_raft), granted))
-            }
-            reply @ (VoteReply::UnknownReplica | VoteReply::MayNotVote) => {
-                Err(unreachable(&AnyError::error(format!("{reply:?}"))))
-            }
-        }
-    }
-
-    async fn send_snapshot(
-        &self,
-        vote: &RaftVote,
-        snapshot: SnapshotOf<Types, Bytes>,
-    ) -> RpcResult<RaftVote> {
-        let Some(last_log_id) = snapshot.meta.last_log_id.as_ref().map(from_raft) else {
-            return Err(unreachable(&AnyError::error("empty snapshot")));
-        };
-        let data = snapshot.snapshot;
-        // Wait without a timeout: sending a snapshot does not block a purge.
-        let link = self.links.up(self.location.node_id).await;
-        let transfer_id = self.transfers.fetch_add(1, Ordering::Relaxed);
-        let state = layout::decode_state(&data).map_err(|error| unreachable(&error))?;
-        Box::pin(self.send_compacted(&link, transfer_id, state.next_offset)).await?;
-        let term = Term(vote.leader_id.term);
-        let (to, asked) = (self.route.to, self.acknowledged.ask(self.route.to));
-        let mut offset = 0;
-        loop {
-            let end = data.len().min(offset + CHUNK_BYTES);
-            let chunk = SnapshotChunk {
-                route: self.route,
-                vote: layout::encode_vote(vote).into(),
-                last_log_id,
-                transfer_id,
-                total_bytes: data.len() as u64,
-                offset_bytes: offset as u64,
-                data: data.slice(offset..end).into(),
-            };
-            let call = link.bulk(CHUNK_TIMEOUT, |api, ctx| async move {
-                api.snapshot_chunk(ctx, chunk).await
-            });
-            let reply = call.await.map_err(|error| {
-                failed(&error, RPCTypes::InstallSnapshot, self.route, CHUNK_TIMEOUT)
-            })?;
-            match reply {
-                SnapshotReply::Accepted(vote) if end == data.len() => {
-                    let vote = read_vote(&vote)?;
-                    // A reply with a higher term means that the replica rejected the snapshot.
-                    let taken = vote.leader_id.term == term.0;
-                    if taken && !self.acknowledged.note(to, asked, term, Some(last_log_id)) {
-                        return Err(stale_acknowledgement());
-                    }
-                    return Ok(vote);
-                }
-                SnapshotReply::Accepted(_) => offset = end,
-                SnapshotReply::Restart | SnapshotReply::UnknownReplica | SnapshotReply::Failed => {
-                    return Err(unreachable(&AnyError::error(format!("{reply:?}"))));
-                }
-            }
-        }
-    }
 }
 
 impl RaftNetworkV2<Types> for ReplicaClient {
@@ -533,66 +420,6 @@ impl RaftNetworkV2<Types> for ReplicaClient {
             TransferReply::Refused => Err(unreachable(&AnyError::error(
                 "the target refused the transfer",
             ))),
-        }
-    }
-}
-
-fn append_result(
-    reply: Result<AppendReply, LinkError>,
-    prev: Option<RaftLogId>,
-    last: Option<RaftLogId>,
-) -> RpcResult<AppendResult<Types>> {
-    let refused = |outcome: &AppendOutcome| unreachable(&AnyError::error(format!("{outcome:?}")));
-    match reply.map_err(|error| unreachable(&error))?.outcome {
-        AppendOutcome::Appended => Ok(Ok(last)),
-        AppendOutcome::AppendedUpto(upto) => Ok(Ok(upto.map(to_raft))),
-        AppendOutcome::Conflict => match prev {
-            Some(log_id) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
-            None => Err(refused(&AppendOutcome::Conflict)),
-        },
-        AppendOutcome::HigherVote(vote) => Ok(Err(AppendError::HigherVote(read_vote(&vote)?))),
-        outcome @ (AppendOutcome::UnknownReplica
-        | AppendOutcome::Damaged
-        | AppendOutcome::Busy
-        | AppendOutcome::Stopped) => Err(refused(&outcome)),
-    }
-}
-
-fn read_vote(bytes: &[u8]) -> RpcResult<RaftVote> {
-    layout::decode_vote(bytes).map_err(|error| unreachable(&error))
-}
-
-fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
-    RPCError::Unreachable(Unreachable::new(error))
-}
-
-/// The error for an acknowledgement that the replica sent before it restarted. The acknowledged
-/// data may have been lost.
-fn stale_acknowledgement() -> RPCError<Types> {
-    unreachable(&AnyError::error(
-        "stale acknowledgement from before a restart",
-    ))
-}
-
-fn failed(error: &LinkError, action: RPCTypes, route: Route, timeout: Duration) -> RPCError<Types> {
-    match error {
-        LinkError::Timeout => RPCError::Timeout(Timeout {
-            action,
-            id: route.from.0,
-            target: route.to.0,
-            timeout,
-        }),
-        error => unreachable(error),
-    }
-}
-
-fn streaming(error: RPCError<Types>) -> StreamingError<Types> {
-    match error {
-        RPCError::Timeout(timeout) => StreamingError::Timeout(timeout),
-        RPCError::Unreachable(unreachable) => StreamingError::Unreachable(unreachable),
-        RPCError::Network(network) => StreamingError::Network(network),
-        RPCError::RemoteError(error) => {
-            StreamingError::Unreachable(Unreachable::new(&AnyError::error(error)))
         }
     }
 }

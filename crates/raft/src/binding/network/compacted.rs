@@ -10,7 +10,9 @@ use openraft::RPCTypes;
 use openraft::anyerror::AnyError;
 
 use super::appends::RECHECK_THROTTLE;
-use super::{CHUNK_BYTES, CHUNK_TIMEOUT, ReplicaClient, RpcResult, failed, unreachable};
+use super::replies::{failed, unreachable};
+use super::snapshots::{CHUNK_BYTES, CHUNK_TIMEOUT};
+use super::{ReplicaClient, RpcResult};
 use crate::liveness::QuorumRole;
 use crate::recovery::{CommitStall, LogGrowth};
 
