@@ -40,6 +40,12 @@ pub enum OpenError {
         /// What was to be written.
         path: PathBuf,
     },
+    /// A repair has changed the directory, and then failed or was interrupted.
+    #[error("a repair of {} was interrupted; run `floe log repair --accept-loss` again", dir.display())]
+    RepairUnfinished {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// No space is left.
     #[error("cannot write {}: disk full", path.display())]
     DiskFull {

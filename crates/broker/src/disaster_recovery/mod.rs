@@ -112,7 +112,7 @@ pub enum SurvivalError {
 pub async fn survive(dir: &Path, env: &Env, is_dry_run: bool) -> Result<Survival, SurvivalError> {
     let journal = match is_dry_run {
         true => open_stopped(dir, env).await?,
-        false => reopen_with_recorded_damage(dir, env).await?,
+        false => reopen_with_recorded_damage(|| open_stopped(dir, env)).await?,
     };
     let mut survived = survive_in(&journal, env.clock.wall_ms(), is_dry_run).await;
     // If the disk was restored, no other node is left to rebuild it from.
@@ -127,8 +127,10 @@ pub async fn survive(dir: &Path, env: &Env, is_dry_run: bool) -> Result<Survival
 }
 
 /// Opens the directory once all damage is recorded on disk, because only then can a damaged replica be replaced.
-async fn reopen_with_recorded_damage(dir: &Path, env: &Env) -> Result<Journal, SurvivalError> {
-    let journal = open_stopped(dir, env).await?;
+async fn reopen_with_recorded_damage<F: Future<Output = Result<Journal, OpenError>>>(
+    open: impl Fn() -> F,
+) -> Result<Journal, SurvivalError> {
+    let journal = open().await?;
     if journal
         .damaged_groups()
         .iter()
@@ -137,7 +139,7 @@ async fn reopen_with_recorded_damage(dir: &Path, env: &Env) -> Result<Journal, S
         return Ok(journal);
     }
     journal.shutdown().await?;
-    Ok(open_stopped(dir, env).await?)
+    Ok(open().await?)
 }
 
 async fn survive_in(

@@ -1,6 +1,8 @@
 //! Gives up the unreadable data of a stopped node (`floe log repair`), and makes what remains safe to use (ADR 62).
 //!
 //! Invariants:
+//! - After a repair has changed anything, the node does not start until every step of a repair has succeeded. Its loss is
+//!   therefore always reported.
 //! - The states of a node that is the whole cluster are reconciled here, as after `floe log survive`.
 //! - On a node with peers no state is rewritten, because they may have what this node has lost. Its replicas keep their
 //!   repair marks, and settle the loss with the peers when the node runs.
@@ -112,6 +114,12 @@ impl From<OpenError> for RepairError {
 /// # Errors
 /// See [`RepairError`]. An interrupted repair can be repeated.
 pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
+    let repair = carry_out(dir, env).await?;
+    storage::finish(dir, env).await?;
+    Ok(repair)
+}
+
+async fn carry_out(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
     let found = storage::inspect(dir, env).await?;
     let (publisher, metadata) = publisher();
     let replayed = survivor::replay_readable(&found.metadata, &mut MetadataMachine::new(publisher));
@@ -133,7 +141,7 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
     removed
         .and_then(|removed| removed)
         .map_err(RepairError::KeyFiles)?;
-    let given_up = storage::repair_with(dir, env, found.damages.clone(), plans.clone()).await?;
+    let given_up = storage::mend(dir, env, found.damages.clone(), plans.clone()).await?;
     let mut repair = Repair {
         groups: given_up
             .into_iter()
@@ -145,7 +153,7 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
     if repair.groups.is_empty() {
         return Ok(repair);
     }
-    let journal = storage::open_stopped(dir, env).await?;
+    let journal = storage::open_unfinished(dir, env).await?;
     repair.has_raised_format = journal.level() > found.level;
     let examined = examine_gaps(&journal, &metadata, &mut repair, &mut plans).await;
     journal.shutdown().await.map_err(SurvivalError::from)?;
@@ -157,17 +165,17 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
             .is_some_and(|plan| !plan.markers.is_empty())
     });
     if !refined.is_empty() {
-        storage::repair_with(dir, env, refined, plans).await?;
+        storage::mend(dir, env, refined, plans).await?;
     }
     if has_peers {
-        let journal = storage::open_stopped(dir, env).await?;
+        let journal = storage::open_unfinished(dir, env).await?;
         let prepared = prepare_rejoin(&journal, &state, &repair).await;
         journal.shutdown().await.map_err(SurvivalError::from)?;
         prepared?;
     }
     // A node that has lost the formation of its cluster has nothing to reconcile, and forms the cluster again.
     if !has_peers && state.formation().is_some() {
-        let journal = reopen_with_recorded_damage(dir, env).await?;
+        let journal = reopen_with_recorded_damage(|| storage::open_unfinished(dir, env)).await?;
         let reconciled = reconcile(&journal, env, &mut repair).await;
         journal.shutdown().await.map_err(SurvivalError::from)?;
         reconciled?;

@@ -1,5 +1,6 @@
 //! Disks that rot: nothing wrong is served, and what is damaged comes back from the peers.
 
+mod failed_repair;
 mod healing;
 mod repaired_metadata;
 

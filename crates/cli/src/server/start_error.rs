@@ -237,6 +237,9 @@ fn explain_store(error: &OpenError, home: &StartContext) -> CommandError {
         OpenError::ReadOnly { .. } => failed
             .at("the node's user needs write permission there; nothing was changed")
             .next(format!("use another directory:  {}", home.elsewhere)),
+        OpenError::RepairUnfinished { .. } => failed.next(format!(
+            "finish the repair:  floe log repair {dir} --accept-loss"
+        )),
         OpenError::DiskFull { .. } => failed.next(format!("free some space:  df -h {dir}")),
         OpenError::DiskTooSmall {
             available_bytes,

@@ -45,6 +45,15 @@ use crate::{Damage, Journal, JournalConfig, NodeIdentity, OpenError};
 
 const SEGMENTS_MIN: u64 = 4;
 
+/// Who opens a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Opener {
+    /// A node, or a tool other than the repair. It refuses a directory whose repair is unfinished.
+    Node,
+    /// A step of a repair.
+    Repair(RecoveryMode),
+}
+
 impl Journal {
     /// Locks the data directory, recovers its contents and starts the I/O threads.
     ///
@@ -56,14 +65,14 @@ impl Journal {
         node_id: NodeId,
         env: &Env,
     ) -> BoxFuture<'_, Result<Self, OpenError>> {
-        Box::pin(async move { Self::open_in(config, node_id, env, RecoveryMode::Normal).await })
+        Box::pin(async move { Self::open_in(config, node_id, env, Opener::Node).await })
     }
 
     pub(crate) async fn open_in(
         config: JournalConfig,
         node_id: NodeId,
         env: &Env,
-        mode: RecoveryMode,
+        opener: Opener,
     ) -> Result<Self, OpenError> {
         check(&config)?;
         let wakes = Wakes::default();
@@ -71,7 +80,7 @@ impl Journal {
         let (blocking_env, blocking_config) = (env.clone(), config.clone());
         let prepared = env
             .spawn
-            .blocking(move || prepare(&blocking_env, &blocking_config, node_id, mode))
+            .blocking(move || prepare(&blocking_env, &blocking_config, node_id, opener))
             .await
             .map_err(io)??;
         let (lock, meta, starts, recovered) = prepared;
@@ -126,12 +135,14 @@ impl Journal {
     }
 }
 
-fn check(config: &JournalConfig) -> Result<(), OpenError> {
+/// Whether journal segments can have this size.
+pub(crate) fn is_segment_size(size_bytes: u64) -> bool {
     let block = JOURNAL_BLOCK_BYTES as u64;
-    let segment_bytes = config.journal_segment_bytes;
-    let segment_ok = segment_bytes.is_multiple_of(block)
-        && segment_bytes >= 8 * block
-        && u32::try_from(segment_bytes).is_ok();
+    size_bytes.is_multiple_of(block) && size_bytes >= 8 * block && u32::try_from(size_bytes).is_ok()
+}
+
+fn check(config: &JournalConfig) -> Result<(), OpenError> {
+    let segment_ok = is_segment_size(config.journal_segment_bytes);
     for (holds, setting) in [
         (segment_ok, "journal_segment_bytes"),
         (
@@ -161,7 +172,7 @@ fn prepare(
     env: &Env,
     config: &JournalConfig,
     node_id: NodeId,
-    mode: RecoveryMode,
+    opener: Opener,
 ) -> Result<PreparedStore, OpenError> {
     let (vfs, dir) = (&*env.vfs, &config.dir);
     let io = |source| OpenError::io(dir, source);
@@ -193,7 +204,7 @@ fn prepare(
             found: meta.identity.node_id,
         });
     }
-    if mode != RecoveryMode::AcceptLoss {
+    if opener == Opener::Node {
         crate::repair::check_finished(vfs, dir)?;
     }
     // Create the lock file only after validation, so that a rejected directory stays unchanged.
@@ -201,11 +212,10 @@ fn prepare(
     for made in [journal_dir(dir), groups_dir(dir)] {
         vfs.create_dir_all(&made).map_err(io)?;
     }
-    let mode = match mode {
-        RecoveryMode::Normal if config.heals && meta.level >= Level::SAFETY => {
-            RecoveryMode::Healing
-        }
-        mode => mode,
+    let mode = match opener {
+        Opener::Node if config.heals && meta.level >= Level::SAFETY => RecoveryMode::Healing,
+        Opener::Node => RecoveryMode::Normal,
+        Opener::Repair(mode) => mode,
     };
     let recovered = recover(vfs, dir, &meta, config.journal_segment_bytes, mode)?;
     let starts = begin_start(env, config, &mut meta.identity)?;

@@ -19,6 +19,7 @@ use floe_record::{Entry, EntryBody};
 use crate::background::checkpoint_image::CheckpointImage;
 use crate::compacted::segment_file::{self, FileError, SegmentFile};
 use crate::crash_recovery::group::{SlotFiles, recover_group};
+use crate::crash_recovery::opening::is_segment_size;
 use crate::crash_recovery::segments::RecoveryMode;
 use crate::crash_recovery::store::{JournalReplay, replay_journal};
 use crate::log::state::LogState;
@@ -142,10 +143,12 @@ impl OfflineStore {
         self.journal.replay.groups.keys().copied().collect()
     }
 
-    /// The size of the journal segments in use.
+    /// The size of the journal segments in use. If a shutdown has freed all of them, it is the size of their files.
     pub(crate) fn journal_segment_bytes(&self) -> Option<u64> {
         let headers = self.journal.files.iter().filter_map(|file| file.header);
-        headers.map(|header| u64::from(header.segment_bytes)).max()
+        let in_use = headers.map(|header| u64::from(header.segment_bytes)).max();
+        let lengths = self.journal.files.iter().map(|file| file.len_bytes);
+        in_use.or_else(|| lengths.filter(|len| is_segment_size(*len)).max())
     }
 
     /// Calls `visit` for each entry of a Raft group in order, until `visit` returns `Break`. Returns a summary of

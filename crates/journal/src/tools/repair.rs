@@ -30,6 +30,7 @@ use floe_record::{Entry, LostMarkers};
 pub use self::marks::{RepairMark, RepairMarks};
 use self::mending::Mending;
 use crate::crash_recovery::group::SlotFiles;
+use crate::crash_recovery::opening::Opener;
 use crate::crash_recovery::segments::RecoveryMode;
 use crate::durable::on_durable;
 use crate::io_failure::IoFailure;
@@ -40,7 +41,7 @@ use crate::{
     CompactionError, Damage, Journal, JournalConfig, LogKind, OpenError, RaftGroupLog, StoreError,
 };
 
-/// An empty file that exists while the segments disagree with the checkpoint image.
+/// An empty file that exists from the first change of a repair until its last step has succeeded.
 const UNFINISHED_FILE: &str = "repairing";
 /// The error number of a block that the disk cannot read.
 const EIO: i32 = 5;
@@ -212,10 +213,31 @@ pub async fn repair_with(
     damages: BTreeMap<RaftGroupId, FoundDamage>,
     plans: BTreeMap<RaftGroupId, LogPlan>,
 ) -> Result<Vec<GivenUp>, RepairError> {
+    let given_up = mend(dir, env, damages, plans).await?;
+    finish(dir, env).await?;
+    Ok(given_up)
+}
+
+/// Like [`repair_with`], but only [`open_unfinished`] opens the directory until [`finish`] has been called.
+///
+/// # Errors
+/// See [`repair_with`].
+pub async fn mend(
+    dir: &Path,
+    env: &Env,
+    damages: BTreeMap<RaftGroupId, FoundDamage>,
+    plans: BTreeMap<RaftGroupId, LogPlan>,
+) -> Result<Vec<GivenUp>, RepairError> {
     let (config, node_id) = stopped_config(dir, env).await?;
     let found = damages.clone();
     let mut mended = offline(dir, env, move |store| mend_all(store, &found, &plans)).await?;
-    let journal = Journal::open_in(config, node_id, env, RecoveryMode::AcceptLoss).await?;
+    let journal = Journal::open_in(
+        config,
+        node_id,
+        env,
+        Opener::Repair(RecoveryMode::AcceptLoss),
+    )
+    .await?;
     journal.node().groups.lock().lost.clear();
     journal.set_unknown_groups_aside().await?;
     let (mut marks, mut given_up) = (journal.repair_marks(), Vec::new());
@@ -246,14 +268,21 @@ pub async fn repair_with(
     reappend_all(&journal).await?;
     journal.clone().shutdown().await?;
     journal.forget_lost_segments().await?;
+    Ok(given_up)
+}
+
+/// Lets a node open the directory again after [`mend`].
+///
+/// # Errors
+/// Fails on an I/O error.
+pub async fn finish(dir: &Path, env: &Env) -> Result<(), OpenError> {
     let (vfs, path) = (env.vfs.clone(), dir.to_owned());
     let finish = move || {
         vfs.remove_file(&path.join(UNFINISHED_FILE))?;
         vfs.sync_dir(&path)
     };
     let finished = env.spawn.blocking(finish).await.and_then(|done| done);
-    finished.map_err(|source| OpenError::io(dir, source))?;
-    Ok(given_up)
+    finished.map_err(|source| OpenError::io(dir, source))
 }
 
 /// Removes the entries that the newest snapshot of a metadata or coordinator log covers, and any gaps with them.
@@ -400,10 +429,9 @@ pub(crate) fn is_unreadable(error: &io::Error) -> bool {
 pub(crate) fn check_finished(vfs: &dyn Vfs, dir: &Path) -> Result<(), OpenError> {
     match vfs.open(&dir.join(UNFINISHED_FILE), OpenMode::READ) {
         Err(_) => Ok(()),
-        Ok(_) => {
-            let reason = "a repair was interrupted; run `floe log repair --accept-loss` again";
-            Err(OpenError::io(dir, io::Error::other(reason)))
-        }
+        Ok(_) => Err(OpenError::RepairUnfinished {
+            dir: dir.to_owned(),
+        }),
     }
 }
 
@@ -415,6 +443,15 @@ pub(crate) fn check_finished(vfs: &dyn Vfs, dir: &Path) -> Result<(), OpenError>
 pub async fn open_stopped(dir: &Path, env: &Env) -> Result<Journal, OpenError> {
     let (config, node_id) = stopped_config(dir, env).await?;
     Journal::open(config, node_id, env).await
+}
+
+/// Like [`open_stopped`], for the steps of a repair that follow [`mend`].
+///
+/// # Errors
+/// See [`open_stopped`].
+pub async fn open_unfinished(dir: &Path, env: &Env) -> Result<Journal, OpenError> {
+    let (config, node_id) = stopped_config(dir, env).await?;
+    Journal::open_in(config, node_id, env, Opener::Repair(RecoveryMode::Normal)).await
 }
 
 async fn stopped_config(dir: &Path, env: &Env) -> Result<(JournalConfig, NodeId), OpenError> {

@@ -205,3 +205,18 @@ fn a_journal_without_any_image_cannot_be_repaired() {
     });
     assert_eq!(missing_segment(&vfs), Some(1));
 }
+
+#[test]
+fn a_tool_reuses_the_journal_files_that_a_shutdown_has_freed() {
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        create(&journal, GROUP).await;
+        journal.shutdown().await.unwrap();
+        // The disk has no room for a file of the default size.
+        for _ in 0..3 {
+            let opened = floe_journal::repair::open_stopped(Path::new("/data"), env).await;
+            opened.unwrap().shutdown().await.unwrap();
+        }
+    });
+}

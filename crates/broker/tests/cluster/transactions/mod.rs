@@ -8,5 +8,5 @@ mod partitions;
 mod producer;
 mod recreated;
 mod released;
-mod repair;
+pub(crate) mod repair;
 mod slow_disks;

@@ -19,17 +19,17 @@ use crate::members::{commit, group, somewhere, stored};
 use crate::moves;
 use crate::retention::create;
 
-pub(super) const PARTITION: RaftGroupId = RaftGroupId(1000);
-pub(super) const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+pub(crate) const PARTITION: RaftGroupId = RaftGroupId(1000);
+pub(crate) const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// The keys of the two markers, with their lengths and that of the value.
-pub(super) const ABORT_MARKER: &[u8] = &[8, 0, 0, 0, 0, 28];
+pub(crate) const ABORT_MARKER: &[u8] = &[8, 0, 0, 0, 0, 28];
 const COMMIT_MARKER: &[u8] = &[8, 0, 0, 0, 1, 28];
 
 fn small_segments(config: &mut NodeConfig) {
     config.journal.partition_segment_bytes = 64 << 10;
 }
 
-pub(super) async fn started(count: u32) -> Cluster {
+pub(crate) async fn started(count: u32) -> Cluster {
     let cluster = Cluster::start_with(count, small_segments).await;
     eventually("the newest feature level", async || {
         let brokers = cluster.brokers();
@@ -42,7 +42,7 @@ pub(super) async fn started(count: u32) -> Cluster {
 }
 
 /// Stops all nodes once they have applied the same entries.
-pub(super) async fn stop_all(cluster: &mut Cluster) {
+pub(crate) async fn stop_all(cluster: &mut Cluster) {
     eventually("equal replicas", async || {
         let all: Vec<_> = cluster
             .brokers()
@@ -60,14 +60,14 @@ pub(super) async fn stop_all(cluster: &mut Cluster) {
     }
 }
 
-pub(super) async fn start_all(cluster: &mut Cluster, nodes: &[NodeId]) {
+pub(crate) async fn start_all(cluster: &mut Cluster, nodes: &[NodeId]) {
     for node in nodes {
         cluster.start_node(*node).await;
     }
 }
 
 /// Flips a bit in the first place at which the segments of a stopped node have `bytes`.
-pub(super) fn damage(cluster: &Cluster, node: NodeId, group: RaftGroupId, bytes: &[u8]) {
+pub(crate) fn damage(cluster: &Cluster, node: NodeId, group: RaftGroupId, bytes: &[u8]) {
     for path in cluster.segments(node, group) {
         let content = std::fs::read(&path).unwrap();
         if let Some(at) = content
@@ -81,7 +81,7 @@ pub(super) fn damage(cluster: &Cluster, node: NodeId, group: RaftGroupId, bytes:
     panic!("no segment of group {group} has {bytes:?}");
 }
 
-pub(super) async fn repaired(cluster: &Cluster, node: NodeId) -> Repair {
+pub(crate) async fn repaired(cluster: &Cluster, node: NodeId) -> Repair {
     let (dir, env) = (cluster.data_dir(node), Env::real().unwrap());
     Box::pin(repair(&dir, &env)).await.unwrap()
 }

@@ -1,9 +1,11 @@
 //! `floe log repair`: gives up the unreadable data of a stopped node, and reports what is lost.
 
-use std::path::PathBuf;
+use std::error::Error;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use floe_broker::{Repair, RepairError, RepairedGroup, SurvivalError};
+use floe_journal::OpenError;
 use serde::Serialize;
 
 use super::survive::{report_hidden, report_resets};
@@ -71,13 +73,16 @@ pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     let repaired = Box::pin(floe_broker::repair(&args.dir, &env)).await;
     let repair = repaired.map_err(|error| match error {
         RepairError::Storage(floe_journal::repair::RepairError::Open(error))
-        | RepairError::Reconciliation(SurvivalError::Open(error)) => explain(&error, &args.dir),
+        | RepairError::Reconciliation(SurvivalError::Open(error)) => match error {
+            OpenError::DiskFull { .. } | OpenError::DiskTooSmall { .. } => unfinished(&error, &args.dir),
+            _ => explain(&error, &args.dir),
+        },
         RepairError::LevelTooLow(..) => CommandError::failed(error.to_string())
             .at("nothing was changed; start the node, upgrade all nodes and raise the level, then repair again")
             .next("raise the feature level:  floe cluster upgrade"),
         RepairError::PeersForgotten => begin_empty(CommandError::failed(error.to_string()), &args.dir),
         RepairError::Storage(_) | RepairError::Reconciliation(_) | RepairError::KeyFiles(_) => {
-            CommandError::failed(error.to_string())
+            unfinished(&error, &args.dir)
         }
     })?;
     let rows: Vec<_> = repair.groups.iter().map(RepairRow::new).collect();
@@ -100,7 +105,7 @@ pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     let left = (began + repair.duration_min()).saturating_sub(env.clock.now());
     if !left.is_zero() {
         say(format_args!(
-            "waiting {:.0} s, until the other nodes no longer commit transactions without asking this one",
+            "the directory is repaired; waiting {:.0} s, after which no open transaction can commit without the lost records",
             left.as_secs_f64().ceil()
         ));
         tokio::time::sleep(left).await;
@@ -111,6 +116,15 @@ pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
             "{left} groups cannot be repaired"
         ))),
     }
+}
+
+fn unfinished(error: &dyn Error, dir: &Path) -> CommandError {
+    CommandError::failed(error.to_string())
+        .at("if the repair has changed anything, the node does not start until a repair has succeeded")
+        .next(format!(
+            "remove the cause, then repeat it:  floe log repair {} --accept-loss",
+            dir.display()
+        ))
 }
 
 fn report_consequences(repair: &Repair) {
@@ -129,8 +143,8 @@ fn report_consequences(repair: &Repair) {
     }
     say(match repair.has_peers {
         true => {
-            "each repaired replica rejoins once the nodes of the other replicas have answered, and first \
-                 fetches what they have of the lost data"
+            "a repaired replica first fetches what its other replicas have of the lost data, if there are any; \
+                 if records stay lost, the transactions that are open in their partition will abort"
         }
         false => {
             "consumer groups have lost their members, open transactions are aborted and their producers are \
