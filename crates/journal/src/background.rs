@@ -4,6 +4,7 @@ pub(crate) mod checkpoint_image;
 pub(crate) mod checkpointer;
 pub(crate) mod direct_write;
 pub(crate) mod file_removal;
+mod index_fill;
 pub(crate) mod queue;
 pub(crate) mod reclaim;
 mod reserve;

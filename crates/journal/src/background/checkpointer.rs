@@ -257,6 +257,7 @@ impl Checkpointer {
             free_up_to = Some(seg_seq);
         }
         let level = node.meta.now().level;
+        let is_final = node.work.is_closing() && !node.health.is_disk_full();
         let image = CheckpointImage {
             generation: self.generation + 1,
             scan_from_seq: free_up_to.map_or(self.scan_from_seq, |seq| seq + 1),
@@ -265,7 +266,7 @@ impl Checkpointer {
                 .map(|group| {
                     group
                         .lock()
-                        .image(group.id, group.kind, group.meta.clone(), level)
+                        .image(group.id, group.kind, group.meta.clone(), level, is_final)
                 })
                 .collect(),
             deleted,

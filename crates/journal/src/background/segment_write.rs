@@ -7,7 +7,6 @@
 //! - Retrying a chunk after a crash or a full disk writes the same bytes again.
 
 use std::io::{self, IoSlice};
-use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,11 +14,10 @@ use floe_env::OpenMode;
 use floe_model::{LogIndex, Term};
 use floe_record::Entry;
 
-use crate::Damage;
 use crate::background::direct_write::{DirectWriter, direct_bytes_min};
-use crate::io_failure::{IoFailure, is_read_fault};
+use crate::background::index_fill::{Fill, keep_pace};
+use crate::io_failure::IoFailure;
 use crate::log::core::RaftGroupCore;
-use crate::log::healing::suspects::GroupFile;
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
 use crate::log::tail_budget::WRITE_CHUNK_BYTES_MAX;
@@ -27,8 +25,7 @@ use crate::metrics::Counters;
 use crate::segment::format::{FileKind, SEGMENT_HEADER_BYTES, encode_header, file_name};
 use crate::segment::index_file::{self, SegmentSummary};
 use crate::segment::list::SegmentMeta;
-use crate::segment::reader::{ScanError, scan};
-use crate::segment::sparse_index::{IndexPoint, IndexWalk, SparseIndex};
+use crate::segment::sparse_index::{IndexPoint, SparseIndex};
 use crate::segment::state_file;
 use crate::shared::Node;
 use crate::wal::write_through::preparation::trim;
@@ -64,9 +61,8 @@ impl WriteOutcome {
 
 enum Plan {
     Nothing,
-    /// Scan the unindexed part of a segment to complete its sparse index, before the segment is closed. The
-    /// `LogIndex` is the index of the segment's first entry.
-    Fill(LogIndex, IndexWalk, Range<u64>),
+    /// Complete the sparse index before the segment is closed.
+    Fill(Fill),
     Roll(RollPlan),
     Write(WritePlan),
     /// These three are the [`Prerequisite`]s of the same names.
@@ -136,7 +132,10 @@ pub(crate) fn write_chunk(
                 ..WriteOutcome::default()
             })
         }
-        Plan::Fill(first_index, walk, gap) => carry_out_fill(node, group, first_index, walk, gap),
+        Plan::Fill(fill) => fill.carry_out(node, group).map(|()| WriteOutcome {
+            more: group.lock().has_work(),
+            ..WriteOutcome::default()
+        }),
         Plan::Roll(roll) => carry_out_roll(node, group, &roll),
         Plan::Count(write) => Ok(count_as_written(node, group, &write, 0)),
         Plan::Write(write) => {
@@ -165,8 +164,8 @@ fn plan(state: &LogState, chunk_bytes: u64, is_cached: bool) -> Plan {
         .front()
         .filter(|_| state.is_roll_reached())
     {
-        if let Some(fill) = fill_plan(state) {
-            return fill;
+        if let Some(fill) = Fill::before_roll(state) {
+            return Plan::Fill(fill);
         }
         return Plan::Roll(RollPlan {
             after: roll.after,
@@ -210,15 +209,6 @@ fn write_plan(state: &LogState, end: LogIndex, chunk_bytes: u64, is_cached: bool
     }
 }
 
-/// Plans a scan of the part of the active segment that its sparse index does not cover yet. Returns `None` if the
-/// sparse index is complete.
-fn fill_plan(state: &LogState) -> Option<Plan> {
-    let last = state.segments.list.last().filter(|last| !last.sealed)?;
-    let index = last.index.as_ref()?;
-    let (walk, gap) = (index.walk()?, index.gap()?);
-    Some(Plan::Fill(last.first.next_index(), walk, gap))
-}
-
 /// Builds the contents of the index file for the partition's active segment, which is about to be closed. Returns
 /// `None` if there is no active segment.
 fn sealed_summary(state: &LogState) -> Option<(SegmentSummary, SparseIndex)> {
@@ -235,52 +225,6 @@ fn sealed_summary(state: &LogState) -> Option<(SegmentSummary, SparseIndex)> {
 
 fn terms_between(state: &LogState, from: LogIndex, to: LogIndex) -> Vec<(LogIndex, Term)> {
     state.terms.between(from, to)
-}
-
-/// Scans the next part of a partition's active segment to rebuild the sparse index entries that were lost in a
-/// restart.
-fn carry_out_fill(
-    node: &Node,
-    group: &Arc<RaftGroupCore>,
-    first_index: LogIndex,
-    mut walk: IndexWalk,
-    gap: Range<u64>,
-) -> io::Result<WriteOutcome> {
-    let dir = node.group_dir(group.id);
-    let segment = node
-        .cache
-        .open(&*node.vfs, &dir, (group.id, first_index), false)?;
-    let scanned = scan(&*segment.file, gap, |entry, at| {
-        walk.note(&entry, at);
-        if walk.passed_bytes() < WRITE_CHUNK_BYTES_MAX {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
-    });
-    let damage = match scanned {
-        Ok(_) => None,
-        Err(ScanError::Damage(damage)) => Some(damage),
-        Err(ScanError::Io(error)) if is_read_fault(&error) && node.heals() => {
-            Some(Damage::Unreadable)
-        }
-        Err(ScanError::Io(error)) => return Err(error),
-    };
-    if let Some(damage) = damage {
-        group.found_damage(GroupFile::Segment(first_index), damage);
-    }
-    let mut state = group.lock();
-    if damage.is_some()
-        && let Some(last) = state.segments.list.last_mut()
-        && let Some(index) = &mut last.index
-    {
-        index.give_up_gap();
-    }
-    state.segments.fill_gap(first_index, walk);
-    Ok(WriteOutcome {
-        more: state.has_work(),
-        ..WriteOutcome::default()
-    })
 }
 
 fn carry_out_roll(
@@ -411,6 +355,7 @@ fn count_as_written(
         node.budget.queue(group);
     }
     node.budget.enforce();
+    keep_pace(node, group, freed_bytes);
     WriteOutcome {
         files: vec![file_name(write.first.next_index(), FileKind::Log)],
         new_names: write.is_new,

@@ -390,13 +390,15 @@ impl LogState {
     }
 
     /// Returns the data that a checkpoint saves for this Raft group. The vote and the state machine snapshot may be
-    /// newer than what is durable in the journal, but the log start is always the durable one.
+    /// newer than what is durable in the journal, but the log start is always the durable one. A checkpoint that
+    /// `is_final` before a shutdown may be larger.
     pub(crate) fn image(
         &self,
         id: RaftGroupId,
         kind: LogKind,
         meta: Bytes,
         level: Level,
+        is_final: bool,
     ) -> RaftGroupImage {
         let floor = self.applied_floor();
         let recent = self.recent_state.as_ref();
@@ -408,20 +410,25 @@ impl LogState {
             start: self.durable_start,
             synced: self.synced,
             applied: next_index(floor).0,
-            growing: self.growing_image(level),
+            growing: self.growing_image(level, is_final),
             state: recent.filter(|(position, _)| position.id <= floor).cloned(),
             damaged: self.damage.is_some(),
         }
     }
 
     /// Describes the synced part of the active segment for a data directory of `level`.
-    fn growing_image(&self, level: Level) -> Option<GrowingImage> {
+    fn growing_image(&self, level: Level, is_final: bool) -> Option<GrowingImage> {
         let mut growing = self.synced_growing.clone()?;
         let segment = self.segments.by_index(growing.first_index);
         let index = segment.and_then(|segment| segment.index.as_ref());
         if let Some(index) = index.filter(|_| level >= Level::TABLES) {
-            // A restart replays from the most recent snapshot of the state machine, which lies within this span.
-            let points = index.last_points(growing.len_bytes, STATE_EVERY_BYTES);
+            let span_bytes = match is_final && index.is_small_for(growing.len_bytes) {
+                // This saves the next process from reading the whole segment before it can close it.
+                true => growing.len_bytes,
+                // A restart replays from the most recent snapshot of the state machine, which lies within this span.
+                false => STATE_EVERY_BYTES,
+            };
+            let points = index.last_points(growing.len_bytes, span_bytes);
             growing.last_points = points.to_vec();
         }
         Some(growing)

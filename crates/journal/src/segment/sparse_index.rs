@@ -1,7 +1,7 @@
 //! A sparse index that maps log indexes, offsets and timestamps to positions in a partition
 //! segment. It has one point per 64 KiB of entries.
 //!
-//! Crash recovery scans only the unsynced part of a growing segment, and the checkpoint saves only the last points, so
+//! Crash recovery scans only the unsynced part of a growing segment, and a checkpoint usually saves only the last points, so
 //! after a restart the older part has no points. That range is the *gap*. Reads that pass through the gap fill it from the
 //! front, so each byte is scanned unnecessarily at most once.
 //!
@@ -93,6 +93,11 @@ impl SparseIndex {
         let after_gap = self.gap.as_ref().map_or(0, |gap| before(gap.bytes.end));
         let points = self.points.get(covering.max(after_gap)..before(end));
         points.unwrap_or_default()
+    }
+
+    /// Whether a segment of `len_bytes` has such large entries that it needs at most half of the usual number of points.
+    pub(crate) fn is_small_for(&self, len_bytes: u64) -> bool {
+        self.points.len() as u64 <= len_bytes / (2 * INDEX_STEP_BYTES)
     }
 
     /// Where points are missing.

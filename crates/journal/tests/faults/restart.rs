@@ -252,6 +252,55 @@ fn the_index_of_a_segment_that_is_sealed_after_a_restart_is_whole() {
 }
 
 #[test]
+fn a_shutdown_saves_the_whole_index_of_large_entries() {
+    let vfs = disk();
+    let config = || JournalConfig {
+        checkpoint_interval_ms: 60_000,
+        ..crate::config_for_large_entries()
+    };
+    life(&vfs, async |env| {
+        let journal = Journal::open(config(), NodeId(1), env).await.unwrap();
+        journal.seal(Level::TABLES).await.unwrap();
+        let log = create(&journal, GROUP).await;
+        for index in 0..30 {
+            append(&log, index, 150_000).await.unwrap();
+            applied(&log, index);
+        }
+        journal.shutdown().await.unwrap();
+    });
+    life(&vfs, async |env| {
+        let journal = Journal::open(config(), NodeId(1), env).await.unwrap();
+        let bytes = read_each_way(&vfs, &journal.group(GROUP).unwrap(), 20).await;
+        assert!(bytes <= FEW_BYTES, "{bytes}");
+    });
+}
+
+#[test]
+fn a_lost_index_is_rebuilt_while_its_segment_fills_up_and_not_earlier() {
+    let vfs = disk();
+    large_growing_segment(&vfs);
+    life(&vfs, async |env| {
+        let (_journal, log) = open_large(env).await;
+        let (before, mut read_bytes) = (vfs.bytes_read(), Vec::new());
+        // The segment has room for about 585 entries.
+        for indexes in [LARGE..350, 350..570] {
+            for index in indexes.clone() {
+                until(|| log.admit(LARGE_BYTES as u64).is_ok()).await;
+                append(&log, index, LARGE_BYTES).await.unwrap();
+                applied(&log, index);
+            }
+            until(|| log.size_bytes() > indexes.end * LARGE_BYTES as u64).await;
+            read_bytes.push(vfs.bytes_read() - before);
+        }
+        assert_eq!(log.segments().len(), 1);
+        assert!(
+            read_bytes[0] == 0 && read_bytes[1] > 1 << 20,
+            "{read_bytes:?}"
+        );
+    });
+}
+
+#[test]
 fn a_damaged_index_file_costs_one_read_of_its_segment() {
     let vfs = disk();
     large_growing_segment(&vfs);
