@@ -8,8 +8,8 @@ use floe_env::{Env, Rng, SimVfs};
 use floe_journal::{Journal, RaftGroupLog};
 use floe_model::{Incarnation, NodeId, NodeUuid};
 use floe_rpc::{
-    Channel, Context, PeerApiRequest, PeerApiResponse, PeerIdentity, PeerTarget, ServerError,
-    ServerLimits, serve_peer,
+    AppendOutcome, Channel, Context, PeerApiRequest, PeerApiResponse, PeerIdentity, PeerTarget,
+    ServerError, ServerLimits, VoteReply, serve_peer,
 };
 use openraft::storage::RaftLogStorage as _;
 use tokio::sync::mpsc;
