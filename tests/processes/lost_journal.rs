@@ -1,7 +1,7 @@
 //! A node whose journal files are gone does not start as if it had never had any.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
@@ -45,8 +45,8 @@ fn a_node_of_a_cluster_is_sent_to_begin_empty_and_gets_everything_again() {
     assert!(cluster.floe(&["topic", "describe", "t"]).status.success());
 }
 
-#[test]
-fn a_node_that_is_alone_keeps_what_was_checkpointed() {
+/// Leaves a stopped single node without its journal. Returns its home, data directory and storage settings.
+fn alone_without_journal() -> (TempDir, PathBuf, String) {
     let home = TempDir::new().unwrap();
     let data = home.path().join("data");
     let storage = format!("{SMALL}checkpoint_interval = \"100ms\"\n");
@@ -65,7 +65,33 @@ fn a_node_that_is_alone_keeps_what_was_checkpointed() {
     }
     drop(node);
     remove_journal(&data);
+    (home, data, storage)
+}
 
+#[test]
+fn a_repair_that_cannot_print_its_report_is_repeated_and_reports_the_loss() {
+    let (home, data, storage) = alone_without_journal();
+    let dir = data.to_str().unwrap();
+    let repair = ["log", "repair", dir, "--accept-loss", "-o", "json"];
+    let full = fs::File::create("/dev/full").unwrap();
+    let unprinted = Command::new(binary()).args(repair).stdout(full).output();
+    refused(&unprinted.unwrap(), 1, &["stdout", "repeat it"]);
+    refused(&floe(&["log", "verify", dir]), 1, &["finish the repair"]);
+    let config = home.path().join("node.toml");
+    let serve = ["serve", "--config", config.to_str().unwrap()];
+    refused(&floe(&serve), 1, &["finish the repair"]);
+
+    let rows: Vec<Value> = serde_json::from_str(&stdout(&floe(&repair))).unwrap();
+    let row = rows.iter().find(|row| row["topic"] == "t").unwrap();
+    assert!(row["lost_from_offset"].as_i64() > Some(0), "{row}");
+    assert_eq!(stdout(&floe(&repair)).trim(), "[]");
+    let node = Node::start(home.path(), &data, &storage, "");
+    assert!(node.floe(&["produce", "t"], b"more\n").status.success());
+}
+
+#[test]
+fn a_node_that_is_alone_keeps_what_was_checkpointed() {
+    let (home, data, storage) = alone_without_journal();
     let config = home.path().join("node.toml");
     let serve = ["serve", "--config", config.to_str().unwrap()];
     refused(&floe(&serve), 1, &["journal segment", "floe log repair"]);

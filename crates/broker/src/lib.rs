@@ -36,7 +36,7 @@ pub use self::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Se
 pub use self::core::{GatewayMetrics, WarningLimit};
 pub use self::disaster_recovery::{
     HiddenTransaction, KeptPartition, Repair, RepairError, RepairedGroup, ResetOffset, Survival,
-    SurvivalError, repair, survive,
+    SurvivalError, begin_repair, repair, survive,
 };
 pub use self::error::{NodeFailure, ShutdownError, StartError};
 pub use self::features::produce::ProduceAdmission;

@@ -28,7 +28,7 @@ use floe_model::{
 use floe_raft::survivor;
 
 pub use self::gaps::HiddenTransaction;
-pub use self::repair::{Repair, RepairError, RepairedGroup, repair};
+pub use self::repair::{Repair, RepairError, RepairedGroup, begin_repair, repair};
 use crate::metadata::terms::newest_term;
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
@@ -115,15 +115,20 @@ pub async fn survive(dir: &Path, env: &Env, is_dry_run: bool) -> Result<Survival
         false => reopen_with_recorded_damage(|| open_stopped(dir, env)).await?,
     };
     let mut survived = survive_in(&journal, env.clock.wall_ms(), is_dry_run).await;
-    // If the disk was restored, no other node is left to rebuild it from.
     if survived.is_ok()
         && !is_dry_run
-        && let Err(error) = journal.accept_restore().await
+        && let Err(error) = stop_relying_on_peers(&journal).await
     {
         survived = Err(error.into());
     }
     journal.shutdown().await?;
     survived
+}
+
+/// No node is left that a repaired replica could ask, or that a restored disk could be rebuilt from.
+async fn stop_relying_on_peers(journal: &Journal) -> Result<(), StoreError> {
+    journal.set_repair_marks(BTreeMap::new()).await?;
+    journal.accept_restore().await
 }
 
 /// Opens the directory once all damage is recorded on disk, because only then can a damaged replica be replaced.
@@ -185,8 +190,6 @@ async fn survive_in(
     let snapshot = state.snapshot().into();
     let written = survivor::make_only_member_with_state(journal, &metadata_log, Term(0), snapshot);
     written.await.map_err(in_group(RaftGroupId::METADATA))?;
-    // Repaired replicas have no peers left to ask.
-    journal.set_repair_marks(BTreeMap::new()).await?;
     Ok(survival)
 }
 

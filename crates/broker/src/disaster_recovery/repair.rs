@@ -1,8 +1,8 @@
 //! Gives up the unreadable data of a stopped node (`floe log repair`), and makes what remains safe to use (ADR 62).
 //!
 //! Invariants:
-//! - After a repair has changed anything, the node does not start until every step of a repair has succeeded. Its loss is
-//!   therefore always reported.
+//! - After a repair has changed anything, the node does not start until [`Repair::finish`] has succeeded. Until
+//!   then a repeated repair finds the same lost offsets, so a caller that reports them first always reports them.
 //! - The states of a node that is the whole cluster are reconciled here, as after `floe log survive`.
 //! - On a node with peers no state is rewritten, because they may have what this node has lost. Its replicas keep their
 //!   repair marks, and settle the loss with the peers when the node runs.
@@ -44,6 +44,8 @@ pub struct Repair {
     pub has_peers: bool,
     /// Whether the repair has marked the directory with a feature level that older releases refuse.
     pub has_raised_format: bool,
+    /// Whether the loss is settled, because the node has no peers to ask.
+    is_reconciled: bool,
 }
 
 impl Repair {
@@ -57,6 +59,17 @@ impl Repair {
             true => REPAIR_DURATION_MIN,
             false => Duration::ZERO,
         }
+    }
+
+    /// Lets the node start again. Call this once the loss is reported and [`Self::duration_min`] has passed.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub async fn finish(&self, dir: &Path, env: &Env) -> Result<(), RepairError> {
+        if self.is_reconciled {
+            storage::remove_marks(dir, env).await?;
+        }
+        Ok(storage::finish(dir, env).await?)
     }
 }
 
@@ -109,17 +122,21 @@ impl From<OpenError> for RepairError {
     }
 }
 
-/// Repairs the data directory of a stopped node.
+/// Repairs the data directory of a stopped node, without a pause for reporting the loss.
 ///
 /// # Errors
 /// See [`RepairError`]. An interrupted repair can be repeated.
 pub async fn repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
-    let repair = carry_out(dir, env).await?;
-    storage::finish(dir, env).await?;
+    let repair = begin_repair(dir, env).await?;
+    repair.finish(dir, env).await?;
     Ok(repair)
 }
 
-async fn carry_out(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
+/// Does everything of a repair except [`Repair::finish`].
+///
+/// # Errors
+/// See [`repair`].
+pub async fn begin_repair(dir: &Path, env: &Env) -> Result<Repair, RepairError> {
     let found = storage::inspect(dir, env).await?;
     let (publisher, metadata) = publisher();
     let replayed = survivor::replay_readable(&found.metadata, &mut MetadataMachine::new(publisher));
@@ -299,15 +316,20 @@ async fn restate_only_members(
             && let ([only], None) = (&set.replicas[..], &set.moving)
             && survivor::replica_of(&log).is_ok_and(|stored| stored == only.replica_id)
         {
-            // The new entry has a higher term than the former end, so the log would no longer appear to be shortened.
-            if one.lost_from.is_some() {
-                let mut marks = journal.repair_marks();
-                marks.entry(group).or_default().former_end = None;
-                journal.set_repair_marks(marks).await?;
-            }
+            forget_former_end(journal, one).await?;
             let restated = survivor::make_only_member(journal, &log, newest_term(state, group));
             restated.await.map_err(in_group(group))?;
         }
+    }
+    Ok(())
+}
+
+/// Keeps a shortened log recognizable after it gets an entry with a higher term than its former end.
+async fn forget_former_end(journal: &Journal, one: &RepairedGroup) -> Result<(), SurvivalError> {
+    if one.lost_from.is_some() {
+        let mut marks = journal.repair_marks();
+        marks.entry(one.group).or_default().former_end = None;
+        journal.set_repair_marks(marks).await?;
     }
     Ok(())
 }
@@ -368,7 +390,11 @@ async fn examine_gaps(
 
 /// Makes the ids, epochs, offsets and transactions of a cluster of one node safe.
 async fn reconcile(journal: &Journal, env: &Env, repair: &mut Repair) -> Result<(), SurvivalError> {
+    for one in &repair.groups {
+        forget_former_end(journal, one).await?;
+    }
     let survival = survive_in(journal, env.clock.wall_ms(), false).await?;
+    repair.is_reconciled = true;
     repair.reset_offsets = survival.reset_offsets;
     for one in &mut repair.groups {
         // A replica that could not be repaired has started again, empty.

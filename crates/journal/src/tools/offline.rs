@@ -137,6 +137,12 @@ impl OfflineStore {
         missing.map(|seg_seq| Damage::JournalGap { seg_seq })
     }
 
+    /// Whether a repair was interrupted. A node cannot start in that state.
+    #[must_use]
+    pub fn is_repair_unfinished(&self) -> bool {
+        super::repair::check_finished(&*self.vfs, &self.dir).is_err()
+    }
+
     /// The groups that are not deleted, ascending.
     #[must_use]
     pub fn groups(&self) -> Vec<RaftGroupId> {

@@ -285,6 +285,19 @@ pub async fn finish(dir: &Path, env: &Env) -> Result<(), OpenError> {
     finished.map_err(|source| OpenError::io(dir, source))
 }
 
+/// Removes all [`RepairMark`]s, which a node without peers needs only until its repair is finished.
+///
+/// # Errors
+/// Fails on an I/O error.
+pub async fn remove_marks(dir: &Path, env: &Env) -> Result<(), OpenError> {
+    let (vfs, path) = (env.vfs.clone(), dir.to_owned());
+    let remove = move || marks::write(&*vfs, &path, &RepairMarks::new());
+    let removed = env.spawn.blocking(remove).await;
+    removed
+        .map_err(|source| OpenError::io(dir, source))?
+        .map_err(|failure| OpenError::failure(dir, failure))
+}
+
 /// Removes the entries that the newest snapshot of a metadata or coordinator log covers, and any gaps with them.
 fn purge_to_snapshot(log: &RaftGroupLog) -> Result<(), StoreError> {
     match log.purgeable().filter(|_| log.kind() == LogKind::State) {

@@ -226,7 +226,7 @@ async fn step(
                 _ => TERMS_AHEAD,
             };
             if raise_term(replica, mark, term, jump).await {
-                tracing::info!(%group, is_loss_possible, "a repaired replica rejoins its group");
+                tracing::info!(%group, is_loss_possible, has_gaps = mark.has_gaps, "a repaired replica rejoins its group");
                 *restraint.floor.lock() = floor;
                 restraint.is_held.store(false, Ordering::Release);
             }

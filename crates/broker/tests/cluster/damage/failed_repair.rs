@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
-use floe_broker::repair;
+use floe_broker::{begin_repair, repair};
 use floe_env::{DirEntry, DirLock, Env, OpenMode, Vfs, VfsFile};
 use floe_journal::OpenError;
 use floe_journal::repair::open_stopped;
@@ -91,15 +91,11 @@ async fn a_node_does_not_start_until_every_step_of_its_repair_has_succeeded() {
                 real: real.vfs.clone(),
                 locks_left: AtomicI32::new(locks),
             });
-            if let Ok(report) = Box::pin(repair(
-                &dir,
-                &Env {
-                    vfs,
-                    ..real.clone()
-                },
-            ))
-            .await
-            {
+            let failing = Env {
+                vfs,
+                ..real.clone()
+            };
+            if let Ok(report) = Box::pin(begin_repair(&dir, &failing)).await {
                 break report;
             }
             if std::fs::read(&segment).unwrap() != damaged {
@@ -115,6 +111,14 @@ async fn a_node_does_not_start_until_every_step_of_its_repair_has_succeeded() {
         };
         assert!(refusals >= 3, "{refusals}");
         assert_eq!(report.groups[0].gaps, vec![Offset(1)..Offset(2); 1]);
+        // The caller may fail to report the loss.
+        let refusal = open_stopped(&dir, &real).await.err();
+        assert!(
+            matches!(refusal, Some(OpenError::RepairUnfinished { .. })),
+            "{refusal:?}"
+        );
+        let repeated = Box::pin(repair(&dir, &real)).await.unwrap();
+        assert_eq!(repeated.groups[0].gaps, report.groups[0].gaps);
         open_stopped(&dir, &real)
             .await
             .unwrap()

@@ -315,6 +315,14 @@ fn verify(args: &DirArgs) -> Result<(), CommandError> {
         }
     }
     out.flush()?;
+    if offline.is_repair_unfinished() {
+        let dir = args.dir.display();
+        return Err(
+            CommandError::failed("a repair was interrupted, so the node cannot start").next(
+                format!("finish the repair:  floe log repair {dir} --accept-loss"),
+            ),
+        );
+    }
     if let Some(damage) = &document.journal_damage {
         let what = format!("the journal is damaged, so the node cannot start: {damage}");
         let dir = args.dir.display();

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::{ControlFlow, Range};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use floe_env::{OpenMode, Vfs, VfsFile};
@@ -336,6 +336,7 @@ struct NewFile<'a> {
     file: Arc<dyn VfsFile>,
     written_bytes: u64,
     buffer: Vec<u8>,
+    is_renamed: bool,
 }
 
 impl<'a> NewFile<'a> {
@@ -349,6 +350,7 @@ impl<'a> NewFile<'a> {
             file,
             written_bytes: 0,
             buffer: Vec::new(),
+            is_renamed: false,
         })
     }
 
@@ -380,8 +382,22 @@ impl<'a> NewFile<'a> {
     fn finish(mut self) -> io::Result<()> {
         self.write_from(1)?;
         self.file.sync_data()?;
-        let temporary = self.dir.join(format!("{}.new", self.name));
-        self.vfs.rename(&temporary, &self.dir.join(&self.name))?;
+        self.vfs
+            .rename(&self.temporary_path(), &self.dir.join(&self.name))?;
+        self.is_renamed = true;
         self.vfs.sync_dir(self.dir)
+    }
+
+    fn temporary_path(&self) -> PathBuf {
+        self.dir.join(format!("{}.new", self.name))
+    }
+}
+
+impl Drop for NewFile<'_> {
+    fn drop(&mut self) {
+        // An incomplete file may have filled the disk. If it cannot be removed, the next repair overwrites it.
+        if !self.is_renamed {
+            drop(self.vfs.remove_file(&self.temporary_path()));
+        }
     }
 }

@@ -1,6 +1,5 @@
 //! `floe log repair`: gives up the unreadable data of a stopped node, and reports what is lost.
 
-use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -70,11 +69,11 @@ pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     drop(open(&args.dir)?);
     let env = real_env()?;
     let began = env.clock.now();
-    let repaired = Box::pin(floe_broker::repair(&args.dir, &env)).await;
+    let repaired = Box::pin(floe_broker::begin_repair(&args.dir, &env)).await;
     let repair = repaired.map_err(|error| match error {
         RepairError::Storage(floe_journal::repair::RepairError::Open(error))
         | RepairError::Reconciliation(SurvivalError::Open(error)) => match error {
-            OpenError::DiskFull { .. } | OpenError::DiskTooSmall { .. } => unfinished(&error, &args.dir),
+            OpenError::DiskFull { .. } | OpenError::DiskTooSmall { .. } => unfinished(CommandError::failed(error.to_string()), &args.dir),
             _ => explain(&error, &args.dir),
         },
         RepairError::LevelTooLow(..) => CommandError::failed(error.to_string())
@@ -82,7 +81,7 @@ pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
             .next("raise the feature level:  floe cluster upgrade"),
         RepairError::PeersForgotten => begin_empty(CommandError::failed(error.to_string()), &args.dir),
         RepairError::Storage(_) | RepairError::Reconciliation(_) | RepairError::KeyFiles(_) => {
-            unfinished(&error, &args.dir)
+            unfinished(CommandError::failed(error.to_string()), &args.dir)
         }
     })?;
     let rows: Vec<_> = repair.groups.iter().map(RepairRow::new).collect();
@@ -97,19 +96,21 @@ pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
         "LOST OFFSETS",
         "DAMAGE",
     ];
-    Stdout::new().rows(args.output.output, &rows, &header, RepairRow::cells)?;
+    let printed = Stdout::new().rows(args.output.output, &rows, &header, RepairRow::cells);
+    printed.map_err(|error| unfinished(error, &args.dir))?;
     if !rows.is_empty() {
         report_consequences(&repair);
     }
-    // The report comes first, so that an interruption of the wait cannot suppress it.
     let left = (began + repair.duration_min()).saturating_sub(env.clock.now());
     if !left.is_zero() {
         say(format_args!(
-            "the directory is repaired; waiting {:.0} s, after which no open transaction can commit without the lost records",
+            "the repair finishes in {:.0} s, after which no open transaction can commit without the lost records",
             left.as_secs_f64().ceil()
         ));
         tokio::time::sleep(left).await;
     }
+    let finished = repair.finish(&args.dir, &env).await;
+    finished.map_err(|error| unfinished(CommandError::failed(error.to_string()), &args.dir))?;
     match rows.iter().filter(|row| !row.repaired).count() {
         0 => Ok(()),
         left => Err(CommandError::failed(format!(
@@ -118,8 +119,8 @@ pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     }
 }
 
-fn unfinished(error: &dyn Error, dir: &Path) -> CommandError {
-    CommandError::failed(error.to_string())
+fn unfinished(cause: CommandError, dir: &Path) -> CommandError {
+    cause
         .at("if the repair has changed anything, the node does not start until a repair has succeeded")
         .next(format!(
             "remove the cause, then repeat it:  floe log repair {} --accept-loss",
