@@ -196,14 +196,17 @@ impl Healer<'_> {
         let Some((position, state)) = self.fetch_state(peer, index).await else {
             return Ok(false);
         };
-        let (applied, start) = {
+        let (applied, start, is_settling) = {
             let log = self.group.lock();
-            (log.applied_floor(), log.start.next_index())
+            let is_settling = self.is_repaired && !log.suspects.unsettled.is_empty();
+            (log.applied_floor(), log.start.next_index(), is_settling)
         };
+        // A repaired replica stays closed until this task has settled its gaps.
+        let is_closed = self.is_closed || is_settling;
         let is_applied = applied.is_some_and(|applied| applied.index.next() >= index);
         let Some(id) = position
             .id
-            .filter(|_| index > start && (is_applied || self.is_closed))
+            .filter(|_| index > start && (is_applied || is_closed))
         else {
             return Ok(false);
         };
@@ -242,7 +245,7 @@ impl Healer<'_> {
                 log.wanted_start = position;
             }
         }
-        if !self.is_closed {
+        if !is_closed {
             self.peers.purge(self.group.id).await;
             return Ok(true);
         }

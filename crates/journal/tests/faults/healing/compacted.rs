@@ -4,6 +4,7 @@ use floe_env::Env;
 use floe_journal::{CleanerRequest, LogKind};
 use floe_model::Offset;
 
+use super::repaired::repair_with_gaps;
 use super::replicas::{Replica, healing};
 use crate::compaction::history::{check_no_leftovers, check_table, clean, everything, fill, purge};
 use crate::{disk, life, until};
@@ -148,5 +149,27 @@ fn compacted_records_that_a_repair_has_discarded_are_fetched_from_a_peer() {
         healing(&[&replica, &peer], until(|| replica.log.gaps_settled())).await;
         check_table(&replica.log, "after the repair").await;
         assert!(replica.files(".gaps").is_empty());
+    });
+}
+
+/// The replica would otherwise open with the gap, and its key index would never learn of the records.
+#[test]
+fn a_gap_that_the_peer_has_compacted_is_gone_before_the_repaired_replica_opens() {
+    life(&disk(), async |env| {
+        let vfs = disk();
+        let replica = Replica::open(env, &vfs, LogKind::Data, 8).await.unwrap();
+        fill(&replica.log, 30).await.unwrap();
+        replica.journal.clone().shutdown().await.unwrap();
+        replica.flip(".log", 1, 100);
+        drop(replica);
+        repair_with_gaps(env, &vfs).await;
+
+        let replica = Replica::open(env, &vfs, LogKind::Data, 8).await.unwrap();
+        assert!(!replica.log.gaps_settled());
+        let peer = compacted(env, 60, 60, 1500).await;
+        healing(&[&replica, &peer], until(|| replica.log.gaps_settled())).await;
+        assert_eq!(replica.log.log_start(), peer.log.log_start());
+        fill(&replica.log, 60).await.unwrap();
+        check_table(&replica.log, "after the repair").await;
     });
 }

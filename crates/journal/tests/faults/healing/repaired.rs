@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_env::Env;
+use floe_env::{Env, SimVfs};
 use floe_journal::LogKind;
 use floe_journal::repair::{GapPolicy, LogPlan, inspect, repair_with};
 use floe_model::{LogIndex, Offset, ProducerEpoch, ProducerId, Sequence, Term};
@@ -29,8 +29,14 @@ async fn repaired(env: &Env, replica: Replica, lost: &[u64]) -> Replica {
     for index in lost {
         replica.flip_entry(*index, 5);
     }
-    let (vfs, dir) = (replica.vfs.clone(), Path::new("/data"));
+    let vfs = replica.vfs.clone();
     drop(replica);
+    repair_with_gaps(env, &vfs).await;
+    Replica::open(env, &vfs, LogKind::Data, 64).await.unwrap()
+}
+
+pub(super) async fn repair_with_gaps(env: &Env, vfs: &SimVfs) {
+    let dir = Path::new("/data");
     let env = Env {
         vfs: Arc::new(vfs.clone()),
         ..env.clone()
@@ -43,7 +49,6 @@ async fn repaired(env: &Env, replica: Replica, lost: &[u64]) -> Replica {
     repair_with(dir, &env, damages, BTreeMap::from([(GROUP, plan)]))
         .await
         .unwrap();
-    Replica::open(&env, &vfs, LogKind::Data, 64).await.unwrap()
 }
 
 async fn gaps(replica: &Replica) -> Vec<u64> {
