@@ -71,6 +71,13 @@ impl ClientDescriptors {
         self.total.map_or_else(Self::default, reserve)
     }
 
+    /// How many connections to the peer port may be in their handshake. They take less than a quarter of the remainder
+    /// of [`DescriptorShares`].
+    #[must_use]
+    pub fn peer_handshakes_max(&self) -> Option<usize> {
+        self.http_reserve().total.map(|reserve| reserve / 2)
+    }
+
     /// How many descriptors clients hold.
     #[must_use]
     pub fn used(&self) -> usize {
@@ -125,6 +132,8 @@ mod tests {
             assert_eq!(DescriptorShares::of(all), expected);
             let http = ClientDescriptors::new(clients).http_reserve().total;
             assert!(http.is_some_and(|http| segments + clients + 2 * http < all as usize));
+            let peers = ClientDescriptors::new(clients).peer_handshakes_max();
+            assert!(peers.is_some_and(|peers| segments + clients + 4 * peers < all as usize));
         }
     }
 

@@ -5,9 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+
+/// How often, and how many times, a new connection checks whether an evicted one has closed.
+const CLOSING_POLL: Duration = Duration::from_millis(1);
+const CLOSING_POLLS_MAX: usize = 50;
 
 /// The unauthenticated connections of one port. Clones share the same set.
 #[derive(Clone, Debug)]
@@ -52,14 +57,28 @@ impl UnauthenticatedConnections {
     /// clients that reconnect together rarely evict each other.
     #[must_use]
     pub fn for_clients(connections_max: usize) -> Self {
-        Self::new((connections_max / 4).clamp(1024, 8192))
+        Self::new((connections_max / 4).clamp(128, 8192))
     }
 
-    /// Evicts the connection that has been idle the longest, if there is one.
-    pub fn evict_oldest(&self) {
-        if let Some((_, end)) = self.queue.lock().ends.pop_first() {
-            end.cancel();
+    /// Evicts the connection that has been idle the longest, and returns whether there was one.
+    pub fn evict_oldest(&self) -> bool {
+        let oldest = self.queue.lock().ends.pop_first();
+        oldest.inspect(|(_, end)| end.cancel()).is_some()
+    }
+
+    /// Calls `admit` for a new connection. If the node is full, an unauthenticated connection makes room for it.
+    pub async fn admit_or_displace<T>(&self, mut admit: impl FnMut() -> Option<T>) -> Option<T> {
+        let mut admitted = admit();
+        if admitted.is_none() && self.evict_oldest() {
+            for _ in 0..CLOSING_POLLS_MAX {
+                tokio::time::sleep(CLOSING_POLL).await;
+                admitted = admit();
+                if admitted.is_some() {
+                    break;
+                }
+            }
         }
+        admitted
     }
 
     /// Registers a new connection. `end` is cancelled if the connection is evicted.
@@ -107,7 +126,7 @@ mod tests {
     fn the_limit_grows_with_the_limit_of_connections_but_stays_bounded() {
         let limits = [16, 4096, 18_000, 1_000_000]
             .map(|max| UnauthenticatedConnections::for_clients(max).max);
-        assert_eq!(limits, [1024, 1024, 4500, 8192]);
+        assert_eq!(limits, [128, 1024, 4500, 8192]);
     }
 
     #[test]

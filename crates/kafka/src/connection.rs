@@ -80,8 +80,13 @@ pub(crate) async fn serve(
     let now = shared.env.clock.now();
     let must_authenticate = listener.requires_authentication(&shared.broker);
     let slot = must_authenticate.then(|| shared.unauthenticated.enter(end.clone()));
+    let handshake_limit = match must_authenticate {
+        true => limits.login_limit,
+        false => limits.first_request_limit,
+    };
     // Boxed, because the handshake's state would otherwise occupy memory for as long as the connection is open.
-    let securing = Box::pin(end.run_until_cancelled(secure(&shared, connection, listener, limits)));
+    let securing =
+        Box::pin(end.run_until_cancelled(secure(&shared, connection, listener, handshake_limit)));
     let Some(Some(secured)) = securing.await else {
         return;
     };
@@ -143,7 +148,7 @@ async fn secure(
     shared: &GatewayCore,
     connection: Connection,
     listener: KafkaListener,
-    limits: GatewayLimits,
+    handshake_limit: Duration,
 ) -> Option<SecuredStream> {
     let Connection { stream, peer_addr } = connection;
     if shared.broker.has_quotas() {
@@ -163,7 +168,7 @@ async fn secure(
     let Some(tls) = shared.env.net.tls(listener.tls_port) else {
         return Some(stream.into());
     };
-    let accepted = timeout(limits.first_request_limit, tls.accept(stream)).await;
+    let accepted = timeout(handshake_limit, tls.accept(stream)).await;
     let error = match accepted.unwrap_or(Err(TlsError::Timeout)) {
         Ok(AcceptedConnection::Ready(secured)) => return Some(secured),
         // Send nothing, because a plaintext client would read any bytes as the length of a

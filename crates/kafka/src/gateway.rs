@@ -125,8 +125,18 @@ async fn accept(ports: Vec<BoundPort>, setting: ConnectionSetting) {
         match accepted {
             None => break,
             Some((id, Ok(connection))) => {
-                if connections.len() < setting.limits.connections_max
-                    && let Some(permit) = descriptors.take(ClientPriority::Application)
+                let admit = || {
+                    while connections.try_join_next().is_some() {}
+                    let has_room = connections.len() < setting.limits.connections_max;
+                    descriptors
+                        .take(ClientPriority::Application)
+                        .filter(|_| has_room)
+                };
+                if let Some(permit) = setting
+                    .shared
+                    .unauthenticated
+                    .admit_or_displace(admit)
+                    .await
                 {
                     let listener = KafkaListener::of(id, broker.config());
                     let serving = serve(connection, listener, setting.clone());

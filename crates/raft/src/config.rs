@@ -42,6 +42,8 @@ pub struct RaftConfig {
     pub recovery_window_bytes: usize,
     /// The maximum bytes of appends that are queued for one peer or in flight to it.
     pub link_append_bytes: usize,
+    /// How many connections to the peer port may be in their handshake, if the limit on open files restricts that.
+    pub handshakes_max: Option<usize>,
     /// A `State` group (metadata or offsets) saves a snapshot after this many entries.
     pub state_entries: u64,
     /// It also saves one after this many bytes of entries, or after the size of its last snapshot if that is more.
@@ -69,6 +71,7 @@ impl RaftConfig {
             node_proposal_bytes: 128 << 20,
             recovery_window_bytes: 16 << 20,
             link_append_bytes: LinkLimits::default().append_bytes,
+            handshakes_max: None,
             state_entries: 1000,
             checks_start: false,
             state_bytes: 64 << 20,

@@ -50,7 +50,11 @@ pub(crate) async fn run(features: Arc<Features>, ports: Vec<BoundPort>) {
                 continue;
             }
         };
-        let Some(place) = limit.admit(connection.peer_addr.ip()) else {
+        let from = connection.peer_addr.ip();
+        let Some(place) = unauthenticated
+            .admit_or_displace(|| limit.admit(from))
+            .await
+        else {
             if let Some(left_out) = warnings.allow(core.env.clock.now()) {
                 tracing::warn!(peer_addr = %connection.peer_addr, left_out, "too many connections");
             }

@@ -240,6 +240,33 @@ async fn a_user_can_connect_despite_any_number_of_unauthenticated_connections() 
     server.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unauthenticated_connection_makes_room_for_a_user_on_a_full_node() {
+    let limits = GatewayLimits {
+        connections_max: 4,
+        login_limit: Duration::from_secs(600),
+        ..GatewayLimits::default()
+    };
+    let server = Server::tuned(limits, |_| {}).await;
+    server.close(&["alice"]).await;
+    let mut idle = Vec::new();
+    for _ in 0..4 {
+        let mut client = server.connect().await;
+        client.call(0, &ApiVersionsRequest::default()).await;
+        idle.push(client);
+    }
+    let mut users = Vec::new();
+    for displaced in &mut idle {
+        users.push(server.connect_as("alice").await);
+        assert!(displaced.is_closed().await);
+    }
+    for user in &mut users {
+        user.call(12, &MetadataRequest::default()).await;
+    }
+    assert!(server.connect().await.is_closed().await);
+    server.stop().await;
+}
+
 #[tokio::test]
 async fn a_login_ends_and_is_made_anew_by_the_same_user_in_the_same_way() {
     let lifetime = Duration::from_secs(3);

@@ -103,7 +103,7 @@ impl NodeCore {
             liveness: Mutex::new(Liveness::new(&config, incarnation, env.rng.fork())),
             budget: Arc::new(Semaphore::new(config.node_proposal_bytes)),
             links: Arc::new(links),
-            connections: PeerConnections::new(),
+            connections: PeerConnections::new(config.handshakes_max),
             config,
             env,
             store_status: journal.status(),

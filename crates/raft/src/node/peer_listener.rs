@@ -29,6 +29,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The maximum number of connections that have not completed the handshake. At the limit, the oldest such connection is
 /// closed. A handshake takes at most two seconds.
 const UNIDENTIFIED_MAX: usize = 256;
+/// A low limit on open files reduces that number, but not below this.
+const UNIDENTIFIED_MIN: usize = 8;
 /// The maximum number of connections from other nodes. Each peer needs three connections, so the limit allows a few
 /// hundred nodes.
 const CONNECTIONS_MAX: usize = 1024;
@@ -50,9 +52,12 @@ struct PeerConnection {
 }
 
 impl PeerConnections {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(handshakes_max: Option<usize>) -> Self {
+        let unidentified_max = handshakes_max
+            .unwrap_or(usize::MAX)
+            .clamp(UNIDENTIFIED_MIN, UNIDENTIFIED_MAX);
         Self {
-            unidentified: UnauthenticatedConnections::new(UNIDENTIFIED_MAX),
+            unidentified: UnauthenticatedConnections::new(unidentified_max),
             all: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             newest: Mutex::default(),
         }
@@ -116,6 +121,8 @@ pub(crate) async fn accept_peers(core: Arc<NodeCore>, mut listener: Box<dyn List
                         serving.await;
                         drop(permit);
                     });
+                    // An evicted connection must get the chance to close, or a burst would use up the descriptors.
+                    tokio::task::yield_now().await;
                 }
                 None => {
                     tracing::debug!(peer_addr = %connection.peer_addr, "too many peer connections")
@@ -233,21 +240,21 @@ mod tests {
 
     #[test]
     fn idle_unauthenticated_connections_do_not_block_peers() {
-        let connections = PeerConnections::new();
-        let stops: Vec<_> = (0..=UNIDENTIFIED_MAX)
-            .map(|_| CancellationToken::new())
-            .collect();
-        let held: Vec<_> = stops
-            .iter()
-            .map(|stop| connections.admit(stop.clone()))
-            .collect();
-        assert!(held.iter().all(Option::is_some));
-        assert!(stops[0].is_cancelled() && !stops[1].is_cancelled());
+        for (configured, max) in [(None, UNIDENTIFIED_MAX), (Some(32), 32)] {
+            let connections = PeerConnections::new(configured);
+            let stops: Vec<_> = (0..=max).map(|_| CancellationToken::new()).collect();
+            let held: Vec<_> = stops
+                .iter()
+                .map(|stop| connections.admit(stop.clone()))
+                .collect();
+            assert!(held.iter().all(Option::is_some));
+            assert!(stops[0].is_cancelled() && !stops[1].is_cancelled());
+        }
     }
 
     #[test]
     fn all_connections_together_are_bounded() {
-        let connections = PeerConnections::new();
+        let connections = PeerConnections::new(None);
         let places = (0..CONNECTIONS_MAX).map(|_| {
             connections
                 .admit(CancellationToken::new())
@@ -260,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_peers_newest_connection_on_a_channel_ends_the_one_before() {
-        let connections = PeerConnections::new();
+        let connections = PeerConnections::new(None);
         let tokens: Vec<_> = (0..3).map(|_| CancellationToken::new()).collect();
         connections.identified(&peer(), Channel::Data, &tokens[0]);
         connections.identified(&peer(), Channel::Control, &tokens[1]);
@@ -275,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_peer_that_cannot_read_a_level_is_cut_off_when_it_begins() {
-        let connections = PeerConnections::new();
+        let connections = PeerConnections::new(None);
         let (old, new) = (CancellationToken::new(), CancellationToken::new());
         connections.identified(&peer(), Channel::Data, &old);
         let mut newer = peer();
