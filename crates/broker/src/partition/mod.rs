@@ -56,7 +56,7 @@ pub(crate) use self::gaps::replace_gaps;
 pub(crate) use self::machine::PartitionMachine;
 pub(crate) use self::parking::Verifier;
 pub use self::produce_memory::ProducerAccount;
-pub(crate) use self::produce_memory::{ProduceMemory, ProgressReader};
+pub(crate) use self::produce_memory::{NodeLoad, ProduceMemory};
 use self::produce_policy::ProducePolicy;
 pub(crate) use self::produce_window::JournalProgress;
 pub(crate) use self::producer::BatchIdentity;

@@ -15,15 +15,28 @@ use floe_env::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
-use super::produce_window::{Admitted, JournalProgress, Window};
+use super::produce_window::{Admitted, Congestion, JournalProgress, Window};
 
 /// A request waits for its connection's window for at most this part of its timeout.
 const WINDOW_WAIT_DIVISOR: u32 = 3;
 /// A pause is shorter, because the pauses of pipelined requests add up while their timeouts run.
 const PAUSE_DIVISOR: u32 = 10;
 
-/// Reads the current progress of the node's journal.
-pub(crate) type ProgressReader = Arc<dyn Fn() -> JournalProgress + Send + Sync>;
+/// What the windows of a node's connections know about its load.
+pub(crate) struct NodeLoad {
+    progress: Box<dyn Fn() -> JournalProgress + Send + Sync>,
+    congestion: Congestion,
+}
+
+impl NodeLoad {
+    /// `progress` reads the current progress of the node's journal.
+    pub(crate) fn new(progress: impl Fn() -> JournalProgress + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self {
+            progress: Box::new(progress),
+            congestion: Congestion::default(),
+        })
+    }
+}
 
 /// The produce requests of one connection that are in the node's memory.
 #[derive(Debug, Default)]
@@ -44,13 +57,16 @@ pub(crate) struct ProduceMemory {
 struct Charge {
     account: Arc<ProducerAccount>,
     request: Admitted,
-    progress: ProgressReader,
+    load: Arc<NodeLoad>,
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        let (account, now) = (&self.account, (self.progress)());
-        account.window.lock().complete(&self.request, now);
+        let (account, now) = (&self.account, (self.load.progress)());
+        account
+            .window
+            .lock()
+            .complete(&self.request, now, &self.load.congestion);
         account.released.notify_one();
     }
 }
@@ -103,16 +119,16 @@ impl ProducerAccount {
         self: &Arc<Self>,
         permit: OwnedSemaphorePermit,
         size_bytes: usize,
-        progress: ProgressReader,
+        load: Arc<NodeLoad>,
     ) -> ProduceMemory {
-        let now = progress();
+        let now = (load.progress)();
         let request = self.window.lock().admit(size_bytes, now);
         ProduceMemory {
             _permit: permit,
             charge: Charge {
                 account: Arc::clone(self),
                 request,
-                progress,
+                load,
             },
         }
     }
@@ -136,7 +152,7 @@ mod tests {
         };
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned();
         let stuck =
-            permit.map(|it| account.charge(it, 8 << 20, Arc::new(JournalProgress::default)));
+            permit.map(|it| account.charge(it, 8 << 20, NodeLoad::new(JournalProgress::default)));
         assert_eq!(waited().await, 10 * second);
         drop(stuck);
         assert_eq!(waited().await, Duration::ZERO);
@@ -153,7 +169,7 @@ mod tests {
         let take = |account: &Arc<ProducerAccount>| {
             account.wait_for_own_requests(free_bytes).now_or_never()?;
             let permit = Arc::clone(&budget).try_acquire_owned().ok()?;
-            Some(account.charge(permit, 1, Arc::new(JournalProgress::default)))
+            Some(account.charge(permit, 1, NodeLoad::new(JournalProgress::default)))
         };
         let [stuck, other] = [(); 2].map(|()| Arc::new(ProducerAccount::default()));
         let mut held: Vec<_> = std::iter::from_fn(|| take(&stuck)).collect();

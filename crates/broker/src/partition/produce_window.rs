@@ -2,12 +2,14 @@
 //!
 //! The queues of partitions, links and journals serve requests in order, so a connection's rate is its bytes in flight
 //! divided by the common latency. In each round trip, a window is divided by the congestion and grows by a constant.
-//! All windows thus approach the same size, also on different nodes, and the queues stay short.
+//! All windows thus approach the same size, also on different nodes, and the queues stay short. They use the node's
+//! average congestion, because a small bias in a connection's own latency would change its window severalfold.
 //!
 //! Invariants:
 //! - Latency alone is no congestion. The journal must also have written enough meanwhile to keep its disk busy.
 //! - A window loses at most half of its used size in a round trip, and a single delay causes no pause.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The queues may hold this much work.
@@ -27,6 +29,25 @@ const PAUSED_BYTES_MAX: usize = 1 << 20;
 /// The limits on the divisor of one round trip.
 const CONGESTION_MIN: f64 = 1.0 / 64.0;
 const CONGESTION_MAX: f64 = 2.0;
+/// The node's congestion is averaged over this many bytes of requests.
+const AVERAGED_BYTES: f64 = 4.0 * 1_048_576.0;
+/// A request takes at most this multiple of its own congestion, so that slow partitions do not limit much faster ones.
+const OWN_CONGESTION_FACTOR: f64 = 8.0;
+
+/// The average congestion of a node's latest requests, as the bits of an `f64`.
+#[derive(Debug, Default)]
+pub(super) struct Congestion(AtomicU64);
+
+impl Congestion {
+    /// Adds a request, and returns the new average. One of two concurrent updates may be lost, which is harmless.
+    fn update(&self, congestion: f64, size_bytes: usize) -> f64 {
+        let weight = (size_bytes as f64 / AVERAGED_BYTES).min(1.0);
+        let before = f64::from_bits(self.0.load(Ordering::Relaxed));
+        let average = (before + (congestion - before) * weight).max(CONGESTION_MIN);
+        self.0.store(average.to_bits(), Ordering::Relaxed);
+        average
+    }
+}
 
 /// How much the node's journal had written at some time.
 #[derive(Clone, Copy, Debug, Default)]
@@ -80,7 +101,12 @@ impl Window {
         }
     }
 
-    pub(super) fn complete(&mut self, request: &Admitted, now: JournalProgress) {
+    pub(super) fn complete(
+        &mut self,
+        request: &Admitted,
+        now: JournalProgress,
+        shared: &Congestion,
+    ) {
         let (before, then) = (request.window, request.progress);
         let latency = now.at.saturating_sub(then.at);
         let queued_bytes = now.written_bytes.saturating_sub(then.written_bytes);
@@ -92,9 +118,12 @@ impl Window {
             true => QUEUE_TIME,
             false => QUEUE_TIME_WRITTEN_TWICE,
         };
-        let congestion = (queued_bytes as f64 / allowed_bytes as f64)
+        let own = (queued_bytes as f64 / allowed_bytes as f64)
             .min(latency.div_duration_f64(allowed_time))
             .clamp(CONGESTION_MIN, CONGESTION_MAX);
+        let congestion = shared
+            .update(own, request.size_bytes)
+            .min(own * OWN_CONGESTION_FACTOR);
         let is_congested = congestion > 1.0;
         // This covers the requests before and after the completed one. An unused window must not grow without bound.
         let used_bytes = (before.held_bytes + self.held_bytes) as f64;
@@ -128,6 +157,7 @@ mod tests {
     /// The rates in MB/s of connections that share one disk. A load is a request size and a number of requests in flight.
     fn rates(disk_mb_per_s: f64, sync: Duration, loads: &[(usize, usize)]) -> Vec<f64> {
         let mut windows = vec![Window::default(); loads.len()];
+        let shared = Congestion::default();
         let mut rates = vec![0.0; loads.len()];
         let (mut queue, mut writing) = (VecDeque::new(), Vec::<(usize, Admitted)>::new());
         let (mut now, mut done) = (JournalProgress::default(), JournalProgress::default());
@@ -145,7 +175,7 @@ mod tests {
             now.written_bytes = done.written_bytes;
             now.large_append_bytes = done.written_bytes;
             for (index, request) in writing.drain(..) {
-                windows[index].complete(&request, now);
+                windows[index].complete(&request, now, &shared);
                 if now.at > WARM_UP {
                     rates[index] += request.size_bytes as f64 / 1e6 / MEASURED.as_secs_f64();
                 }
@@ -191,17 +221,48 @@ mod tests {
         assert!(rates[0] > 1.0, "{rates:.2?}");
     }
 
+    /// The sizes of windows whose requests always take the given times.
+    fn sizes<const N: usize>(latencies_ms: [u64; N]) -> [usize; N] {
+        let (mut windows, shared) = ([Window::default(); N], Congestion::default());
+        for _ in 0..200 {
+            for (window, latency_ms) in windows.iter_mut().zip(latencies_ms) {
+                let now = JournalProgress {
+                    at: Duration::from_millis(latency_ms),
+                    written_bytes: 1 << 30,
+                    large_append_bytes: 1 << 30,
+                };
+                window.held_bytes = window.size_bytes;
+                let request = window.admit(100_000, JournalProgress::default());
+                window.complete(&request, now, &shared);
+                window.size_bytes = window.size_bytes.min(64 * MIB);
+            }
+        }
+        windows.map(|window| window.size_bytes)
+    }
+
+    #[test]
+    fn windows_stay_similar_if_their_latencies_differ_by_a_little_but_not_by_far() {
+        let [quick, slow] = sizes([260, 380]);
+        assert!(quick < slow * 5 / 4, "{quick} {slow}");
+        let [fast, slow, ..] = sizes([5, 900, 900, 900]);
+        assert!(fast > 8 * MIB && slow < MIB, "{fast} {slow}");
+    }
+
     #[test]
     fn entries_that_are_written_twice_may_wait_longer_but_not_without_limit() {
         let size_after = |seconds, large_append_bytes| {
-            let mut window = Window::default();
-            let request = window.admit(INITIAL_BYTES, JournalProgress::default());
+            let (mut window, shared) = (Window::default(), Congestion::default());
             let now = JournalProgress {
                 at: Duration::from_secs(seconds),
                 written_bytes: 14_000_000,
                 large_append_bytes,
             };
-            window.complete(&request, now);
+            // The first requests only set the node's average.
+            for _ in 0..30 {
+                window = Window::default();
+                let request = window.admit(INITIAL_BYTES, JournalProgress::default());
+                window.complete(&request, now, &shared);
+            }
             window.size_bytes
         };
         assert!(size_after(1, 13_000_000) < INITIAL_BYTES);
@@ -218,7 +279,7 @@ mod tests {
             written_bytes: 1 << 40,
             large_append_bytes: 1 << 40,
         };
-        window.complete(&request, late);
+        window.complete(&request, late, &Congestion(CONGESTION_MAX.to_bits().into()));
         assert!(!window.is_full() && window.resume_at <= late.at);
     }
 }

@@ -32,8 +32,8 @@ use crate::core::{Core, Feature};
 use crate::error::{Error, timed_out};
 use crate::features::transactions::Transactions;
 use crate::partition::{
-    BatchIdentity, JournalProgress, NewBatch, Partition, PendingAppend, ProduceMemory,
-    ProducerAccount, ProgressReader, Verifier,
+    BatchIdentity, JournalProgress, NewBatch, NodeLoad, Partition, PendingAppend, ProduceMemory,
+    ProducerAccount, Verifier,
 };
 use crate::report::budget::BudgetUsage;
 use crate::report::gauges::Scrape;
@@ -54,7 +54,7 @@ pub(crate) struct Producing {
     budget: ByteBudget,
     /// If the node's memory is bounded, limits the native requests that are being read or are waiting for `budget` too.
     frames: Option<FrameBudget>,
-    progress: ProgressReader,
+    load: Arc<NodeLoad>,
     pub(crate) metrics: Counters,
 }
 
@@ -68,7 +68,7 @@ impl Producing {
             transactions: Arc::clone(transactions),
             budget: ByteBudget::new(config.produce_bytes_max),
             frames: config.memory.total_bytes().map(|_| frames()),
-            progress: progress_reader(core),
+            load: node_load(core),
             metrics: Counters::default(),
         })
     }
@@ -194,7 +194,7 @@ impl Producing {
                 Some(permit) => permit,
                 None => Box::pin(budget.wait(size_bytes)).await,
             };
-            account.charge(permit, size_bytes, Arc::clone(&self.progress))
+            account.charge(permit, size_bytes, Arc::clone(&self.load))
         };
         let mut taking = std::pin::pin!(taking);
         if let Some(memory) = taking.as_mut().now_or_never() {
@@ -397,10 +397,10 @@ impl Producing {
     }
 }
 
-fn progress_reader(core: &Arc<Core>) -> ProgressReader {
+fn node_load(core: &Arc<Core>) -> Arc<NodeLoad> {
     // Queued batches hold the reader, and `Core` owns their partitions.
     let core = Arc::downgrade(core);
-    Arc::new(move || {
+    NodeLoad::new(move || {
         let progress = core.upgrade().map(|core| JournalProgress {
             at: core.env.clock.now(),
             written_bytes: core.journal.written_bytes(),

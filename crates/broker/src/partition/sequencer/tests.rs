@@ -8,15 +8,15 @@ use proptest::prelude::*;
 use tokio::sync::Semaphore;
 
 use super::*;
-use crate::partition::ProducerAccount;
 use crate::partition::producer::Producers;
+use crate::partition::{NodeLoad, ProducerAccount};
 
 const NOW: std::time::Duration = std::time::Duration::from_secs(100);
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
 fn permit() -> Arc<ProduceMemory> {
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-    Arc::new(Arc::<ProducerAccount>::default().charge(permit, 1, Arc::new(Default::default)))
+    Arc::new(Arc::<ProducerAccount>::default().charge(permit, 1, NodeLoad::new(Default::default)))
 }
 
 fn new_batch(records: i32, sequence: Option<i32>) -> NewBatch {

@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::partition::missing::LeaderTerm;
 use crate::partition::sequencer::{Answer, NewBatch, SequencedBatch, Sequencer};
 use crate::partition::transactions::tests::{apply, batch, marker};
-use crate::partition::{BatchIdentity, PartitionState, ProducerAccount, snapshot};
+use crate::partition::{BatchIdentity, NodeLoad, PartitionState, ProducerAccount, snapshot};
 
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
 const ID: i64 = 7;
@@ -61,7 +61,10 @@ impl Leader {
             identity: BatchIdentity::of(&batch.header()),
             batch,
             acks: Acks::Quorum,
-            admitted: Arc::new(self.client.charge(permit, 1, Arc::new(Default::default))),
+            admitted: Arc::new(
+                self.client
+                    .charge(permit, 1, NodeLoad::new(Default::default)),
+            ),
         };
         self.sequencer
             .append_checked(new, verification, &self.state, self.now)
