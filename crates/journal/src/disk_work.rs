@@ -102,6 +102,16 @@ impl Journal {
         self.node().counters.large_append_bytes.load(Relaxed)
     }
 
+    /// Whether large journal writes keep the disk busy.
+    #[must_use]
+    pub fn is_saturated(&self) -> bool {
+        let node = self.node();
+        node.saturation
+            .rounds
+            .bytes_per_s(node.clock.now())
+            .is_some()
+    }
+
     /// Makes an idle journal write one empty bundle, so that [`disk_work`](Self::disk_work) shows the current latency.
     pub fn probe_disk(&self) {
         if !self.node().health.is_disk_full() {

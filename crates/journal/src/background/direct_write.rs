@@ -25,7 +25,7 @@ const SATURATED_BYTES_MIN: u64 = 32 << 10;
 /// write is direct as soon as its bytes take longer than the operation itself.
 pub(crate) fn direct_bytes_min(node: &Node) -> u64 {
     let usual_bytes = node.budget.direct_write_bytes_min();
-    let rate = node.saturation.bytes_per_s(node.clock.now());
+    let rate = node.saturation.bundles.bytes_per_s(node.clock.now());
     let worthwhile_bytes = rate.map_or(u64::MAX, |rate| (rate * OPERATION_S) as u64);
     usual_bytes.min(worthwhile_bytes.max(SATURATED_BYTES_MIN))
 }

@@ -278,13 +278,18 @@ impl RaftGroupCore {
                 }
                 collect(&mut out, entry)
             });
+            let (ended, mut resume_at) = (blocking.clock.now(), None);
+            let saturated_bytes_per_s = blocking.saturation.rounds.bytes_per_s(ended);
             if let Ok(end) = &scanned
-                && blocking.clock.now() >= began + SLOW_READ
+                && ended >= began + SLOW_READ
             {
-                Counters::add(
-                    &blocking.counters.slow_read_bytes,
-                    end.saturating_sub(position),
-                );
+                let read_bytes = end.saturating_sub(position);
+                Counters::add(&blocking.counters.slow_read_bytes, read_bytes);
+                resume_at = saturated_bytes_per_s.map(|rate| {
+                    blocking
+                        .cold_reads
+                        .resume_at(read_bytes, began..ended, rate)
+                });
             }
             // Only Raft replication reads by log index, and it sends old entries just once, to a replica that is
             // catching up. Drop those entries from the page cache, because gigabytes of them would evict the
@@ -296,15 +301,23 @@ impl RaftGroupCore {
             }
             if let (Seek::Offset(_), Ok(end)) = (seek, &scanned) {
                 group.lock().cache_use.fetched_at = Some(blocking.clock.now());
-                read_ahead(&opened, position..*end, cold.len_bytes);
+                // Reading ahead would escape the pause.
+                if saturated_bytes_per_s.is_none() {
+                    read_ahead(&opened, position..*end, cold.len_bytes);
+                }
             }
             if let Some(walk) = walk.filter(|walk| walk.passed_bytes() > 0) {
                 group.lock().segments.fill_gap(cold.first_index, walk);
             }
-            scanned.map(|_| out)
+            scanned.map(|_| (out, resume_at))
         };
         match node.cold_reads.run(read).await.map_err(|_| stopped())? {
-            Ok(out) => Ok(Some(out)),
+            Ok((out, resume_at)) => {
+                if let Some(pause) = resume_at.and_then(|at| at.checked_sub(node.clock.now())) {
+                    tokio::time::sleep(pause).await;
+                }
+                Ok(Some(out))
+            }
             Err(error) => self
                 .failed_read(&node, first_index, error)
                 .map_or(Ok(None), Err),

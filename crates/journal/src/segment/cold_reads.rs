@@ -1,4 +1,4 @@
-//! Limits the number of concurrent partition segment reads.
+//! Limits the number of concurrent partition segment reads, and their rate while producers saturate the disk.
 //!
 //! Without a limit, lagging consumers would fill the disk's queue and delay journal writes.
 //!
@@ -8,14 +8,21 @@
 //!   read has finished.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use floe_env::Spawn;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The maximum number of concurrent reads. More would add little throughput and would delay journal
 /// writes.
 const AT_ONCE_MAX: usize = 4;
+/// This is below 1, because the kernel reads ahead, and reads of those bytes seem to come from the page cache.
+const JOURNAL_SHARE: f64 = 0.5;
+/// The longest pause after one read.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The turns of one store.
 pub(crate) struct ColdReads {
@@ -23,6 +30,8 @@ pub(crate) struct ColdReads {
     /// Runs the reads. The allocator keeps several MiB for every thread that has read records, and on a busy machine
     /// the shared blocking pool spreads even four concurrent reads over dozens of threads.
     threads: Spawn,
+    /// When the slow reads so far will have used up their share.
+    even_at: Mutex<Duration>,
 }
 
 impl ColdReads {
@@ -30,7 +39,26 @@ impl ColdReads {
         Self {
             turns: Arc::new(Semaphore::new(AT_ONCE_MAX)),
             threads: spawn.with_blocking_threads("floe-read", AT_ONCE_MAX),
+            even_at: Mutex::default(),
         }
+    }
+
+    /// The time until which a reader must pause after it has read `size_bytes` from a saturated disk. Reads then get
+    /// [`JOURNAL_SHARE`] of the journal's speed, which rises as they yield.
+    pub(crate) fn resume_at(
+        &self,
+        size_bytes: u64,
+        during: Range<Duration>,
+        journal_bytes_per_s: f64,
+    ) -> Duration {
+        let cost =
+            Duration::try_from_secs_f64(size_bytes as f64 / (JOURNAL_SHARE * journal_bytes_per_s));
+        let mut even_at = self.even_at.lock();
+        let next = even_at
+            .max(during.start)
+            .saturating_add(cost.unwrap_or(Duration::MAX));
+        *even_at = next.min(during.end + PAUSE_MAX);
+        *even_at
     }
 
     /// Waits for a read permit, which is released when it is dropped.
@@ -55,6 +83,20 @@ impl ColdReads {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn slow_reads_together_get_a_part_of_the_journals_speed_and_never_pause_for_long() {
+        let (reads, ms) = (ColdReads::new(Spawn::real()), Duration::from_millis);
+        let resume_at = |size_bytes, began_ms| {
+            reads.resume_at(size_bytes, ms(began_ms)..ms(began_ms + 50), 8e6)
+        };
+        assert_eq!(
+            [resume_at(1_000_000, 0), resume_at(1_000_000, 0)],
+            [ms(250), ms(500)]
+        );
+        assert_eq!(resume_at(1_000_000, 9000), ms(9250));
+        assert_eq!(resume_at(u64::MAX, 9000), ms(9050) + PAUSE_MAX);
+    }
 
     #[test]
     fn a_reader_waits_while_all_turns_are_taken_and_gets_the_first_that_ends() {

@@ -4,6 +4,7 @@
 //! checkpoint. The writer therefore pauses after a large bundle, the longer the further the worker is behind. All Raft
 //! groups wait in one queue, so each is slowed down equally.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::log::core::unapplied_segments;
@@ -44,6 +45,8 @@ pub(crate) struct Pace {
     /// The long-term average of the journal's throughput, including its pauses.
     sustained_bytes_per_s: f64,
     has_slow_operations: bool,
+    /// The bytes that all earlier rounds have written through.
+    written_through_bytes: u64,
     /// The size of the round's bundle, and when its write began.
     bundle: Option<(u64, Duration)>,
 }
@@ -76,7 +79,9 @@ impl Pace {
         if size_bytes >= PACED_BYTES_MIN && !node.health.is_disk_full() {
             let is_saturated = self.round >= SATURATED_ROUND;
             if is_saturated {
-                node.saturation.note(size_bytes, took, self.ended_at);
+                node.saturation
+                    .bundles
+                    .note(size_bytes, took, self.ended_at);
             }
             // Each sync that prepares a segment would otherwise wait for a whole bundle, whose entries are written twice.
             let least = match is_saturated && node.work.has_unprepared() {
@@ -85,6 +90,15 @@ impl Pace {
             };
             let pause = self.pause(size_bytes, took, pressure(node));
             self.resume_at = self.ended_at + pause.max(least);
+        }
+        let through_bytes = node.counters.bytes_written_through.load(Ordering::Relaxed);
+        let round_bytes = size_bytes + through_bytes - self.written_through_bytes;
+        self.written_through_bytes = through_bytes;
+        let is_limit = self.is_busy() || self.resume_at > self.ended_at;
+        if is_limit && round_bytes >= PACED_BYTES_MIN && self.round >= SATURATED_ROUND {
+            node.saturation
+                .rounds
+                .note(round_bytes, round, self.ended_at);
         }
     }
 

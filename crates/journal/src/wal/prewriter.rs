@@ -63,7 +63,11 @@ impl Prewriter {
             let free = node.vfs.available_bytes(node.space.dir());
             free.is_ok_and(|free| free >= ample_bytes)
         };
-        node.saturation.bytes_per_s(node.clock.now()).is_some() && has_space()
+        node.saturation
+            .bundles
+            .bytes_per_s(node.clock.now())
+            .is_some()
+            && has_space()
     }
 
     fn advance(&mut self) -> io::Result<Step> {
