@@ -9,6 +9,7 @@
 //! - Each peer has two windows, one for throttled and one for unthrottled entries, and all Raft groups share them.
 //!   Recovery therefore cannot fill the connection's send queue, and uses no more memory when more groups recover.
 
+mod catch_up;
 mod latencies;
 mod progress;
 mod throttle;
@@ -24,6 +25,7 @@ use floe_record::Entry;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+pub(crate) use catch_up::{CatchUp, LaggingReplica};
 pub(crate) use progress::{CommitStall, LogGrowth};
 pub(crate) use throttle::Throttle;
 
@@ -42,6 +44,7 @@ const CONGESTED_AFTER: Duration = Duration::from_millis(400);
 /// The recovery limits of one node.
 pub(crate) struct Recovery {
     pub(crate) throttle: Throttle,
+    pub(crate) catch_up: Arc<CatchUp>,
     window_bytes: usize,
     /// The flow control state of the running replica recoveries, keyed by the peer and by whether the entries are
     /// throttled.
@@ -95,6 +98,7 @@ impl Recovery {
     pub(crate) fn new(clock: Arc<dyn Clock>, window_bytes: usize) -> Self {
         Self {
             throttle: Throttle::new(clock),
+            catch_up: Arc::default(),
             window_bytes: window_bytes.clamp(1, u32::MAX as usize),
             flows: Mutex::default(),
         }

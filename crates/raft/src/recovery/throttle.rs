@@ -113,6 +113,11 @@ impl Throttle {
         }
     }
 
+    /// Whether the operator has set a limit.
+    pub(crate) fn has_ceiling(&self) -> bool {
+        self.state.lock().ceiling.is_some()
+    }
+
     /// Records the commit latency of one entry of produced records: the time from its proposal to its commit.
     pub(crate) fn committed(&self, latency: Duration) {
         let moment = self.moment();

@@ -30,7 +30,7 @@ use tokio::time::Sleep;
 use super::commit_delay::CommitDelay;
 use super::{ReplicaClient, RpcResult, unreachable};
 use crate::binding::type_config::{LogEntry, RaftVote, Types, from_raft};
-use crate::recovery::{Chunk, CommitStall, LogGrowth, size_bytes};
+use crate::recovery::{Chunk, CommitStall, LaggingReplica, LogGrowth, size_bytes};
 
 /// The maximum number of unacknowledged appends to one follower, for entries that are cached in memory. Appends whose
 /// entries are read from disk have a limit in bytes per peer instead.
@@ -38,6 +38,8 @@ const WINDOW: usize = 8;
 /// While the recovery throttle delays entries for a lagging replica, the leader checks at this interval whether it now
 /// needs that replica in order to commit.
 pub(super) const RECHECK_THROTTLE: Duration = Duration::from_millis(100);
+/// A replica lags if it only now gets committed entries of this age.
+const OVERDUE_MS: i64 = 2000;
 
 type Reply = RpcResult<AppendResult<Types>>;
 
@@ -92,6 +94,8 @@ pub(super) struct Appends<S: Stream> {
     commit_due: Pin<Box<Sleep>>,
     commit_delay: CommitDelay,
     reading: Option<AppendRead>,
+    /// Set while the replica gets records that are overdue, or no longer in memory.
+    lagging: Option<LaggingReplica>,
     growth: LogGrowth,
     stall: CommitStall,
 }
@@ -110,6 +114,7 @@ where
             commit_due: Box::pin(tokio::time::sleep(Duration::ZERO)),
             commit_delay: CommitDelay::default(),
             reading: None,
+            lagging: None,
             growth: LogGrowth::default(),
             stall: CommitStall::default(),
         }
@@ -197,6 +202,10 @@ where
             Ok(entries) => {
                 append.entries = entries;
                 self.growth = LogGrowth::default();
+                match is_overdue(client, &append) {
+                    true => self.note_lagging(client, size_bytes(&append.entries)),
+                    false => self.lagging = None,
+                }
                 self.commit_delay.note_entries(client.clock.now());
                 self.send(client, link, append);
             }
@@ -213,6 +222,7 @@ where
             is_throttled,
             share,
         } = chunk;
+        self.note_lagging(client, size_bytes(&entries));
         if !is_throttled {
             self.growth.spend(size_bytes(&entries));
         }
@@ -243,8 +253,17 @@ where
     }
 
     fn read_next(&mut self, client: &ReplicaClient, append: Append, last: LogId) {
+        self.note_lagging(client, 0);
         let is_throttled = self.is_throttled(client);
         self.reading = Some(AppendRead::new(client, append, last, is_throttled));
+    }
+
+    /// Counts the replica of a partition as lagging, and `sent_bytes` as recovered.
+    fn note_lagging(&mut self, client: &ReplicaClient, sent_bytes: u64) {
+        if client.store.log().kind() == LogKind::Data {
+            let begin = || client.recovery.catch_up.lagging(client.route.group);
+            self.lagging.get_or_insert_with(begin).recovered(sent_bytes);
+        }
     }
 
     fn recheck_throttle(&mut self, client: &ReplicaClient) {
@@ -284,6 +303,13 @@ where
         self.in_flight
             .push_back(Box::pin(client.send(link, append)));
     }
+}
+
+fn is_overdue(client: &ReplicaClient, append: &Append) -> bool {
+    append.entries.first().is_some_and(|first| {
+        Some(first.log_id()) <= append.commit
+            && first.appended_at_ms.saturating_add(OVERDUE_MS) < client.clock.wall_ms()
+    })
 }
 
 /// Waits for the chunk of entries that is being read from disk. Returns `None` early when it is time to check whether
