@@ -207,13 +207,7 @@ impl RaftGroup {
         })
     }
 
-    /// Checks a proposal and queues it.
-    fn queue(
-        &self,
-        epoch: LeaderEpoch,
-        proposal: Proposal,
-        local: Option<oneshot::Sender<LocallyDurableEntry>>,
-    ) -> Result<QueuedProposal, ProposeError> {
+    fn check_proposal(&self, epoch: LeaderEpoch, proposal: &Proposal) -> Result<(), ProposeError> {
         let role = self.role();
         if role.serving_epoch() != Some(epoch) {
             return Err(match role.state {
@@ -232,8 +226,7 @@ impl RaftGroup {
         if size_bytes > limit_bytes {
             return Err(ProposeError::TooLarge { size_bytes });
         }
-        let has_records = matches!(proposal, Proposal::Data(_));
-        if has_records && !self.wait_for_lagging_replicas().is_zero() {
+        if matches!(proposal, Proposal::Data(_)) && !self.wait_for_lagging_replicas().is_zero() {
             return Err(ProposeError::Busy);
         }
         let log = &self.replica.log;
@@ -241,9 +234,21 @@ impl RaftGroup {
             Err(ProposeError::DiskFull)
                 if proposal.on_full_disk() == OnFullDisk::Accept
                     && log.has_space_for_replicated(size_bytes as u64) => {}
-            Err(ProposeError::Busy) if self.overtakes_records(&proposal) => {}
+            Err(ProposeError::Busy) if self.overtakes_records(proposal) => {}
             checked => checked?,
         }
+        Ok(())
+    }
+
+    /// Checks a proposal and queues it.
+    fn queue(
+        &self,
+        epoch: LeaderEpoch,
+        proposal: Proposal,
+        local: Option<oneshot::Sender<LocallyDurableEntry>>,
+    ) -> Result<QueuedProposal, ProposeError> {
+        self.check_proposal(epoch, &proposal)?;
+        let size_bytes = proposal.size_bytes();
         // Only proposals to partitions count against the node's limit on in-flight bytes, so that produced records
         // cannot block metadata changes or offset commits.
         let node_share = match self.replica.spec.kind {
@@ -258,7 +263,7 @@ impl RaftGroup {
         let group_share = reserve(&self.replica.budget, size_bytes, group_budget)?;
         let share = (group_share, node_share);
         self.core.note_waiting(&self.replica);
-        if has_records {
+        if matches!(proposal, Proposal::Data(_)) {
             self.note_produced(size_bytes);
         }
         let (answer, answered) = oneshot::channel();

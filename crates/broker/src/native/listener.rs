@@ -7,7 +7,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use floe_env::UnauthenticatedConnections;
+use floe_env::{Connection, UnauthenticatedConnections, UnauthenticatedSlot};
 use floe_rpc::{
     ClientApi as _, ClientApiRequest, ClientApiResponse, ClientPort, Context, Failure, Serve as _,
     ServerError, ServerLimits, serve_client,
@@ -18,6 +18,7 @@ use tarpc::RequestName as _;
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
+use crate::config::listeners::ListenerId;
 use crate::core::{Core, WarningLimit};
 use crate::features::Features;
 use crate::features::security::sessions::SESSION_END_GRACE;
@@ -63,45 +64,52 @@ pub(crate) async fn run(features: Arc<Features>, ports: Vec<BoundPort>) {
         };
         let stop = core.stop.child_token();
         let slot = unauthenticated.enter(stop.clone());
-        let (served, features) = (Arc::clone(core), Arc::clone(&features));
-        core.spawn(async move {
-            let _place = place;
-            let peer_addr = connection.peer_addr;
-            let broker = Broker::new(Arc::clone(&features), listener);
-            let gate = ConnectionGate::new(broker, peer_addr.ip());
-            let session_ended = CancellationToken::new();
-            served.metrics.connections.inc();
-            let limits = ServerLimits::default();
-            let wanted = || served.fetch_budget.exhausted();
-            let me = served.identity_now();
-            let tls = served.env.net.tls(listener.client_port());
-            let read_gate = features.producing.read_gate();
-            let port = ClientPort {
-                me: &me,
-                tls: tls.as_ref(),
-                gate: Some(&gate),
-                read_gate: Some(&read_gate),
-            };
-            let make_handler = |caller| {
-                drop(slot);
-                let service = gate.admit(caller, tls.as_ref(), session_ended.clone());
-                let service = service.with_read_gate(read_gate.clone());
-                let (core, hang_up) = (Arc::clone(&served), stop.clone());
-                move |context, request| answer(&core, &service, &hang_up, context, request)
-            };
-            let serving =
-                serve_client(connection, port, limits, make_handler, wanted, stop.clone());
-            let ended = tokio::select! {
-                biased;
-                ended = serving => ended,
-                never = stop_after(&session_ended, &stop) => match never {},
-            };
-            served.metrics.connections.dec();
-            if let Err(error) = ended {
-                gate.audit_end(&error);
-                tracing::debug!(%peer_addr, %error, "client connection ended");
-            }
-        });
+        let serving = serve(Arc::clone(&features), listener, connection, slot, stop);
+        core.spawn(serving.map(move |()| drop(place)));
+    }
+}
+
+async fn serve(
+    features: Arc<Features>,
+    listener: ListenerId,
+    connection: Connection,
+    slot: UnauthenticatedSlot,
+    stop: CancellationToken,
+) {
+    let core = &features.core;
+    let peer_addr = connection.peer_addr;
+    let broker = Broker::new(Arc::clone(&features), listener);
+    let gate = ConnectionGate::new(broker, peer_addr.ip());
+    let session_ended = CancellationToken::new();
+    core.metrics.connections.inc();
+    let limits = ServerLimits::default();
+    let wanted = || core.fetch_budget.exhausted();
+    let me = core.identity_now();
+    let tls = core.env.net.tls(listener.client_port());
+    let read_gate = features.producing.read_gate();
+    let port = ClientPort {
+        me: &me,
+        tls: tls.as_ref(),
+        gate: Some(&gate),
+        read_gate: Some(&read_gate),
+    };
+    let make_handler = |caller| {
+        drop(slot);
+        let service = gate.admit(caller, tls.as_ref(), session_ended.clone());
+        let service = service.with_read_gate(read_gate.clone());
+        let (core, hang_up) = (Arc::clone(core), stop.clone());
+        move |context, request| answer(&core, &service, &hang_up, context, request)
+    };
+    let serving = serve_client(connection, port, limits, make_handler, wanted, stop.clone());
+    let ended = tokio::select! {
+        biased;
+        ended = serving => ended,
+        never = stop_after(&session_ended, &stop) => match never {},
+    };
+    core.metrics.connections.dec();
+    if let Err(error) = ended {
+        gate.audit_end(&error);
+        tracing::debug!(%peer_addr, %error, "client connection ended");
     }
 }
 
