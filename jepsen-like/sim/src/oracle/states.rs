@@ -17,6 +17,8 @@ use crate::verdict::Fnv64;
 
 /// Digests of one group that are remembered.
 const KEPT: usize = 256;
+/// The number of the section with the transactions in a partition's state.
+const TRANSACTIONS_SECTION: u16 = 2;
 
 /// The states seen so far.
 #[derive(Default)]
@@ -140,5 +142,52 @@ fn add_around(digest: &mut Fnv64, mut state: &[u8], gaps: &[(Offset, Offset)]) {
             }
         }
     }
-    digest.add(state);
+    while state.has_remaining() {
+        let (number, len_bytes) = (state.get_u16_le(), state.get_u32_le());
+        let body = state.copy_to_bytes(len_bytes as usize);
+        digest.add(&number.to_le_bytes());
+        match number {
+            TRANSACTIONS_SECTION => add_transactions(digest, &body, gaps),
+            _ => digest.add(&body),
+        }
+    }
+}
+
+/// Adds the transactions, except for aborted ones that lie entirely within a gap. Only a replica that had saved its
+/// state after the gap knows those, and no fetch lists them, because they have neither records nor a marker.
+fn add_transactions(digest: &mut Fnv64, mut body: &[u8], gaps: &[(Offset, Offset)]) {
+    // The open transactions, and each producer's last marker.
+    for entry_bytes in [24, 20] {
+        let count = body.get_u32_le();
+        digest.add(&count.to_le_bytes());
+        digest.add(&body.copy_to_bytes(count as usize * entry_bytes));
+    }
+    for _ in 0..body.get_u32_le() {
+        let aborted = body.copy_to_bytes(24);
+        let [first, marker] = [8, 16].map(|at| Offset((&aborted[at..]).get_i64_le()));
+        if !gaps.iter().any(|gap| gap.0 <= first && marker < gap.1) {
+            digest.add(&aborted);
+        }
+    }
+    digest.add(body);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_aborted_transaction_that_is_entirely_lost_may_differ() {
+        let digest = |aborted: &[[i64; 3]]| {
+            let counts = [0, 0, aborted.len() as u32].map(u32::to_le_bytes).concat();
+            let entries = aborted.iter().flatten().flat_map(|it| it.to_le_bytes());
+            let body: Vec<u8> = counts.into_iter().chain(entries).collect();
+            let mut digest = Fnv64::default();
+            add_transactions(&mut digest, &body, &[(Offset(10), Offset(20))]);
+            digest.0
+        };
+        assert_eq!(digest(&[[7, 10, 19]]), digest(&[]));
+        assert_ne!(digest(&[[7, 9, 19]]), digest(&[]));
+        assert_ne!(digest(&[[7, 10, 20]]), digest(&[]));
+    }
 }
