@@ -151,11 +151,14 @@ impl PeerLink {
             let (target, stop) = (target.clone(), stop.clone());
             tasks.spawn(async move { connection.keep(&env, &me, &target, &stop).await });
         }
-        let (watched, reference, until) = (Arc::clone(&bulk), Arc::clone(&control), stop.clone());
-        tasks.spawn(async move {
-            let watching = watched.close_if_silent_after_outages(&reference);
-            until.run_until_cancelled(watching).await;
-        });
+        for watched in [&data, &bulk] {
+            let (watched, control) = (Arc::clone(watched), Arc::clone(&control));
+            let until = stop.clone();
+            tasks.spawn(async move {
+                let watching = watched.close_if_silent_after_outages(&control);
+                until.run_until_cancelled(watching).await;
+            });
+        }
         let has_slow_disk = Arc::<AtomicBool>::default();
         let pump = Pump::new(
             Arc::clone(&data),

@@ -112,7 +112,7 @@ async fn each_kind_of_call_goes_over_its_own_channel() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_bulk_connection_is_closed_after_the_control_connection_was_lost() {
+async fn silent_connections_are_closed_after_the_control_connection_was_lost() {
     let received = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&received);
     let node = peer_node("127.0.0.1:0", identity(2), move |_, _| {
@@ -120,7 +120,11 @@ async fn a_silent_bulk_connection_is_closed_after_the_control_connection_was_los
         pending()
     })
     .await;
-    let link = link_to(&node.addr.to_string(), 2, LinkLimits::default());
+    let limits = LinkLimits {
+        append_timeout: PATIENCE,
+        ..LinkLimits::default()
+    };
+    let link = link_to(&node.addr.to_string(), 2, limits);
     let beat = async |api: floe_rpc::PeerCalls, context| {
         let beat = Beat {
             incarnation: Incarnation(1),
@@ -132,16 +136,18 @@ async fn a_silent_bulk_connection_is_closed_after_the_control_connection_was_los
     };
     state(&link, is_up).await;
     let outage = async {
-        eventually("the bulk call", async || {
-            received.load(Ordering::Relaxed) == 1
+        eventually("the bulk call and the append", async || {
+            received.load(Ordering::Relaxed) == 2
         })
         .await;
         // A timeout on a silent connection closes it.
         let unanswered = link.control(Duration::from_millis(50), beat).await;
         assert_eq!(unanswered, Err(LinkError::Timeout));
     };
-    let (transfer, ()) = tokio::join!(link.bulk(PATIENCE, beat), outage);
+    let appended = link.append(append(1, 0));
+    let (transfer, appended, ()) = tokio::join!(link.bulk(PATIENCE, beat), appended, outage);
     assert_eq!(transfer, Err(LinkError::Closed));
+    assert_eq!(appended, Err(LinkError::Closed));
     link.shutdown().await;
 }
 
