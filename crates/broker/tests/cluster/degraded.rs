@@ -1,9 +1,11 @@
 //! A live majority makes progress, also when one of its replicas is far behind or a link is cut.
 
+use std::time::Duration;
+
 use floe_model::{NodeId, Offset};
 use floe_rpc::PartitionKey;
 
-use crate::harness::{Cluster, batch, create_topic, eventually, key_of};
+use crate::harness::{Cluster, batch, create_topic, eventually, key_of, topic_name};
 
 /// Several times what a follower may hold in memory without applying it.
 const BACKLOG_RECORDS: i64 = 60;
@@ -76,6 +78,27 @@ async fn a_throttled_follower_is_released_when_the_other_one_cannot_write() {
     cluster.start_node(LAGGING).await;
     let (leader, _) = cluster.leader(key).await;
     cluster.fill_disk(NodeId(3 - leader.0));
+    assert_commits(cluster, key).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_leader_hands_over_although_one_follower_is_far_behind() {
+    let (mut cluster, key) = cluster_with_backlog().await;
+    // The follower then lacks too many entries to be a successor itself.
+    for _ in 0..200 {
+        cluster.produce(key, &batch(&["small"], None)).await;
+    }
+    cluster.start_node(LAGGING).await;
+    let (slow, _) = cluster.leader(key).await;
+    cluster.slow_disk(slow, Duration::from_millis(1100));
+    // A write to another topic reveals the slow disk without lifting the throttle.
+    create_topic(&cluster.broker(3 - slow.0), "other", 1).await;
+    let other = cluster.broker(3 - slow.0);
+    eventually("the other follower leads", || async {
+        let topic = other.topic_named(&topic_name("orders")).unwrap();
+        topic.partitions[0].leader == Some(NodeId(3 - slow.0))
+    })
+    .await;
     assert_commits(cluster, key).await;
 }
 

@@ -36,6 +36,7 @@ impl Leadership {
             };
             if self.is_far_behind(&raft, node) {
                 tracing::debug!(%group, %node, "not transferring leadership to a lagging replica");
+                self.failures.note(group, node);
                 return 0;
             }
             self.chosen_groups.lock().remove(&group);
@@ -47,6 +48,7 @@ impl Leadership {
                 Ok(()) => 1,
                 Err(error) => {
                     tracing::debug!(%group, %node, %error, "leadership transfer failed");
+                    self.failures.note(group, node);
                     0
                 }
             }

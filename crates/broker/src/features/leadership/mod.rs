@@ -2,6 +2,7 @@
 
 mod deferral;
 mod elections;
+mod failures;
 mod handover;
 mod metrics;
 mod preferred;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use floe_model::RaftGroupId;
 use parking_lot::Mutex;
 
+use self::failures::FailedTransfers;
 use self::metrics::Counters;
 use crate::core::{Core, Feature};
 use crate::features::replicas::Replicas;
@@ -25,6 +27,7 @@ pub(crate) struct Leadership {
     replicas: Arc<Replicas>,
     /// The Raft groups that this node leads because an operator explicitly chose this node as their leader.
     pub(crate) chosen_groups: Mutex<BTreeSet<RaftGroupId>>,
+    failures: FailedTransfers,
     metrics: Counters,
 }
 
@@ -34,6 +37,7 @@ impl Leadership {
             core: Arc::clone(core),
             replicas: Arc::clone(replicas),
             chosen_groups: Mutex::default(),
+            failures: FailedTransfers::default(),
             metrics: Counters::default(),
         })
     }

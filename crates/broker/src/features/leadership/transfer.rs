@@ -58,6 +58,8 @@ pub(crate) async fn run(leadership: Arc<Leadership>) {
             leadership.chosen_groups.lock().clear();
         }
         let mut moves = moves(&leadership, now);
+        let pending: BTreeSet<_> = moves.iter().map(|&(group, _)| group).collect();
+        leadership.failures.retain(|group| pending.contains(&group));
         sample_disks(core, &mut deferral, !moves.is_empty());
         moves.retain(|&one| !is_deferred(core, &deferral, now, one));
         if moves.is_empty() {
@@ -165,27 +167,27 @@ fn target_leader(
 ) -> Option<NodeId> {
     let core = &leadership.core;
     if group == RaftGroupId::METADATA {
-        return next_controller(core, state, fitness);
+        return next_controller(leadership, state, fitness);
     }
     let raft = core.raft.group(group)?;
     raft.role().serving_epoch()?;
     let set = state.replica_set(group)?;
+    let successor = || first_fit(leadership, set, &raft);
     match fitness {
         Fitness::Fit => first_before_this(leadership, set, &raft),
-        Fitness::Leaving | Fitness::Unfit => first_fit(core, set, &raft),
-        Fitness::DiskHangs => first_fit(core, set, &raft).filter(|_| raft.can_others_take_over()),
+        Fitness::Leaving | Fitness::Unfit => successor(),
+        Fitness::DiskHangs => successor().filter(|_| raft.can_others_take_over()),
         Fitness::DiskSlow => {
             let is_drained = state.desired_state(core.config.node_id) != DesiredNodeState::Stay;
-            first_fit(core, set, &raft).filter(|_| is_drained || has_fast_majority(core, &raft))
+            successor().filter(|_| is_drained || has_fast_majority(core, &raft))
         }
-        Fitness::DiskFull => {
-            first_fit(core, set, &raft).or_else(|| first_with_space(core, set, &raft))
-        }
+        Fitness::DiskFull => successor().or_else(|| first_with_space(core, set, &raft)),
     }
 }
 
 /// Whether the other voters can elect a leader and commit without a slow disk. Otherwise a transfer would interrupt the
-/// group for several slow writes, and would not make it faster.
+/// group for several slow writes, and would not make it faster. A lagging voter counts, because it catches up much
+/// sooner from a leader with a fast disk.
 fn has_fast_majority(core: &Core, raft: &RaftGroup) -> bool {
     let is_fast = |node| {
         let known = core.cluster.peer_facts.get(node);
@@ -195,7 +197,6 @@ fn has_fast_majority(core: &Core, raft: &RaftGroup) -> bool {
             && core.is_alive(node)
             && !core.has_slow_writes(node)
             && !core.has_full_disk(node)
-            && has_caught_up(raft, node)
     };
     let voters = raft.voters();
     2 * voters.iter().filter(|voter| is_fast(voter.node_id)).count() > voters.len()
@@ -215,12 +216,15 @@ fn first_with_space(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<N
     })
 }
 
-/// The first other node in the replica list that can lead the group, preferably one whose writes are fast.
-fn first_fit(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
+/// The first other node in the replica list that can lead the group, preferably one whose writes are fast and to which
+/// no transfer has failed.
+fn first_fit(leadership: &Leadership, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
+    let core = &leadership.core;
     let me = core.config.node_id;
     let nodes = set.replicas.iter().map(|one| one.node_id);
     let able = nodes.filter(|&node| node != me && can_lead(core, raft, node));
-    able.min_by_key(|&node| core.has_slow_writes(node))
+    let failures = |node| leadership.failures.count(raft.id(), node);
+    able.min_by_key(|&node| (core.has_slow_writes(node), failures(node)))
 }
 
 /// Returns the first node in the Raft group's replica list that comes before this node, is able to lead the group, and
@@ -247,7 +251,8 @@ fn first_before_this(
 /// Connectivity comes first, because a node that is cut off from the controller can neither serve new clients nor
 /// coordinate consumer groups. That node also cannot win an election while the others still reach the controller.
 /// The role moves only to a voter that ranks strictly better, so it does not move back and forth.
-fn next_controller(core: &Core, state: &State, fitness: Fitness) -> Option<NodeId> {
+fn next_controller(leadership: &Leadership, state: &State, fitness: Fitness) -> Option<NodeId> {
+    let core = &leadership.core;
     let controller = &core.controller;
     let raft = &controller.group().filter(|_| controller.is_here())?;
     let links = core.broken_links();
@@ -282,7 +287,8 @@ fn next_controller(core: &Core, state: &State, fitness: Fitness) -> Option<NodeI
     let others = set.replicas.iter().map(|one| one.node_id);
     let others = others.filter(|&node| node != me);
     let ranked = others.filter_map(|node| Some((rank_of(node)?, node)));
-    let (rank, node) = ranked.min_by_key(|&(rank, _)| rank)?;
+    let failures = |node| leadership.failures.count(RaftGroupId::METADATA, node);
+    let (rank, node) = ranked.min_by_key(|&(rank, node)| (rank, failures(node)))?;
     (rank < own).then_some(node)
 }
 
