@@ -21,6 +21,9 @@ const WRITING: Duration = Duration::from_secs(3);
 const RESTART: Duration = Duration::from_millis(50);
 /// The time in which a node with a slow disk must give up its leaderships.
 const HANDOVER_LIMIT: Duration = Duration::from_secs(20);
+/// The first part of that time, in which the disk is not known to be slow. Leaderships that the node has lost for another
+/// reason may return meanwhile.
+const DETECTION: Duration = Duration::from_secs(5);
 /// How long disks stay slow while the leaders must not move.
 const SLOW_PERIOD: Duration = Duration::from_secs(10);
 /// The time in which the scrub must have found and healed all damage. It is many scrub periods.
@@ -170,7 +173,9 @@ impl Stage {
         let (victim, before) = (Victim::Node(server.node()), led(&server).len());
         self.nemesis
             .inflict(sim, Fault::DiskSlow { victim, stall_ms }, UNTIL_HEALED);
-        let has_moved = self.poll(sim, HANDOVER_LIMIT, |_| led(&server).is_empty())?;
+        self.wait(sim, DETECTION)?;
+        let limit = HANDOVER_LIMIT.saturating_sub(DETECTION);
+        let has_moved = self.poll(sim, limit, |_| led(&server).is_empty())?;
         if has_moved {
             self.signals
                 .count_effect("leaders-moved-off-slow-disks", before as u64);
