@@ -106,10 +106,7 @@ impl Journal {
     #[must_use]
     pub fn is_saturated(&self) -> bool {
         let node = self.node();
-        node.saturation
-            .rounds
-            .bytes_per_s(node.clock.now())
-            .is_some()
+        node.saturation.is_saturated(node.clock.now())
     }
 
     /// Makes an idle journal write one empty bundle, so that [`disk_work`](Self::disk_work) shows the current latency.

@@ -92,8 +92,7 @@ impl RaftGroupCore {
             .partition_point(|one| one.summary.next_offset <= from);
         let segments = set.segments[skipped..].iter();
         for segment in segments.take_while(|one| one.summary.base_offset.max(from) < upto) {
-            let read = segment.read(self, move |file| file.fetch(from, max_bytes, upto));
-            let mut batches = read.await?;
+            let mut batches = segment.fetch(self, from..upto, max_bytes).await?;
             if batches.iter().map(StampedBatch::size_bytes).sum::<usize>() < BLOCK_BYTES {
                 // Do not let a slow consumer keep a whole block in memory for a few bytes.
                 StampedBatch::all_held_in(&mut batches, BLOCK_BYTES);

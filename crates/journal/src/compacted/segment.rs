@@ -5,10 +5,13 @@
 //! - A node keeps at most [`OPEN_MAX`] segments open, apart from those that are being read.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use floe_env::OpenMode;
+use floe_model::Offset;
+use floe_record::StampedBatch;
 use parking_lot::Mutex;
 
 use crate::background::queue::FileWork;
@@ -16,6 +19,7 @@ use crate::compacted::manifest::SegmentSummary;
 use crate::compacted::segment_file::{FileError, SegmentFile, file_name};
 use crate::log::core::RaftGroupCore;
 use crate::log::healing::suspects::GroupFile;
+use crate::log::read::stopped;
 use crate::shared::Node;
 use crate::{Damage, ReadError};
 
@@ -98,7 +102,6 @@ impl Segment {
             path,
             source: Arc::new(source),
         };
-        let stopped = || failed(PathBuf::new(), std::io::ErrorKind::BrokenPipe.into());
         let node = group.node().map_err(|_| stopped())?;
         let turn = node.cold_reads.turn().await;
         let (segment, blocking, owner) = (self.clone(), node.clone(), group.clone());
@@ -117,6 +120,26 @@ impl Segment {
             }
             Err(FileError::Damage(damage)) => Err(group.found_damage(file, damage)),
         }
+    }
+
+    /// Reads batches for a consumer, who pauses afterwards if producers saturate the disk.
+    pub(super) async fn fetch(
+        self: &Arc<Self>,
+        group: &Arc<RaftGroupCore>,
+        offsets: Range<Offset>,
+        max_bytes: usize,
+    ) -> Result<Vec<StampedBatch>, ReadError> {
+        let node = group.node().map_err(|_| stopped())?;
+        let blocking = node.clone();
+        let read = self.read(group, move |file| {
+            let began = blocking.clock.now();
+            let batches = file.fetch(offsets.start, max_bytes, offsets.end)?;
+            let size_bytes: usize = batches.iter().map(StampedBatch::size_bytes).sum();
+            Ok((batches, blocking.note_read(size_bytes as u64, began)))
+        });
+        let (batches, slow_read) = read.await?;
+        node.yield_to_producers(slow_read).await;
+        Ok(batches)
     }
 
     /// Makes the next read open the file again.

@@ -6,99 +6,22 @@
 //! Invariants:
 //! - A read by index returns consecutive entries starting exactly at the requested index, or fails.
 //! - A fetch returns whole batches in order, without gaps.
-//! - A cold read is planned under the group's lock and never goes beyond the bytes that were
-//!   written at that time.
 
+mod cold;
 mod point;
 
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
-use std::time::Duration;
 
 use floe_model::{LogIndex, Offset, limits};
 use floe_record::{Entry, Limits, StampedBatch, records};
 
+use self::cold::{ColdRead, Seek};
 use crate::log::core::RaftGroupCore;
-use crate::log::healing::suspects::GroupFile;
 use crate::log::state::LogState;
-use crate::metrics::Counters;
-use crate::segment::cache::CachedSegment;
-use crate::segment::format::SEGMENT_HEADER_BYTES;
-use crate::segment::list::SegmentMeta;
-use crate::segment::reader::{CHUNK_BYTES, ScanError, scan};
-use crate::segment::sparse_index::{IndexWalk, SparseIndex};
-use crate::shared::Node;
+use crate::segment::reader::CHUNK_BYTES;
 use crate::{ReadError, SegmentInfo};
-
-/// An entry that is older than this is assumed to be read for a lagging replica only.
-const RECOVERED_AGE_MS: i64 = 10_000;
-/// When old entries are read for a lagging replica, this many bytes before the read position are evicted from the
-/// page cache. The range is large because the kernel drops only whole folios (groups of pages) of up to 2 MiB.
-const EVICTED_BEHIND_BYTES: u64 = 8 << 20;
-/// A read that takes this long has waited for the disk.
-const SLOW_READ: Duration = Duration::from_millis(20);
-
-/// A read of one segment, planned under the group's lock.
-struct ColdRead {
-    first_index: LogIndex,
-    len_bytes: u64,
-    /// The byte position at which the read starts, taken from the active segment's in-memory index. For a closed
-    /// segment this is `None`, and the position is looked up in the segment's index file.
-    position: Option<u64>,
-    /// Collects the missing sparse index entries during the read, if part of the segment is not indexed yet.
-    walk: Option<IndexWalk>,
-    /// The bytes between the known holes before and after the wanted entry.
-    readable: Range<u64>,
-    /// How many segments had been healed when the read was planned.
-    rewrites: u64,
-}
-
-/// What a cold read looks for.
-#[derive(Clone, Copy)]
-enum Seek {
-    Index(LogIndex),
-    Offset(Offset),
-    Timestamp(i64),
-}
-
-impl ColdRead {
-    /// Plans a read. Fails if it would start in a known hole.
-    fn of(state: &LogState, segment: &SegmentMeta, seek: Seek) -> Result<Self, ReadError> {
-        let (first_index, mut readable) = (segment.first.next_index(), 0..segment.len_bytes);
-        for hole in state.suspects.holes.get(&first_index).into_iter().flatten() {
-            let (is_before, is_after) = match seek {
-                Seek::Index(at) => (hole.indexes.end <= at, at < hole.indexes.start),
-                Seek::Offset(at) => (hole.offsets.end <= at, at < hole.offsets.start),
-                // The search fails if it reaches the hole, which may hold its result.
-                Seek::Timestamp(_) if hole.indexes.end > state.start.next_index() => break,
-                Seek::Timestamp(_) => (true, false),
-            };
-            if is_before {
-                readable.start = hole.bytes.end;
-            } else if is_after {
-                readable.end = readable.end.min(hole.bytes.start);
-            } else {
-                let file = GroupFile::Segment(first_index).name();
-                return Err(ReadError::Unreadable { file });
-            }
-        }
-        let index = segment.index.as_ref();
-        let position = index.map(|index| match seek {
-            Seek::Index(at) => index.position_of_index(at),
-            Seek::Offset(at) => index.position_of_offset(at),
-            Seek::Timestamp(at) => index.position_of_timestamp(at),
-        });
-        Ok(Self {
-            first_index,
-            len_bytes: segment.len_bytes,
-            position: position.map(|position| position.unwrap_or(SEGMENT_HEADER_BYTES)),
-            walk: index.and_then(SparseIndex::walk),
-            readable,
-            rewrites: state.suspects.rewrites,
-        })
-    }
-}
 
 impl RaftGroupCore {
     pub(crate) async fn read_entries(
@@ -245,165 +168,6 @@ impl RaftGroupCore {
             })
             .collect()
     }
-
-    /// Passes a segment's entries to `collect`, starting at the indexed position for `seek`.
-    /// Returns `None` if the segment was removed or healed concurrently.
-    async fn scan_cold<T: Default + Send + 'static>(
-        self: &Arc<Self>,
-        mut cold: ColdRead,
-        seek: Seek,
-        mut collect: impl FnMut(&mut T, Entry) -> ControlFlow<()> + Send + 'static,
-    ) -> Result<Option<T>, ReadError> {
-        let node = self.node().map_err(|_| stopped())?;
-        let group = self.clone();
-        let blocking = node.clone();
-        let first_index = cold.first_index;
-        let turn = node.cold_reads.turn().await;
-        let read = move || {
-            let (_turn, began) = (turn, blocking.clock.now());
-            let _reading = group.segment_reads.read();
-            let opened = group.open_cold(&blocking, &cold).map_err(ScanError::Io)?;
-            let position = cold
-                .position
-                .unwrap_or_else(|| position_in_sealed(&blocking, &group, &opened, &cold, seek));
-            let position = position.max(cold.readable.start);
-            let mut out = T::default();
-            let range = position..cold.readable.end;
-            let mut walk = cold.walk.take();
-            let mut appended_at_ms = i64::MAX;
-            let scanned = scan(&*opened.file, range, |entry, at| {
-                appended_at_ms = entry.appended_at_ms;
-                if let Some(walk) = &mut walk {
-                    walk.note(&entry, at);
-                }
-                collect(&mut out, entry)
-            });
-            let (ended, mut resume_at) = (blocking.clock.now(), None);
-            let saturated_bytes_per_s = blocking.saturation.rounds.bytes_per_s(ended);
-            if let Ok(end) = &scanned
-                && ended >= began + SLOW_READ
-            {
-                let read_bytes = end.saturating_sub(position);
-                Counters::add(&blocking.counters.slow_read_bytes, read_bytes);
-                resume_at = saturated_bytes_per_s.map(|rate| {
-                    blocking
-                        .cold_reads
-                        .resume_at(read_bytes, began..ended, rate)
-                });
-            }
-            // Only Raft replication reads by log index, and it sends old entries just once, to a replica that is
-            // catching up. Drop those entries from the page cache, because gigabytes of them would evict the
-            // records that consumers read.
-            let is_old = appended_at_ms.saturating_add(RECOVERED_AGE_MS) < blocking.clock.wall_ms();
-            if is_old && matches!(seek, Seek::Index(_)) {
-                let behind = position.saturating_sub(EVICTED_BEHIND_BYTES)..position;
-                opened.file.evict_from_cache(behind);
-            }
-            if let (Seek::Offset(_), Ok(end)) = (seek, &scanned) {
-                group.lock().cache_use.fetched_at = Some(blocking.clock.now());
-                // Reading ahead would escape the pause.
-                if saturated_bytes_per_s.is_none() {
-                    read_ahead(&opened, position..*end, cold.len_bytes);
-                }
-            }
-            if let Some(walk) = walk.filter(|walk| walk.passed_bytes() > 0) {
-                group.lock().segments.fill_gap(cold.first_index, walk);
-            }
-            scanned.map(|_| (out, resume_at))
-        };
-        match node.cold_reads.run(read).await.map_err(|_| stopped())? {
-            Ok((out, resume_at)) => {
-                if let Some(pause) = resume_at.and_then(|at| at.checked_sub(node.clock.now())) {
-                    tokio::time::sleep(pause).await;
-                }
-                Ok(Some(out))
-            }
-            Err(error) => self
-                .failed_read(&node, first_index, error)
-                .map_or(Ok(None), Err),
-        }
-    }
-
-    /// Handles a failed read of the segment that starts at `first_index`. Returns the read's error, or `None` if the
-    /// read must be planned again.
-    fn failed_read(
-        &self,
-        node: &Node,
-        first_index: LogIndex,
-        error: ScanError,
-    ) -> Option<ReadError> {
-        let file = GroupFile::Segment(first_index);
-        match error {
-            ScanError::Io(error) if error.kind() != io::ErrorKind::NotFound => {
-                let failed = ReadError::Io {
-                    path: node.group_dir(self.id),
-                    source: Arc::new(error),
-                };
-                Some(self.failed_to_read(file, failed))
-            }
-            ScanError::Damage(damage) if self.has_segment(first_index) => {
-                Some(self.found_damage(file, damage))
-            }
-            // The segment was purged or healed. The file of a purged segment is truncated even while readers still
-            // have it open, which looks like damage. If the whole Raft group was deleted, a retry would never end.
-            ScanError::Io(_) | ScanError::Damage(_) => {
-                let state = self.lock();
-                state.deleted.then(|| gap(&state, first_index))
-            }
-        }
-    }
-
-    /// Whether the segment that begins at `first_index` still belongs to the log.
-    fn has_segment(&self, first_index: LogIndex) -> bool {
-        let state = self.lock();
-        !state.deleted && state.segments.by_index(first_index).is_some()
-    }
-
-    fn open_cold(&self, node: &Node, cold: &ColdRead) -> io::Result<Arc<CachedSegment>> {
-        let dir = node.group_dir(self.id);
-        let key = (self.id, cold.first_index);
-        if self.lock().suspects.rewrites != cold.rewrites {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        let opened = node.cache.open(&*node.vfs, &dir, key, false);
-        if self.lock().deleted {
-            // Evict the file from the cache of open files. Otherwise, a new Raft group that reuses this id would
-            // find the old group's file there.
-            node.cache.forget_group(self.id);
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        let missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
-        // The segment still belongs to the log, but its file is missing. The data is lost, so a retry cannot help.
-        if opened.as_ref().is_err_and(missing) && self.has_segment(cold.first_index) {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        opened
-    }
-}
-
-/// Starts reading the records that follow a large fetch, so that the disk works while the consumer processes that fetch.
-fn read_ahead(segment: &CachedSegment, fetched: Range<u64>, len_bytes: u64) {
-    let fetched_bytes = fetched.end - fetched.start;
-    if fetched_bytes >= CHUNK_BYTES {
-        let end = len_bytes.min(fetched.end + fetched_bytes + CHUNK_BYTES);
-        segment.file.read_ahead(fetched.end..end);
-    }
-}
-
-fn position_in_sealed(
-    node: &Node,
-    group: &RaftGroupCore,
-    segment: &CachedSegment,
-    cold: &ColdRead,
-    seek: Seek,
-) -> u64 {
-    let index = segment.index(&*node.vfs, group.id, cold.len_bytes);
-    let position = index.and_then(|index| match seek {
-        Seek::Index(at) => index.position_of_index(at),
-        Seek::Offset(at) => index.position_of_offset(at),
-        Seek::Timestamp(at) => index.position_of_timestamp(at),
-    });
-    position.unwrap_or(SEGMENT_HEADER_BYTES)
 }
 
 /// Collects whole batches with offsets in `from..upto`, up to a byte limit. The first batch is
@@ -561,7 +325,7 @@ pub(crate) fn first_in_batches(
     })
 }
 
-fn stopped() -> ReadError {
+pub(crate) fn stopped() -> ReadError {
     ReadError::Io {
         path: std::path::PathBuf::new(),
         source: Arc::new(io::ErrorKind::BrokenPipe.into()),

@@ -16,6 +16,9 @@ use floe_env::Spawn;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::metrics::Counters;
+use crate::shared::Node;
+
 /// The maximum number of concurrent reads. More would add little throughput and would delay journal
 /// writes.
 const AT_ONCE_MAX: usize = 4;
@@ -23,6 +26,36 @@ const AT_ONCE_MAX: usize = 4;
 const JOURNAL_SHARE: f64 = 0.5;
 /// The longest pause after one read.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A read that takes this long has waited for the disk.
+const SLOW_READ: Duration = Duration::from_millis(20);
+
+/// A read that has waited for the disk.
+pub(crate) struct SlowRead {
+    size_bytes: u64,
+    during: Range<Duration>,
+}
+
+impl Node {
+    /// Counts a read that has just ended. The reading thread calls this, so that waiting for a thread does not count.
+    pub(crate) fn note_read(&self, size_bytes: u64, began: Duration) -> Option<SlowRead> {
+        let during = began..self.clock.now();
+        (during.end >= began + SLOW_READ).then(|| {
+            Counters::add(&self.counters.slow_read_bytes, size_bytes);
+            SlowRead { size_bytes, during }
+        })
+    }
+
+    /// Pauses after a slow read, if producers saturate the disk.
+    pub(crate) async fn yield_to_producers(&self, read: Option<SlowRead>) {
+        if let Some(SlowRead { size_bytes, during }) = read
+            && let Some(rate) = self.saturation.rounds.bytes_per_s(during.end)
+            && let resume_at = self.cold_reads.resume_at(size_bytes, during, rate)
+            && let Some(pause) = resume_at.checked_sub(self.clock.now())
+        {
+            tokio::time::sleep(pause).await;
+        }
+    }
+}
 
 /// The turns of one store.
 pub(crate) struct ColdReads {
@@ -45,7 +78,7 @@ impl ColdReads {
 
     /// The time until which a reader must pause after it has read `size_bytes` from a saturated disk. Reads then get
     /// [`JOURNAL_SHARE`] of the journal's speed, which rises as they yield.
-    pub(crate) fn resume_at(
+    fn resume_at(
         &self,
         size_bytes: u64,
         during: Range<Duration>,

@@ -19,6 +19,13 @@ pub(crate) struct Saturation {
     pub(crate) rounds: Speed,
 }
 
+impl Saturation {
+    /// Whether large journal writes keep the disk busy.
+    pub(crate) fn is_saturated(&self, now: Duration) -> bool {
+        self.rounds.bytes_per_s(now).is_some()
+    }
+}
+
 /// The speed of one kind of write while it saturates the disk.
 #[derive(Default)]
 pub(crate) struct Speed(Mutex<Option<Measurement>>);

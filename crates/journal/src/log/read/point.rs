@@ -17,7 +17,8 @@ use floe_record::{
     BATCH_HEADER_BYTES, BatchHeader, ENTRY_HEADER_BYTES, EntryOutline, StampedBatch,
 };
 
-use super::{ColdRead, Seek, check_offset, position_in_sealed};
+use super::check_offset;
+use super::cold::{ColdRead, Seek, position_in_sealed};
 use crate::log::core::RaftGroupCore;
 use crate::segment::sparse_index::INDEX_STEP_BYTES;
 use crate::{RaftGroupLog, ReadError};

@@ -1,11 +1,12 @@
 //! While large journal writes saturate the disk, the other threads keep their bursts away from it.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use floe_env::{Env, SimVfs};
+use floe_env::{Clock, Env, SimVfs};
 use floe_journal::{Journal, JournalConfig, RaftGroupLog};
-use floe_model::{NodeId, RaftGroupId};
+use floe_model::{LogIndex, NodeId, Offset, RaftGroupId};
 use futures::future::join_all;
 
 use crate::watched_disk::watched;
@@ -33,7 +34,11 @@ async fn open(env: &Env, vfs: &SimVfs, capacity_bytes: u64) -> (Journal, Vec<Raf
     let journal = Journal::open(config, NodeId(1), env).await.unwrap();
     let mut logs = Vec::new();
     for nth in 0..GROUPS {
-        logs.push(create(&journal, RaftGroupId(GROUP.0 + nth)).await);
+        let id = RaftGroupId(GROUP.0 + nth);
+        logs.push(match journal.group(id) {
+            Some(log) => log,
+            None => create(&journal, id).await,
+        });
     }
     until(|| journal.metrics().free_journal_segments == 2).await;
     (journal, logs)
@@ -90,4 +95,63 @@ fn journal_files_are_preallocated_after_the_saturation_unless_space_is_short() {
             until(|| free_files() == 2).await;
         });
     }
+}
+
+/// A clock that advances with each reading. Simulated reads take no time, so they would never count as slow.
+struct SteppingClock {
+    inner: Arc<dyn Clock>,
+    step_ms: AtomicU64,
+    ahead_ms: AtomicU64,
+}
+
+impl Clock for SteppingClock {
+    fn now(&self) -> Duration {
+        let step_ms = self.step_ms.load(Ordering::Relaxed);
+        let ahead_ms = self.ahead_ms.fetch_add(step_ms, Ordering::Relaxed);
+        self.inner.now() + Duration::from_millis(ahead_ms)
+    }
+
+    fn wall_ms(&self) -> i64 {
+        self.inner.wall_ms()
+    }
+}
+
+#[test]
+fn a_consumer_pauses_after_a_slow_read_from_a_saturated_disk_and_a_replica_does_not() {
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let (journal, logs) = open(env, &vfs, 1 << 30).await;
+        for index in 0..100 {
+            assert!(replicate(&logs[0], index, VALUE_BYTES).await);
+            applied(&logs[0], index);
+        }
+        journal.shutdown().await.unwrap();
+    });
+    life(&vfs, async |env| {
+        let clock = Arc::new(SteppingClock {
+            inner: env.clock.clone(),
+            step_ms: AtomicU64::new(0),
+            ahead_ms: AtomicU64::new(0),
+        });
+        let mut stepping = env.clone();
+        stepping.clock = clock.clone();
+        let (journal, logs) = open(&stepping, &vfs, 1 << 30).await;
+        vfs.set_stall(SLOW_OPERATION);
+        flood(&logs[1..], 12).await;
+        vfs.set_stall(Duration::ZERO);
+        assert!(journal.is_saturated());
+        clock.step_ms.store(20, Ordering::Relaxed);
+
+        let began = env.clock.now();
+        let entries = logs[0].read_entries(LogIndex(0)..LogIndex(100), 8 << 20);
+        assert_eq!(entries.await.unwrap().len(), 100);
+        let replicated = env.clock.now();
+        let batches = logs[0].fetch(Offset(0), 8 << 20, Offset(100));
+        assert!(!batches.await.unwrap().is_empty());
+        let took = [replicated - began, env.clock.now() - replicated];
+        assert!(
+            took[0] < SLOW_OPERATION && took[1] > SLOW_OPERATION,
+            "{took:?}"
+        );
+    });
 }
