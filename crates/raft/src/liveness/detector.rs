@@ -51,6 +51,8 @@ pub(crate) struct Detector {
     fence_after: Duration,
     beat_interval: Duration,
     last_tick: Option<Duration>,
+    /// How long this process did not run before the last tick.
+    own_pause: Duration,
     peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -74,6 +76,7 @@ impl Detector {
             fence_after: config.fence_after,
             beat_interval: config.beat_interval,
             last_tick: None,
+            own_pause: Duration::ZERO,
             peers: BTreeMap::new(),
         }
     }
@@ -221,6 +224,10 @@ impl Detector {
         changes
     }
 
+    pub(crate) fn own_pause(&self) -> Duration {
+        self.own_pause
+    }
+
     /// Checks the timeouts of all peers. Must be called once per beat interval.
     pub(crate) fn tick(&mut self, now: Duration) -> Vec<HealthChange> {
         // After two missed ticks, assume that this process got no CPU and has not yet read its
@@ -231,7 +238,7 @@ impl Detector {
             true => (Duration::ZERO, elapsed),
             false => (elapsed, Duration::ZERO),
         };
-        self.last_tick = Some(now);
+        (self.last_tick, self.own_pause) = (Some(now), starved);
         let mut changes = Vec::new();
         for (&node, peer) in &mut self.peers {
             peer.heard = (peer.heard + starved).min(now);

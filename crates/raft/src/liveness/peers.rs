@@ -163,6 +163,7 @@ impl Liveness {
         if let groups @ 1.. = effects.fences.len() {
             tracing::warn!(
                 groups,
+                own_pause = ?self.detector.own_pause(),
                 "no majority has answered in time; suspending leaderships"
             );
         }

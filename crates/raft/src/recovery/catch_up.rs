@@ -255,6 +255,24 @@ mod tests {
     }
 
     #[test]
+    fn successive_limits_do_not_compound() {
+        let catch_up = Arc::new(CatchUp::default());
+        let replica = catch_up.lagging(GROUP);
+        for minute in 0..60 {
+            let mut produced = 0;
+            for now in (0..6000).map(|tick| TICK * (6000 * minute + tick)) {
+                if catch_up.wait(GROUP, now) < TICK {
+                    catch_up.produced(GROUP, DISK_BYTES, now, || true);
+                    produced += 1;
+                    // The recovery only ever keeps pace, so every limit falls to its floor.
+                    replica.recovered(DISK_BYTES);
+                }
+            }
+            assert!(produced >= 6000 / 3, "{produced} in minute {minute}");
+        }
+    }
+
+    #[test]
     fn the_limit_ends_when_the_replica_hangs() {
         let speed = |now| if now < 2 * PERIOD { 1.0 } else { 0.0 };
         assert!(shares(true, speed).0 > 0.97);
