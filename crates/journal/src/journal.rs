@@ -100,18 +100,18 @@ impl Journal {
         if self.inner.node.meta.now().journal_seq > 0 {
             return Ok(());
         }
-        let begun_seq = self.inner.node.space.begun_seq();
-        self.change_meta(move |meta| meta.note_segment(begun_seq))
+        let (seg_seq, extent) = self.inner.node.space.begun();
+        self.change_meta(move |meta| meta.note_segment(seg_seq, extent))
             .await
     }
 
     /// Sets the newest journal segment number in the `node.meta` file to that of the current segment. Otherwise,
     /// the next startup would report the segments that a repair has discarded as missing.
     pub(crate) async fn forget_lost_segments(&self) -> Result<(), StoreError> {
-        let begun_seq = self.inner.node.space.begun_seq();
+        let (seg_seq, extent) = self.inner.node.space.begun();
         self.change_meta(move |meta| {
             meta.journal_seq = 0;
-            meta.note_segment(begun_seq);
+            meta.note_segment(seg_seq, extent);
         })
         .await
     }

@@ -1,7 +1,7 @@
 //! The `node.meta` file, which identifies the node and cluster that own a data directory.
 //!
-//! Layout, little-endian, 64 bytes: magic "FNOD" u32 | level u16 | has_cluster u8 | reserved u8 |
-//! node_id u32 | journal_seq u32 | node_uuid 16 | cluster_id 16 | incarnation u64 | reserved u32 |
+//! Layout, little-endian, 64 bytes: magic "FNOD" u32 | level u16 | has_cluster u8 | journal_is_preallocated u8 |
+//! node_id u32 | journal_seq u32 | node_uuid 16 | cluster_id 16 | incarnation u64 | journal_used_bytes u32 |
 //! crc32c u32 of bytes 0..60.
 //!
 //! Invariants:
@@ -40,15 +40,27 @@ pub(crate) struct NodeMeta {
     /// yet. Crash recovery uses this number to detect a lost segment, which may have held votes and acknowledged
     /// entries.
     pub(crate) journal_seq: u32,
+    /// What that segment contains at least. Earlier releases ignore this and reset it.
+    pub(crate) journal_extent: JournalExtent,
     /// The highest feature level whose data the directory may contain.
     pub(crate) level: Level,
 }
 
+/// Lower bounds for a journal segment. Without them, a lost end would look like a write that never finished.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct JournalExtent {
+    /// The position up to which the bundles were durable and followed by another one.
+    pub(crate) used_bytes: u32,
+    /// Whether the file had its full length from the start.
+    pub(crate) is_preallocated: bool,
+}
+
 impl NodeMeta {
-    /// Notes that a segment holds something.
-    pub(crate) fn note_segment(&mut self, seg_seq: u64) {
+    /// Notes that a segment holds something, unless more is known already.
+    pub(crate) fn note_segment(&mut self, seg_seq: u64, extent: JournalExtent) {
         let seg_seq = u32::try_from(seg_seq).unwrap_or(u32::MAX);
-        self.journal_seq = self.journal_seq.max(seg_seq);
+        let known = (self.journal_seq, self.journal_extent);
+        (self.journal_seq, self.journal_extent) = known.max((seg_seq, extent));
     }
 }
 
@@ -95,13 +107,13 @@ pub(crate) fn encode(meta: &NodeMeta) -> [u8; META_BYTES] {
     out.put_u32_le(MAGIC);
     out.put_u16_le(u16::try_from(meta.level.0).unwrap_or(u16::MAX));
     out.put_u8(u8::from(identity.cluster_id.is_some()));
-    out.put_u8(0);
+    out.put_u8(u8::from(meta.journal_extent.is_preallocated));
     out.put_u32_le(identity.node_id.0);
     out.put_u32_le(meta.journal_seq);
     out.put_slice(&identity.node_uuid.0);
     out.put_slice(&identity.cluster_id.unwrap_or_default().0);
     out.put_u64_le(identity.incarnation.0);
-    out.put_u32_le(0);
+    out.put_u32_le(meta.journal_extent.used_bytes);
     let crc = crc32c::crc32c(&bytes[..META_BYTES - 4]);
     bytes[META_BYTES - 4..].copy_from_slice(&crc.to_le_bytes());
     bytes
@@ -118,14 +130,14 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Option<NodeMeta>, u16> {
     let magic = fields.get_u32_le();
     let version = fields.get_u16_le();
     let has_cluster = fields.get_u8() == 1;
-    fields.advance(1);
+    let is_preallocated = fields.get_u8() == 1;
     let node_id = NodeId(fields.get_u32_le());
     let journal_seq = fields.get_u32_le();
     let (mut node_uuid, mut cluster_id) = ([0; 16], [0; 16]);
     fields.copy_to_slice(&mut node_uuid);
     fields.copy_to_slice(&mut cluster_id);
     let incarnation = Incarnation(fields.get_u64_le());
-    fields.advance(4);
+    let used_bytes = fields.get_u32_le();
     if magic != MAGIC || fields.get_u32_le() != crc {
         return Ok(None);
     }
@@ -141,6 +153,10 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Option<NodeMeta>, u16> {
     Ok(Some(NodeMeta {
         identity,
         journal_seq,
+        journal_extent: JournalExtent {
+            used_bytes,
+            is_preallocated,
+        },
         level: Level(version.into()),
     }))
 }
@@ -246,6 +262,10 @@ mod tests {
             incarnation: Incarnation(9),
         },
         journal_seq: 0,
+        journal_extent: JournalExtent {
+            used_bytes: 0,
+            is_preallocated: false,
+        },
         level: Level::FIRST,
     };
 
@@ -262,10 +282,15 @@ mod tests {
     fn golden_bytes_of_a_directory_with_a_journal() {
         let used = NodeMeta {
             journal_seq: 7,
+            journal_extent: JournalExtent {
+                used_bytes: 0x3000,
+                is_preallocated: true,
+            },
             ..META
         };
         let bytes = encode(&used);
-        let expected = "464e4f44010001000300000007000000";
+        let expected = "464e4f44010001010300000007000000";
+        assert_eq!(bytes[56..60], [0, 0x30, 0, 0]);
         assert_eq!(floe_model::to_hex(&bytes[..16]), expected);
         assert_eq!(decode(&bytes), Ok(Some(used)));
     }

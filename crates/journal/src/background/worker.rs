@@ -286,8 +286,8 @@ impl BackgroundWorker {
         Ok(true)
     }
 
-    /// Starts a checkpoint if one is due, and performs one step of the running checkpoint.
-    fn checkpoint(&mut self, now: Duration, pending: PendingWork) -> Result<(), Step> {
+    /// Starts a checkpoint if one is due, and performs one step of the running checkpoint. Returns whether it has ended.
+    fn checkpoint(&mut self, now: Duration, pending: PendingWork) -> Result<bool, Step> {
         let is_unsynced = pending.dirty_since.is_some() || self.checkpointer.is_dirty();
         self.unsynced_since = is_unsynced.then(|| self.unsynced_since.unwrap_or(now));
         if self.write_up_to.is_none() && self.sync_at().is_some_and(|at| now >= at) {
@@ -322,7 +322,7 @@ impl BackgroundWorker {
             }
         }
         if !self.checkpointer.is_running() {
-            return Ok(());
+            return Ok(false);
         }
         let running = &self.node.counters.checkpoint_is_running;
         running.store(true, Ordering::Relaxed);
@@ -339,9 +339,9 @@ impl BackgroundWorker {
                         self.journal_space_at = Some(now + PRESSED_PAUSE);
                     }
                 }
-                Ok(())
+                Ok(true)
             }
-            Ok(false) => Ok(()),
+            Ok(false) => Ok(false),
             Err(error) => Err(self.fail(error)),
         }
     }
@@ -352,19 +352,24 @@ impl BackgroundWorker {
         self.unsynced_since.map(|since| since + interval)
     }
 
-    /// The sequence number of the newest journal segment, if `node.meta` does not record it yet.
-    fn unnoted_segment(&self) -> Option<u64> {
-        let seg_seq = self.node.space.begun_seq();
-        (seg_seq > u64::from(self.node.meta.now().journal_seq)).then_some(seg_seq)
+    /// Whether `node.meta` does not record the newest journal segment yet.
+    fn has_unnoted_segment(&self) -> bool {
+        self.node.space.begun().0 > u64::from(self.node.meta.now().journal_seq)
     }
 
-    /// Records a newly begun journal segment in `node.meta`.
-    fn note_segment(&self) -> Result<(), Step> {
+    /// Records a newly begun journal segment in `node.meta`. After a checkpoint, also records how far it is filled.
+    fn note_segment(&self, has_checkpointed: bool) -> Result<(), Step> {
         let node = &self.node;
-        let Some(seg_seq) = self.unnoted_segment() else {
+        let (seg_seq, extent) = node.space.begun();
+        // On a saturated disk, the two syncs would hold up segment writes for too long.
+        let may_update = has_checkpointed
+            && (self.closed || !node.saturation.is_saturated(node.clock.now()))
+            && !node.health.is_disk_full();
+        let has_grown = may_update && extent > node.meta.now().journal_extent;
+        if !has_grown && !self.has_unnoted_segment() {
             return Ok(());
-        };
-        let change = |meta: &mut NodeMeta| meta.note_segment(seg_seq);
+        }
+        let change = |meta: &mut NodeMeta| meta.note_segment(seg_seq, extent);
         let noted = node.meta.change(&*node.vfs, &node.config.dir, change);
         match noted.map_err(|failure| node.note_failure(failure)) {
             // Continue on a full disk, because the worker's other tasks may free space.
@@ -382,7 +387,7 @@ impl BackgroundWorker {
             self.journal_space_at,
             self.reclaimer.due_at(),
             self.sync_at(),
-            (self.node.health.is_disk_full() || self.unnoted_segment().is_some())
+            (self.node.health.is_disk_full() || self.has_unnoted_segment())
                 .then_some(now + SPACE_RETRY),
         ];
         match wakes.into_iter().flatten().min() {
@@ -433,11 +438,11 @@ impl BackgroundWorker {
         if !matches!(written, Err(Step::IdleFor(_))) || pending.closing {
             written?;
         }
-        self.checkpoint(now, pending)?;
+        let has_checkpointed = self.checkpoint(now, pending)?;
         if !self.checkpointer.is_running() {
             written?;
         }
-        self.note_segment()?;
+        self.note_segment(has_checkpointed)?;
         // Do not sleep during shutdown. A checkpoint that started before the shutdown must be followed by one more,
         // final checkpoint.
         let busy = removed

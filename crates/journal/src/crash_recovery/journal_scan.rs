@@ -5,6 +5,8 @@
 //!   and every bundle up to that length must be valid.
 //! - In the newest segment, an invalid bundle with no valid bundle after it is a torn write. It was
 //!   never acknowledged and is ignored. If a valid bundle follows, the invalid one is damage.
+//! - A segment that ends before the extent that `node.meta` records has lost its end, which is damage. The journal
+//!   continues after the lost range, so that every later scan finds the gap too.
 //! - A frame with a corrupt payload damages only its own group. An unreadable range may have held
 //!   frames of any group.
 
@@ -17,6 +19,7 @@ use floe_env::{OpenMode, Vfs};
 use floe_model::NodeUuid;
 
 use crate::Damage;
+use crate::node_meta::JournalExtent;
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::bundle::{BUNDLE_HEADER_BYTES, BundleView};
 use crate::wal::file_header::{HeaderReading, JOURNAL_BLOCK_BYTES, SegmentHeader};
@@ -184,11 +187,13 @@ fn header_from_bundles(
 }
 
 /// Reads all frames of one journal segment. `next_first_lsn` is the journal position at which the following
-/// segment starts, if there is one. `prev_crc` is the CRC of the last bundle before this segment.
+/// segment starts, if there is one. `prev_crc` is the CRC of the last bundle before this segment. `extent` is what
+/// the segment is known to have contained.
 pub(crate) fn scan_segment(
     bytes: &[u8],
     header: &SegmentHeader,
     next_first_lsn: Option<u64>,
+    extent: JournalExtent,
     mut prev_crc: Option<u32>,
     mut found: impl FnMut(ScanItem<'_>),
 ) -> SegmentEnd {
@@ -214,23 +219,16 @@ pub(crate) fn scan_segment(
                 continue;
             }
         }
-        let damage = Damage::Journal {
-            seg_seq: header.seg_seq,
-            position: at as u64,
+        let Some(next) = scan.bundle_after(at + JOURNAL_BLOCK_BYTES) else {
+            break;
         };
-        match (scan.bundle_after(at + JOURNAL_BLOCK_BYTES), end) {
-            (Some(next), _) => {
-                found(ScanItem::DamagedStretch(damage));
-                at = next;
-                prev_crc = None;
-            }
-            (None, Some(end)) => {
-                found(ScanItem::DamagedStretch(damage));
-                at = end;
-                prev_crc = None;
-            }
-            (None, None) => break,
-        }
+        found(ScanItem::DamagedStretch(scan.damage_at(at)));
+        (at, prev_crc) = (next, None);
+    }
+    let lost_up_to = end.unwrap_or_else(|| scan.end_min(at, extent));
+    if at < lost_up_to {
+        found(ScanItem::DamagedStretch(scan.damage_at(at)));
+        (at, prev_crc) = (lost_up_to, None);
     }
     SegmentEnd {
         lsn: header.first_lsn + (at - JOURNAL_BLOCK_BYTES) as u64,
@@ -247,6 +245,21 @@ impl Scan<'_> {
     fn position_of(&self, lsn: u64) -> usize {
         let inside = lsn.saturating_sub(self.header.first_lsn);
         usize::try_from(inside).unwrap_or(usize::MAX / 2) + JOURNAL_BLOCK_BYTES
+    }
+
+    /// Where the newest segment must end at the earliest, if its readable bundles end at `at`.
+    fn end_min(&self, at: usize, extent: JournalExtent) -> usize {
+        let was_cut =
+            extent.is_preallocated && self.bytes.len() < self.header.segment_bytes as usize;
+        let after_cut = if was_cut { at + JOURNAL_BLOCK_BYTES } else { 0 };
+        after_cut.max(extent.used_bytes as usize)
+    }
+
+    fn damage_at(&self, position: usize) -> Damage {
+        Damage::Journal {
+            seg_seq: self.header.seg_seq,
+            position: position as u64,
+        }
     }
 
     /// Returns the bundle at byte position `at`. Returns `None` if its checksum, segment number, LSN or link to the
@@ -285,11 +298,7 @@ impl Scan<'_> {
         for (frame_index, (frame, range)) in view.frames.iter().enumerate() {
             let position = at + range.start;
             if bad.contains(&frame_index) {
-                let damage = Damage::Journal {
-                    seg_seq: self.header.seg_seq,
-                    position: position as u64,
-                };
-                found(ScanItem::DamagedFrame(frame, damage));
+                found(ScanItem::DamagedFrame(frame, self.damage_at(position)));
             } else {
                 let payload = &self.bytes[position..at + range.end];
                 found(ScanItem::Frame(frame, payload, position as u64));

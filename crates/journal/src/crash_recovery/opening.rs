@@ -30,7 +30,7 @@ use crate::log::healing::suspects::Healing;
 use crate::log::table::RaftGroupTable;
 use crate::log::tail_budget::TailBudget;
 use crate::metrics::Counters;
-use crate::node_meta::{self, MetaFile, NodeMeta};
+use crate::node_meta::{self, JournalExtent, MetaFile, NodeMeta};
 use crate::segment::cache::SegmentCache;
 use crate::segment::cold_reads::ColdReads;
 use crate::shared::{Node, Wakes, groups_dir, journal_dir};
@@ -194,6 +194,7 @@ fn prepare(
                     incarnation: Incarnation(0),
                 },
                 journal_seq: 0,
+                journal_extent: JournalExtent::default(),
                 level: Level::FIRST,
             }
         }
@@ -219,7 +220,7 @@ fn prepare(
     };
     let recovered = recover(vfs, dir, &meta, config.journal_segment_bytes, mode)?;
     let starts = begin_start(env, config, &mut meta.identity)?;
-    meta.note_segment(recovered.end.next_seg_seq - 1);
+    meta.note_segment(recovered.end.next_seg_seq - 1, JournalExtent::default());
     node_meta::write(vfs, dir, &meta).map_err(|failure| OpenError::failure(dir, failure))?;
     // Sync the ancestor directories, so that a power failure cannot lose the data directory itself.
     for above in dir.ancestors().skip(1) {

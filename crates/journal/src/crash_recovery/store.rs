@@ -31,7 +31,7 @@ use crate::crash_recovery::replay::{Locator, Replay};
 use crate::crash_recovery::segments::RecoveryMode;
 use crate::crash_recovery::write_back::keep;
 use crate::log::state::LogState;
-use crate::node_meta::NodeMeta;
+use crate::node_meta::{JournalExtent, NodeMeta};
 use crate::shared::{group_dir, groups_dir, journal_dir};
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::file::open_for_writing;
@@ -203,7 +203,12 @@ pub(crate) fn replay_journal(
         let next_lsn = next.map(|next| next.first_lsn);
         let read = read_segment(vfs, file, mode, &mut bytes);
         read.map_err(|error| OpenError::io(&file.path, error))?;
-        prev_crc = journal.take_segment(bytes.as_slice(), file, header, next_lsn, prev_crc);
+        let is_noted = header.seg_seq == u64::from(meta.journal_seq);
+        let extent = match is_noted {
+            true => meta.journal_extent,
+            false => JournalExtent::default(),
+        };
+        prev_crc = journal.take_segment(bytes.as_slice(), file, header, next_lsn, extent, prev_crc);
     }
     if journal.end.next_seg_seq <= u64::from(meta.journal_seq) {
         journal.lose_segment();
@@ -227,6 +232,7 @@ impl JournalReplay {
         file: &JournalFile,
         header: &SegmentHeader,
         next_lsn: Option<u64>,
+        extent: JournalExtent,
         prev_crc: Option<u32>,
     ) -> Option<u32> {
         let highest = self.entries.entry(header.seg_seq).or_default();
@@ -251,7 +257,7 @@ impl JournalReplay {
             ScanItem::DamagedFrame(frame, damage) => replay.damage(frame.group, damage),
             ScanItem::DamagedStretch(damage) => replay.damage_all(damage),
         };
-        let scanned = scan_segment(bytes, header, next_lsn, prev_crc, take);
+        let scanned = scan_segment(bytes, header, next_lsn, extent, prev_crc, take);
         self.end = JournalEnd {
             next_seg_seq: header.seg_seq + 1,
             lsn: scanned.lsn,
@@ -323,7 +329,8 @@ fn make_durable(vfs: &dyn Vfs, dir: &Path, journal: &JournalReplay) -> Result<()
         let kept = file.and_then(|file| keep(&*file, &journal.image_bytes));
         kept.map_err(|error| OpenError::io(path, error))?;
     }
-    for JournalFile { path, .. } in journal.files.iter().filter(|file| file.header.is_some()) {
+    // An unused file counts as preallocated from now on, so its length must be durable too.
+    for JournalFile { path, .. } in &journal.files {
         let synced = open_for_writing(vfs, path).and_then(|(file, _)| file.sync_data());
         synced.map_err(|error| OpenError::io(path, error))?;
     }

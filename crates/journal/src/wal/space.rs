@@ -12,11 +12,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use floe_env::{IoWake, VfsFile};
 use floe_model::{LogIndex, RaftGroupId};
 use parking_lot::Mutex;
+
+use crate::node_meta::JournalExtent;
 
 /// A journal file that may be overwritten.
 pub(crate) struct FreeSegment {
@@ -44,8 +45,8 @@ pub(crate) struct JournalSpace {
     reserve: usize,
     /// Held for one move.
     inner: Mutex<Inner>,
-    /// The sequence number of the newest journal segment that holds synced data.
-    begun_seq: AtomicU64,
+    /// The sequence number of the newest journal segment that holds synced data, and the extent of that data.
+    begun: Mutex<(u64, JournalExtent)>,
     prewriter: IoWake,
 }
 
@@ -92,21 +93,21 @@ impl JournalSpace {
                 next_slot,
                 closing: false,
             }),
-            begun_seq: AtomicU64::new(begun_seq),
+            begun: Mutex::new((begun_seq, JournalExtent::default())),
             prewriter,
         }
     }
 
     /// Records that a write to journal segment `seg_seq` is durable. Returns whether this was the first write to
     /// that segment.
-    pub(crate) fn set_begun(&self, seg_seq: u64) -> bool {
-        self.begun_seq.swap(seg_seq, Ordering::AcqRel) != seg_seq
+    pub(crate) fn set_begun(&self, seg_seq: u64, extent: JournalExtent) -> bool {
+        std::mem::replace(&mut *self.begun.lock(), (seg_seq, extent)).0 != seg_seq
     }
 
     /// The sequence number of the newest journal segment that holds synced data, or 0 if nothing has been synced
-    /// yet.
-    pub(crate) fn begun_seq(&self) -> u64 {
-        self.begun_seq.load(Ordering::Acquire)
+    /// yet, and the extent of that data.
+    pub(crate) fn begun(&self) -> (u64, JournalExtent) {
+        *self.begun.lock()
     }
 
     /// The path of the file in `slot`.

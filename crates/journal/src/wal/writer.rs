@@ -23,6 +23,7 @@ use floe_model::{LogIndex, RaftGroupId};
 
 use crate::io_failure::IoFailure;
 use crate::metrics::Counters;
+use crate::node_meta::JournalExtent;
 use crate::shared::Node;
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::bundle_encoder::{BundleLocation, encode_bundle, padded_bytes};
@@ -68,7 +69,7 @@ pub(crate) struct JournalWriter {
     /// Journal records that were taken from the queue and have not been written yet.
     taken: Vec<QueuedFrame>,
     /// The journal segment of the latest write, if that write is durable but its callbacks have not run yet.
-    written: Option<u64>,
+    written: Option<(u64, JournalExtent)>,
     /// The time of the last journal write that contained records. This becomes `None` once the writer has marked
     /// that write as complete by appending an empty write (see `CLOSING_BUNDLE_AFTER`).
     open_since: Option<Duration>,
@@ -83,6 +84,15 @@ struct CurrentSegment {
     /// would seal the segment, and an uncommitted entry would be copied from segment to segment forever.
     limit_bytes: u64,
     entries: BTreeMap<RaftGroupId, LogIndex>,
+}
+
+impl CurrentSegment {
+    fn extent(&self) -> JournalExtent {
+        JournalExtent {
+            used_bytes: u32::try_from(self.used_bytes).unwrap_or_default(),
+            is_preallocated: self.segment.prewritten,
+        }
+    }
 }
 
 impl JournalWriter {
@@ -100,8 +110,8 @@ impl JournalWriter {
         }
     }
 
-    fn answer(&mut self, seg_seq: u64) {
-        if self.node.space.set_begun(seg_seq) {
+    fn answer(&mut self, seg_seq: u64, extent: JournalExtent) {
+        if self.node.space.set_begun(seg_seq, extent) {
             // Wake the background worker, which records the new segment in `node.meta`.
             self.node.work.wake();
         }
@@ -195,6 +205,7 @@ impl JournalWriter {
         Counters::add(&counters.bundles_written, 1);
         Counters::add(&counters.frames_written, self.taken.len() as u64);
         Counters::add(&counters.journal_bytes_written, bytes.len() as u64);
+        self.written = Some((current.seg_seq, current.extent()));
         current.used_bytes += bytes.len() as u64;
         for frame in &self.taken {
             if let FrameBody::Append { entry, .. } = &frame.body {
@@ -204,7 +215,6 @@ impl JournalWriter {
         }
         self.end.lsn += padded;
         self.end.prev_bundle_crc = crc;
-        self.written = Some(current.seg_seq);
         Step::Again
     }
 
@@ -358,9 +368,9 @@ impl JournalWriter {
 impl IoMachine for JournalWriter {
     fn step(&mut self) -> Step {
         self.node.counters.journal_time.stop(self.node.clock.now());
-        if let Some(seg_seq) = self.written.take() {
+        if let Some((seg_seq, extent)) = self.written.take() {
             self.pace.end_round(&self.node);
-            self.answer(seg_seq);
+            self.answer(seg_seq, extent);
         }
         if let Some(cause) = self.node.health.poisoned() {
             self.fail_all(&StoreError::Poisoned(cause));

@@ -1,15 +1,16 @@
 //! Rot: found, named, never cut away silently, and given up only on request.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_env::{CrashPlan, OpenMode, SimVfs, Vfs};
+use floe_env::{CrashPlan, OpenMode, SimVfs, Vfs, VfsFile};
 use floe_journal::{AppendError, Damage, LogKind, StoreError};
 use floe_model::{LogIndex, RaftGroupId};
 
 use crate::pressure::wrap_journal;
-use crate::{GROUP, append, applied, create, disk, entry, id, life, open};
+use crate::{GROUP, append, applied, create, disk, entry, id, life, open, until};
 
 /// Two groups, `count` entries each, one bundle per entry; then the process is gone.
 fn two_groups(vfs: &SimVfs, count: u64) {
@@ -139,6 +140,91 @@ fn an_idle_journal_vouches_for_its_last_bundle() {
             "not torn: vouched for"
         );
     });
+}
+
+/// The journal file whose header has the highest sequence number.
+fn newest_journal_file(vfs: &SimVfs) -> Arc<dyn VfsFile> {
+    let dir = Path::new("/data/journal");
+    let files = vfs.list(dir).unwrap().into_iter();
+    let files = files.map(|file| vfs.open(&dir.join(file.name), OpenMode::WRITE).unwrap());
+    let seg_seq = |file: &Arc<dyn VfsFile>| {
+        let mut bytes = [0; 8];
+        file.read_at(&mut bytes, 24).unwrap();
+        u64::from_le_bytes(bytes)
+    };
+    files.max_by_key(seg_seq).unwrap()
+}
+
+/// The damage must also outlast a start that crashes before its first checkpoint.
+fn assert_stays_damaged(vfs: &SimVfs, context: &str) {
+    for other in [1100, 1101] {
+        life(vfs, async |env| {
+            let journal = open(env).await;
+            let damage = journal.group(GROUP).unwrap().is_damaged();
+            assert!(matches!(damage, Some(Damage::Journal { .. })), "{context}");
+            create(&journal, RaftGroupId(other)).await;
+        });
+        vfs.crash(CrashPlan::LoseUnsynced);
+    }
+}
+
+#[test]
+fn a_preallocated_journal_file_that_was_cut_after_a_crash_is_damage() {
+    for len_bytes in [2 * 4096, 2 * 4096 + 100] {
+        let vfs = disk();
+        life(&vfs, async |env| {
+            let journal = open(env).await;
+            create(&journal, GROUP).await;
+            until(|| journal.metrics().free_journal_segments > 0).await;
+            journal.shutdown().await.unwrap();
+        });
+        life(&vfs, async |env| {
+            let journal = open(env).await;
+            for index in 0..4 {
+                let log = journal.group(GROUP).unwrap();
+                append(&log, index, 100).await.unwrap();
+            }
+        });
+        vfs.crash(CrashPlan::Process);
+        newest_journal_file(&vfs).set_len(len_bytes).unwrap();
+        assert_stays_damaged(&vfs, &format!("cut at {len_bytes}"));
+    }
+}
+
+#[test]
+fn a_journal_that_lost_its_end_after_a_shutdown_is_damage() {
+    for is_zeroed in [false, true] {
+        let vfs = disk();
+        life(&vfs, async |env| {
+            let journal = open(env).await;
+            let log = create(&journal, GROUP).await;
+            for index in 0..4 {
+                append(&log, index, 100).await.unwrap();
+            }
+            journal.shutdown().await.unwrap();
+        });
+        let file = newest_journal_file(&vfs);
+        let len_bytes = file.len_bytes().unwrap();
+        file.set_len(5 * 4096).unwrap();
+        if is_zeroed {
+            file.set_len(len_bytes).unwrap();
+        }
+        file.sync_data().unwrap();
+        assert_stays_damaged(&vfs, &format!("zeroed: {is_zeroed}"));
+    }
+}
+
+#[test]
+fn an_older_journal_file_that_was_cut_between_two_bundles_is_damage() {
+    let vfs = disk();
+    two_groups(&vfs, 2);
+    life(&vfs, async |env| {
+        create(&open(env).await, RaftGroupId(1002)).await;
+    });
+    vfs.crash(CrashPlan::Process);
+    let older = vfs.open(Path::new("/data/journal/0000.seg"), OpenMode::WRITE);
+    older.unwrap().set_len(block_of(1)).unwrap();
+    assert_stays_damaged(&vfs, "cut");
 }
 
 /// A group with several sealed segments, all synced.
