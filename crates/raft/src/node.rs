@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use floe_env::{Env, Listener};
 use floe_journal::{Journal, StoreError};
-use floe_model::{ClusterId, LeaderEpoch, Level, NodeId, RaftGroupId};
+use floe_model::{ClusterId, LeaderEpoch, Level, NodeId, NodeUuid, RaftGroupId};
 use floe_rpc::{
     ClusterReply, ClusterRequest, Failure, LinkError, LinkState, PeerIdentity, PeerTarget,
 };
@@ -186,6 +186,12 @@ impl RaftNode {
     #[must_use]
     pub fn process_at(&self, node: NodeId) -> Option<PeerIdentity> {
         self.core.links.process_at(node)
+    }
+
+    /// The id of the disk that a peer presented in its latest handshake.
+    #[must_use]
+    pub fn disk_of(&self, node: NodeId) -> Option<NodeUuid> {
+        self.core.liveness.lock().disk_of(node)
     }
 
     /// A lower bound on the total time, in seconds, during which a proposal was waiting for

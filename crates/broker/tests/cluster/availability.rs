@@ -124,6 +124,38 @@ async fn a_replica_on_a_replaced_disk_does_not_count_towards_the_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replaced_disk_is_recognized_without_a_metadata_quorum() {
+    let mut cluster = Cluster::start(3).await;
+    let topic = create_topic(&cluster.broker(1), "orders", 1).await;
+    cluster
+        .produce(key_of(&topic, 0), &batch(&["a"], None))
+        .await;
+    let nodes = leader_first(&cluster, &topic).await;
+    let survivor = cluster.broker(nodes[1].0);
+    eventually("the survivor knows the leader", || async {
+        survivor
+            .all_topics()
+            .iter()
+            .any(|one| one.partitions[0].leader == Some(nodes[0]))
+    })
+    .await;
+    cluster.kill_node(nodes[2]).await;
+    cluster.kill_node(nodes[0]).await;
+    cluster.wipe(nodes[0]);
+    cluster.start_node(nodes[0]).await;
+    eventually("the empty node is running and leads nothing", || async {
+        let info = survivor.describe_cluster().await.unwrap();
+        let is_running = info
+            .nodes
+            .iter()
+            .any(|node| node.node == nodes[0] && node.alive);
+        is_running && leaderless(&survivor.all_topics()) == ["orders-0"]
+    })
+    .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_replica_does_not_count_towards_the_majority() {
     let mut cluster = Cluster::start(3).await;
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;

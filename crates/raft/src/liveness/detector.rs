@@ -127,6 +127,10 @@ impl Detector {
             .and_then(|peer| peer.health.incarnation)
     }
 
+    pub(crate) fn disk(&self, node: NodeId) -> Option<NodeUuid> {
+        self.peers.get(&node).and_then(|peer| peer.disk)
+    }
+
     pub(crate) fn healths(&self) -> BTreeMap<NodeId, NodeHealth> {
         let peers = self.peers.iter();
         peers.map(|(&node, peer)| (node, peer.health)).collect()

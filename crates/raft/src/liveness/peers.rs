@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_model::{Incarnation, NodeId};
+use floe_model::{Incarnation, NodeId, NodeUuid};
 use floe_rpc::{Beat, BeatReply, PeerIdentity};
 
 use super::claims::{PeerClaims, PeerKnowledge};
@@ -33,6 +33,10 @@ impl Liveness {
 
     pub(crate) fn suspects(&self, node: NodeId) -> bool {
         node != self.me && self.detector.suspects(node)
+    }
+
+    pub(crate) fn disk_of(&self, node: NodeId) -> Option<NodeUuid> {
+        self.detector.disk(node)
     }
 
     pub(crate) fn healths(&self) -> BTreeMap<NodeId, NodeHealth> {

@@ -408,7 +408,14 @@ async fn watch_role(core: Arc<NodeCore>, replica: Arc<Replica>) {
             changed = changed => changed.map_err(io::Error::other),
         };
         if alive.is_err() && !replica.closed.is_cancelled() {
-            tracing::error!(group = %replica.spec.group, "the Raft replica stopped because of an error");
+            let state = replica
+                .raft
+                .metrics()
+                .borrow_watched()
+                .running_state
+                .clone();
+            let cause = state.err().map(|fatal| fatal.to_string());
+            tracing::error!(group = %replica.spec.group, cause, "the Raft replica stopped because of an error");
             replica.mark_stopped();
             core.refresh(&replica);
             return;

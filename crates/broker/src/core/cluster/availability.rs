@@ -139,7 +139,10 @@ impl Core {
     }
 
     fn is_intact(&self, state: &State, set: &ReplicaSet, replica: &Replica) -> bool {
-        !state.is_damaged(replica.replica_id)
+        // Without a quorum, the metadata cannot record that a node has returned with another disk.
+        let disk = self.raft.disk_of(replica.node_id);
+        disk.is_none_or(|disk| disk == replica.node_uuid)
+            && !state.is_damaged(replica.replica_id)
             && !self.health.withholds(replica.node_id, set.raft_group)
     }
 

@@ -90,7 +90,7 @@ impl Feature for Health {
     }
 
     fn findings(&self, state: &State, found: &mut Findings) {
-        let disk = findings::local::check_storage(&self.core, state);
+        let disk = findings::local::check_storage(self, state);
         found.add(Subject::Disk, disk.iter().map(Finding::report));
         let machine = findings::local::check_machine(self);
         found.add(Subject::Machine, machine.iter().map(Finding::report));

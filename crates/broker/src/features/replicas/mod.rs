@@ -3,6 +3,7 @@
 pub(crate) mod reconciler;
 pub(crate) mod reconfiguration;
 mod relocations;
+mod stops;
 mod throttle;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use self::relocations::Relocations;
+use self::stops::RecentStops;
 use crate::core::{Core, Feature};
 
 /// The memory of one read and its decoded entries, while a replica restores its state.
@@ -33,6 +35,7 @@ pub(crate) struct Replicas {
     /// Held while the list of peers is computed and applied, so that an older list never replaces a newer one.
     peers_turn: Mutex<()>,
     pub(crate) relocations: Relocations,
+    pub(crate) stops: RecentStops,
 }
 
 impl Replicas {
@@ -48,6 +51,7 @@ impl Replicas {
             replays: Semaphore::new(replay_bytes / REPLAY_BYTES),
             peers_turn: Mutex::default(),
             relocations: Relocations::default(),
+            stops: RecentStops::default(),
         })
     }
 }

@@ -141,6 +141,13 @@ pub(crate) enum Finding {
         /// The groups.
         groups: Names,
     },
+    /// Replicas that have stopped because of an error again after they were reopened.
+    ReplicasFailing {
+        /// On which node.
+        node: NodeId,
+        /// The groups.
+        groups: Names,
+    },
     /// A node's clock differs from those of the other nodes.
     ClockOff {
         /// The node.
@@ -168,6 +175,7 @@ impl Finding {
             | Self::StoreFailed(_)
             | Self::DiskHangs { .. }
             | Self::RecordsLost { .. }
+            | Self::ReplicasFailing { .. }
             | Self::DiskFull { leads: true, .. }
             | Self::JournalFull { leads: true, .. } => Severity::Error,
             Self::AtRisk(_)
@@ -220,6 +228,7 @@ impl Finding {
             Self::JournalFull { .. } => "journal_full",
             Self::ReplicasDamaged { .. } => "replicas_damaged",
             Self::RecordsLost { .. } => "records_lost",
+            Self::ReplicasFailing { .. } => "replicas_failing",
             Self::DiskFilling { .. } => "disk_filling",
             Self::ClockOff { .. } => "clock_off",
             Self::OldBuilds { .. } => "old_builds",
@@ -242,6 +251,7 @@ impl Finding {
             | Self::ClockOff { node, .. }
             | Self::JournalFull { node, .. }
             | Self::ReplicasDamaged { node, .. }
+            | Self::ReplicasFailing { node, .. }
             | Self::RecordsLost { node, .. } => Some(*node),
             Self::WithoutController(_)
             | Self::WithoutLeader(_)

@@ -15,7 +15,8 @@ use crate::report::wording::{Names, name_of};
 /// The disk usage, in percent, at or above which the disk is reported as a problem.
 const USED_PERCENT_MAX: u64 = 80;
 
-pub(crate) fn check_storage(core: &Core, state: &State) -> Vec<Finding> {
+pub(crate) fn check_storage(health: &Health, state: &State) -> Vec<Finding> {
+    let core = &health.core;
     let node = core.config.node_id;
     let mut findings = Vec::new();
     let status = core.journal.status().borrow().clone();
@@ -34,6 +35,11 @@ pub(crate) fn check_storage(core: &Core, state: &State) -> Vec<Finding> {
         speed: core.disk_speed(node),
     }));
     findings.extend(check_damage(core, state));
+    let mut groups = Names::default();
+    for group in health.replicas.stops.repeated(core.env.clock.now()) {
+        groups.add(|| name_of(state, group));
+    }
+    findings.extend((!groups.is_empty()).then_some(Finding::ReplicasFailing { node, groups }));
     findings
 }
 

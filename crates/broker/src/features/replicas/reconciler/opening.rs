@@ -166,6 +166,7 @@ async fn comes_back(core: &Core, assigned: AssignedReplica) -> bool {
 pub(crate) async fn reopen(replicas: Arc<Replicas>, group: RaftGroupId) {
     let core = &replicas.core;
     loop {
+        replicas.stops.note(group, core.env.clock.now());
         tokio::time::sleep(REOPEN).await;
         tracing::warn!(%group, "reopening a replica that stopped because of an error");
         core.raft.close_group(group).await;

@@ -95,6 +95,13 @@ pub(super) fn records_lost(node: NodeId, groups: &Names) -> Message {
     )
 }
 
+pub(super) fn replicas_failing(node: NodeId, groups: &Names) -> Message {
+    Message::new(
+        format!("node {node}'s replica of {groups} keeps stopping because of an error"),
+        "the node's log names the cause; copy its data directory before you replace it, because it may have records that the other replicas lack",
+    )
+}
+
 /// The text that tells the operator how a full disk or a full journal affects producers.
 fn refusing(leads: bool) -> &'static str {
     match leads {
