@@ -109,6 +109,9 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
             let note = "topic and partition counts cover only the topics that you may describe";
             cells.push(("note", note.to_owned()));
         }
+        if args.connect.local.is_some() && !document.unknown.is_empty() {
+            cells.push(("note", super::doctor::LOCAL_ADVICE.to_owned()));
+        }
         cells
     })
 }

@@ -18,6 +18,9 @@ use crate::ui::stderr::say;
 /// form a new cluster.
 const UNFORMED_AFTER: Duration = Duration::from_secs(1);
 
+/// Explains why the other nodes refuse a command that runs with `--local`.
+pub(super) const LOCAL_ADVICE: &str = "only its own node accepts --local; to check all nodes, omit it, and pass --user if the cluster is closed";
+
 /// Arguments of `floe doctor`.
 #[derive(Args, Debug)]
 pub(crate) struct DoctorArgs {
@@ -69,9 +72,7 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
         say("not all clients were examined, because a node is busy or runs an older build");
     }
     if args.connect.local.is_some() && !diagnosis.unknown.is_empty() {
-        say(
-            "only its own node accepts --local; to check all nodes, omit it, and pass --user if the cluster is closed",
-        );
+        say(LOCAL_ADVICE);
     }
     // The cluster's problems have already been printed, so the returned error has no message and only sets the exit
     // code.
