@@ -96,6 +96,12 @@ impl Journal {
         counters.journal_bytes_written.load(Relaxed) + counters.bytes_written_through.load(Relaxed)
     }
 
+    /// The bytes of the entries that have become durable. Unlike the written bytes, this does not depend on padding.
+    #[must_use]
+    pub fn appended_bytes(&self) -> u64 {
+        self.node().counters.appended_bytes.load(Relaxed)
+    }
+
     /// The bytes of the appends that were large enough to be written through, even if their segment was not ready.
     #[must_use]
     pub fn large_append_bytes(&self) -> u64 {

@@ -69,6 +69,7 @@ pub(crate) struct Counters {
     pub(crate) bytes_written_through: AtomicU64,
     /// See [`Journal::large_append_bytes`](crate::Journal::large_append_bytes).
     pub(crate) large_append_bytes: AtomicU64,
+    pub(crate) appended_bytes: AtomicU64,
     pub(crate) bytes_written_once: AtomicU64,
     pub(crate) write_switches: AtomicU64,
     pub(crate) slow_read_bytes: AtomicU64,
@@ -92,6 +93,7 @@ impl Counters {
             segment_bytes_written: AtomicU64::new(0),
             bytes_written_through: AtomicU64::new(0),
             large_append_bytes: AtomicU64::new(0),
+            appended_bytes: AtomicU64::new(0),
             bytes_written_once: AtomicU64::new(0),
             write_switches: AtomicU64::new(0),
             slow_read_bytes: AtomicU64::new(0),

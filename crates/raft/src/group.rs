@@ -226,9 +226,6 @@ impl RaftGroup {
         if size_bytes > limit_bytes {
             return Err(ProposeError::TooLarge { size_bytes });
         }
-        if matches!(proposal, Proposal::Data(_)) && !self.wait_for_lagging_replicas().is_zero() {
-            return Err(ProposeError::Busy);
-        }
         let log = &self.replica.log;
         match self.check_store(size_bytes) {
             Err(ProposeError::DiskFull)
@@ -264,7 +261,8 @@ impl RaftGroup {
         let share = (group_share, node_share);
         self.core.note_waiting(&self.replica);
         if matches!(proposal, Proposal::Data(_)) {
-            self.note_produced(size_bytes);
+            let catch_up = &self.core.recovery.catch_up;
+            catch_up.produced(self.id(), size_bytes as u64);
         }
         let (answer, answered) = oneshot::channel();
         let responder = ProposalResponder::new(answer, share);
@@ -304,7 +302,7 @@ impl RaftGroup {
         Box::pin(async move {
             // Always sleep once: the proposal may have hit a limit that the loop below does not
             // check.
-            tokio::time::sleep(CAPACITY_POLL.max(self.wait_for_lagging_replicas())).await;
+            tokio::time::sleep(CAPACITY_POLL).await;
             let _first = self.core.capacity_queue.lock().await;
             let node_share = size_bytes.min(self.core.config.node_proposal_bytes);
             for _ in 0..CAPACITY_POLLS_MAX {
@@ -317,27 +315,6 @@ impl RaftGroup {
                 self.core.capacity_polls.fetch_add(1, Ordering::Relaxed);
             }
         })
-    }
-
-    /// How long records must wait so that this partition's lagging replicas can catch up.
-    fn wait_for_lagging_replicas(&self) -> Duration {
-        let catch_up = &self.core.recovery.catch_up;
-        match catch_up.has_lagging() {
-            true => catch_up.wait(self.id(), self.core.env.clock.now()),
-            false => Duration::ZERO,
-        }
-    }
-
-    fn note_produced(&self, size_bytes: usize) {
-        let (core, recovery) = (&self.core, &self.core.recovery);
-        if recovery.catch_up.has_lagging() {
-            // An operator who limits the recovery prefers the producers.
-            let may_limit = || core.journal.is_saturated() && !recovery.throttle.has_ceiling();
-            let now = core.env.clock.now();
-            recovery
-                .catch_up
-                .produced(self.id(), size_bytes as u64, now, may_limit);
-        }
     }
 
     /// Reports the time between proposing an entry of produced records and committing it. When this latency rises, the

@@ -42,5 +42,6 @@ pub use node::lost_membership::ReportedVoters;
 pub use node::{ClusterHandler, RaftMetrics, RaftNode};
 pub use patience::patient_timeout;
 pub use proposal::{AppliedEntry, LocallyDurableEntry, ObservedProposal, OnFullDisk, Proposal};
+pub use recovery::LagProgress;
 pub use role::{Role, RoleState};
 pub use state_machine::{CorruptState, StateMachine, UnreadableEntry};

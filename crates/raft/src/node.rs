@@ -164,6 +164,18 @@ impl RaftNode {
         self.core.recovery.throttle.set_ceiling(bytes_per_s);
     }
 
+    /// Whether an operator has limited the rate of recovery.
+    #[must_use]
+    pub fn has_recovery_limit(&self) -> bool {
+        self.core.recovery.throttle.has_ceiling()
+    }
+
+    /// How the lagging replicas of this node's leaders have fared against the producers.
+    #[must_use]
+    pub fn lag_progress(&self) -> crate::LagProgress {
+        self.core.recovery.catch_up.progress()
+    }
+
     /// The highest feature level that a peer has reported in a refused handshake.
     #[must_use]
     pub fn level_met(&self) -> watch::Receiver<Level> {

@@ -25,6 +25,7 @@ use floe_record::Entry;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+pub use catch_up::LagProgress;
 pub(crate) use catch_up::{CatchUp, LaggingReplica};
 pub(crate) use progress::{CommitStall, LogGrowth};
 pub(crate) use throttle::Throttle;

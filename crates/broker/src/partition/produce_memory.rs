@@ -8,7 +8,7 @@
 //!   partition cannot take all of the memory, and others are not held up.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use floe_env::Clock;
@@ -26,6 +26,8 @@ const PAUSE_DIVISOR: u32 = 10;
 pub(crate) struct NodeLoad {
     progress: Box<dyn Fn() -> JournalProgress + Send + Sync>,
     congestion: Congestion,
+    /// The rate of each connection while lagging replicas catch up, or zero.
+    connection_bytes_per_s: AtomicU64,
 }
 
 impl NodeLoad {
@@ -34,7 +36,19 @@ impl NodeLoad {
         Arc::new(Self {
             progress: Box::new(progress),
             congestion: Congestion::default(),
+            connection_bytes_per_s: AtomicU64::default(),
         })
+    }
+
+    /// Sets or removes the limit on each connection's rate.
+    pub(crate) fn limit_connections(&self, bytes_per_s: Option<u64>) {
+        self.connection_bytes_per_s
+            .store(bytes_per_s.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// The limit on each connection, in bytes per second.
+    pub(crate) fn connection_limit(&self) -> Option<u64> {
+        Some(self.connection_bytes_per_s.load(Ordering::Relaxed)).filter(|&rate| rate > 0)
     }
 }
 
@@ -91,14 +105,14 @@ impl ProducerAccount {
     /// Waits until the connection's window allows another request, but only for a part of its `timeout`.
     pub(crate) async fn wait_for_window(&self, clock: &dyn Clock, timeout: Duration) {
         let window = self.window();
-        if !window.is_full() && window.resume_at.is_zero() {
+        if !window.is_full() && window.next_at().is_zero() {
             return;
         }
         let opening = async {
             while self.window().is_full() {
                 self.released.notified().await;
             }
-            if let Some(pause) = self.window().resume_at.checked_sub(clock.now()) {
+            if let Some(pause) = self.window().next_at().checked_sub(clock.now()) {
                 tokio::time::sleep(pause.min(timeout / PAUSE_DIVISOR)).await;
             }
         };
@@ -122,7 +136,9 @@ impl ProducerAccount {
         load: Arc<NodeLoad>,
     ) -> ProduceMemory {
         let now = (load.progress)();
-        let request = self.window.lock().admit(size_bytes, now);
+        let mut window = self.window.lock();
+        window.pace(size_bytes, load.connection_limit(), now.at);
+        let request = window.admit(size_bytes, now);
         ProduceMemory {
             _permit: permit,
             charge: Charge {
@@ -159,6 +175,37 @@ mod tests {
         for (pause_s, expected_s) in [(1, 1), (8, 3)] {
             account.window.lock().resume_at = clock.now() + pause_s * second;
             assert_eq!(waited().await, expected_s * second);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_limit_gives_large_and_small_requests_the_same_rate_until_it_is_removed() {
+        let clock = Arc::new(floe_env::SimClock::new(0));
+        let reader = Arc::clone(&clock);
+        let load = NodeLoad::new(move || JournalProgress {
+            at: reader.now(),
+            ..JournalProgress::default()
+        });
+        for (size_bytes, limit) in [
+            (500_000, Some(1_000_000)),
+            (100, Some(1_000_000)),
+            (100, None),
+        ] {
+            load.limit_connections(limit);
+            let (account, begun) = (Arc::new(ProducerAccount::default()), clock.now());
+            for _ in 0..10_000_000 / size_bytes {
+                account
+                    .wait_for_window(&*clock, Duration::from_secs(30))
+                    .await;
+                let permit = Arc::new(Semaphore::new(1)).try_acquire_owned();
+                drop(permit.map(|it| account.charge(it, size_bytes, Arc::clone(&load))));
+            }
+            let took_s = (clock.now() - begun).as_secs_f64();
+            let expected_s = if limit.is_some() { 9.0..10.1 } else { 0.0..0.1 };
+            assert!(
+                expected_s.contains(&took_s),
+                "{size_bytes} {limit:?}: {took_s}"
+            );
         }
     }
 

@@ -33,6 +33,10 @@ const CONGESTION_MAX: f64 = 2.0;
 const AVERAGED_BYTES: f64 = 4.0 * 1_048_576.0;
 /// A request takes at most this multiple of its own congestion, so that slow partitions do not limit much faster ones.
 const OWN_CONGESTION_FACTOR: f64 = 8.0;
+/// A limited connection may catch up on this much unused time, because timers are coarser than small requests.
+const PACE_SLACK: Duration = Duration::from_millis(100);
+/// A limited connection is never further ahead than this.
+const PACE_DEBT_MAX: Duration = Duration::from_secs(3);
 
 /// The average congestion of a node's latest requests, as the bits of an `f64`.
 #[derive(Debug, Default)]
@@ -67,6 +71,8 @@ pub(super) struct Window {
     is_congested: bool,
     /// A request that exceeds the window is followed by a pause until this time.
     pub(super) resume_at: Duration,
+    /// The time by which the limit on the connection's rate has paid for all requests, or zero without a limit.
+    paid_at: Duration,
 }
 
 /// A request in flight, with the state at its admission.
@@ -83,6 +89,7 @@ impl Default for Window {
             size_bytes: INITIAL_BYTES,
             is_congested: false,
             resume_at: Duration::ZERO,
+            paid_at: Duration::ZERO,
         }
     }
 }
@@ -90,6 +97,20 @@ impl Default for Window {
 impl Window {
     pub(super) fn is_full(&self) -> bool {
         self.held_bytes >= self.size_bytes
+    }
+
+    /// The earliest time for the next request, or zero.
+    pub(super) fn next_at(&self) -> Duration {
+        self.resume_at.max(self.paid_at)
+    }
+
+    /// Counts a request against the limit on the connection's rate, if there is one.
+    pub(super) fn pace(&mut self, size_bytes: usize, bytes_per_s: Option<u64>, now: Duration) {
+        self.paid_at = bytes_per_s.map_or(Duration::ZERO, |rate| {
+            let cost = Duration::from_secs_f64(size_bytes as f64 / rate as f64);
+            let from = self.paid_at.max(now.saturating_sub(PACE_SLACK));
+            (from + cost).min(now + PACE_DEBT_MAX)
+        });
     }
 
     pub(super) fn admit(&mut self, size_bytes: usize, progress: JournalProgress) -> Admitted {

@@ -87,6 +87,19 @@ struct CurrentSegment {
 }
 
 impl CurrentSegment {
+    /// Records that the segment holds the entries of `frames`, and returns their size.
+    fn note_entries(&mut self, frames: &[QueuedFrame]) -> u64 {
+        let mut size_bytes = 0;
+        for frame in frames {
+            if let FrameBody::Append { entry, .. } = &frame.body {
+                let highest = self.entries.entry(frame.group.id).or_default();
+                *highest = entry.index.max(*highest);
+                size_bytes += entry.encoded_len() as u64;
+            }
+        }
+        size_bytes
+    }
+
     fn extent(&self) -> JournalExtent {
         JournalExtent {
             used_bytes: u32::try_from(self.used_bytes).unwrap_or_default(),
@@ -207,12 +220,7 @@ impl JournalWriter {
         Counters::add(&counters.journal_bytes_written, bytes.len() as u64);
         self.written = Some((current.seg_seq, current.extent()));
         current.used_bytes += bytes.len() as u64;
-        for frame in &self.taken {
-            if let FrameBody::Append { entry, .. } = &frame.body {
-                let highest = current.entries.entry(frame.group.id).or_default();
-                *highest = entry.index.max(*highest);
-            }
-        }
+        Counters::add(&counters.appended_bytes, current.note_entries(&self.taken));
         self.end.lsn += padded;
         self.end.prev_bundle_crc = crc;
         Step::Again

@@ -25,6 +25,8 @@ pub struct HealthReport {
     pub resigned: Arc<BTreeSet<(RaftGroupId, LeaderEpoch)>>,
     /// The Raft groups whose replica on this node can neither vote nor lead.
     pub withheld: Arc<BTreeSet<RaftGroupId>>,
+    /// The rate to which every node should limit each producer's connection, so that lagging replicas can catch up.
+    pub producer_bytes_per_s: Option<u64>,
 }
 
 // Lower numbers belong to `NodeFacts`.
@@ -33,6 +35,7 @@ const UNREACHABLE: u16 = 101;
 const LAGGING: u16 = 102;
 const RESIGNED: u16 = 103;
 const WITHHELD: u16 = 104;
+const PRODUCER_RATE: u16 = 105;
 
 /// The maximum number of list items in one encoded field, because a field's length must fit in 16 bits.
 const FIELD_ITEMS_MAX: usize = 4096;
@@ -63,6 +66,12 @@ impl HealthReport {
         put_list(&mut out, WITHHELD, withheld, |out, group| {
             out.put_u64(group.0)
         });
+        put_list(
+            &mut out,
+            PRODUCER_RATE,
+            &self.producer_bytes_per_s,
+            |out, rate| out.put_u64(*rate),
+        );
         Payload(out.freeze())
     }
 
@@ -99,6 +108,10 @@ impl HealthReport {
                     while let Ok(group) = value.try_get_u64() {
                         withheld.insert(RaftGroupId(group));
                     }
+                    continue;
+                }
+                PRODUCER_RATE => {
+                    report.producer_bytes_per_s = value.try_get_u64().ok();
                     continue;
                 }
                 _ => continue,
@@ -147,6 +160,7 @@ mod tests {
             lagging: Arc::new(groups().map(|group| (group, NodeId(3))).collect()),
             resigned: Arc::new(groups().map(|group| (group, LeaderEpoch(5))).collect()),
             withheld: Arc::new(groups().collect()),
+            producer_bytes_per_s: Some(3),
         }
     }
 
@@ -170,15 +184,17 @@ mod tests {
     }
 
     #[test]
-    fn resigned_and_withheld_groups_have_fixed_bytes() {
+    fn the_newer_fields_have_fixed_bytes() {
         let report = HealthReport {
             resigned: Arc::new([(RaftGroupId(9), LeaderEpoch(5))].into()),
             withheld: Arc::new([RaftGroupId(7)].into()),
+            producer_bytes_per_s: Some(258),
             ..HealthReport::default()
         };
         let resigned = [0, 103, 0, 12, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 5];
         let withheld = [0, 104, 0, 8, 0, 0, 0, 0, 0, 0, 0, 7];
+        let rate = [0, 105, 0, 8, 0, 0, 0, 0, 0, 0, 1, 2];
         let payload = report.append_to(&Payload::default());
-        assert_eq!(payload.0, [&resigned[..], &withheld].concat());
+        assert_eq!(payload.0, [&resigned[..], &withheld, &rate].concat());
     }
 }

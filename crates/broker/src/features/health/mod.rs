@@ -9,6 +9,7 @@ mod catch_up;
 mod findings;
 pub(crate) mod metrics;
 mod peer_names;
+mod producer_limit;
 mod replica_lag;
 mod slow_disk;
 mod traffic;
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 
 use self::back_pressure::{BackPressure, CommitWaits};
 use self::findings::Finding;
+use self::producer_limit::{ProducerLimit, Sample, lowest_limit};
 use self::replica_lag::LagTracker;
 use crate::core::{Core, Feature};
 use crate::features::fetch::Fetching;
@@ -102,6 +104,7 @@ async fn sample(health: Arc<Health>) {
     let core = &health.core;
     let me = core.config.node_id;
     let mut lag = LagTracker::default();
+    let mut producer_limit = ProducerLimit::default();
     let mut back_pressure = BackPressure::default();
     let mut commit_waits = CommitWaits::default();
     let mut disconnected_samples: BTreeMap<NodeId, u64> = BTreeMap::new();
@@ -123,6 +126,7 @@ async fn sample(health: Arc<Health>) {
             lagging: Arc::new(lag.sample(core)),
             resigned: Arc::new(core.resigned_leaderships()),
             withheld: Arc::new(core.withheld_replicas()),
+            producer_bytes_per_s: producer_limit.sample(Sample::of(core)),
         };
         let before = core.health.report_of(me);
         for peer in report.unreachable.difference(&before.unreachable) {
@@ -134,6 +138,7 @@ async fn sample(health: Arc<Health>) {
             core.health.store(me, report, core.env.clock.now());
             core.health.own_report_changed.notify_one();
         }
+        health.producing.load.limit_connections(lowest_limit(core));
         let (commits, work) = (&core.metrics.append_seconds, core.journal.disk_work());
         let waited_s = health.producing.metrics.throttled.get()
             + core.raft.back_pressure_s()

@@ -54,7 +54,7 @@ pub(crate) struct Producing {
     budget: ByteBudget,
     /// If the node's memory is bounded, limits the native requests that are being read or are waiting for `budget` too.
     frames: Option<FrameBudget>,
-    load: Arc<NodeLoad>,
+    pub(crate) load: Arc<NodeLoad>,
     pub(crate) metrics: Counters,
 }
 

@@ -37,6 +37,8 @@ pub(crate) enum Finding {
     },
     /// Producers have been waiting for this node's disk or replication for many seconds.
     BackPressure(NodeId),
+    /// This node has asked all nodes to limit their producers, so that lagging replicas can catch up.
+    ProducersLimited(NodeId),
     /// A budget is nearly or completely used up.
     BudgetFilling {
         /// The node, or `None` for a budget of the cluster.
@@ -182,6 +184,7 @@ impl Finding {
             | Self::LinkDown(..)
             | Self::PeerUnresolved { .. }
             | Self::BackPressure(_)
+            | Self::ProducersLimited(_)
             | Self::BudgetFilling { .. }
             | Self::QuorumInOneRack { .. }
             | Self::DuplicateAddress { .. }
@@ -228,6 +231,7 @@ impl Finding {
             Self::JournalFull { .. } => "journal_full",
             Self::ReplicasDamaged { .. } => "replicas_damaged",
             Self::RecordsLost { .. } => "records_lost",
+            Self::ProducersLimited(_) => "producers_limited",
             Self::ReplicasFailing { .. } => "replicas_failing",
             Self::DiskFilling { .. } => "disk_filling",
             Self::ClockOff { .. } => "clock_off",
@@ -251,6 +255,7 @@ impl Finding {
             | Self::ClockOff { node, .. }
             | Self::JournalFull { node, .. }
             | Self::ReplicasDamaged { node, .. }
+            | Self::ProducersLimited(node)
             | Self::ReplicasFailing { node, .. }
             | Self::RecordsLost { node, .. } => Some(*node),
             Self::WithoutController(_)

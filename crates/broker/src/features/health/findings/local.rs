@@ -50,6 +50,8 @@ pub(crate) fn check_machine(health: &Health) -> Vec<Finding> {
     findings.extend(unresolved.map(|(peer, name)| Finding::PeerUnresolved { node, peer, name }));
     let has_back_pressure = health.has_back_pressure.load(Ordering::Relaxed);
     findings.extend(has_back_pressure.then_some(Finding::BackPressure(node)));
+    let limit = core.health.report_of(node).producer_bytes_per_s;
+    findings.extend(limit.map(|_| Finding::ProducersLimited(node)));
     let is_in_memory = core.env.vfs.is_in_memory(&core.config.data_dir);
     findings.extend(is_in_memory.then_some(Finding::DataInMemory(node)));
     let difference = core.clock.difference();

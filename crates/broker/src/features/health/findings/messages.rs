@@ -6,8 +6,8 @@ mod storage;
 use floe_model::{Level, NodeId};
 
 use self::storage::{
-    data_in_memory, disk_filling, disk_full, disk_hangs, journal_full, records_lost,
-    replicas_damaged, replicas_failing, store_failed,
+    data_in_memory, disk_filling, disk_full, disk_hangs, journal_full, producers_limited,
+    records_lost, replicas_damaged, replicas_failing, store_failed,
 };
 use super::finding::{Finding, MetadataVotes, Reason, Shortage};
 use crate::core::{ClockDifference, UnresolvedName};
@@ -62,6 +62,7 @@ pub(super) fn of(finding: &Finding) -> Message {
         Finding::JournalFull { node, leads } => journal_full(*node, *leads),
         Finding::ReplicasDamaged { node, replicas } => replicas_damaged(*node, *replicas),
         Finding::RecordsLost { node, groups } => records_lost(*node, groups),
+        Finding::ProducersLimited(node) => producers_limited(*node),
         Finding::ReplicasFailing { node, groups } => replicas_failing(*node, groups),
         Finding::DiskFilling {
             node,

@@ -102,6 +102,15 @@ pub(super) fn replicas_failing(node: NodeId, groups: &Names) -> Message {
     )
 }
 
+pub(super) fn producers_limited(node: NodeId) -> Message {
+    Message::new(
+        format!(
+            "the fastest producers are slowed down, because the lagging followers of node {node} could not catch up on saturated disks"
+        ),
+        "wait until replica recovery has finished; if this is frequent, use faster disks or add nodes",
+    )
+}
+
 /// The text that tells the operator how a full disk or a full journal affects producers.
 fn refusing(leads: bool) -> &'static str {
     match leads {
