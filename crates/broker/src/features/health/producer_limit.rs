@@ -108,7 +108,9 @@ impl ProducerLimit {
         let previous = std::mem::replace(&mut self.previous, now);
         let is_period_over = now.at >= self.period_start.at + PERIOD;
         let ratio = is_period_over.then(|| now.recovery_ratio(&self.period_start));
-        let is_restarted = is_period_over || (now.is_limited && self.limit.is_none());
+        // Peers lift a limit up to a sample later, and the rate until then is not that of the disk.
+        let is_foreign_or_ending = (now.is_limited || previous.is_limited) && self.limit.is_none();
+        let is_restarted = is_period_over || is_foreign_or_ending;
         self.limit = match self.limit.take() {
             _ if now.has_recovery_limit => None,
             Some(limit) => self.continued(limit, &previous, &now, ratio),
@@ -131,7 +133,7 @@ impl ProducerLimit {
         );
         let appended_bytes_per_s = APPENDS_SHARE * now.appended_bytes_per_s(&self.period_start);
         Some(Limit {
-            connection_bytes_per_s: (appended_bytes_per_s / 3.0).max(BYTES_PER_S_MIN),
+            connection_bytes_per_s: appended_bytes_per_s.max(BYTES_PER_S_MIN),
             appended_bytes_per_s: appended_bytes_per_s.max(BYTES_PER_S_MIN),
             gain_start: *now,
             ends_at: now.at + LIMITED_FOR_MAX,
@@ -208,7 +210,7 @@ mod tests {
         for connections in [1.0, 12.0, 10_000.0] {
             let shares = shares(connections, saturated(), |_| 1.0);
             assert!((0.65..0.73).contains(&mean(&shares)), "{connections}");
-            assert!(shares.iter().all(|&share| share > 0.2), "{connections}");
+            assert!(shares.iter().all(|&share| share > 0.35), "{connections}");
             assert!(
                 shares.chunks(30).all(|part| mean(part) > 0.6),
                 "{connections}"
