@@ -335,25 +335,35 @@ fn verify(args: &DirArgs) -> Result<(), CommandError> {
                 "on a single node, keep the readable data:  floe log repair {dir} --accept-loss"
             )));
     }
-    let is_metadata_damaged = document
-        .groups
-        .iter()
-        .any(|row| row.group == RaftGroupId::METADATA.0 && row.damage.is_some());
     match document.damaged {
         0 => Ok(()),
         damaged => Err(CommandError::failed(match damaged {
             1 => "1 group is damaged".to_owned(),
             _ => format!("{damaged} groups are damaged"),
         })
-        .at(match is_metadata_damaged {
- true => format!("the metadata is among them, so in a cluster, start the node empty:  mv {0} {0}.damaged", args.dir.display()),
- false => "when the node runs, it restores damaged groups from the replicas on other nodes".to_owned(),
-})
+        .at(cluster_advice(&document.groups, &args.dir))
         .next(format!(
             "if there are no other replicas, keep the readable data:  floe log repair {} \
                      --accept-loss",
             args.dir.display()
         ))),
+    }
+}
+
+/// How a node of a cluster gets its damaged groups back.
+fn cluster_advice(groups: &[RaftGroupRow], dir: &Path) -> String {
+    let is_metadata = |row: &&RaftGroupRow| row.group == RaftGroupId::METADATA.0;
+    match groups
+        .iter()
+        .find(is_metadata)
+        .is_some_and(|row| row.damage.is_some())
+    {
+        true => format!(
+            "the metadata is among them, so in a cluster, start the node empty:  mv {0} {0}.damaged",
+            dir.display()
+        ),
+        false => "when the node runs, it restores damaged groups from the replicas on other nodes"
+            .to_owned(),
     }
 }
 
