@@ -16,6 +16,7 @@ mod group_view;
 mod groups;
 mod hanging_disk;
 mod log_checks;
+mod longer_logs;
 mod own_writes;
 mod peers;
 mod queue;

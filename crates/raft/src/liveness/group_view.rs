@@ -6,6 +6,7 @@ use std::time::Duration;
 use floe_model::{Incarnation, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaId, Term};
 use floe_rpc::LogEnd;
 
+use super::longer_logs::LongerLogs;
 use crate::Voter;
 
 /// The Raft state of a group. The replica reports it whenever it changes.
@@ -126,4 +127,5 @@ pub(crate) struct RaftGroupView {
     /// The end of the replica's log when the replica was opened. It is set only if the log existed before this process
     /// started.
     pub(crate) restarted_with: Option<LogEnd>,
+    pub(crate) longer_logs: LongerLogs,
 }

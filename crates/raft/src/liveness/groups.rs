@@ -8,6 +8,7 @@ use floe_model::{NodeId, RaftGroupId};
 use floe_rpc::LogEnd;
 
 use super::group_view::{RaftGroupFacts, RaftGroupView};
+use super::longer_logs::LongerLogs;
 use super::{Liveness, QuorumRole, move_queued, schedule_heartbeat};
 
 impl Liveness {
@@ -33,6 +34,7 @@ impl Liveness {
                 superseded: false,
                 fresh: true,
                 restarted_with,
+                longer_logs: LongerLogs::default(),
             },
         );
     }
@@ -90,6 +92,9 @@ impl Liveness {
             view.stuck = false;
             view.superseded = false;
             view.leader_incarnation = leader.and_then(|node| self.detector.incarnation(node));
+            if leader.is_some() {
+                view.longer_logs.note_leader();
+            }
         }
         view.fresh = false;
         let leads = view.facts.leads;

@@ -586,6 +586,37 @@ fn a_restarted_replica_votes_once_every_reachable_peer_has_checked_its_log() {
 }
 
 #[test]
+fn a_restarted_replica_waits_for_a_longer_log_only_while_that_one_can_win() {
+    use floe_rpc::{LogCondition, LogReport};
+    let end = |index| {
+        let (term, index) = (Term(1), floe_model::LogIndex(index));
+        Some(floe_model::LogId { term, index })
+    };
+    let told = |replica, condition| {
+        let mut liveness = liveness();
+        liveness.open(GROUP, Some(log_end(GROUP)));
+        liveness.update(GROUP, facts(None, 1), ms(0));
+        let end = LogEnd {
+            replica: ReplicaId(replica),
+            last_log_id: end(9),
+            ..log_end(GROUP)
+        };
+        liveness.note_peer_log(THIRD, &LogReport { end, condition });
+        liveness
+    };
+    let mut waiting = told(3, LogCondition::Unopened);
+    assert!(waiting.may_elect(GROUP, end(9), ms(0)));
+    let answers = [5000, 14_999, 15_000].map(|at| waiting.may_elect(GROUP, end(8), ms(at)));
+    assert_eq!(answers, [false, false, true]);
+    waiting.update(GROUP, facts(Some(THIRD), 2), ms(15_000));
+    assert!(!waiting.may_elect(GROUP, end(8), ms(60_000)));
+    waiting.refused(THIRD, ms(60_000));
+    assert!(waiting.may_elect(GROUP, end(8), ms(60_000)));
+    assert!(told(3, LogCondition::Incomplete).may_elect(GROUP, end(8), ms(0)));
+    assert!(told(4, LogCondition::Intact).may_elect(GROUP, end(8), ms(0)));
+}
+
+#[test]
 fn a_candidate_that_has_not_checked_a_restarted_log_gets_no_vote_of_it() {
     let mut liveness = liveness();
     liveness.open(GROUP, Some(log_end(GROUP)));

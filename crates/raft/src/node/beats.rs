@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use super::core::NodeCore;
+use super::rejoin::reports_of;
 use crate::RoleState;
 use crate::liveness::PeerKnowledge;
 use crate::replica::Replica;
@@ -193,7 +194,7 @@ async fn beat(
 }
 
 /// Asks `node` to check that the local logs from before this process started still contain everything that this node
-/// had acknowledged to `node`.
+/// had acknowledged to `node`, and learns where the logs of `node` end.
 async fn check_logs(core: &NodeCore, node: NodeId, link: &PeerLink) {
     let open = core.liveness.lock().logs_to_check(node, CHECK_MAX);
     if open.is_empty() {
@@ -203,7 +204,10 @@ async fn check_logs(core: &NodeCore, node: NodeId, link: &PeerLink) {
     let call = link.control(CHECK_TIMEOUT, |api, ctx| async move {
         api.last_log_ids(ctx, request).await
     });
-    let Ok(reply) = call.await else { return };
+    let reports = reports_of(core, node, open.iter().map(|end| end.group).collect());
+    let (Ok(reply), Some(reports)) = futures::join!(call, reports) else {
+        return;
+    };
     let answered = core.liveness.lock().still_unchecked(node, &open);
     let is_lost = |group| reply.damaged.contains(group) && answered.contains(group);
     if core.config.checks_start && is_lost(&RaftGroupId::METADATA) {
@@ -222,6 +226,11 @@ async fn check_logs(core: &NodeCore, node: NodeId, link: &PeerLink) {
             replica.signals.mark_damaged();
         }
     }
-    core.liveness.lock().checked(node, answered.into_iter());
+    let mut liveness = core.liveness.lock();
+    for report in reports.iter().flatten() {
+        liveness.note_peer_log(node, report);
+    }
+    liveness.checked(node, answered.into_iter());
+    drop(liveness);
     core.queue_wake.notify_one();
 }

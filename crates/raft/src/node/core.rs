@@ -12,7 +12,7 @@ use std::time::Duration;
 use floe_env::Env;
 use floe_journal::repair::RepairMarks;
 use floe_journal::{Journal, LogKind, StoreStatus};
-use floe_model::{NodeId, RaftGroupId};
+use floe_model::{LogId, NodeId, RaftGroupId};
 use floe_rpc::Route;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -150,9 +150,17 @@ impl NodeCore {
         self.openraft_configs[&(kind, timers)].clone()
     }
 
-    pub(crate) fn may_ask_for_vote(&self, group: RaftGroupId, node: NodeId) -> bool {
-        let liveness = self.liveness.lock();
-        liveness.may_vote(group) && !liveness.must_check_start(node)
+    /// Whether the local replica, whose log ends at `end`, may ask `node` for its vote.
+    pub(crate) fn may_ask_for_vote(
+        &self,
+        group: RaftGroupId,
+        end: Option<LogId>,
+        node: NodeId,
+    ) -> bool {
+        let mut liveness = self.liveness.lock();
+        liveness.may_vote(group)
+            && !liveness.must_check_start(node)
+            && liveness.may_elect(group, end, self.now())
     }
 
     // -- replicas

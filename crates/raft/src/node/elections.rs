@@ -145,8 +145,10 @@ async fn candidates(core: &NodeCore, mut groups: Vec<RaftGroupId>) -> Vec<RaftGr
     }
     groups.retain(|group| {
         let agreed = agreeing.remove(group).unwrap_or_default();
-        let mut liveness = core.liveness.lock();
-        liveness.decide_candidacy(*group, &agreed, shorter.contains(group), core.now())
+        let end = core.replica(*group).and_then(|it| it.log.last_log_id());
+        let (mut liveness, now) = (core.liveness.lock(), core.now());
+        liveness.decide_candidacy(*group, &agreed, shorter.contains(group), now)
+            && liveness.may_elect(*group, end, now)
     });
     groups
 }

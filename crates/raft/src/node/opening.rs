@@ -175,9 +175,10 @@ impl NodeCore {
         let acknowledged = Arc::new(Acknowledgements::default());
         let (core, own_signals, own_log) = (Arc::downgrade(self), signals.clone(), log.clone());
         let may_request_votes = move |node| {
+            let end = own_log.last_log_id();
             core.upgrade()
-                .filter(|_| own_signals.restraint.may_elect(own_log.last_log_id()))
-                .is_some_and(|core| core.may_ask_for_vote(group, node))
+                .filter(|_| own_signals.restraint.may_elect(end))
+                .is_some_and(|core| core.may_ask_for_vote(group, end, node))
         };
         let core = Arc::downgrade(self);
         let quorum_role_of = move |node| match core.upgrade() {

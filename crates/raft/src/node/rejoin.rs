@@ -84,7 +84,7 @@ enum Verdict {
 /// The answers about one group. A node that has answered `None` has no log of it, or is too old to say.
 type Answers = BTreeMap<NodeId, Option<LogReport>>;
 
-/// Describes the local log of a group to a repaired peer.
+/// Describes the local log of a group to a repaired or restarted peer.
 pub(crate) fn report(core: &NodeCore, group: RaftGroupId) -> Option<LogReport> {
     let log = core.journal.group(group)?;
     let condition = match core.replica(group) {
@@ -150,20 +150,27 @@ pub(crate) async fn rejoin_all(core: Arc<NodeCore>) {
     }
 }
 
+/// Asks `node` to describe its logs of `groups`. Returns `None` if it does not answer.
+pub(super) async fn reports_of(
+    core: &NodeCore,
+    node: NodeId,
+    groups: Vec<RaftGroupId>,
+) -> Option<Vec<Option<LogReport>>> {
+    if core.links.process_at(node)?.levels.newest < Level::SAFETY {
+        return Some(vec![None; groups.len()]);
+    }
+    let link = core.links.get(node)?;
+    let call = link.control(CALL_TIMEOUT, |api, ctx| async move {
+        api.report_logs(ctx, groups).await
+    });
+    call.await.ok()
+}
+
 /// Asks all peers, because a repaired log may have lost a change of the membership.
 async fn ask(core: &NodeCore, groups: Vec<RaftGroupId>) -> Vec<Answers> {
     let of_peer = |node: NodeId| {
         let groups = groups.clone();
-        async move {
-            if core.links.process_at(node)?.levels.newest < Level::SAFETY {
-                return Some((node, vec![None; groups.len()]));
-            }
-            let link = core.links.get(node)?;
-            let call = link.control(CALL_TIMEOUT, |api, ctx| async move {
-                api.report_logs(ctx, groups).await
-            });
-            Some((node, call.await.ok()?))
-        }
+        async move { Some((node, reports_of(core, node, groups).await?)) }
     };
     let mut answers = vec![Answers::new(); groups.len()];
     for (node, reports) in join_all(core.links.addresses().into_keys().map(of_peer))

@@ -86,6 +86,14 @@ impl PeerService {
         };
         let last_log_id = request.last_log_id.map(to_raft);
         let (now, group) = (self.core.now(), request.route.group);
+        if !self
+            .core
+            .liveness
+            .lock()
+            .may_elect(group, request.last_log_id, now)
+        {
+            return VoteReply::MayNotVote;
+        }
         // In a transfer, this vote would arrive too late to count, and thousands of them would fill the connection.
         if request.leadership_transfer && self.core.liveness.lock().may_abstain(group) {
             return VoteReply::MayNotVote;
@@ -140,7 +148,10 @@ impl PeerService {
             self.core.queue_wake.notify_one();
             return LeaderlessVerdict::LongerLog;
         }
-        LeaderlessVerdict::Agreed
+        match liveness.may_elect(group, request.last_log_id, now) {
+            true => LeaderlessVerdict::Agreed,
+            false => LeaderlessVerdict::MayNotVote,
+        }
     }
 
     /// Whether a restarted replica has lost a vote or entries that it acknowledged to this node.

@@ -247,6 +247,58 @@ async fn a_disk_from_before_its_group_had_a_leader_is_found_damaged() {
     is_found_damaged(&cluster, follower).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_log_end_and_a_lagging_replica_do_not_outvote_the_longest_log() {
+    let groups = [
+        (GROUP, LogKind::Data),
+        (RaftGroupId::METADATA, LogKind::State),
+    ];
+    let [forgetful, lagging, intact] = [1, 2, 3].map(NodeId);
+    let config = |node| RaftConfig {
+        suspect_after: Duration::from_secs(1),
+        fence_after: Duration::from_millis(1200),
+        ..RaftConfig::new(node)
+    };
+    let mut cluster = TestCluster::start_with(3, config).await;
+    for (group, kind) in groups {
+        cluster.open(group, kind).await;
+        cluster.propose(group, "before").await;
+    }
+    cluster.stop(lagging).await;
+    cluster.stop(forgetful).await;
+    let old = cluster.copy_disk(forgetful);
+    cluster.start_node(forgetful).await;
+    cluster.connect();
+    for (group, kind) in groups {
+        cluster.open_on(forgetful, group, kind).await;
+        cluster.propose(group, "acknowledged").await;
+    }
+    cluster.stop(forgetful).await;
+    cluster.stop(intact).await;
+    cluster.put_disk(forgetful, &old);
+    for node in [forgetful, lagging, intact] {
+        cluster.start_node(node).await;
+    }
+    cluster.connect();
+    for (group, kind) in groups {
+        cluster.open_on(forgetful, group, kind).await;
+        cluster.open_on(lagging, group, kind).await;
+    }
+    // The intact node opens its replicas only after the others would have held an election.
+    let is_led = || groups.iter().find_map(|(group, _)| cluster.serving(*group));
+    let led = tokio::time::timeout(Duration::from_secs(4), until("a leader", is_led)).await;
+    assert!(led.is_err(), "{led:?}");
+    let mut machines = Vec::new();
+    for (group, kind) in groups {
+        machines.push((group, cluster.open_on(intact, group, kind).await));
+    }
+    for (group, machine) in machines {
+        cluster.propose(group, "after").await;
+        until("all entries", || machine.has("after").then_some(())).await;
+        assert!(machine.has("acknowledged"), "{group}");
+    }
+}
+
 /// This happens when the leader joined the cluster while the follower was down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_does_not_know_its_leader_yet_is_not_taken_for_damaged() {
