@@ -87,14 +87,21 @@ struct CurrentSegment {
 }
 
 impl CurrentSegment {
-    /// Records that the segment holds the entries of `frames`, and returns their size.
+    /// Records that the segment holds the entries of `frames`, and returns the size of the new ones.
     fn note_entries(&mut self, frames: &[QueuedFrame]) -> u64 {
         let mut size_bytes = 0;
         for frame in frames {
-            if let FrameBody::Append { entry, .. } = &frame.body {
+            if let FrameBody::Append {
+                entry, reappend, ..
+            } = &frame.body
+            {
                 let highest = self.entries.entry(frame.group.id).or_default();
                 *highest = entry.index.max(*highest);
-                size_bytes += entry.encoded_len() as u64;
+                size_bytes += if *reappend {
+                    0
+                } else {
+                    entry.encoded_len() as u64
+                };
             }
         }
         size_bytes
