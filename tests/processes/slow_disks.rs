@@ -35,3 +35,37 @@ async fn consume_waits_for_a_leader_whose_replicas_have_slow_disks() {
     assert!(load.await.unwrap_err().is_cancelled());
     assert_eq!(stdout(&output), "first\n", "{output:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_disk_hangs_answers_doctor_and_obeys_sigterm() {
+    let cluster = Cluster::up_breakable(3);
+    let client = with_topics(&cluster).await;
+    let servers = cluster.servers();
+    let hung = servers.split(',').next().unwrap();
+    let hang = ChaosRequest::Inject {
+        fault: ChaosFault::DiskSlow { delay_ms: 300_000 },
+        length_ms: 300_000,
+    };
+    client.admin().chaos(hung, hang).await.unwrap();
+    let producer = client.producer(TOPICS[0]).build().await.unwrap();
+    producer.send(Record::new("first")).await.unwrap();
+    // Until the node refuses metadata requests, doctor examines the whole cluster.
+    let about_itself = || {
+        let doctor = cluster.floe(&["doctor", "--server", hung]);
+        let said = String::from_utf8_lossy(&doctor.stderr);
+        said.contains("another node").then_some(doctor)
+    };
+    let doctor = floe_testkit::until("a diagnosis of the node", about_itself).await;
+    assert_eq!(doctor.status.code(), Some(1), "{doctor:?}");
+    assert!(
+        stdout(&doctor).contains("node 1's disk has stopped"),
+        "{doctor:?}"
+    );
+
+    cluster.stop(1);
+    let log = std::fs::read_to_string(cluster.home(1).join("log")).unwrap();
+    assert!(
+        log.contains("did not stop cleanly: the disk has stopped"),
+        "{log}"
+    );
+}

@@ -208,6 +208,9 @@ pub enum ShutdownError {
         /// The limit.
         deadline_ms: u64,
     },
+    /// The storage was left open, as in a crash.
+    #[error("the disk has stopped completing writes")]
+    DiskHangs,
     /// The storage could not be closed. Acknowledged data is still on disk.
     #[error(transparent)]
     Store(#[from] StoreError),

@@ -207,7 +207,7 @@ impl Node {
             let raft = core.raft.clone();
             let mut closing = raft.shutdown();
             let closed = tokio::time::timeout(patience, &mut closing).await;
-            core.journal.clone().shutdown().await?;
+            close_storage(core, deadline / 3).await?;
             if closed.is_err() {
                 drop(tokio::time::timeout(patience, closing).await);
             }
@@ -220,6 +220,24 @@ impl Node {
             let stopped = drained.and(closed);
             stopped.map_err(|_| ShutdownError::Deadline { deadline_ms })
         })
+    }
+}
+
+/// Closes the storage. After `patience`, this continues only while the disk completes its operations.
+async fn close_storage(core: &Core, patience: Duration) -> Result<(), ShutdownError> {
+    let mut closing = std::pin::pin!(core.journal.clone().shutdown());
+    let mut wait = patience.max(CLOSE_LIMIT_MIN);
+    loop {
+        if let Ok(closed) = tokio::time::timeout(wait, &mut closing).await {
+            return Ok(closed?);
+        }
+        let work = core.journal.disk_work();
+        if work.journal.running_for.max(work.background.running_for)
+            >= core.config.raft.disk_hangs_after
+        {
+            return Err(ShutdownError::DiskHangs);
+        }
+        wait = CLOSE_LIMIT_MIN;
     }
 }
 

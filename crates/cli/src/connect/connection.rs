@@ -53,13 +53,13 @@ pub(crate) struct Unconnected {
 }
 
 impl Unconnected {
-    /// Diagnoses the nodes at the addresses in `server`. Returns a diagnosis only if the nodes cannot form a cluster
-    /// yet because they are waiting for a seed node (one of the initial members).
-    pub(crate) async fn diagnose_unformed(&self) -> Option<Diagnosis> {
+    /// Diagnoses the nodes at the addresses in `server`. Returns a diagnosis only if it explains why they
+    /// serve no metadata.
+    pub(crate) async fn diagnose_without_metadata(&self) -> Option<Diagnosis> {
         let server = &self.server;
         let admin = self.client.clone().connect_lazily(server).ok()?.admin();
         let addrs: Vec<&str> = server.split(',').map(str::trim).collect();
-        Diagnosis::ask_unformed(&admin, &addrs, &here(server)).await
+        Diagnosis::ask_without_metadata(&admin, &addrs, &here(server)).await
     }
 
     /// Checks periodically whether the nodes are waiting for a seed node (one of the cluster's initial members). If
@@ -72,7 +72,10 @@ impl Unconnected {
     ) -> Infallible {
         loop {
             tokio::time::sleep(pause).await;
-            let findings = self.diagnose_unformed().await.map(|found| found.findings);
+            let findings = self
+                .diagnose_without_metadata()
+                .await
+                .map(|found| found.findings);
             let mut findings = findings.into_iter().flatten();
             let found = findings
                 .find(|row| matches!(&*row.finding, "waiting_for_seed" | "waiting_for_init"));

@@ -51,6 +51,13 @@ pub(super) fn describe(error: &Error, server: &str, other: ExitStatus) -> Comman
         );
         return shown.at(format!("asked {server}")).next(next);
     }
+    if error.code() == Some(ErrorCode::StorageFailed) {
+        let next = format!(
+            "pass more nodes with --server, and check this one:  floe doctor{}",
+            here(server)
+        );
+        return shown.at(format!("asked {server}")).next(next);
+    }
     if let Some(next) = error
         .access()
         .and_then(|fault| access_advice(fault, error, server))

@@ -208,13 +208,28 @@ impl Diagnosis {
         }
     }
 
-    /// Diagnoses the nodes at `addrs`, which may not belong to a cluster yet. Returns a diagnosis only if one of the
-    /// nodes is waiting for a seed node.
-    pub async fn ask_unformed(admin: &Admin, addrs: &[&str], here: &str) -> Option<Self> {
+    /// Diagnoses the nodes at `addrs` without their cluster's metadata. Returns a diagnosis only if it explains why they
+    /// serve none: one of them is waiting for a seed node, or the disks of all of them hang.
+    pub async fn ask_without_metadata(admin: &Admin, addrs: &[&str], here: &str) -> Option<Self> {
         let admin = admin.clone().timeout(NODE_TIMEOUT);
         let asked = addrs.iter().map(|addr| admin.findings(addr));
         let told = futures::future::join_all(asked).await;
-        let diagnosis = Self::of(told.into_iter().flatten().collect(), Vec::new(), here);
+        let mut told: Vec<_> = told.into_iter().flatten().collect();
+        let hangs = |finding: &FindingReport| finding.name == "disk_hangs";
+        if told
+            .iter()
+            .filter(|one| one.findings.iter().any(hangs))
+            .count()
+            == addrs.len()
+        {
+            for one in &mut told {
+                // What such a node knows about the others is outdated.
+                one.findings.retain(hangs);
+                one.hears_controller = true;
+            }
+            return Some(Self::of(told, Vec::new(), here));
+        }
+        let diagnosis = Self::of(told, Vec::new(), here);
         diagnosis
             .has(&["waiting_for_seed", "waiting_for_init"])
             .then_some(diagnosis)
@@ -287,7 +302,8 @@ impl Diagnosis {
     }
 
     /// Whether the diagnosis contains a problem whose name is in `names`.
-    pub(crate) fn has(&self, names: &[&str]) -> bool {
+    #[must_use]
+    pub fn has(&self, names: &[&str]) -> bool {
         let mut rows = self.findings.iter();
         rows.any(|row| names.contains(&row.finding.as_str()))
     }

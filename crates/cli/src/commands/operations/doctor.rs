@@ -14,9 +14,8 @@ use crate::ui::output::Stdout;
 use crate::ui::program::typeable;
 use crate::ui::stderr::say;
 
-/// How long `floe doctor` tries to connect to a cluster before it asks the nodes whether they are still waiting to
-/// form a new cluster.
-const UNFORMED_AFTER: Duration = Duration::from_secs(1);
+/// How long `floe doctor` tries to connect to a cluster before it asks the nodes why they serve no metadata.
+const METADATA_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Explains why the other nodes refuse a command that runs with `--local`.
 pub(super) const LOCAL_ADVICE: &str = "only its own node accepts --local; to check all nodes, omit it, and pass --user if the cluster is closed";
@@ -47,7 +46,7 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
     let unconnected = Connection::prepare(&args.connect)?;
     let (diagnosis, clients) = tokio::select! {
         diagnosis = Box::pin(diagnose(&args, unconnected.clone())) => diagnosis?,
-        Some(diagnosis) = Box::pin(diagnose_unformed(unconnected)) => (diagnosis, ClientAdvice::default()),
+        Some(diagnosis) = Box::pin(diagnose_without_metadata(unconnected)) => (diagnosis, ClientAdvice::default()),
     };
     let mut out = Stdout::new();
     match args.output.output {
@@ -101,9 +100,13 @@ async fn diagnose(
     Ok((diagnosis, clients))
 }
 
-/// After a delay, diagnoses the nodes given on the command line. Returns a diagnosis only if the nodes cannot form a
-/// cluster yet because they are waiting for a seed node (one of the initial members).
-async fn diagnose_unformed(unconnected: Unconnected) -> Option<Diagnosis> {
-    tokio::time::sleep(UNFORMED_AFTER).await;
-    unconnected.diagnose_unformed().await
+/// After a delay, diagnoses the nodes given on the command line. Returns a diagnosis only if it explains why they serve no
+/// metadata.
+async fn diagnose_without_metadata(unconnected: Unconnected) -> Option<Diagnosis> {
+    tokio::time::sleep(METADATA_PATIENCE).await;
+    let diagnosis = unconnected.diagnose_without_metadata().await?;
+    if diagnosis.has(&["disk_hangs"]) {
+        say("to check the rest of the cluster, pass the address of another node with --server");
+    }
+    Some(diagnosis)
 }
