@@ -103,6 +103,15 @@ impl Spawn {
         }
     }
 
+    /// How many threads can run at the same time. In the simulator, that is one.
+    #[must_use]
+    pub fn cores(&self) -> usize {
+        match self.mode {
+            Mode::Real => std::thread::available_parallelism().map_or(1, usize::from),
+            Mode::Sim { .. } => 1,
+        }
+    }
+
     /// Runs blocking work on at most `threads` threads of its own, which start on demand and end when they are idle.
     /// Has no effect in the simulator.
     #[must_use]

@@ -15,8 +15,10 @@ use crate::io_failure::IoFailure;
 use crate::log::tail_budget::WRITE_CHUNK_BYTES_MAX;
 use crate::shared::Node;
 
-/// The most threads that write in one step, including the worker.
-const COPY_THREADS_MAX: usize = 8;
+/// A step uses up to one thread per core, including the worker, within these bounds. With fewer cores, the threads still
+/// overlap their waits for the disk.
+const COPY_THREADS_MIN: usize = 8;
+const COPY_THREADS_MAX: usize = 16;
 /// The threads together keep the disk's queue this long. A journal write can take several operations in sequence, and
 /// each of them waits for that queue.
 const QUEUE_TIME: Duration = Duration::from_millis(100);
@@ -35,6 +37,7 @@ struct Share {
 /// The threads and their buffers.
 pub(super) struct SegmentWriters {
     pool: Spawn,
+    threads_max: usize,
     shares: Vec<Share>,
     /// The bytes that the last large step wrote per `QUEUE_TIME`.
     queue_bytes: u64,
@@ -42,10 +45,12 @@ pub(super) struct SegmentWriters {
 
 impl SegmentWriters {
     pub(super) fn new(spawn: &Spawn) -> Self {
+        let threads_max = spawn.cores().clamp(COPY_THREADS_MIN, COPY_THREADS_MAX);
         Self {
             pool: spawn
                 .clone()
-                .with_blocking_threads("floe-copy", COPY_THREADS_MAX - 1),
+                .with_blocking_threads("floe-copy", threads_max - 1),
+            threads_max,
             shares: Vec::new(),
             queue_bytes: u64::MAX,
         }
@@ -79,7 +84,7 @@ impl SegmentWriters {
     }
 
     fn threads_for(&self, groups: &[DirtyRaftGroup]) -> usize {
-        let count = groups.len().min(COPY_THREADS_MAX);
+        let count = groups.len().min(self.threads_max);
         let chunks = groups[..count].iter().map(|it| next_chunk_bytes(&it.group));
         match count {
             0 | 1 => count,
@@ -119,7 +124,7 @@ mod tests {
         let mut writers = SegmentWriters::new(&Spawn::real());
         let mut threads_after = |took_ms, chunk_bytes| {
             writers.note_step(8 << 20, Duration::from_millis(took_ms));
-            writers.fitting([chunk_bytes; COPY_THREADS_MAX].into_iter())
+            writers.fitting([chunk_bytes; COPY_THREADS_MIN].into_iter())
         };
         assert_eq!(threads_after(800, 1 << 20), 1);
         assert_eq!(threads_after(800, 16 << 20), 1);

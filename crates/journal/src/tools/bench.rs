@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{Env, OpenMode};
-use floe_model::{LogId, LogIndex, NodeId, Offset, RaftGroupId, Term};
+use floe_model::{Level, LogId, LogIndex, NodeId, Offset, RaftGroupId, Term};
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
 use futures::future::BoxFuture;
 use hdrhistogram::Histogram;
@@ -145,6 +145,8 @@ pub fn run_bench(config: BenchConfig, env: &Env) -> BoxFuture<'_, Result<BenchRe
         let batch_bytes = config.batch_bytes;
         let batch = batch_of(batch_bytes).ok_or(BenchError::BatchBytes { batch_bytes })?;
         let journal = Journal::open(config.journal.clone(), NodeId(1), env).await?;
+        // A new directory starts at the first level, at which every byte is written twice.
+        journal.seal(Level::NEWEST).await?;
         let mut groups = Vec::new();
         for nth in 0..u64::from(config.groups.max(1)) {
             let id = RaftGroupId(RaftGroupId::PARTITIONS_FIRST.0 + nth);
