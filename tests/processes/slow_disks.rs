@@ -5,6 +5,7 @@ use std::time::Duration;
 use floe_client::{ChaosFault, ChaosRequest, Record};
 
 use crate::cluster::Cluster;
+use crate::ledger::connect;
 use crate::process::stdout;
 use crate::transactions::{TOPICS, with_topics};
 
@@ -68,4 +69,40 @@ async fn a_node_whose_disk_hangs_answers_doctor_and_obeys_sigterm() {
         log.contains("did not stop cleanly: the disk has stopped"),
         "{log}"
     );
+}
+
+/// A debug build panics if a task reads a file itself, as it must not while a busy disk takes seconds for that.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_task_waits_for_the_disk_when_a_log_is_trimmed_or_opened() {
+    let cluster = Cluster::up(1);
+    let client = connect(&cluster.servers()).await;
+    let request = client.admin().create_topic("orders").partitions(1);
+    request
+        .config("segment.bytes", "1048576")
+        .send()
+        .await
+        .unwrap();
+    let producer = client.producer("orders").build().await.unwrap();
+    for _ in 0..10 {
+        producer
+            .send(Record::new(vec![b'x'; 500_000]))
+            .await
+            .unwrap();
+    }
+    let restart = || {
+        cluster.stop(1);
+        cluster.start(1);
+    };
+    restart();
+    let trimmed = cluster.floe(&["topic", "trim", "orders", "--before", "end"]);
+    assert!(trimmed.status.success(), "{trimmed:?}");
+    let first = cluster
+        .data_dir(1)
+        .join(format!("p/{:016x}/{:020}.log", 1000, 0));
+    floe_testkit::eventually("the removal of a segment", async || !first.exists()).await;
+    assert!(first.parent().unwrap().exists());
+    restart();
+    producer.send(Record::new("last")).await.unwrap();
+    let log = std::fs::read_to_string(cluster.home(1).join("log")).unwrap();
+    assert!(!log.contains("panicked"), "{log}");
 }

@@ -26,6 +26,7 @@ mod rng;
 mod sim;
 mod socket_budget;
 mod spawn;
+mod task_guard;
 mod tls;
 mod unauthenticated;
 mod vfs;

@@ -14,6 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
 use crate::net::BoxFuture;
+use crate::task_guard::guarded;
 use crate::{Gate, IoMachine, IoWake, Rng, SimVfs, Step};
 
 /// Lets the tasks that are ready now run first. Under load, a task that calls this before a disk write or a message
@@ -162,13 +163,14 @@ impl Spawn {
         F::Output: Send + 'static,
     {
         match &self.mode {
-            Mode::Real => tokio::spawn(future),
-            Mode::Sim { .. } => self.task(future),
+            Mode::Real if !cfg!(debug_assertions) => tokio::spawn(future),
+            Mode::Real | Mode::Sim { .. } => self.task(future),
         }
     }
 
     fn boxed_task<T: Send + 'static>(&self, future: BoxFuture<'static, T>) -> JoinHandle<T> {
         let future: BoxFuture<'static, T> = match &self.mode {
+            Mode::Real if cfg!(debug_assertions) => guarded(future),
             Mode::Real => future,
             Mode::Sim { gate, .. } => Box::pin(gate.clone().hold(future)),
         };

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use rustix::fs::{IFlags, OFlags};
 
 use crate::dir_lock::RealLock;
+use crate::task_guard::check_may_block;
 
 /// `O_DSYNC`, which makes a write return once its data is on disk. The rustix constant with that
 /// name is really `O_SYNC`, which also waits for a file system transaction to update timestamps.
@@ -210,6 +211,9 @@ pub struct RealVfs;
 
 impl Vfs for RealVfs {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn VfsFile>> {
+        if !path.starts_with("/proc") {
+            check_may_block();
+        }
         let file = options_of(mode)?.open(path)?;
         if mode.create && (mode.direct || mode.direct_sync) && file.metadata()?.len() == 0 {
             write_in_place(&file);
@@ -218,10 +222,12 @@ impl Vfs for RealVfs {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        check_may_block();
         fs::create_dir_all(path)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        check_may_block();
         let mut entries = Vec::new();
         for entry in fs::read_dir(path)? {
             let entry = entry?;
@@ -246,18 +252,22 @@ impl Vfs for RealVfs {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        check_may_block();
         fs::rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        check_may_block();
         fs::remove_file(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        check_may_block();
         fs::remove_dir_all(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        check_may_block();
         File::open(path)?.sync_all()
     }
 
@@ -345,6 +355,7 @@ impl VfsFile for RealFile {
     }
 
     fn read_vec(&self, len_bytes: usize, offset: u64) -> io::Result<Vec<u8>> {
+        check_may_block();
         let mut buffer = Vec::with_capacity(len_bytes);
         while buffer.len() < len_bytes {
             let at = offset + buffer.len() as u64;
@@ -359,10 +370,12 @@ impl VfsFile for RealFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        check_may_block();
         self.0.write_all_at(bytes, offset)
     }
 
     fn write_vectored_at(&self, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
+        check_may_block();
         // Linux rejects more than `IOV_MAX` slices in one call.
         const SLICES_MAX: usize = 1024;
         IoSlice::advance_slices(&mut slices, 0);
@@ -382,10 +395,12 @@ impl VfsFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        check_may_block();
         self.0.sync_data()
     }
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
+        check_may_block();
         self.0.set_len(len_bytes)
     }
 

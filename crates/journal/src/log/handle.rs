@@ -13,7 +13,9 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::log::core::RaftGroupCore;
-use crate::{AppendError, Damage, LogKind, OnDurable, ReadError, StoreError, SyncReceipt};
+use crate::{
+    AppendError, CompactionError, Damage, LogKind, OnDurable, ReadError, StoreError, SyncReceipt,
+};
 
 /// The log of one group.
 #[derive(Clone)]
@@ -281,6 +283,28 @@ impl RaftGroupLog {
     #[must_use]
     pub fn state_at_log_start(&self) -> Option<(LogId, Bytes)> {
         self.core.state_at_log_start()
+    }
+
+    /// Runs `read`, which may call the methods that read state files, where waiting for the disk delays no other task.
+    ///
+    /// # Errors
+    /// The store is closed.
+    pub async fn reading_states<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Result<T, CompactionError> {
+        let has_no_files = {
+            let state = self.core.lock();
+            let segments = &state.segments;
+            state.wanted_start.id.is_none()
+                && segments.states.is_empty()
+                && segments.rolls.is_empty()
+        };
+        if has_no_files {
+            return Ok(read(self));
+        }
+        let log = self.clone();
+        self.core.read_blocking(move |_, _| Ok(read(&log))).await
     }
 
     /// Durably saves the full state machine as of the applied entry `id`.

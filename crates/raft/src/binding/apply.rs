@@ -90,7 +90,12 @@ impl Applier {
         watch: Arc<dyn ApplyWatch>,
         state_bytes: u64,
     ) -> Result<Self, RestoreError> {
-        let (applied, state) = saved_state::restore(&log, machine.as_mut())?.unzip();
+        let restore = |log: &RaftGroupLog| (saved_state::restore(log, machine.as_mut()), machine);
+        let (restored, machine) = log
+            .reading_states(restore)
+            .await
+            .map_err(io::Error::other)?;
+        let (applied, state) = restored?.unzip();
         let snapshot_bytes = state.as_ref().map_or(0, |state| state.machine.len() as u64);
         if log.lacks_state() {
             return Err(io::Error::other("a state file is damaged and is being healed").into());
@@ -326,7 +331,11 @@ impl RaftStateMachine<Types> for Applier {
 /// openraft stops a replica that has no snapshot.
 async fn saved_snapshot(log: &RaftGroupLog) -> Option<(LogId, Bytes)> {
     for _ in 0..HEALING_POLLS {
-        match log.state_at_log_start() {
+        match log
+            .reading_states(RaftGroupLog::state_at_log_start)
+            .await
+            .ok()?
+        {
             None if log.lacks_state() => tokio::time::sleep(HEALING_POLL).await,
             saved => return saved,
         }
@@ -363,7 +372,9 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
             Some((id, bytes)) => match self.save(id, &bytes).await {
                 Ok(_) => (id, bytes),
                 // A newer snapshot has already been saved, so return the newer snapshot.
-                Err(StoreError::StateBehind { .. }) => self.log.latest_state().ok_or_else(none)?,
+                Err(StoreError::StateBehind { .. }) => {
+                    saved_snapshot(&self.log).await.ok_or_else(none)?
+                }
                 Err(error) => return Err(io::Error::other(error)),
             },
             None => saved_snapshot(&self.log).await.ok_or_else(none)?,

@@ -115,7 +115,13 @@ impl NodeCore {
         };
         // No state, key index or cleaner may see a gap that a peer can fill.
         let has_open_gaps = !log.gaps_settled() && self.repaired.lock().contains_key(&group);
-        if log.hold_for_damaged_snapshot() || log.awaits_healing() || has_open_gaps {
+        let is_held = log
+            .reading_states(RaftGroupLog::hold_for_damaged_snapshot)
+            .await;
+        if is_held.map_err(|_| OpenRaftGroupError::ShuttingDown)?
+            || log.awaits_healing()
+            || has_open_gaps
+        {
             return Err(OpenRaftGroupError::Healing { group });
         }
         let started = self.start_raft(spec, log.clone(), machine).await;

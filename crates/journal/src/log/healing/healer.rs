@@ -62,7 +62,10 @@ impl Journal {
     pub fn heal<'a>(&'a self, peers: &'a dyn Peers) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (node, mut retries) = (self.node(), BTreeMap::new());
-            let repaired = self.repair_marks();
+            let journal = self.clone();
+            let Ok(repaired) = node.spawn.blocking(move || journal.repair_marks()).await else {
+                return;
+            };
             // The restart, or an earlier call, may have left suspect files.
             let logs = self.groups().into_iter().filter_map(|id| self.group(id));
             for log in logs.filter(|log| !log.core().lock().suspects.files.is_empty()) {

@@ -213,7 +213,10 @@ impl RaftGroupLog {
         if self.awaits_healing() {
             return false;
         }
-        let mut next = next_index(self.latest_state().map(|(id, _)| id));
+        let Ok(latest) = self.reading_states(Self::latest_state).await else {
+            return true;
+        };
+        let mut next = next_index(latest.map(|(id, _)| id));
         let (end, mut is_readable) = (next_index(self.applied_floor()), !self.lacks_state());
         while is_readable && next < end {
             match self.read_entries(next..end, PART_BYTES).await {
