@@ -48,7 +48,7 @@ impl Node {
     /// Pauses after a slow read, if producers saturate the disk.
     pub(crate) async fn yield_to_producers(&self, read: Option<SlowRead>) {
         if let Some(SlowRead { size_bytes, during }) = read
-            && let Some(rate) = self.saturation.rounds.bytes_per_s(during.end)
+            && let Some(rate) = self.saturation.lasting.bytes_per_s(during.end)
             && let resume_at = self.cold_reads.resume_at(size_bytes, during, rate)
             && let Some(pause) = resume_at.checked_sub(self.clock.now())
         {

@@ -34,6 +34,9 @@ const SLOW_DISK_BYTES_PER_S: f64 = 2e6;
 /// The share of its time from which the writer counts as busy.
 const BUSY_SHARE: f64 = 0.5;
 
+/// The score at which a saturation counts as lasting. Four rounds in a row reach it.
+const LASTING_SCORE: u8 = 8;
+
 /// The recent load of the journal writer.
 #[derive(Default)]
 pub(crate) struct Pace {
@@ -45,6 +48,8 @@ pub(crate) struct Pace {
     /// The long-term average of the journal's throughput, including its pauses.
     sustained_bytes_per_s: f64,
     has_slow_operations: bool,
+    /// Rises by 2 with each round that saturates the disk, and falls by 1 with any other.
+    saturation_score: u8,
     /// The bytes that all earlier rounds have written through.
     written_through_bytes: u64,
     /// The size of the round's bundle, and when its write began.
@@ -96,9 +101,18 @@ impl Pace {
         self.written_through_bytes = through_bytes;
         let is_limit = self.is_busy() || self.resume_at > self.ended_at;
         if is_limit && round_bytes >= PACED_BYTES_MIN && self.round >= SATURATED_ROUND {
-            node.saturation
-                .rounds
-                .note(round_bytes, round, self.ended_at);
+            self.note_saturating_round(node, round_bytes, round);
+        } else {
+            self.saturation_score = self.saturation_score.saturating_sub(1);
+        }
+    }
+
+    fn note_saturating_round(&mut self, node: &Node, size_bytes: u64, took: Duration) {
+        let (saturation, now) = (&node.saturation, self.ended_at);
+        saturation.rounds.note(size_bytes, took, now);
+        self.saturation_score = (self.saturation_score + 2).min(LASTING_SCORE);
+        if self.saturation_score == LASTING_SCORE || saturation.lasting.bytes_per_s(now).is_some() {
+            saturation.lasting.note(size_bytes, took, now);
         }
     }
 

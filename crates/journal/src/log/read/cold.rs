@@ -142,7 +142,12 @@ impl RaftGroupCore {
             if let (Seek::Offset(_), Ok(end)) = (seek, &scanned) {
                 group.lock().cache_use.fetched_at = Some(blocking.clock.now());
                 // Reading ahead would escape the pause.
-                if !blocking.saturation.is_saturated(blocking.clock.now()) {
+                if blocking
+                    .saturation
+                    .lasting
+                    .bytes_per_s(blocking.clock.now())
+                    .is_none()
+                {
                     read_ahead(&opened, position..*end, cold.len_bytes);
                 }
             }

@@ -118,6 +118,22 @@ impl Clock for SteppingClock {
 
 #[test]
 fn a_consumer_pauses_after_a_slow_read_from_a_saturated_disk_and_a_replica_does_not() {
+    let took = read_times_after(40, SLOW_OPERATION);
+    assert!(
+        took[0] < SLOW_OPERATION && took[1] > SLOW_OPERATION,
+        "{took:?}"
+    );
+}
+
+#[test]
+fn a_single_stall_of_the_disk_pauses_no_consumer() {
+    let took = read_times_after(1, Duration::from_secs(1));
+    assert!(took[1] < SLOW_OPERATION, "{took:?}");
+}
+
+/// How long a replica's and a consumer's slow read take after `rounds` of writes that were each delayed by `stall`.
+fn read_times_after(rounds: u64, stall: Duration) -> [Duration; 2] {
+    let mut took = [Duration::ZERO; 2];
     let vfs = disk();
     life(&vfs, async |env| {
         let (journal, logs) = open(env, &vfs, 1 << 30).await;
@@ -136,8 +152,8 @@ fn a_consumer_pauses_after_a_slow_read_from_a_saturated_disk_and_a_replica_does_
         let mut stepping = env.clone();
         stepping.clock = clock.clone();
         let (journal, logs) = open(&stepping, &vfs, 1 << 30).await;
-        vfs.set_stall(SLOW_OPERATION);
-        flood(&logs[1..], 12).await;
+        vfs.set_stall(stall);
+        flood(&logs[1..], rounds).await;
         vfs.set_stall(Duration::ZERO);
         assert!(journal.is_saturated());
         clock.step_ms.store(20, Ordering::Relaxed);
@@ -148,10 +164,7 @@ fn a_consumer_pauses_after_a_slow_read_from_a_saturated_disk_and_a_replica_does_
         let replicated = env.clock.now();
         let batches = logs[0].fetch(Offset(0), 8 << 20, Offset(100));
         assert!(!batches.await.unwrap().is_empty());
-        let took = [replicated - began, env.clock.now() - replicated];
-        assert!(
-            took[0] < SLOW_OPERATION && took[1] > SLOW_OPERATION,
-            "{took:?}"
-        );
+        took = [replicated - began, env.clock.now() - replicated];
     });
+    took
 }
