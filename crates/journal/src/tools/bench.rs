@@ -171,10 +171,12 @@ pub fn run_bench(config: BenchConfig, env: &Env) -> BoxFuture<'_, Result<BenchRe
             node: journal.node().clone(),
         });
         let began = env.clock.now();
-        let refused = generate(&config, env, &groups, &batch, &tally).await?;
+        let refused = generate(&config, env, &groups, &batch, &tally).await;
         let after = journal.metrics();
         let cpu_s = cpu_seconds(env) - cpu_before_s;
+        // The caller removes the directory, so no thread may still write to it after an error.
         journal.shutdown().await?;
+        let refused = refused?;
         if tally.failed.load(Ordering::Acquire) > 0 {
             return Err(StoreError::Closed.into());
         }

@@ -75,7 +75,10 @@ pub(super) async fn run(args: JournalArgs, stop: &CancellationToken) -> Result<(
     let own_dir = || PathBuf::from(format!("floe-bench-{:08x}", env.rng.next_u64() >> 32));
     let dir = args.dir.clone().unwrap_or_else(own_dir);
     let measured = measure(&env, &dir, &args, stop).await;
-    if is_own && let Err(error) = env.vfs.remove_dir_all(&dir) {
+    if is_own
+        && let Err(error) = env.vfs.remove_dir_all(&dir)
+        && error.kind() != std::io::ErrorKind::NotFound
+    {
         say(format_args!("cannot remove {}: {error}", dir.display()));
     }
     let measured = measured?;
