@@ -3,15 +3,18 @@
 //! A disk can lose the end of its log without a trace, and no peer may remember what it had acknowledged. With a lagging
 //! replica, it would then elect a leader that lacks committed entries. The longest log of the voters has all of them.
 //!
-//! Invariant: a replica waits only for a voter that is reachable, and for at most [`WAIT_MAX`] on fast disks, because
-//! that voter may be unable to win.
+//! Invariants:
+//! - A replica waits only for a voter that is reachable, and for at most [`WAIT_MAX`] if that voter's disk is fast,
+//!   because it may be unable to win.
+//! - A replica that others may be waiting for gives each of its elections the time that its own disk needs.
 
 use std::time::Duration;
 
 use floe_model::{LogId, NodeId, RaftGroupId};
 use floe_rpc::{LogCondition, LogEnd, LogReport};
 
-use super::Liveness;
+use super::slow_disks::patience_with;
+use super::{Liveness, RaftGroupView};
 
 /// This covers a peer that is still opening thousands of replicas.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -22,11 +25,16 @@ pub(crate) struct LongerLogs {
     ends: Vec<(NodeId, LogEnd)>,
     /// When the replica first refused a shorter log since it last knew a leader.
     waiting_since: Option<Duration>,
+    /// Whether a candidate's log has been shorter than this one since the replica last knew a leader.
+    pub(super) is_awaited: bool,
+    /// When this replica last started an election since it last knew a leader.
+    pub(super) campaigned_at: Option<Duration>,
 }
 
 impl LongerLogs {
     pub(super) fn note_leader(&mut self) {
-        self.waiting_since = None;
+        (self.waiting_since, self.campaigned_at) = (None, None);
+        self.is_awaited = false;
     }
 }
 
@@ -55,18 +63,40 @@ impl Liveness {
         let Some(view) = self.groups.get(&group) else {
             return false;
         };
-        let is_better = |(node, log): &(NodeId, LogEnd)| {
+        let is_better = |(node, log): &&(NodeId, LogEnd)| {
             let mut configs = view.facts.configs.iter();
             log.last_log_id > end
                 && configs.any(|voters| voters.contains(&log.replica))
                 && self.can_check(*node)
         };
-        if !view.longer_logs.ends.iter().any(is_better) {
+        let patience = |(node, _): &(NodeId, LogEnd)| {
+            let latency = self.slow_disks.latencies.get(node).copied();
+            // A disk that hangs cannot store a vote.
+            let latency = latency.filter(|it| *it < self.config.disk_hangs_after);
+            patience_with(latency.unwrap_or_default()).max(self.patience_for(view))
+        };
+        let Some(patience) = view
+            .longer_logs
+            .ends
+            .iter()
+            .filter(is_better)
+            .map(patience)
+            .max()
+        else {
             return true;
-        }
-        let wait_max = WAIT_MAX + self.patience_for(&view.facts);
+        };
+        let wait_max = WAIT_MAX + patience;
         self.groups.get_mut(&group).is_some_and(|view| {
             now >= *view.longer_logs.waiting_since.get_or_insert(now) + wait_max
         })
+    }
+
+    /// Until when an election of a replica that others wait for must not be restarted.
+    pub(super) fn campaign_ends_at(&self, view: &RaftGroupView) -> Duration {
+        let began_at = view
+            .longer_logs
+            .campaigned_at
+            .filter(|_| view.longer_logs.is_awaited);
+        began_at.map_or(Duration::ZERO, |at| at + self.patience_for(view))
     }
 }

@@ -49,7 +49,7 @@ impl Liveness {
 
     fn leadership_doubt(&self, group: RaftGroupId, view: &RaftGroupView, now: Duration) -> Doubt {
         let epoch = view.facts.epoch;
-        let settled = view.since + self.config.claim_grace + self.patience_for(&view.facts);
+        let settled = view.since + self.config.claim_grace + self.patience_for(view);
         if view
             .facts
             .leader
@@ -166,7 +166,7 @@ impl Liveness {
         } else {
             STAGGER
         };
-        let stagger = stagger + self.patience_for(&view.facts) / 2;
+        let stagger = stagger + self.patience_for(view) / 2;
         stagger.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX))
     }
 
@@ -210,7 +210,7 @@ impl Liveness {
         let view = self.groups.get_mut(&group)?;
         view.queued = None;
         let view = self.groups.get(&group)?;
-        let pause = self.config.election_retry + self.patience_for(&view.facts);
+        let pause = self.config.election_retry + self.patience_for(view);
         let retry = now + self.rng.jitter(pause, pause);
         let (again, due) = match self.leadership_doubt(group, view, now) {
             Doubt::None => return None,
@@ -218,11 +218,14 @@ impl Liveness {
             // `update_fence` queues the group again when this leader can reach a majority.
             Doubt::Leaderless if view.facts.leads && !self.may_lead(group, view) => return None,
             Doubt::Leaderless if view.facts.leads => {
-                let patience = self.patience_for(&view.facts) / 2;
+                let patience = self.patience_for(view) / 2;
                 let retry = retry.min(now + 2 * self.config.election_retry + patience);
                 (retry, Some(DueAction::Confirm(group)))
             }
             Doubt::Until(at) => (at + self.rng.jitter(self.turn(group, view), SPREAD), None),
+            Doubt::Leaderless if now < self.campaign_ends_at(view) => {
+                (self.campaign_ends_at(view), None)
+            }
             Doubt::Leaderless if view.facts.may_campaign => (
                 retry,
                 self.may_vote(group).then_some(DueAction::Campaign(group)),
@@ -260,6 +263,9 @@ impl Liveness {
         };
         let avoids_split_vote = view.facts.leader.is_none() && !view.has_yielded;
         view.has_yielded = is_log_shorter && (!has_majority || avoids_split_vote);
+        if has_majority && !view.has_yielded {
+            view.longer_logs.campaigned_at = Some(now);
+        }
         if view.has_yielded {
             self.yield_turn(group, now);
             return false;
@@ -319,6 +325,7 @@ impl Liveness {
     /// an election, because this replica is the better candidate.
     pub(crate) fn campaign_now(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group) {
+            view.longer_logs.is_awaited = true;
             move_queued(&mut self.queue, group, view, Some(now));
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A group whose running voters have a majority of fast disks keeps the usual timeouts, except on a node whose
-//!   own disk is slow and not known to be slower than the others.
+//!   own disk is slow, and either not known to be slower than the others or needed for its longer log.
 //! - A replica on a slow disk is the last to start an election, but is never barred, because it may have the longest
 //!   log.
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 use floe_journal::WorkTime;
 use floe_model::{NodeId, RaftGroupId};
 
-use super::{Liveness, RaftGroupFacts, SPREAD, move_queued};
+use super::{Liveness, RaftGroupFacts, RaftGroupView, SPREAD, move_queued};
 
 /// An election takes three consecutive writes, and each of them may wait for another one that is in progress.
 const WRITES_AWAITED: u32 = 6;
@@ -34,6 +34,11 @@ pub struct SlowDisks {
 impl SlowDisks {
     /// From this latency on, the writes of an election take longer than the pause before the next candidate starts one.
     pub const LATENCY_MIN: Duration = Duration::from_millis(50);
+}
+
+/// How much longer an election or a commit may take if it needs a disk with this write latency.
+pub(super) fn patience_with(latency: Duration) -> Duration {
+    latency.saturating_mul(WRITES_AWAITED).min(PATIENCE_MAX)
 }
 
 impl Liveness {
@@ -100,24 +105,28 @@ impl Liveness {
 
     /// How much longer than usual a vote or a commit of `group` may take.
     pub(crate) fn disk_patience(&self, group: RaftGroupId) -> Duration {
-        self.facts(group)
-            .map_or(Duration::ZERO, |facts| self.patience_for(facts))
+        let view = self.groups.get(&group);
+        view.map_or(Duration::ZERO, |view| self.patience_for(view))
     }
 
     /// Derives the patience from the slowest disk of the fastest running majority. Reports arrive late, so that disk
-    /// is assumed to be as slow as the local one, unless the local one is known to be much slower.
-    pub(super) fn patience_for(&self, facts: &RaftGroupFacts) -> Duration {
+    /// is assumed to be as slow as the local one, unless the local one is known to be much slower and no other
+    /// replica may be waiting for its log.
+    pub(super) fn patience_for(&self, view: &RaftGroupView) -> Duration {
         let latencies = &self.slow_disks.latencies;
-        let assumed = self
-            .own_writes
-            .latency()
-            .filter(|_| !self.is_avoided(self.me));
+        let assumed = match view.longer_logs.is_awaited {
+            true => self.write_latency(),
+            false => self
+                .own_writes
+                .latency()
+                .filter(|_| !self.is_avoided(self.me)),
+        };
         if latencies.is_empty() && assumed.is_none() {
             return Duration::ZERO;
         }
-        let reported = self.majority_latency(facts);
+        let reported = self.majority_latency(&view.facts);
         let latency = reported.map_or(Duration::ZERO, |it| it.max(assumed.unwrap_or_default()));
-        latency.saturating_mul(WRITES_AWAITED).min(PATIENCE_MAX)
+        patience_with(latency)
     }
 
     /// Whether the reported latencies explain why `group` has committed nothing for `waited`. This has no upper limit,

@@ -617,6 +617,27 @@ fn a_restarted_replica_waits_for_a_longer_log_only_while_that_one_can_win() {
 }
 
 #[test]
+fn a_slow_replica_with_the_longest_log_finishes_its_election_although_peers_keep_asking() {
+    let mut liveness = liveness();
+    liveness.open(GROUP, None);
+    liveness.update(GROUP, facts(None, 1), ms(0));
+    let disks = SlowDisks {
+        latencies: [(ME, ms(500))].into(),
+        avoided: [ME].into(),
+    };
+    liveness.set_slow_disks(disks, ms(0));
+    let mut elections = Vec::new();
+    for now in (4000..9000).step_by(500).map(ms) {
+        liveness.campaign_now(GROUP, now);
+        if liveness.due(now, 10) == [DueAction::Campaign(GROUP)] {
+            assert!(liveness.decide_candidacy(GROUP, &[OTHER].into(), false, now));
+            elections.push(now);
+        }
+    }
+    assert_eq!(elections, [ms(4000), ms(7000)]);
+}
+
+#[test]
 fn a_candidate_that_has_not_checked_a_restarted_log_gets_no_vote_of_it() {
     let mut liveness = liveness();
     liveness.open(GROUP, Some(log_end(GROUP)));

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use floe_env::Env;
@@ -47,6 +47,8 @@ pub(crate) struct NodeCore {
     replicas: Mutex<BTreeMap<RaftGroupId, Arc<Replica>>>,
     /// The replicas that an offline repair has changed, and that have not caught up since.
     pub(crate) repaired: Mutex<RepairMarks>,
+    /// Whether this disk may have had, and lost, the replicas that are now being founded.
+    pub(crate) may_refound: AtomicBool,
     /// The replicas of the groups that use election timers.
     timed: Mutex<BTreeMap<RaftGroupId, Arc<Replica>>>,
     changed: Mutex<BTreeSet<RaftGroupId>>,
@@ -111,6 +113,7 @@ impl NodeCore {
             journal,
             cluster,
             replicas: Mutex::default(),
+            may_refound: AtomicBool::new(false),
             timed: Mutex::default(),
             changed: Mutex::default(),
             changed_wake: Notify::new(),

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use floe_journal::{LogKind, RaftGroupLog, StoreError};
@@ -107,6 +108,7 @@ impl NodeCore {
         machine: Box<dyn StateMachine>,
     ) -> Result<Arc<Replica>, OpenRaftGroupError> {
         let group = spec.group;
+        let existed = existed || (!spec.founders.is_empty() && self.may_refound.load(Relaxed));
         // A repaired replica is known to have lost data, and asks its peers in its own way.
         let restarted_with = if existed && !self.repaired.lock().contains_key(&group) {
             Some(end_of(&spec, &log)?)

@@ -1,5 +1,7 @@
 //! The operations with which the broker keeps a restored disk out of all Raft groups (ADR 63).
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use floe_model::NodeId;
 use floe_rpc::PeerIdentity;
 
@@ -15,6 +17,12 @@ impl RaftNode {
         }
         // The log checks have waited for the release.
         self.core.beat_early.send_replace(());
+    }
+
+    /// Says whether the groups that are opened from now on may be older than this process. A disk that has lost its last
+    /// writes would found such a group again, so its new log is checked like one that survived the restart.
+    pub fn set_catching_up(&self, is_catching_up: bool) {
+        self.core.may_refound.store(is_catching_up, Relaxed);
     }
 
     /// The nodes that are connected to this node, whether or not they are its peers.

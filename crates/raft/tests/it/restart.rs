@@ -253,6 +253,7 @@ async fn a_lost_log_end_and_a_lagging_replica_do_not_outvote_the_longest_log() {
         (GROUP, LogKind::Data),
         (RaftGroupId::METADATA, LogKind::State),
     ];
+    let forgotten = (RaftGroupId(1001), LogKind::Data);
     let [forgetful, lagging, intact] = [1, 2, 3].map(NodeId);
     let config = |node| RaftConfig {
         suspect_after: Duration::from_secs(1),
@@ -269,6 +270,8 @@ async fn a_lost_log_end_and_a_lagging_replica_do_not_outvote_the_longest_log() {
     let old = cluster.copy_disk(forgetful);
     cluster.start_node(forgetful).await;
     cluster.connect();
+    cluster.open_on(intact, forgotten.0, forgotten.1).await;
+    let groups = [groups[0], groups[1], forgotten];
     for (group, kind) in groups {
         cluster.open_on(forgetful, group, kind).await;
         cluster.propose(group, "acknowledged").await;
@@ -278,6 +281,7 @@ async fn a_lost_log_end_and_a_lagging_replica_do_not_outvote_the_longest_log() {
     cluster.put_disk(forgetful, &old);
     for node in [forgetful, lagging, intact] {
         cluster.start_node(node).await;
+        cluster.nodes[&node].raft.set_catching_up(true);
     }
     cluster.connect();
     for (group, kind) in groups {

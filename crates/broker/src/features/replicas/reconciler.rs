@@ -39,6 +39,8 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
     };
     let mut metadata = core.metadata.clone();
     let mut cursor = LayoutCursor::default();
+    core.raft
+        .set_catching_up(!core.journal.starts().is_first_start());
     loop {
         let state = core.metadata.state();
         follow_peers(&replicas);
@@ -50,6 +52,13 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
         }
         let examined_version = state.layout_version();
         let is_done = cursor.is_at(&state);
+        // Metadata with the registration of this start has every group that is older.
+        let registered = state
+            .node(core.config.node_id)
+            .map(|node| node.registration.incarnation);
+        if is_done && registered == Some(core.process.identity.incarnation) {
+            core.raft.set_catching_up(false);
+        }
         let changed = async {
             match is_done {
                 true => drop(metadata.changed().await),
