@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 
 use crate::io_failure::IoFailure;
 use crate::segment::state_file::read_whole;
+use crate::wal::end_mark;
 use crate::{Damage, NodeIdentity, OpenError};
 
 /// The data directory format version, which is the newest feature level that this build reads.
@@ -49,7 +50,7 @@ pub(crate) struct NodeMeta {
 /// Lower bounds for a journal segment. Without them, a lost end would look like a write that never finished.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct JournalExtent {
-    /// The position up to which the bundles were durable and followed by another one.
+    /// The position up to which the bundles were durable.
     pub(crate) used_bytes: u32,
     /// Whether the file had its full length from the start.
     pub(crate) is_preallocated: bool,
@@ -188,7 +189,8 @@ pub(crate) fn write_cluster_name(vfs: &dyn Vfs, dir: &Path, name: &str) -> Resul
     replace_file(vfs, dir, CLUSTER_NAME, name.as_bytes())
 }
 
-/// Reads the `node.meta` file in `dir`. Returns `None` if the file does not exist.
+/// Reads the `node.meta` file in `dir`, with the journal position from [`end_mark`] if that is newer. Returns
+/// `None` if the file does not exist.
 pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<NodeMeta>, OpenError> {
     let path = dir.join(NODE_META);
     let file = match vfs.open(&path, OpenMode::READ) {
@@ -200,7 +202,10 @@ pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<NodeMeta>, OpenEr
     let read = file.read_at(&mut bytes, 0);
     bytes.truncate(read.map_err(|error| OpenError::io(&path, error))?);
     match decode(&bytes) {
-        Ok(Some(meta)) => Ok(Some(meta)),
+        Ok(Some(mut meta)) => {
+            end_mark::merge_into(&mut meta, vfs, dir);
+            Ok(Some(meta))
+        }
         Ok(None) => Err(OpenError::Damaged {
             path,
             damage: Damage::Checksum { position: 0 },

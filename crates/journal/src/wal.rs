@@ -3,6 +3,7 @@
 pub(crate) mod aligned_buffer;
 pub(crate) mod bundle;
 pub(crate) mod bundle_encoder;
+pub(crate) mod end_mark;
 pub(crate) mod file;
 pub(crate) mod file_header;
 pub(crate) mod frame;

@@ -210,9 +210,10 @@ pub(crate) fn scan_segment(
             .map(|view| at + view.header.padded_len as usize);
         let bad = view.as_ref().map(|view| scan.bad_payloads(at, view));
         if let (Some(view), Some(next), Some(bad)) = (&view, next, &bad) {
-            // A payload with a bad checksum counts as corruption if more data follows this bundle. In the
-            // journal's very last bundle, a bad checksum indicates a torn write instead.
-            if bad.is_empty() || end.is_some() || scan.bundle_after(next).is_some() {
+            // A payload with a bad checksum counts as corruption if the bundle is known to have been durable, or if
+            // more data follows it. Otherwise, it indicates a torn write.
+            let was_durable = end.is_some() || next <= extent.used_bytes as usize;
+            if bad.is_empty() || was_durable || scan.bundle_after(next).is_some() {
                 scan.report(at, view, bad, &mut found);
                 prev_crc = Some(view.crc);
                 at = next;

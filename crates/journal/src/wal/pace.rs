@@ -141,7 +141,9 @@ impl Pace {
         if self.has_slow_operations {
             return u64::MAX;
         }
-        match self.round >= SATURATED_ROUND {
+        // After a single stall, a second series of syncs would only prolong the wait of the appends that have piled up.
+        let is_lasting = node.saturation.lasting.bytes_per_s(self.ended_at).is_some();
+        match is_lasting && self.round >= SATURATED_ROUND {
             true => node.config.write_through_bytes / SATURATED_DIVISOR,
             false => node.config.write_through_bytes,
         }

@@ -17,8 +17,8 @@ pub(crate) struct Saturation {
     pub(crate) bundles: Speed,
     /// Covers the whole rounds of a busy writer, including the entries that are written through.
     pub(crate) rounds: Speed,
-    /// Like `rounds`, once several of them have been slow. Readers yield only to this, because after a single stall, the
-    /// few bytes that had piled up would make a fast disk look very slow.
+    /// Like `rounds`, once several of them have been slow. Readers and the write-through threshold follow only this,
+    /// because after a single stall, the few bytes that had piled up would make a fast disk look very slow.
     pub(crate) lasting: Speed,
 }
 

@@ -141,6 +141,15 @@ impl JournalSpace {
         self.usage().used.saturating_sub(exempt) > self.segments_max
     }
 
+    /// Whether the writer can take a preallocated file without need: no sealed segment waits for a checkpoint, and another
+    /// preallocated file remains for a full disk.
+    pub(crate) fn has_files_to_spare(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.sealed.is_empty()
+            && inner.free.len() > 1
+            && inner.free.iter().all(|file| file.prewritten)
+    }
+
     /// Takes a free journal file for the writer. If no file is free, returns `Err` with the slot (file number)
     /// under which the writer must create a new file.
     pub(crate) fn take(&self) -> Result<FreeSegment, u32> {

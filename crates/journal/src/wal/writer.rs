@@ -27,6 +27,7 @@ use crate::node_meta::JournalExtent;
 use crate::shared::Node;
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::bundle_encoder::{BundleLocation, encode_bundle, padded_bytes};
+use crate::wal::end_mark::EndMarkFile;
 use crate::wal::file::open_for_writing;
 use crate::wal::file_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
 use crate::wal::pace::Pace;
@@ -46,6 +47,8 @@ const CLOSING_BUNDLE_AFTER: Duration = Duration::from_millis(100);
 const GROWTH_MARGIN_BYTES: u64 = 1 << 20;
 /// The size of a short journal file, not counting its first bundle.
 const SHORT_FILE_BYTES: u64 = 1 << 20;
+/// A busy writer fills a file that is not preallocated within this time, after which the file can be reused.
+const GROWING_TIME_MAX: Duration = Duration::from_secs(5);
 /// The pause before a write is retried on a full disk.
 const SPACE_RETRY: Duration = Duration::from_millis(200);
 
@@ -63,6 +66,7 @@ pub(crate) struct JournalWriter {
     node: Arc<Node>,
     current: Option<CurrentSegment>,
     end: JournalEnd,
+    end_mark: EndMarkFile,
     buffer: AlignedBuffer,
     rounds: Rounds,
     pace: Pace,
@@ -83,6 +87,7 @@ struct CurrentSegment {
     /// The segment size, or more if the first bundle almost fills it. Without room after that bundle, the next write
     /// would seal the segment, and an uncommitted entry would be copied from segment to segment forever.
     limit_bytes: u64,
+    opened_at: Duration,
     entries: BTreeMap<RaftGroupId, LogIndex>,
 }
 
@@ -123,6 +128,7 @@ impl JournalWriter {
             node,
             current: None,
             end,
+            end_mark: EndMarkFile::default(),
             buffer: AlignedBuffer::default(),
             taken: Vec::new(),
             written: None,
@@ -225,8 +231,14 @@ impl JournalWriter {
         Counters::add(&counters.bundles_written, 1);
         Counters::add(&counters.frames_written, self.taken.len() as u64);
         Counters::add(&counters.journal_bytes_written, bytes.len() as u64);
-        self.written = Some((current.seg_seq, current.extent()));
+        let before = current.extent();
         current.used_bytes += bytes.len() as u64;
+        // The loss of an empty bundle is no damage.
+        let extent = match self.taken.is_empty() {
+            true => before,
+            false => current.extent(),
+        };
+        self.written = Some((current.seg_seq, extent));
         Counters::add(&counters.appended_bytes, current.note_entries(&self.taken));
         self.end.lsn += padded;
         self.end.prev_bundle_crc = crc;
@@ -254,6 +266,7 @@ impl JournalWriter {
         let segment_bytes = self.node.config.journal_segment_bytes;
         if let Some(current) = &self.current
             && current.used_bytes.max(JOURNAL_BLOCK_BYTES as u64) + padded <= current.limit_bytes
+            && !self.should_leave(current)
         {
             if self.can_grow(current, padded) {
                 return Ok(());
@@ -284,6 +297,7 @@ impl JournalWriter {
             segment,
             used_bytes: 0,
             limit_bytes,
+            opened_at: self.node.clock.now(),
             entries: BTreeMap::new(),
         };
         if let Some(full) = self.current.replace(next) {
@@ -299,6 +313,18 @@ impl JournalWriter {
             self.node.work.want_journal_space();
         }
         Ok(())
+    }
+
+    /// Whether to leave a growing file early for a preallocated one, in which a write needs one disk operation instead of
+    /// several. Large entries bypass the journal, so a node could otherwise stay in its first file for days. On a saturated
+    /// disk, the file is filled so that it can be reused.
+    fn should_leave(&self, current: &CurrentSegment) -> bool {
+        let (node, now) = (&self.node, self.node.clock.now());
+        !current.segment.prewritten
+            && now >= current.opened_at + GROWING_TIME_MAX
+            && current.used_bytes > 0
+            && node.space.has_files_to_spare()
+            && !node.saturation.is_saturated(now)
     }
 
     /// Whether the disk has space for the next journal write, of `padded` bytes. A preallocated file needs no
@@ -382,6 +408,10 @@ impl JournalWriter {
 
 impl IoMachine for JournalWriter {
     fn step(&mut self) -> Step {
+        // This counts as a part of the write, so that peers notice if it hangs.
+        if let Some((seg_seq, extent)) = self.written.filter(|_| !self.taken.is_empty()) {
+            self.end_mark.write(&self.node, seg_seq, extent);
+        }
         self.node.counters.journal_time.stop(self.node.clock.now());
         if let Some((seg_seq, extent)) = self.written.take() {
             self.pace.end_round(&self.node);

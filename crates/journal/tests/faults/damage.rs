@@ -97,10 +97,47 @@ fn a_lost_creation_is_not_an_unknown_group() {
     });
 }
 
+/// Simulates a power failure before the operating system has written `journal.end`.
+fn lose_end_mark(vfs: &SimVfs) {
+    vfs.remove_file(Path::new("/data/journal.end")).unwrap();
+}
+
 #[test]
-fn rot_in_the_last_bundle_reads_as_torn() {
+fn rot_in_the_last_acknowledged_bundle_damages_only_its_group() {
     let vfs = disk();
     two_groups(&vfs, 2);
+    let last = block_of(1) + 4096;
+    assert!(vfs.flip_bit(Path::new("/data/journal/0000.seg"), last + 48 + 48 + 100, 3));
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        let is_damaged = |group| journal.group(group).unwrap().is_damaged().is_some();
+        assert_eq!([GROUP, RaftGroupId(1001)].map(is_damaged), [false, true]);
+    });
+}
+
+#[test]
+fn a_journal_that_lost_any_acknowledged_write_after_a_crash_is_damage() {
+    for lost_from in [block_of(0), block_of(1), block_of(1) + 4096] {
+        for is_zeroed in [false, true] {
+            let vfs = disk();
+            two_groups(&vfs, 2);
+            let file = newest_journal_file(&vfs);
+            let len_bytes = file.len_bytes().unwrap();
+            file.set_len(lost_from).unwrap();
+            if is_zeroed {
+                file.set_len(len_bytes).unwrap();
+            }
+            file.sync_data().unwrap();
+            assert_stays_damaged(&vfs, &format!("from {lost_from}, zeroed: {is_zeroed}"));
+        }
+    }
+}
+
+#[test]
+fn rot_in_a_last_bundle_that_is_not_known_to_be_durable_reads_as_torn() {
+    let vfs = disk();
+    two_groups(&vfs, 2);
+    lose_end_mark(&vfs);
     let last = block_of(1) + 4096;
     assert!(vfs.flip_bit(Path::new("/data/journal/0000.seg"), last + 48 + 48 + 100, 3));
     life(&vfs, async |env| {
@@ -128,6 +165,7 @@ fn an_idle_journal_vouches_for_its_last_bundle() {
         tokio::time::sleep(Duration::from_millis(200)).await;
     });
     vfs.crash(CrashPlan::Process);
+    lose_end_mark(&vfs);
     assert!(vfs.flip_bit(
         Path::new("/data/journal/0000.seg"),
         2 * 4096 + 48 + 48 + 90,
@@ -186,6 +224,7 @@ fn a_preallocated_journal_file_that_was_cut_after_a_crash_is_damage() {
             }
         });
         vfs.crash(CrashPlan::Process);
+        lose_end_mark(&vfs);
         newest_journal_file(&vfs).set_len(len_bytes).unwrap();
         assert_stays_damaged(&vfs, &format!("cut at {len_bytes}"));
     }
@@ -203,6 +242,7 @@ fn a_journal_that_lost_its_end_after_a_shutdown_is_damage() {
             }
             journal.shutdown().await.unwrap();
         });
+        lose_end_mark(&vfs);
         let file = newest_journal_file(&vfs);
         let len_bytes = file.len_bytes().unwrap();
         file.set_len(5 * 4096).unwrap();

@@ -8,7 +8,10 @@ use floe_journal::{Journal, JournalConfig, RaftGroupLog, repair};
 use floe_model::{Level, LogIndex, NodeId, Offset, Term};
 use floe_record::Entry;
 
-use super::{GROUP, applied, config, create, disk, id, life, replicate, replicated_entry, until};
+use super::{
+    GROUP, applied, config, config_for_large_entries, create, disk, id, life, replicate,
+    replicated_entry, until,
+};
 
 const LARGE_BYTES: usize = 5_000;
 const DIR: &str = "/data/p/00000000000003e8";
@@ -84,6 +87,31 @@ fn large_entries_are_written_once_from_feature_level_12_on() {
             let files = vfs.list(Path::new(DIR)).unwrap();
             let markers = files.iter().filter(|it| it.name.ends_with(".uncommitted"));
             assert_eq!(markers.count(), usize::from(level == Level::WRITE_ONCE));
+        });
+    }
+}
+
+#[test]
+fn only_a_lasting_saturation_lowers_the_threshold() {
+    for (slow_rounds, is_lowered) in [(1, false), (12, true)] {
+        let vfs = disk();
+        vfs.set_capacity(1 << 30);
+        life(&vfs, async |env| {
+            let config = JournalConfig {
+                write_through_bytes: 1 << 20,
+                tail_bytes: 64 << 20,
+                ..config_for_large_entries()
+            };
+            let journal = Journal::open(config, NodeId(1), env).await.unwrap();
+            journal.seal(Level::WRITE_ONCE).await.unwrap();
+            let log = create(&journal, GROUP).await;
+            for index in 0..slow_rounds + 3 {
+                let stall_ms = if index < slow_rounds { 400 } else { 0 };
+                vfs.set_stall(Duration::from_millis(stall_ms));
+                assert!(replicate(&log, index, 300 << 10).await);
+                applied(&log, index);
+            }
+            assert_eq!(journal.large_append_bytes() > 0, is_lowered);
         });
     }
 }

@@ -1,10 +1,11 @@
 //! While large journal writes saturate the disk, the other threads keep their bursts away from it.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use floe_env::{Clock, Env, SimVfs};
+use floe_env::{Clock, Env, OpenMode, SimVfs, Vfs as _};
 use floe_journal::{Journal, JournalConfig, RaftGroupLog};
 use floe_model::{LogIndex, NodeId, Offset, RaftGroupId};
 use futures::future::join_all;
@@ -95,6 +96,28 @@ fn journal_files_are_preallocated_after_the_saturation_unless_space_is_short() {
             until(|| free_files() == 2).await;
         });
     }
+}
+
+#[test]
+fn a_new_node_leaves_its_growing_journal_file_once_preallocated_ones_are_ready() {
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let (journal, logs) = open(env, &vfs, 1 << 30).await;
+        let sizes = || {
+            let files = vfs.list(Path::new("/data/journal")).unwrap().into_iter();
+            let path = |name| Path::new("/data/journal").join(name);
+            let files = files.map(|file| vfs.open(&path(file.name), OpenMode::READ).unwrap());
+            files
+                .map(|file| file.len_bytes().unwrap())
+                .collect::<Vec<_>>()
+        };
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let first_bytes = sizes()[0];
+        assert!(first_bytes < 1 << 20);
+        assert!(replicate(&logs[0], 0, 100).await);
+        until(|| journal.metrics().free_journal_segments == 2).await;
+        assert_eq!(sizes(), [first_bytes, 4 << 20, 4 << 20, 4 << 20]);
+    });
 }
 
 /// A clock that advances with each reading. Simulated reads take no time, so they would never count as slow.
