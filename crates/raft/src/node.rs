@@ -4,6 +4,7 @@ mod appending;
 mod beats;
 mod compacted;
 pub(crate) mod core;
+mod divergence;
 mod elections;
 pub(crate) mod healing;
 pub(crate) mod lost_membership;

@@ -38,6 +38,8 @@ pub(crate) struct Signals {
     pub(crate) watched: AtomicBool,
     damaged: AtomicBool,
     stopped: AtomicBool,
+    /// Whether the leader's log contradicts an entry that this replica has applied.
+    diverged: AtomicBool,
     /// Whether an append from the leader has arrived since the last call of `take_led`.
     led: AtomicBool,
     pub(crate) restraint: Restraint,
@@ -70,6 +72,16 @@ impl Signals {
     pub(crate) fn mark_damaged(&self) {
         self.damaged.store(true, Ordering::Release);
         self.wake.notify_one();
+    }
+
+    /// Stops the replica without marking it as damaged, which would let the cluster discard it.
+    pub(crate) fn mark_diverged(&self) {
+        self.diverged.store(true, Ordering::Release);
+        self.wake.notify_one();
+    }
+
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.diverged.load(Ordering::Acquire)
     }
 
     pub(crate) fn applied_count(&self) -> u64 {
@@ -140,7 +152,8 @@ impl Replica {
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
-        self.signals.stopped.load(Ordering::Acquire) || self.signals.is_damaged()
+        let signals = &self.signals;
+        signals.stopped.load(Ordering::Acquire) || signals.is_damaged() || signals.has_diverged()
     }
 
     /// Whether the replica may start an election. A repaired one may not until its log is the longest.

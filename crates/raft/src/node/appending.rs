@@ -15,6 +15,7 @@ use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::sync::oneshot;
 
 use super::core::NodeCore;
+use super::divergence;
 use crate::binding::direct_appends::{AppendHeader, DirectState};
 use crate::binding::layout::{self, LayoutError};
 use crate::binding::type_config::{LogEntry, Types, to_raft};
@@ -127,6 +128,12 @@ fn begin(
         && direct.allows(&replica.log, &header, entries)
     {
         return append_directly(&replica, &mut direct, &header, request.entries, now);
+    }
+    if replica.signals.has_diverged()
+        || divergence::is_revealed_by(&replica.log, &header, &request.entries)
+    {
+        replica.signals.mark_diverged();
+        return AppendAttempt::Answered(AppendOutcome::Stopped);
     }
     match openraft_request(&header, request.entries) {
         Ok(request) => queue(Arc::clone(&replica), &mut direct, request, left_out),

@@ -429,7 +429,13 @@ async fn watch_role(core: Arc<NodeCore>, replica: Arc<Replica>) {
             core.refresh(&replica);
             return;
         }
-        if replica.signals.is_damaged() {
+        if replica.signals.has_diverged() {
+            tracing::error!(
+                group = %replica.spec.group,
+                "the Raft replica stopped because its leader lacks committed entries; another node has lost data, and this replica may have the only copy"
+            );
+        }
+        if replica.signals.is_damaged() || replica.signals.has_diverged() {
             core.refresh(&replica);
             stop_raft(&replica).await;
             return;

@@ -303,6 +303,59 @@ async fn a_lost_log_end_and_a_lagging_replica_do_not_outvote_the_longest_log() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_with_committed_entries_that_the_leader_lacks_stops_and_keeps_them() {
+    let [restored, lagging, intact] = [1, 2, 3].map(NodeId);
+    let mut cluster = TestCluster::start(3).await;
+    cluster.open(GROUP, LogKind::Data).await;
+    cluster.propose(GROUP, "before").await;
+    cluster.stop(lagging).await;
+    cluster.stop(restored).await;
+    let old = cluster.copy_disk(restored);
+    cluster.start_node(restored).await;
+    cluster.connect();
+    cluster.open_on(restored, GROUP, LogKind::Data).await;
+    for n in 0..10 {
+        cluster.propose(GROUP, &format!("acknowledged {n}")).await;
+    }
+    let log = cluster.group(intact, GROUP).log().clone();
+    let end = until("the entries to be applied", || {
+        let (leader, _) = cluster.serving(GROUP)?;
+        let end = cluster.group(leader, GROUP).log().last_log_id();
+        log.applied_floor().filter(|applied| Some(*applied) == end)
+    })
+    .await;
+    drop(log);
+    cluster.stop(restored).await;
+    cluster.stop(intact).await;
+    cluster.put_disk(restored, &old);
+    // The other two nodes must reach a later term than the intact one, which would otherwise depose their leader.
+    loop {
+        for node in [restored, lagging] {
+            cluster.start_node(node).await;
+        }
+        cluster.connect();
+        for node in [restored, lagging] {
+            cluster.open_on(node, GROUP, LogKind::Data).await;
+        }
+        cluster.propose(GROUP, "another history").await;
+        if cluster.leader(GROUP).await.1.term() > end.term {
+            break;
+        }
+        for node in [restored, lagging] {
+            cluster.stop(node).await;
+        }
+    }
+    cluster.start_node(intact).await;
+    cluster.connect();
+    cluster.open_on(intact, GROUP, LogKind::Data).await;
+    let group = cluster.group(intact, GROUP);
+    let stopped = || (group.role().state == RoleState::Stopped).then_some(());
+    until("the replica to stop", stopped).await;
+    let log = group.log();
+    assert_eq!((log.last_log_id(), log.is_damaged()), (Some(end), None));
+}
+
 /// This happens when the leader joined the cluster while the follower was down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_does_not_know_its_leader_yet_is_not_taken_for_damaged() {
