@@ -32,7 +32,7 @@ pub fn required_progress(servers: &[Server], minority: u32) -> Vec<Progress> {
     };
     let metadata = state.replica_set(RaftGroupId::METADATA);
     let sets = state.replica_sets().chain(metadata);
-    let available = sets.filter(|set| has_quorum(set, &healed));
+    let available = sets.filter(|set| has_quorum(set, &healed, servers));
     let available: BTreeSet<RaftGroupId> = available.map(|set| set.raft_group).collect();
     // Clients cannot obtain producer ids or find new leaders without the metadata.
     if !available.contains(&RaftGroupId::METADATA) {
@@ -110,13 +110,27 @@ fn partitions(state: &State, topic: &str) -> Vec<(u32, RaftGroupId)> {
 }
 
 /// Whether the healed nodes hold a majority of the voters; during a change, of both the old and the new voters.
-fn has_quorum(set: &ReplicaSet, healed: &[&Server]) -> bool {
+fn has_quorum(set: &ReplicaSet, healed: &[&Server], all: &[Server]) -> bool {
     let group = set.raft_group;
     // Only the replica with the newest log can be elected, so its membership decides.
     let replicas = healed.iter().filter_map(|server| server.replica(group));
     let newest = replicas.max_by_key(|one| one.log().last_log_id().or(one.log().log_start()));
     let mut voter_sets: Vec<Vec<(NodeId, ReplicaId)>> = Vec::new();
-    for voters in newest.iter().flat_map(|replica| replica.voter_sets()) {
+    // A leader in the minority may have begun a change that no healed node has received. It keeps leading if its
+    // followers could not replace it under the new voters.
+    let leaders = all.iter().filter_map(|server| server.replica(group));
+    let leaders = leaders.filter(|one| {
+        newest.as_ref().is_some_and(|newest| {
+            one.role().serving_epoch() == Some(newest.role().epoch)
+                && one.log().last_log_id() > newest.log().last_log_id()
+        })
+    });
+    let of_leaders: Vec<_> = leaders.flat_map(|leader| leader.voter_sets()).collect();
+    for voters in newest
+        .iter()
+        .flat_map(|replica| replica.voter_sets())
+        .chain(of_leaders)
+    {
         let voters = voters.iter().map(|one| (one.node_id, one.replica_id));
         voter_sets.push(voters.collect());
     }
