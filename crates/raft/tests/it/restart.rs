@@ -1,5 +1,7 @@
 //! Nodes that come back on their old disks.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use floe_journal::LogKind;
@@ -303,8 +305,26 @@ async fn a_lost_log_end_and_a_lagging_replica_do_not_outvote_the_longest_log() {
     }
 }
 
+/// Returns a flag that is set when openraft panics in this process.
+fn watch_openraft_panics() -> Arc<AtomicBool> {
+    let has_panicked = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&has_panicked);
+    let previous = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |info| {
+        if info
+            .location()
+            .is_some_and(|at| at.file().contains("openraft"))
+        {
+            flag.store(true, Ordering::Release);
+        }
+        previous(info);
+    }));
+    has_panicked
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_with_committed_entries_that_the_leader_lacks_stops_and_keeps_them() {
+    let has_panicked = watch_openraft_panics();
     let [restored, lagging, intact] = [1, 2, 3].map(NodeId);
     let mut cluster = TestCluster::start(3).await;
     cluster.open(GROUP, LogKind::Data).await;
@@ -354,6 +374,8 @@ async fn a_replica_with_committed_entries_that_the_leader_lacks_stops_and_keeps_
     until("the replica to stop", stopped).await;
     let log = group.log();
     assert_eq!((log.last_log_id(), log.is_damaged()), (Some(end), None));
+    // A debug assertion of openraft also stops the replica, but release builds do not have it.
+    assert!(!has_panicked.load(Ordering::Acquire));
 }
 
 /// This happens when the leader joined the cluster while the follower was down.
