@@ -1,5 +1,7 @@
 //! Commands work with their default timeouts while every disk takes seconds for a write.
 
+use std::fs::read_to_string;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use floe_client::{ChaosFault, ChaosRequest, Record};
@@ -38,6 +40,48 @@ async fn consume_waits_for_a_leader_whose_replicas_have_slow_disks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_locks_its_code_in_memory_once_its_disk_stays_saturated() {
+    let cluster = Cluster::up_breakable(1);
+    let admin = connect(&cluster.servers()).await;
+    admin.admin().create_topic("large").send().await.unwrap();
+    // With fault injection, the node is the child of a supervisor.
+    let parent = format!("\nPPid:\t{}\n", cluster.pid(1));
+    let is_child =
+        |dir: &PathBuf| read_to_string(dir.join("status")).is_ok_and(|it| it.contains(&parent));
+    let mut processes = std::fs::read_dir("/proc")
+        .unwrap()
+        .map(|it| it.unwrap().path());
+    let node = processes.find(is_child).unwrap();
+    let mappings = || read_to_string(node.join("smaps")).unwrap();
+    // The flags of a mapping of code that is locked.
+    let is_locked = |line: &str| line.starts_with("VmFlags: rd ex") && line.contains(" lo ");
+    assert!(!mappings().lines().any(is_locked));
+    let slow = ChaosRequest::Inject {
+        fault: ChaosFault::DiskSlow { delay_ms: 50 },
+        length_ms: 120_000,
+    };
+    admin.admin().chaos(&cluster.servers(), slow).await.unwrap();
+    let producer = admin.producer("large").build().await.unwrap();
+    let load = tokio::spawn(async move {
+        loop {
+            let large = Record::new(vec![b'x'; 500_000]);
+            drop(producer.enqueue(large).await.unwrap());
+        }
+    });
+    let attempt = || {
+        let log = read_to_string(cluster.home(1).join("log")).unwrap();
+        let line = log.lines().find(|line| line.contains("locked in memory"));
+        line.map(str::to_owned)
+    };
+    let said = floe_testkit::until("an attempt to lock the program", attempt).await;
+    load.abort();
+    assert!(load.await.unwrap_err().is_cancelled());
+    // Without privileges, the usual limit on locked memory is too low, and the node must say so.
+    let is_refused = said.contains("LimitMEMLOCK");
+    assert_eq!(mappings().lines().any(is_locked), !is_refused, "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_hangs_answers_doctor_and_obeys_sigterm() {
     let cluster = Cluster::up_breakable(3);
     let client = with_topics(&cluster).await;
@@ -64,7 +108,7 @@ async fn a_node_whose_disk_hangs_answers_doctor_and_obeys_sigterm() {
     );
 
     cluster.stop(1);
-    let log = std::fs::read_to_string(cluster.home(1).join("log")).unwrap();
+    let log = read_to_string(cluster.home(1).join("log")).unwrap();
     assert!(
         log.contains("did not stop cleanly: the disk has stopped"),
         "{log}"
@@ -103,6 +147,6 @@ async fn no_task_waits_for_the_disk_when_a_log_is_trimmed_or_opened() {
     assert!(first.parent().unwrap().exists());
     restart();
     producer.send(Record::new("last")).await.unwrap();
-    let log = std::fs::read_to_string(cluster.home(1).join("log")).unwrap();
+    let log = read_to_string(cluster.home(1).join("log")).unwrap();
     assert!(!log.contains("panicked"), "{log}");
 }

@@ -5,5 +5,6 @@ pub(crate) mod config;
 pub(crate) mod local_key;
 pub(crate) mod logging;
 pub(crate) mod node;
+mod resident;
 pub(crate) mod start_error;
 pub(crate) mod supervisor;

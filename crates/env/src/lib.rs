@@ -21,6 +21,7 @@ mod host;
 mod io_machine;
 mod net;
 mod process;
+mod program_lock;
 mod resolver;
 mod rng;
 mod sim;
@@ -44,6 +45,7 @@ pub use process::{
     end_with_parent, is_hangup_ignored, lift_open_files_limit, open_files_hard_limit,
     open_files_limit,
 };
+pub use program_lock::ProgramLock;
 pub use resolver::ResolvingNet;
 pub use rng::Rng;
 pub use sim::{CrashPlan, Gate, SimVfs};

@@ -88,6 +88,12 @@ impl Broker {
         self.core().journal.metrics().bytes_written_once
     }
 
+    /// Whether large journal writes keep the disk busy.
+    #[must_use]
+    pub fn is_disk_saturated(&self) -> bool {
+        self.core().journal.is_saturated()
+    }
+
     /// How often a replica in this process has switched between writing entries only to their segment and journaling them.
     #[must_use]
     pub fn write_switches(&self) -> u64 {

@@ -22,6 +22,7 @@ use super::config::first_user::first_user;
 use super::config::tls::{ConfiguredTls, node_tls};
 use super::config::{Settings, keys, listeners, oauth};
 use super::local_key::LocalKey;
+use super::resident::lock_when_saturated;
 use super::start_error::{self, StartContext};
 use crate::commands::version;
 use crate::ui::failure::CommandError;
@@ -151,6 +152,8 @@ impl RunningNode {
             .await
             .map_err(|error| start_error::explain(&error, home))?;
         tasks.push(admit_owner(&node, home, tls.as_ref(), env));
+        let locking = lock_when_saturated(node.broker(), env.clone());
+        tasks.push(AbortOnDropHandle::new(env.spawn.task(locking)));
         if let Some(ports) = ports {
             let following = env.spawn.task(ports.follow(node.broker()));
             tasks.push(AbortOnDropHandle::new(following));
