@@ -8,6 +8,7 @@
 //!   because it may be unable to win.
 //! - A replica that others may be waiting for gives each of its elections the time that its own disk needs.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_model::{LogId, NodeId, RaftGroupId};
@@ -51,6 +52,20 @@ impl Liveness {
             view.longer_logs.ends.retain(|(other, _)| *other != node);
             view.longer_logs.ends.push((node, report.end));
         }
+    }
+
+    /// Whether the local replica, whose log ends at `end`, starts an election after it has asked the other voters.
+    pub(crate) fn may_start_election(
+        &mut self,
+        group: RaftGroupId,
+        agreeing: &BTreeSet<NodeId>,
+        is_log_shorter: bool,
+        end: Option<LogId>,
+        now: Duration,
+    ) -> bool {
+        // The wait begins even without a majority. Otherwise it would only follow that of a restarted voter.
+        let has_waited = self.may_elect(group, end, now);
+        self.decide_candidacy(group, agreeing, is_log_shorter, now) && has_waited
     }
 
     /// Whether the local replica may support a candidate whose log ends at `end`. The candidate may be the replica itself.

@@ -147,8 +147,7 @@ async fn candidates(core: &NodeCore, mut groups: Vec<RaftGroupId>) -> Vec<RaftGr
         let agreed = agreeing.remove(group).unwrap_or_default();
         let end = core.replica(*group).and_then(|it| it.log.last_log_id());
         let (mut liveness, now) = (core.liveness.lock(), core.now());
-        liveness.decide_candidacy(*group, &agreed, shorter.contains(group), now)
-            && liveness.may_elect(*group, end, now)
+        liveness.may_start_election(*group, &agreed, shorter.contains(group), end, now)
     });
     groups
 }

@@ -43,6 +43,10 @@ fn a_restarted_replica_waits_for_a_longer_log_only_while_that_one_can_win() {
     assert!(!waiting.may_elect(GROUP, end(8), ms(60_000)));
     waiting.refused(THIRD, ms(60_000));
     assert!(waiting.may_elect(GROUP, end(8), ms(60_000)));
+    // The other voter has restarted too, and agrees only after its own wait.
+    let mut candidate = told(3, LogCondition::Intact);
+    assert!(!candidate.may_start_election(GROUP, &[].into(), false, end(8), ms(5000)));
+    assert!(candidate.may_start_election(GROUP, &[OTHER].into(), false, end(8), ms(15_000)));
     assert!(told(3, LogCondition::Incomplete).may_elect(GROUP, end(8), ms(0)));
     assert!(told(4, LogCondition::Intact).may_elect(GROUP, end(8), ms(0)));
 }
