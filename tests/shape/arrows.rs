@@ -18,6 +18,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("token", &["access", "tls", "env"]),
     ("record", &["model"]),
     ("journal", &["env", "record", "model"]),
+    ("remote", &["record", "model"]),
+    ("s3", &["tls", "env"]),
     ("key-index", &["env", "model"]),
     ("rpc", &["env", "record", "access", "model"]),
     ("raft", &["rpc", "journal", "record", "model", "env"]),
@@ -31,6 +33,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "rpc",
             "journal",
             "key-index",
+            "remote",
             "record",
             "metadata",
             "group",
@@ -78,7 +81,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "broker", "kafka", "console", "client", "demo", "jepsen", "raft", "metadata",
-            "journal", "record", "access", "env", "model", "tls", "token",
+            "journal", "record", "access", "env", "model", "tls", "token", "s3",
         ],
     ),
     (

@@ -12,6 +12,7 @@
     reason = "these are the calls that the seams stand for"
 )]
 
+mod bucket;
 mod cgroup;
 mod chaos;
 mod clock;
@@ -24,6 +25,7 @@ mod process;
 mod program_lock;
 mod resolver;
 mod rng;
+mod runtime_thread;
 mod sim;
 mod socket_budget;
 mod spawn;
@@ -32,6 +34,7 @@ mod tls;
 mod unauthenticated;
 mod vfs;
 
+pub use bucket::{Bucket, BucketError, FolderBucket, Listing};
 pub use cgroup::cgroup_memory_limit_bytes;
 pub use chaos::{
     DiskFault, FaultHits, Faults, ProcessSignal, Supervisor, SupervisorRequest, signal_process,
@@ -48,6 +51,7 @@ pub use process::{
 pub use program_lock::ProgramLock;
 pub use resolver::ResolvingNet;
 pub use rng::Rng;
+pub use runtime_thread::RuntimeThread;
 pub use sim::{CrashPlan, Gate, SimVfs};
 pub use socket_budget::SocketBudget;
 pub use spawn::{IoThread, Spawn, yield_to_ready_tasks};

@@ -82,7 +82,7 @@ macro_rules! for_each_api {
             // librdkafka switches compression off unless Produce 0 is advertised.
             0 Produce ProduceRequest ProduceResponse 3..=12 flexible 9 advertised 0;
             1 Fetch FetchRequest FetchResponse 4..=17 flexible 12;
-            2 ListOffsets ListOffsetsRequest ListOffsetsResponse 1..=10 flexible 6;
+            2 ListOffsets ListOffsetsRequest ListOffsetsResponse 1..=11 flexible 6;
             3 Metadata MetadataRequest MetadataResponse 0..=13 flexible 9;
             8 OffsetCommit OffsetCommitRequest OffsetCommitResponse 1..=9 flexible 8;
             9 OffsetFetch OffsetFetchRequest OffsetFetchResponse 1..=9 flexible 6;

@@ -135,6 +135,7 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
         Command::EditTopicDefaults { replace, edits } => {
             topics::edit_defaults(state, replace, edits)
         }
+        Command::RecordBucket { marker } => Ok(topics::record_bucket(state, marker)),
         Command::CreateTopicAt { topic, nodes } => topics::create(state, topic, Some(&nodes)),
         Command::AddPartitionsAt {
             topic_id,

@@ -325,6 +325,11 @@ pub enum Command {
         /// The changes, by the names of the topic settings.
         edits: BTreeMap<String, ConfigEdit>,
     },
+    /// Records the object by which nodes recognize the cluster's bucket, unless one is recorded.
+    RecordBucket {
+        /// The random part of the object's name.
+        marker: u64,
+    },
 }
 
 impl Command {
@@ -370,6 +375,7 @@ impl Command {
             Self::ReportRestored { .. } => Level::SAFETY,
             Self::StoreTokenKeys { .. } => Level::SAFETY,
             Self::EditTopicDefaults { .. } => Level::COMPATIBILITY,
+            Self::RecordBucket { .. } => Level::TIERED,
         }
     }
 }

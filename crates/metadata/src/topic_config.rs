@@ -11,6 +11,7 @@ mod setting;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tiering;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -25,6 +26,7 @@ pub use defaults::TopicDefaults;
 pub use error::ConfigError;
 pub use setting::{Effect, Setting, SettingKind, setting, setting_at};
 pub use table::SETTINGS;
+pub use tiering::TierLimits;
 
 /// The table as Markdown, for the documentation.
 #[must_use]
@@ -408,6 +410,13 @@ fn canonical(
         // Refusals are part of the state, so they must name the same range as on older nodes.
         let max = LEGACY_BATCH_BYTES_MAX as i32;
         row.kind = SettingKind::Int { min: 0, max };
+    }
+    if row.key == table::REMOTE_STORAGE
+        && level < Level::TIERED
+        && value.trim().eq_ignore_ascii_case("true")
+    {
+        let (key, value) = (row.key.to_owned(), value.trim().to_owned());
+        return Err(ConfigError::NotAChoice { key, value });
     }
     let value = row.canonical(value)?;
     let majority = replication / 2 + 1;

@@ -36,8 +36,10 @@ impl Level {
     pub const COMPATIBILITY: Self = Self(11);
     /// Large entries are written only to their segment, and the journal refers to them.
     pub const WRITE_ONCE: Self = Self(12);
+    /// Adds tiered storage.
+    pub const TIERED: Self = Self(13);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::WRITE_ONCE;
+    pub const NEWEST: Self = Self::TIERED;
 }
 
 impl Default for Level {

@@ -21,6 +21,13 @@ use crate::session::{self, TlsProviders};
 /// The size of one socket read. Without buffering, rustls would make a system call for every 4 to
 /// 16 KiB.
 const READ_BYTES: usize = 128 << 10;
+/// The files in which Linux distributions keep the public CAs.
+const SYSTEM_CA_FILES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
 
 /// Returns a copy of `env` whose client connections use TLS and trust the CAs in the file `ca`.
 ///
@@ -30,6 +37,14 @@ pub fn client_env(env: &Env, ca: &Path) -> Result<Env, FileFault> {
     let (authorities, _) = authorities(&*env.vfs, ca)?;
     let providers = TlsProviders::new(Arc::clone(&env.clock));
     Ok(around(env, session::client(authorities, None, &providers)))
+}
+
+/// Like [`client_env`], with the system's CAs. Returns `None` if the system has none.
+#[must_use]
+pub fn public_env(env: &Env) -> Option<Env> {
+    SYSTEM_CA_FILES
+        .into_iter()
+        .find_map(|file| client_env(env, Path::new(file)).ok())
 }
 
 /// Like [`client_env`], for a server outside the cluster. The file may also hold the server's own certificate.

@@ -25,7 +25,7 @@ mod revocation;
 mod session;
 
 pub use authority::{Authority, IssueError, IssuedCertificate, PrivateKeyPem, Validity};
-pub use client::{certified_env, client_env, external_env, pinned_env};
+pub use client::{certified_env, client_env, external_env, pinned_env, public_env};
 pub use files::{FileFault, TlsFiles};
 pub use node::{ClientPorts, Mode, NodeTls, NodeTlsSettings, PeerPort};
 pub use principal::{Case, InvalidPrincipalRules, PrincipalRule, PrincipalRules};

@@ -21,14 +21,6 @@ use hyper_util::rt::TokioIo;
 
 use crate::source::{KEY_SET_BYTES_MAX, LoadError};
 
-/// The files in which Linux distributions keep the public CAs.
-const SYSTEM_CA_FILES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 /// Why a text cannot be the URL of a key set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidUrl {
@@ -114,9 +106,7 @@ impl JwksUrl {
         if let Some(ca) = ca {
             return Ok(floe_tls::external_env(env, ca)?);
         }
-        let mut files = SYSTEM_CA_FILES.into_iter();
-        let found = files.find_map(|file| floe_tls::client_env(env, Path::new(file)).ok());
-        found.ok_or(LoadError::NoSystemCas)
+        floe_tls::public_env(env).ok_or(LoadError::NoSystemCas)
     }
 
     /// Downloads the document. `env` must come from [`Self::environment`].

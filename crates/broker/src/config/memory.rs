@@ -95,6 +95,8 @@ impl NodeConfig {
         lower(&mut self.key_map_bytes_max, 32);
         lower(&mut self.key_summary_bytes_max, 32);
         lower(&mut self.compaction_memory_bytes, 32);
+        lower(&mut self.remote.upload_bytes_max, 32);
+        lower(&mut self.remote.cache_bytes_max, 32);
         lower(&mut self.raft.recovery_window_bytes, 64);
         // A small node needs most of its memory for what does not shrink with the bound.
         let spare = MemoryBound {

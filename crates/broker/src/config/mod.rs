@@ -5,6 +5,7 @@
 pub(crate) mod limits;
 pub(crate) mod listeners;
 pub(crate) mod memory;
+pub(crate) mod remote;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,6 +21,7 @@ use floe_rpc::{NodeSetting, PeerGuard};
 use self::limits::StateLimits;
 use self::listeners::{AuthenticationMethods, NamedListener};
 use self::memory::MemoryBound;
+use self::remote::RemoteConfig;
 
 /// Configuration of one node.
 #[derive(Clone, Debug)]
@@ -64,6 +66,8 @@ pub struct NodeConfig {
     pub default_partitions: u32,
     /// The storage settings. The directory in these settings is ignored, and `data_dir` is used instead.
     pub journal: JournalConfig,
+    /// The settings of tiered storage.
+    pub remote: RemoteConfig,
     /// The settings of failure detection.
     pub raft: RaftTimings,
     /// The limits on classic consumer groups.
@@ -253,6 +257,7 @@ impl NodeConfig {
             auto_create_topics: None,
             default_partitions: 1,
             journal: JournalConfig::default(),
+            remote: RemoteConfig::default(),
             raft: RaftTimings::default(),
             classic_groups: floe_group::classic::Limits::default(),
             consumer_groups: floe_group::consumer::Limits::default(),

@@ -13,6 +13,7 @@ mod hooks;
 pub(crate) mod locating;
 mod partitions;
 mod process;
+pub(crate) mod remote;
 mod request_metrics;
 mod serving;
 mod topics;
@@ -45,6 +46,7 @@ pub(crate) use self::hooks::Feature;
 use self::hooks::Hooks;
 use self::partitions::Partitions;
 use self::process::Process;
+use self::remote::RemoteReads;
 use self::request_metrics::RequestMetrics;
 pub use self::warning_limit::WarningLimit;
 use crate::config::NodeConfig;
@@ -69,6 +71,7 @@ pub(crate) struct Core {
     pub(crate) partitions: Partitions,
     pub(crate) offsets_partitions: OffsetsPartitions,
     pub(crate) fetch_budget: FetchBudget,
+    pub(crate) remote: Arc<RemoteReads>,
     pub(crate) metrics: RequestMetrics,
     pub(crate) process: Process,
     pub(crate) cluster: ClusterState,
@@ -106,6 +109,7 @@ impl Core {
         recovered_in: Duration,
     ) -> Self {
         let admission = Admission::new(&config.state_limits, &env.clock);
+        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         Self {
             controller: ControllerClient::new(
                 config.node_id,
@@ -118,6 +122,7 @@ impl Core {
             partitions: Partitions::default(),
             offsets_partitions: OffsetsPartitions::default(),
             fetch_budget: FetchBudget::new(config.answer_bytes_max),
+            remote: RemoteReads::new(&config, &env, &tasks, &stop),
             metrics: RequestMetrics::default(),
             process: Process::new(&config, &env, identity, registration, recovered_in),
             cluster: ClusterState::default(),
@@ -130,8 +135,8 @@ impl Core {
             hooks: Arc::default(),
             failure: watch::Sender::new(None),
             draining: CancellationToken::new(),
-            stop: CancellationToken::new(),
-            tasks: TaskTracker::new(),
+            stop,
+            tasks,
             config,
             env,
             clock,

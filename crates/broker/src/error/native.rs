@@ -230,7 +230,7 @@ fn config_detail(error: &ConfigError) -> FailureDetail {
                 Some(SettingKind::Choice(words) | SettingKind::Words(words)) => {
                     Excerpt::new(words.join(", "))
                 }
-                Some(SettingKind::AlwaysFalse) => Excerpt::new("false"),
+                Some(SettingKind::Boolean) => Excerpt::new("false below feature level 13"),
                 _ => Excerpt::default(),
             },
         },
@@ -240,6 +240,10 @@ fn config_detail(error: &ConfigError) -> FailureDetail {
         | ConfigError::NotReplicas { .. }
         | ConfigError::NotAFormatVersion { .. }
         | ConfigError::AboveMajority { .. }
+        | ConfigError::NotTierable
+        | ConfigError::WithoutBucket
+        | ConfigError::AboveRetention { .. }
+        | ConfigError::RemoteRecordsWouldBeLost
         | ConfigError::NotAList { .. }) => FailureDetail::Reason(Excerpt::new(other.to_string())),
     }
 }

@@ -16,6 +16,7 @@ pub(crate) mod list_offsets;
 pub(crate) mod operations;
 pub(crate) mod produce;
 mod producer_ids;
+mod remote;
 pub(crate) mod replicas;
 pub(crate) mod responses;
 mod retention;
@@ -40,6 +41,7 @@ use self::list_offsets::OffsetLookup;
 use self::operations::Operations;
 use self::produce::Producing;
 use self::producer_ids::ProducerIds;
+use self::remote::Remote;
 use self::replicas::Replicas;
 use self::responses::ResponseBudgets;
 use self::retention::Retention;
@@ -101,6 +103,7 @@ impl Features {
         let advice = Advice::new(&core, &groups);
         let registered: Vec<Arc<dyn Feature>> = vec![
             retention.clone(),
+            Remote::new(&core),
             compaction.clone(),
             healing,
             tables.clone(),

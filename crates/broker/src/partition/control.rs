@@ -3,16 +3,20 @@
 //! Layout, little-endian: version u8 = 1, kind u8, then the fields of that kind. Kind 1 (trim) has an offset
 //! i64. Kind 2 (compaction, from feature level 7 on) has the offsets `before` i64 and `tombstones_before` i64.
 //! Kind 3 (eviction of producers, from feature level 10 on) has `log_time_ms` i64 and `next_offset` i64.
+//! From feature level 13 on, kind 4 (upload) has `ends_fold` u8 and an object, and kind 5 (local deletion) an offset i64.
 
 use bytes::Bytes;
 use floe_model::Offset;
 use floe_raft::OnFullDisk;
 use floe_record::{Entry, EntryBody};
+use floe_remote::RemoteObject;
 
 const VERSION: u8 = 1;
 const TRIM_BEFORE: u8 = 1;
 const CLEAN_BEFORE: u8 = 2;
 const FORGET_PRODUCERS: u8 = 3;
+const UPLOADED: u8 = 4;
+const DROP_LOCAL_BEFORE: u8 = 5;
 
 /// A point in the history of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +60,13 @@ pub(crate) enum Control {
     CleanBefore(CompactionMarks),
     /// Forgets the producers that have written nothing since this point and have no open transaction.
     ForgetProducers(LogPoint),
+    /// Adds an object to the remote manifest, if it continues the manifest. It may complete a fold.
+    Uploaded {
+        object: RemoteObject,
+        ends_fold: bool,
+    },
+    /// Moves the local start offset forward to this offset, or to the uploaded offset if that is lower.
+    DropLocalBefore(Offset),
 }
 
 impl Control {
@@ -70,9 +81,11 @@ impl Control {
     /// Only a command that frees disk space or memory may use the journal's last space.
     pub(super) fn on_full_disk(self) -> OnFullDisk {
         match self {
-            Self::TrimBefore(_) | Self::CleanBefore(_) | Self::ForgetProducers(_) => {
-                OnFullDisk::Accept
-            }
+            Self::TrimBefore(_)
+            | Self::CleanBefore(_)
+            | Self::ForgetProducers(_)
+            | Self::Uploaded { .. }
+            | Self::DropLocalBefore(_) => OnFullDisk::Accept,
         }
     }
 
@@ -86,6 +99,16 @@ impl Control {
             Self::CleanBefore(marks) => [vec![VERSION, CLEAN_BEFORE], marks.encode()]
                 .concat()
                 .into(),
+            Self::Uploaded { object, ends_fold } => {
+                let mut bytes = vec![VERSION, UPLOADED, ends_fold.into()];
+                object.encode(&mut bytes);
+                bytes.into()
+            }
+            Self::DropLocalBefore(offset) => {
+                [&[VERSION, DROP_LOCAL_BEFORE][..], &offset.0.to_le_bytes()]
+                    .concat()
+                    .into()
+            }
             Self::ForgetProducers(point) => {
                 let mut bytes = vec![VERSION, FORGET_PRODUCERS];
                 bytes.extend_from_slice(&point.log_time_ms.to_le_bytes());
@@ -104,6 +127,18 @@ impl Control {
             }
             [VERSION, CLEAN_BEFORE, marks @ ..] => {
                 CompactionMarks::decode(marks).map(Self::CleanBefore)
+            }
+            [VERSION, UPLOADED, ends_fold @ (0 | 1), object @ ..] => {
+                let mut rest = object;
+                let object = RemoteObject::decode(&mut rest).filter(|_| rest.is_empty())?;
+                Some(Self::Uploaded {
+                    object,
+                    ends_fold: *ends_fold == 1,
+                })
+            }
+            [VERSION, DROP_LOCAL_BEFORE, offset @ ..] => {
+                let offset = i64::from_le_bytes(offset.try_into().ok()?);
+                Some(Self::DropLocalBefore(Offset(offset)))
             }
             [VERSION, FORGET_PRODUCERS, point @ ..] => {
                 let (log_time_ms, next_offset) = point.split_first_chunk()?;
@@ -131,6 +166,26 @@ mod tests {
         );
         assert_eq!(Control::decode(&bytes[..9]), None);
         assert_eq!(Control::decode(&[2, 1]), None);
+    }
+
+    #[test]
+    fn the_commands_of_tiered_storage_have_these_bytes() {
+        let uploaded = Control::Uploaded {
+            object: RemoteObject::default(),
+            ends_fold: true,
+        };
+        let expected = [
+            (uploaded, [&[1, 4, 1][..], &[0; 64]].concat()),
+            (
+                Control::DropLocalBefore(Offset(258)),
+                vec![1, 5, 2, 1, 0, 0, 0, 0, 0, 0],
+            ),
+        ];
+        for (command, bytes) in expected {
+            assert_eq!(command.encode(), bytes);
+            assert_eq!(Control::decode(&bytes), Some(command));
+            assert_eq!(Control::decode(&bytes[..bytes.len() - 1]), None);
+        }
     }
 
     #[test]

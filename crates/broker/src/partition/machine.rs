@@ -112,7 +112,8 @@ impl StateMachine for PartitionMachine {
     fn compacts_before(&self, command: &[u8]) -> Option<Offset> {
         match Control::decode(command)? {
             Control::CleanBefore(marks) => Some(marks.before),
-            Control::TrimBefore(_) | Control::ForgetProducers(_) => None,
+            Control::DropLocalBefore(offset) => Some(offset),
+            Control::TrimBefore(_) | Control::ForgetProducers(_) | Control::Uploaded { .. } => None,
         }
     }
 
@@ -154,9 +155,9 @@ impl StateMachine for PartitionMachine {
     fn restore_omitted(&mut self, earlier: &[u8]) -> Result<(), CorruptState> {
         let earlier = snapshot::decode_aborted(earlier).map_err(|error| self.corrupt(error))?;
         let mut state = self.state.lock();
-        let log_start_offset = state.log_start_offset;
+        let local_start_offset = state.local_start_offset();
         state.transactions.aborted.restore_omitted(&earlier);
-        state.transactions.aborted.forget_before(log_start_offset);
+        state.transactions.aborted.forget_before(local_start_offset);
         self.charge(&state);
         Ok(())
     }

@@ -42,6 +42,7 @@ use floe_model::{
     TopicName,
 };
 use floe_raft::{Proposal, ProposeError, RaftGroup, Role, RoleState};
+use floe_remote::Manifest;
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::Notify;
@@ -185,6 +186,16 @@ impl Partition {
 
     pub(crate) fn log_start_offset(&self) -> Offset {
         self.state.lock().log_start_offset
+    }
+
+    /// The first offset that every replica has. It equals the log start offset unless the topic is tiered.
+    pub(crate) fn local_start_offset(&self) -> Offset {
+        self.state.lock().local_start_offset()
+    }
+
+    /// The partition's objects in the bucket, if it has ever had any.
+    pub(crate) fn manifest(&self) -> Option<Arc<Manifest>> {
+        self.state.lock().remote.clone()
     }
 
     /// How far the replicas may have compacted the partition.

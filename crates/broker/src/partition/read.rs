@@ -40,6 +40,12 @@ impl Partition {
 /// the replica also gives up its leadership.
 pub(crate) fn read_failure(partition: &Partition, error: &ReadError) -> Error {
     match error {
+        // The records may just have moved to the bucket, where the client's retry finds them.
+        ReadError::OffsetOutOfRange { .. } | ReadError::Purged { .. }
+            if partition.manifest().is_some() =>
+        {
+            Error::OffsetNotAvailable
+        }
         ReadError::OffsetOutOfRange { .. } | ReadError::Purged { .. } => Error::OffsetRemoved,
         ReadError::Gap { .. } => Error::OffsetNotAvailable,
         // The healer logs the damage once, and the client's retry succeeds when it has been healed.

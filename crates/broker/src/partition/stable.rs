@@ -4,10 +4,13 @@
 //! - The high watermark is read before the state. An entry is applied to the state before the high watermark passes
 //!   it, so the state knows every transaction that has a record below that high watermark.
 
-use floe_model::{Offset, ProducerEpoch, ProducerId, TopicIdPartition, TopicName};
+use std::sync::Arc;
 
-use super::Partition;
+use floe_model::{Offset, ProducerEpoch, ProducerId, TopicIdPartition, TopicName};
+use floe_remote::Manifest;
+
 use super::transactions::AbortedList;
+use super::{Partition, PartitionState};
 
 /// A transaction that has written to a partition and has no marker there yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +48,40 @@ pub struct PartitionTransactions {
 pub(crate) struct StableView {
     pub(crate) high_watermark: Offset,
     pub(crate) last_stable_offset: Offset,
+    /// The aborted transactions from the local start offset on.
     pub(crate) aborted: AbortedList,
+    pub(crate) log_start_offset: Offset,
+    pub(crate) local_start_offset: Offset,
+    pub(crate) remote: Option<Arc<Manifest>>,
+}
+
+impl StableView {
+    pub(super) fn of(state: &PartitionState, high_watermark: Offset) -> Self {
+        Self {
+            high_watermark,
+            last_stable_offset: state.last_stable_offset(high_watermark),
+            aborted: state.transactions.aborted.clone(),
+            log_start_offset: state.log_start_offset,
+            local_start_offset: state.local_start_offset(),
+            remote: state.remote.clone(),
+        }
+    }
+
+    /// The manifest, if `offset` is readable and only the bucket is sure to have it.
+    pub(crate) fn remote_at(&self, offset: Offset) -> Option<&Manifest> {
+        self.remote
+            .as_deref()
+            .filter(|_| (self.log_start_offset..self.local_start_offset).contains(&offset))
+    }
+
+    /// The offset at which the next upload begins.
+    pub(crate) fn uploaded_offset(&self) -> Offset {
+        let uploaded = self
+            .remote
+            .as_ref()
+            .map(|manifest| manifest.uploaded_offset());
+        uploaded.unwrap_or_default().max(self.log_start_offset)
+    }
 }
 
 impl Partition {
@@ -57,12 +93,7 @@ impl Partition {
 
     pub(crate) fn stable_view(&self) -> StableView {
         let high_watermark = self.log().high_watermark();
-        let state = self.state.lock();
-        StableView {
-            high_watermark,
-            last_stable_offset: state.last_stable_offset(high_watermark),
-            aborted: state.transactions.aborted.clone(),
-        }
+        StableView::of(&self.state.lock(), high_watermark)
     }
 
     /// Forgets the aborted transactions that compaction has removed, and that the Raft log no longer holds either.

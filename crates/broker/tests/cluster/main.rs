@@ -40,6 +40,7 @@ mod slow_disks;
 mod state_limits;
 mod stopping;
 mod survival;
+mod tiered;
 mod tokens;
 mod topics;
 mod transactions;

@@ -121,6 +121,8 @@ fn settings(
         "http.records=true".to_owned(),
         "http.changes=true".to_owned(),
     ];
+    let bucket = std::path::absolute(dir.join("bucket"));
+    set.extend(bucket.map(|path| format!("remote.url={}", path.display())));
     if let Some(advertised) = advertised {
         set.push(format!("listeners.kafka=0.0.0.0:{}", own.kafka));
         set.push(format!("listeners.kafka_advertised={advertised}"));
@@ -180,6 +182,8 @@ async fn run_nodes(
     for index in 0..plan.nodes.len() {
         let settings = settings(&plan, dir, index, advertised.as_deref())?;
         let config = node_config(&settings)?;
+        // A failure shows when the node creates its data directory beside it.
+        drop(std::fs::create_dir_all(dir.join("bucket")));
         let home = StartContext::of_dev(&config, elsewhere(args));
         let frontends = FrontendConfig::of(&settings, env)?;
         starting.push(async move { RunningNode::start(config, &home, frontends, env).await });

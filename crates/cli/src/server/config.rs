@@ -18,6 +18,7 @@ mod misspelt;
 pub(crate) mod node;
 pub(crate) mod oauth;
 pub(crate) mod page;
+pub(crate) mod remote;
 mod show;
 pub(crate) mod tls;
 pub(crate) mod value;

@@ -40,6 +40,7 @@ pub(crate) struct FrontendConfig {
     /// For all ports that have it.
     tls: Option<ConfiguredTls>,
     tokens: Option<Arc<Verifier>>,
+    bucket: Option<Arc<dyn floe_env::Bucket>>,
     first_user: Vec<AccessEdit>,
     console: ConsoleOptions,
 }
@@ -58,6 +59,7 @@ impl FrontendConfig {
             },
             tls: node_tls(settings, env)?,
             tokens: oauth::verifier(settings, env)?,
+            bucket: super::config::remote::bucket(settings, env)?,
             first_user: first_user(settings, env)?,
         })
     }
@@ -135,6 +137,7 @@ impl RunningNode {
             .clone()
             .map(|tls| ClosedPorts::recall(tls, &home.dir, config.starts_closed));
         config.first_user = frontends.first_user;
+        config.remote.bucket = frontends.bucket;
         if let Some(verifier) = frontends.tokens {
             config.tokens = Some(verifier.clone());
             tasks.push(AbortOnDropHandle::new(env.spawn.task(verifier.follow())));

@@ -40,6 +40,22 @@ pub struct SegmentInfo {
     pub last_appended_at_ms: i64,
 }
 
+impl SegmentInfo {
+    /// About how many of the segment's bytes belong to `offsets`, assuming that its records have equal sizes.
+    #[must_use]
+    pub fn bytes_within(&self, offsets: Range<Offset>) -> u64 {
+        let count =
+            |from: Offset, to: Offset| u128::try_from(to.0.saturating_sub(from.0)).unwrap_or(0);
+        let within = count(
+            offsets.start.max(self.base_offset),
+            offsets.end.min(self.next_offset),
+        );
+        let bytes =
+            u128::from(self.size_bytes) * within / count(self.base_offset, self.next_offset).max(1);
+        u64::try_from(bytes).unwrap_or(self.size_bytes)
+    }
+}
+
 /// A consistent snapshot of a log's positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogProgress {

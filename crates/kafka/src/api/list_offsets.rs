@@ -26,6 +26,7 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -104,9 +105,9 @@ async fn find(
         LATEST => OffsetSought::End,
         EARLIEST => OffsetSought::Start,
         MAX_TIMESTAMP if version >= 7 => OffsetSought::LargestTimestamp,
-        // Floe has no tiered storage, so the local log is the whole log.
-        EARLIEST_LOCAL if version >= 8 => OffsetSought::Start,
-        LATEST_TIERED if version >= 9 => return offset_response(partition, None),
+        EARLIEST_LOCAL if version >= 8 => OffsetSought::LocalStart,
+        LATEST_TIERED if version >= 9 => OffsetSought::LastUploaded,
+        EARLIEST_PENDING_UPLOAD if version >= 11 => OffsetSought::FirstPending,
         at_ms if at_ms >= 0 => OffsetSought::Timestamp(at_ms),
         _ => return failed(partition, KafkaError::UNSUPPORTED_VERSION),
     };

@@ -63,7 +63,7 @@ impl ConfigType {
         match kind {
             SettingKind::Int { .. } => Self::Int,
             SettingKind::Long { .. } => Self::Long,
-            SettingKind::Boolean | SettingKind::AlwaysFalse => Self::Boolean,
+            SettingKind::Boolean => Self::Boolean,
             SettingKind::Fraction => Self::Double,
             SettingKind::Choice(_) | SettingKind::FormatVersion => Self::String,
             SettingKind::Words(_) | SettingKind::Replicas => Self::List,

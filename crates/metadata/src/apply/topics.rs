@@ -60,6 +60,7 @@ pub(super) fn create(
         });
     }
     let config = TopicConfig::new(new.configs, replication, state.level())?;
+    config.check_tiering(&TopicConfig::default())?;
     let mut topic = Topic {
         topic_id,
         name: new.name,
@@ -106,6 +107,7 @@ pub(super) fn alter(
     let mut topic = Topic::clone(known);
     let replicas = topic.replicas_min();
     topic.config = topic.config.altered(configs, replicas, state.level())?;
+    topic.config.check_tiering(&known.config)?;
     match partitions {
         None if topic.config == known.config => return Ok((MetadataEffect::Done, Reach::Nothing)),
         None => {}
@@ -132,6 +134,7 @@ pub(super) fn edit_config(
         &known.config
     };
     let config = former.edited(edits, known.replicas_min(), state.level())?;
+    config.check_tiering(&known.config)?;
     if config == known.config {
         return Ok((MetadataEffect::Done, Reach::Nothing));
     }
@@ -159,6 +162,12 @@ pub(super) fn edit_defaults(
     state.topic_defaults = Arc::new(defaults);
     state.share_topic_defaults();
     Ok((MetadataEffect::Done, Reach::Layout))
+}
+
+/// The first marker wins, and its proposer learns that from the state.
+pub(super) fn record_bucket(state: &mut State, marker: u64) -> (MetadataEffect, Reach) {
+    state.bucket_marker.get_or_insert(marker);
+    (MetadataEffect::Done, Reach::Facts)
 }
 
 pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change {

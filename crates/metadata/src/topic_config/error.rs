@@ -99,6 +99,26 @@ pub enum ConfigError {
         /// The key.
         key: String,
     },
+    /// Tiered storage was combined with a feature that needs the whole log on the disks.
+    #[error(
+        "topic setting 'remote.storage.enable' cannot be combined with the cleanup policy 'compact' or with 'key.index.enable'"
+    )]
+    NotTierable,
+    /// A local retention exceeds the retention of the whole partition.
+    #[error("topic setting '{key}' must not exceed '{}'", key.trim_start_matches("local."))]
+    AboveRetention {
+        /// The key of the local retention.
+        key: String,
+    },
+    /// Tiered storage was turned off without the consent to lose records.
+    #[error(
+        "turning 'remote.storage.enable' off deletes the records that only the bucket has; also set \
+         'remote.log.delete.on.disable', or stop only the uploads with 'remote.log.copy.disable'"
+    )]
+    RemoteRecordsWouldBeLost,
+    /// Tiered storage was turned on through a node that has no bucket.
+    #[error("topic setting 'remote.storage.enable' needs a bucket; set remote.url on all nodes")]
+    WithoutBucket,
 }
 
 fn comes_later(key: &str) -> &'static str {
@@ -111,11 +131,10 @@ fn comes_later(key: &str) -> &'static str {
 fn choices(key: &str) -> String {
     match setting(key).map(|setting| setting.kind) {
         Some(SettingKind::Choice(words) | SettingKind::Words(words)) => words.join(", "),
-        Some(SettingKind::AlwaysFalse) => "false".to_owned(),
+        Some(SettingKind::Boolean) => format!("false{}", comes_later(key)),
         Some(
             SettingKind::Int { .. }
             | SettingKind::Long { .. }
-            | SettingKind::Boolean
             | SettingKind::Fraction
             | SettingKind::Replicas
             | SettingKind::FormatVersion,

@@ -27,8 +27,6 @@ pub enum SettingKind {
     },
     /// `true` or `false`.
     Boolean,
-    /// A switch for a feature that Floe does not have. Only `false` is accepted.
-    AlwaysFalse,
     /// A number from 0 to 1.
     Fraction,
     /// One of these values.
@@ -98,11 +96,6 @@ impl Setting {
                 Some(truth) => Ok(truth.to_string()),
                 None => Err(ConfigError::NotABoolean { key, value }),
             },
-            SettingKind::AlwaysFalse => match boolean(&value) {
-                Some(false) => Ok("false".to_owned()),
-                Some(true) => Err(ConfigError::NotAChoice { key, value }),
-                None => Err(ConfigError::NotABoolean { key, value }),
-            },
             SettingKind::Fraction => match value.parse::<f64>() {
                 Ok(number) if (0.0..=1.0).contains(&number) => Ok(value),
                 Ok(_) | Err(_) => Err(ConfigError::NotAFraction { key, value }),
@@ -145,7 +138,6 @@ impl Setting {
             SettingKind::Long { min, max: i64::MAX } => format!("{min} or more"),
             SettingKind::Long { min, max } => format!("{min} to {max}"),
             SettingKind::Boolean => "true, false".to_owned(),
-            SettingKind::AlwaysFalse => "false".to_owned(),
             SettingKind::Fraction => "0 to 1".to_owned(),
             SettingKind::Choice(words) => words.join(", "),
             SettingKind::Words(words) => format!("list of {}", words.join(", ")),

@@ -14,12 +14,19 @@ pub(super) const COMPACTION_OPT_IN: &str = "compaction.opt.in";
 pub(super) const COMPRESSION_TYPE: &str = "compression.type";
 pub(super) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 pub(super) const KEY_INDEX: &str = "key.index.enable";
+pub(super) const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
+pub(super) const LOCAL_RETENTION_MS: &str = "local.retention.ms";
 pub(super) const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 pub(super) const MAX_DECOMPRESSED_MESSAGE_BYTES: &str = "max.decompressed.message.bytes";
 pub(super) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 pub(super) const MIN_CLEANABLE_DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
 pub(super) const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
 pub(super) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+pub(super) const REMOTE_COPY_DISABLE: &str = "remote.log.copy.disable";
+pub(super) const REMOTE_COPY_LAG_BYTES: &str = "remote.copy.lag.bytes";
+pub(super) const REMOTE_COPY_LAG_MS: &str = "remote.copy.lag.ms";
+pub(super) const REMOTE_DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+pub(super) const REMOTE_STORAGE: &str = "remote.storage.enable";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
 pub(super) const RETENTION_MS: &str = "retention.ms";
 pub(super) const SEGMENT_BYTES: &str = "segment.bytes";
@@ -88,7 +95,6 @@ const fn since(since: Level, setting: Setting) -> Setting {
     Setting { since, ..setting }
 }
 
-const NO_TIERS: &str = "No effect: records are never moved to remote storage.";
 const PACED: &str = "No effect: replica recovery is throttled automatically.";
 const SYNCED: &str =
     "No effect: a majority of the replicas syncs every record before it is acknowledged.";
@@ -204,19 +210,21 @@ pub const SETTINGS: &[Setting] = &[
         "",
         PACED,
     )),
-    kept(
-        "local.retention.bytes",
+    honoured(
+        LOCAL_RETENTION_BYTES,
         "log.local.retention.bytes",
         long(-2),
         "-2",
-        NO_TIERS,
+        "The size in bytes above which the replicas of a tiered partition delete their oldest uploaded \
+         segments; -2 means retention.bytes.",
     ),
-    kept(
-        "local.retention.ms",
+    honoured(
+        LOCAL_RETENTION_MS,
         "log.local.retention.ms",
         long(-2),
         "-2",
-        NO_TIERS,
+        "The age in milliseconds at which the replicas of a tiered partition delete uploaded records; \
+         -2 means retention.ms.",
     ),
     honoured(
         MAX_COMPACTION_LAG_MS,
@@ -318,44 +326,47 @@ pub const SETTINGS: &[Setting] = &[
     ),
     since(
         Level::THIRD,
-        kept(
-            "remote.copy.lag.bytes",
+        honoured(
+            REMOTE_COPY_LAG_BYTES,
             "log.remote.copy.lag.bytes",
             long(-1),
             "-1",
-            NO_TIERS,
+            "Uploads wait until this many bytes follow a segment, or until remote.copy.lag.ms has passed; \
+             0 means no delay, and -1 the local retention.",
         ),
     ),
     since(
         Level::THIRD,
-        kept(
-            "remote.copy.lag.ms",
+        honoured(
+            REMOTE_COPY_LAG_MS,
             "log.remote.copy.lag.ms",
             long(-1),
             "0",
-            NO_TIERS,
+            "Uploads wait until a segment has this age in milliseconds, or until remote.copy.lag.bytes is \
+             reached; 0 means no delay, and -1 the local retention.",
         ),
     ),
-    topic_only(kept(
-        "remote.log.copy.disable",
+    topic_only(honoured(
+        REMOTE_COPY_DISABLE,
         "",
         SettingKind::Boolean,
         "false",
-        NO_TIERS,
+        "Stops the uploads of a tiered topic. Its remote records stay readable.",
     )),
-    topic_only(kept(
-        "remote.log.delete.on.disable",
+    topic_only(honoured(
+        REMOTE_DELETE_ON_DISABLE,
         "",
         SettingKind::Boolean,
         "false",
-        NO_TIERS,
+        "Allows turning remote.storage.enable off, which deletes the records that only the bucket has.",
     )),
-    topic_only(kept(
-        "remote.storage.enable",
+    topic_only(honoured(
+        REMOTE_STORAGE,
         "",
-        SettingKind::AlwaysFalse,
+        SettingKind::Boolean,
         "false",
-        "Records are never moved to remote storage; `true` is refused.",
+        "Whether records are uploaded to the bucket of [tiered storage](tiered-storage.md). `true` \
+         requires feature level 13.",
     )),
     honoured(
         RETENTION_BYTES,

@@ -124,6 +124,17 @@ impl JumpWatch {
 }
 
 impl Moment {
+    /// The same moment, unless the wall clock shows a slightly later time. Only a timer's tick may pass a jump.
+    pub(crate) fn later_at(self, wall_ms: i64) -> Self {
+        match (0..JUMP_MIN_MS).contains(&wall_ms.saturating_sub(self.now_ms)) {
+            true => Self {
+                now_ms: wall_ms,
+                ..self
+            },
+            false => self,
+        }
+    }
+
     /// The wall time at which data with the timestamp `stamp_ms` reaches the age `age_ms`.
     pub(crate) fn expiry_ms(&self, stamp_ms: i64, age_ms: i64) -> i64 {
         let expiry_ms = stamp_ms.saturating_add(age_ms);

@@ -91,6 +91,11 @@ pub(super) fn refer_to_leader(
     if matches!(failure, Error::StorageFailed) {
         fetching.read_leases.held.lock().suspend(partition.group());
     }
+    referral(partition)
+}
+
+/// The error that sends a consumer from this follower to the leader.
+pub(super) fn referral(partition: &Partition) -> Error {
     let role = partition.role();
     not_leader(role.other_leader(), role.epoch)
 }

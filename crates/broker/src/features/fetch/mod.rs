@@ -30,6 +30,7 @@ use tokio::sync::watch;
 use self::metrics::Counters;
 use self::read_leases::ReadLeases;
 use self::read_pass::ReadPass;
+use crate::core::remote::Load;
 use crate::core::{Core, Feature};
 use crate::error::Error;
 use crate::partition::{AbortedTransaction, Partition};
@@ -200,11 +201,13 @@ impl Fetching {
         let (mut expired, mut permit) = (wait.is_zero(), None);
         let pass = loop {
             let changes = watch_changes(self, &found, source);
-            let pass = ReadPass::run(self, &request, &found, source, permit.take(), expired).await;
+            let mut pass =
+                ReadPass::run(self, &request, &found, source, permit.take(), expired).await;
             if pass.is_enough() || expired {
                 break pass;
             }
             let lacking_bytes = pass.lacking_bytes;
+            let mut loads: FuturesUnordered<_> = pass.loads.drain(..).map(Load::ended).collect();
             // The records are read again after the wait, so release their memory for other fetches.
             drop(pass);
             let memory = async {
@@ -219,6 +222,7 @@ impl Fetching {
                 // New records end the wait only if the fetch is not waiting for memory. A fetch that waits for memory
                 // ignores new records, so that it keeps its position in the queue for memory.
                 () = changes, if lacking_bytes.is_none() => {}
+                Some(()) = loads.next(), if lacking_bytes.is_none() => {}
                 () = &mut end => expired = true,
                 () = self.core.draining.cancelled() => expired = true,
             }

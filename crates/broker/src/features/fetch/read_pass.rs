@@ -11,9 +11,10 @@ use floe_record::StampedBatch;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Fetch, FetchPart, Fetching, Isolation, PartitionRead, Source, follower};
+use crate::core::remote::{Load, NotLoaded, RemoteLog, StoredRecords};
 use crate::core::{Core, hold};
 use crate::error::{Error, out_of_range};
-use crate::partition::{AbortedList, Partition, read_failure, replace_gaps};
+use crate::partition::{Partition, StableView, read_failure, replace_gaps};
 
 /// The size limit of a fetch response, whatever the client asks for. The response must fit into one network frame.
 const BYTES_MAX: usize = 12 << 20;
@@ -35,6 +36,8 @@ pub(super) struct ReadPass {
     /// The number of bytes that the next batch needs, if the node's memory limit for fetch responses prevented reading
     /// that batch.
     pub(super) lacking_bytes: Option<usize>,
+    /// The loads from the bucket that partitions are waiting for.
+    pub(super) loads: Vec<Load>,
 }
 
 /// The range of offsets that a replica may currently return from one partition.
@@ -42,13 +45,11 @@ struct ReadBounds {
     leader_epoch: LeaderEpoch,
     /// On a follower, the leader's high watermark at the last renewal of the read lease. `None` on the leader.
     leader_end: Option<Offset>,
-    high_watermark: Offset,
-    last_stable_offset: Offset,
     /// Records are returned up to this offset, exclusive. It is at most the high watermark.
     end: Offset,
     isolation: Isolation,
-    /// The aborted transactions from before the read, when no concurrent trim can have removed any that it needs.
-    aborted: AbortedList,
+    /// The state from before the read, when no concurrent trim can have removed an aborted transaction that it needs.
+    view: StableView,
 }
 
 impl ReadBounds {
@@ -71,14 +72,12 @@ impl ReadBounds {
         Ok(Self {
             leader_epoch,
             leader_end,
-            high_watermark: view.high_watermark,
-            last_stable_offset: view.last_stable_offset,
             end: match isolation {
                 Isolation::ReadUncommitted => view.high_watermark,
                 Isolation::ReadCommitted | Isolation::HideAborted => view.last_stable_offset,
             },
             isolation,
-            aborted: view.aborted,
+            view,
         })
     }
 }
@@ -111,6 +110,7 @@ impl ReadPass {
             can_grow: false,
             failed: false,
             lacking_bytes: None,
+            loads: Vec::new(),
         };
         for (part, found) in request.parts.iter().zip(found) {
             let left = bytes_max.saturating_sub(pass.bytes);
@@ -132,12 +132,19 @@ impl ReadPass {
                         false => None,
                     };
                     let asked = if permit.is_some() { asked } else { 0 };
-                    let mut reply = read(partition, part, &bounds, asked, is_last).await;
+                    let remote = bounds.view.remote_at(part.offset);
+                    let mut reply = match remote.filter(|_| asked > 0) {
+                        Some(manifest) => {
+                            let log = RemoteLog::new(core, partition.group(), manifest);
+                            reply_with(part, &bounds, pass.read_remote(log, part, asked, is_last))
+                        }
+                        None => read(partition, part, &bounds, asked, is_last).await,
+                    };
                     if let Some((permit, batches)) = permit.zip(reply.outcome.as_mut().ok()) {
                         hold(permit, batches);
                     }
                     if bounds.leader_end.is_some() {
-                        pass.note_follower_read(fetching, partition, &mut reply);
+                        pass.note_follower_read(fetching, partition, &mut reply, remote.is_some());
                     }
                     pass.note_rest(part, &bounds, asked, &reply);
                     reply
@@ -155,17 +162,43 @@ impl ReadPass {
         pass
     }
 
+    /// Reads records from the bucket's cache, or notes the load to wait for. An error is reported only at the end of the
+    /// fetch's wait, so that clients do not retry in a tight loop.
+    fn read_remote(
+        &mut self,
+        log: RemoteLog<'_>,
+        part: &FetchPart,
+        asked: usize,
+        is_last: bool,
+    ) -> Result<Option<StoredRecords>, Error> {
+        let read = log.read(part.offset, asked);
+        log.read_ahead(part.offset);
+        match read {
+            Ok(records) => Ok(Some(records)),
+            Err(NotLoaded {
+                has_failed: true, ..
+            }) if is_last => Err(Error::StorageFailed),
+            Err(NotLoaded { load, .. }) => {
+                self.loads.extend(load);
+                Ok(None)
+            }
+        }
+    }
+
     /// Counts the bytes that a follower has read, or turns its failure into a referral to the leader.
     fn note_follower_read(
         &mut self,
         fetching: &Fetching,
         partition: &Partition,
         reply: &mut PartitionRead,
+        is_remote: bool,
     ) {
         match &mut reply.outcome {
             Ok(batches) => {
                 self.follower_bytes += batches.iter().map(StampedBatch::size_bytes).sum::<usize>();
             }
+            // A failure of the bucket is no reason to give up the read lease.
+            Err(failure) if is_remote => *failure = follower::referral(partition),
             Err(failure) => *failure = follower::refer_to_leader(fetching, partition, failure),
         }
     }
@@ -227,11 +260,11 @@ async fn read(
 ) -> PartitionRead {
     let log = partition.log();
     let mut log_start_offset = partition.log_start_offset();
-    let mut outcome = if part.offset < log_start_offset {
+    let outcome = if part.offset < log_start_offset {
         let end = log.next_offset();
         Err(out_of_range(part.offset, log_start_offset, end))
     } else if let Some(leader_end) = bounds.leader_end
-        && part.offset > bounds.high_watermark
+        && part.offset > bounds.view.high_watermark
     {
         // The consumer has come from a replica that is ahead of this follower, so it waits for the follower. An offset
         // that the leader is not known to have reached may be out of range, which only the leader can decide.
@@ -249,7 +282,7 @@ async fn read(
         } else {
             Error::OffsetNotAvailable
         })
-    } else if part.offset > bounds.high_watermark {
+    } else if part.offset > bounds.view.high_watermark {
         // The offset is appended but not committed: it will either be committed soon or be truncated.
         if is_last {
             Err(Error::OffsetNotAvailable)
@@ -266,25 +299,47 @@ async fn read(
             read_failure(partition, &error)
         })
     };
-    if let Ok(batches) = &mut outcome {
+    let aborted = bounds.view.aborted.clone();
+    PartitionRead {
+        log_start_offset,
+        ..reply_with(
+            part,
+            bounds,
+            outcome.map(|batches| Some(StoredRecords { batches, aborted })),
+        )
+    }
+}
+
+/// Prepares the records of either tier for the fetch's isolation level.
+fn reply_with(
+    part: &FetchPart,
+    bounds: &ReadBounds,
+    records: Result<Option<StoredRecords>, Error>,
+) -> PartitionRead {
+    let mut listed = Vec::new();
+    let prepare = |StoredRecords {
+                       mut batches,
+                       aborted,
+                   }| {
         replace_gaps(
-            batches,
+            &mut batches,
             bounds.end,
             bounds.isolation == Isolation::HideAborted,
         );
-    }
-    let mut aborted = Vec::new();
-    match (bounds.isolation, &mut outcome) {
-        (Isolation::ReadCommitted, Ok(batches)) => aborted = bounds.aborted.listed_for(batches),
-        (Isolation::HideAborted, Ok(batches)) => bounds.aborted.hide_in(batches),
-        (Isolation::ReadUncommitted, _) | (_, Err(_)) => {}
-    }
+        match bounds.isolation {
+            Isolation::ReadCommitted => listed = aborted.listed_for(&batches),
+            Isolation::HideAborted => aborted.hide_in(&mut batches),
+            Isolation::ReadUncommitted => {}
+        }
+        batches
+    };
+    let outcome = records.map(|records| records.map(prepare).unwrap_or_default());
     PartitionRead {
         key: part.key,
-        log_start_offset,
-        high_watermark: bounds.high_watermark,
-        last_stable_offset: bounds.last_stable_offset,
-        aborted,
+        log_start_offset: bounds.view.log_start_offset,
+        high_watermark: bounds.view.high_watermark,
+        last_stable_offset: bounds.view.last_stable_offset,
+        aborted: listed,
         leader_epoch: bounds.leader_epoch,
         outcome,
     }

@@ -211,7 +211,8 @@ impl Groups {
         };
         let record = |one: Change<'_>| found(led.offset(one.number), Some(one.at_ms));
         Ok(match sought {
-            OffsetSought::Start => Some(found(Offset(0), None)),
+            OffsetSought::LastUploaded | OffsetSought::FirstPending => None,
+            OffsetSought::Start | OffsetSought::LocalStart => Some(found(Offset(0), None)),
             OffsetSought::End => {
                 let end = changes.map(|one| led.offset(one.number + 1)).max();
                 Some(found(end.unwrap_or(Offset(0)), None))

@@ -52,6 +52,12 @@ pub enum OffsetSought {
     Timestamp(i64),
     /// The first record with the largest timestamp in the log.
     LargestTimestamp,
+    /// The first offset that every replica has on its disk.
+    LocalStart,
+    /// The last offset in the bucket.
+    LastUploaded,
+    /// The first offset that is not in the bucket yet.
+    FirstPending,
 }
 
 /// The result of a [`ListOffset`] request.
@@ -84,7 +90,20 @@ impl OffsetLookup {
                 .then(|| partition.last_stable_offset())
         };
         let found = match request.sought {
-            OffsetSought::Start => return Ok(Some(search::log_start(&partition))),
+            OffsetSought::Start => {
+                return Ok(Some(search::at(&partition, partition.log_start_offset())));
+            }
+            OffsetSought::LocalStart => {
+                return Ok(Some(search::at(&partition, partition.local_start_offset())));
+            }
+            OffsetSought::LastUploaded | OffsetSought::FirstPending => {
+                let uploaded = partition
+                    .manifest()
+                    .and_then(|it| it.rows().next_back())
+                    .map(|row| row.next_offset());
+                let back = i64::from(request.sought == OffsetSought::LastUploaded);
+                return Ok(uploaded.map(|offset| search::at(&partition, Offset(offset.0 - back))));
+            }
             OffsetSought::End => {
                 return Ok(Some(FoundOffset {
                     offset: stable_end().unwrap_or_else(|| partition.log().high_watermark()),
@@ -92,8 +111,10 @@ impl OffsetLookup {
                     leader_epoch: Some(epoch),
                 }));
             }
-            OffsetSought::Timestamp(at_ms) => search::record_at(&partition, at_ms).await?,
-            OffsetSought::LargestTimestamp => search::largest(&partition).await?,
+            OffsetSought::Timestamp(at_ms) => {
+                search::record_at(&self.core, &partition, at_ms).await?
+            }
+            OffsetSought::LargestTimestamp => search::largest(&self.core, &partition).await?,
         };
         Ok(found.filter(|found| stable_end().is_none_or(|end| found.offset < end)))
     }

@@ -2,11 +2,16 @@
 //!
 //! Records below the log start offset can still be in the first segment, so every search skips them.
 
+use std::ops::Range;
+
 use floe_model::Offset;
 use floe_model::limits::BATCH_BYTES_MAX;
 use floe_record::{Limits, StampedBatch, records};
+use floe_remote::Manifest;
 
 use super::FoundOffset;
+use crate::core::Core;
+use crate::core::remote::{RemoteLog, when_loaded};
 use crate::error::Error;
 use crate::partition::{Partition, read_failure};
 
@@ -18,8 +23,8 @@ const LIMITS: Limits = Limits {
     decompressed_bytes_max: 4 * BATCH_BYTES_MAX,
 };
 
-pub(super) fn log_start(partition: &Partition) -> FoundOffset {
-    let offset = partition.log_start_offset();
+/// Describes an offset that was not found by a timestamp.
+pub(super) fn at(partition: &Partition, offset: Offset) -> FoundOffset {
     let epochs = partition.epochs();
     let below = epochs.partition_point(|&(_, first)| first <= offset);
     let leader_epoch = below.checked_sub(1).map(|place| epochs[place].0);
@@ -32,34 +37,91 @@ pub(super) fn log_start(partition: &Partition) -> FoundOffset {
 
 /// The first committed record at or after the log start whose timestamp is `at_ms` or later.
 pub(super) async fn record_at(
+    core: &Core,
     partition: &Partition,
     at_ms: i64,
 ) -> Result<Option<FoundOffset>, Error> {
+    let (mut from, mut found) = (Offset::ZERO, None);
+    // The local search misses records that move to the bucket meanwhile, so those are searched afterwards.
+    loop {
+        let view = partition.stable_view();
+        from = from.max(view.log_start_offset);
+        if let Some(manifest) = view.remote_at(from) {
+            let log = RemoteLog::new(core, partition.group(), manifest);
+            found = Box::pin(remote_record_at(log, from..view.local_start_offset, at_ms)).await?;
+        }
+        if found.is_some() {
+            break;
+        }
+        from = view.local_start_offset;
+        let local = local_record_at(partition, from, at_ms).await;
+        if view.remote.is_none() || partition.local_start_offset() == from {
+            found = local?;
+            break;
+        }
+    }
+    Ok(found.map(|(offset, timestamp_ms)| FoundOffset {
+        timestamp_ms: Some(timestamp_ms),
+        ..at(partition, offset)
+    }))
+}
+
+async fn remote_record_at(
+    log: RemoteLog<'_>,
+    mut offsets: Range<Offset>,
+    at_ms: i64,
+) -> Result<Option<(Offset, i64)>, Error> {
+    while let Some(from) = when_loaded(|| log.first_candidate(offsets.start, at_ms))
+        .await?
+        .filter(|it| *it < offsets.end)
+    {
+        let batches = when_loaded(|| log.read(from, READ_BYTES)).await?.batches;
+        if let Some(found) = first_in(&batches, from, at_ms) {
+            return Ok(Some(found));
+        }
+        offsets.start = batches
+            .last()
+            .map_or(offsets.end, StampedBatch::next_offset);
+    }
+    Ok(None)
+}
+
+async fn local_record_at(
+    partition: &Partition,
+    start: Offset,
+    at_ms: i64,
+) -> Result<Option<(Offset, i64)>, Error> {
     let log = partition.log();
     let found = log.offset_for_timestamp(at_ms).await;
-    let Some((offset, timestamp_ms)) = found.map_err(|error| read_failure(partition, &error))?
-    else {
-        return Ok(None);
-    };
-    if offset >= log.high_watermark() {
-        return Ok(None);
+    let found = found.map_err(|error| read_failure(partition, &error))?;
+    let start = start.max(partition.log_start_offset());
+    match found.filter(|(offset, _)| *offset < log.high_watermark()) {
+        Some((offset, _)) if offset < start => first_kept_at(partition, start, at_ms).await,
+        found => Ok(found),
     }
-    let start = partition.log_start_offset();
-    let (offset, timestamp_ms) = if offset >= start {
-        (offset, timestamp_ms)
-    } else {
-        match first_kept_at(partition, start, at_ms).await? {
-            Some(found) => found,
-            None => return Ok(None),
-        }
-    };
-    let epochs = partition.epochs();
-    let below = epochs.partition_point(|&(_, first)| first <= offset);
-    Ok(Some(FoundOffset {
-        offset,
-        timestamp_ms: Some(timestamp_ms),
-        leader_epoch: below.checked_sub(1).map(|place| epochs[place].0),
-    }))
+}
+
+fn first_in(batches: &[StampedBatch], start: Offset, at_ms: i64) -> Option<(Offset, i64)> {
+    let late = |batch: &&StampedBatch| batch.header().max_timestamp_ms >= at_ms;
+    batches.iter().filter(late).find_map(|batch| {
+        let mut kept = records(batch, &LIMITS).ok()?.into_iter();
+        kept.find(|(offset, record)| *offset >= start && record.timestamp_ms >= at_ms)
+            .map(|(offset, record)| (offset, record.timestamp_ms))
+    })
+}
+
+/// Interpolates the timestamp of a remote record, because reports on consumer lag must not depend on the bucket.
+fn estimated_ms(manifest: &Manifest, offset: Offset) -> Option<i64> {
+    let row = manifest.rows_from(offset).next()?;
+    let earlier = manifest
+        .rows()
+        .take_while(|it| it.next_offset() <= offset)
+        .last()
+        .unwrap_or(row);
+    let (last_ms, base) = (row.max_timestamp_ms(), row.base_offset().0);
+    let first_ms = earlier.max_timestamp_ms().min(last_ms);
+    let share = (offset.0 + 1 - base) as f64 / (row.next_offset().0 - base) as f64;
+    Some(first_ms.saturating_add((last_ms.abs_diff(first_ms) as f64 * share) as i64))
 }
 
 /// The timestamp of the first record at or after `from`; `None` if there is none below the high watermark. Markers
@@ -75,6 +137,9 @@ pub(crate) async fn first_record(
 ) -> Result<Option<(Offset, i64)>, Error> {
     let view = partition.stable_view();
     let (mut from, end) = (from.max(partition.log_start_offset()), view.high_watermark);
+    if let Some(manifest) = view.remote_at(from) {
+        return Ok(estimated_ms(manifest, from).map(|at_ms| (from, at_ms)));
+    }
     // The first batch usually has the record. Larger reads follow only if it does not.
     let mut read_bytes = 1;
     while from < end {
@@ -124,12 +189,7 @@ async fn first_kept_at(
         let Some(last) = batches.last() else {
             return Ok(None);
         };
-        let late = |batch: &&StampedBatch| batch.header().max_timestamp_ms >= at_ms;
-        let found = batches.iter().filter(late).find_map(|batch| {
-            let mut kept = records(batch, &LIMITS).ok()?.into_iter();
-            kept.find(|(offset, record)| *offset >= start && record.timestamp_ms >= at_ms)
-                .map(|(offset, record)| (offset, record.timestamp_ms))
-        });
+        let found = first_in(&batches, start, at_ms);
         if found.is_some() {
             return Ok(found);
         }
@@ -139,13 +199,16 @@ async fn first_kept_at(
 
 /// Finds the first record with the largest timestamp in the log. The search starts with the largest timestamp in the
 /// segment files, and then looks for records with later timestamps until it finds no more.
-pub(super) async fn largest(partition: &Partition) -> Result<Option<FoundOffset>, Error> {
-    let mut sought_ms = latest_written(partition).await?;
+pub(super) async fn largest(
+    core: &Core,
+    partition: &Partition,
+) -> Result<Option<FoundOffset>, Error> {
+    let mut sought_ms = latest_written(partition)
+        .await?
+        .max(Box::pin(latest_remote(core, partition)).await?);
     let mut largest = None;
-    while let Some(found) = record_at(partition, sought_ms).await? {
-        let log = partition.log();
-        let batches = partition.read(found.offset, 1, log.high_watermark()).await;
-        let batches = batches.map_err(|error| read_failure(partition, &error))?;
+    while let Some(found) = record_at(core, partition, sought_ms).await? {
+        let batches = core.read_any_tier(partition, found.offset, 1).await?;
         let start = partition.log_start_offset();
         let at_ms = batches.first().map(|batch| latest_in(batch, start));
         if let Some(at_ms) = at_ms.filter(|at_ms| *at_ms > sought_ms) {
@@ -162,10 +225,26 @@ pub(super) async fn largest(partition: &Partition) -> Result<Option<FoundOffset>
     Ok(largest)
 }
 
-/// The largest timestamp in the partition's segment files, ignoring records below the log start offset. If the log
+/// The largest timestamp in the bucket, ignoring records below the log start offset.
+async fn latest_remote(core: &Core, partition: &Partition) -> Result<i64, Error> {
+    let view = partition.stable_view();
+    let start = view.log_start_offset;
+    let Some(manifest) = view.remote_at(start) else {
+        return Ok(i64::MIN);
+    };
+    let log = RemoteLog::new(core, partition.group(), manifest);
+    let later_ms = when_loaded(|| log.latest_after_block_ms(start)).await?;
+    let first = when_loaded(|| log.read(start, usize::MAX)).await?.batches;
+    Ok(first
+        .iter()
+        .map(|batch| latest_in(batch, start))
+        .fold(later_ms, i64::max))
+}
+
+/// The largest timestamp in the partition's segment files, ignoring records below the local start offset. If the local
 /// start offset lies inside a segment, the remaining records of that segment are scanned.
 async fn latest_written(partition: &Partition) -> Result<i64, Error> {
-    let (log, start) = (partition.log(), partition.log_start_offset());
+    let (log, start) = (partition.log(), partition.local_start_offset());
     let (segments, compacted_end) = (log.segments(), log.compacted_end());
     let mut latest_ms = i64::MIN;
     for segment in segments.iter().filter(|one| one.next_offset > start) {

@@ -2,7 +2,9 @@
 
 use floe_journal::SegmentInfo;
 use floe_model::Offset;
+use floe_remote::RemoteObject;
 
+use super::tiered::stored_ranges;
 use crate::core::Moment;
 use crate::partition::Partition;
 
@@ -28,10 +30,11 @@ pub(super) struct Contents {
 }
 
 impl Contents {
-    pub(super) fn of(partition: &Partition) -> Self {
+    /// `oldest` is as for [`stored_ranges`].
+    pub(super) fn of(partition: &Partition, oldest: &[RemoteObject]) -> Self {
         let log = partition.log();
         Self {
-            segments: log.segments(),
+            segments: stored_ranges(partition, oldest),
             first_offset: log.first_offset(),
             log_start: partition.log_start_offset(),
             high_watermark: log.high_watermark(),
@@ -105,7 +108,7 @@ impl RetentionBounds {
 /// the segment. If the records have no timestamps, or the largest timestamp lies in the future, the time of the last
 /// append is used instead. That includes a segment that compaction has emptied, because consumers may have committed
 /// its offsets. A segment without offsets counts as infinitely old.
-pub(super) fn newest_ms(segment: &SegmentInfo, now_ms: i64) -> i64 {
+pub(crate) fn newest_ms(segment: &SegmentInfo, now_ms: i64) -> i64 {
     match segment.max_timestamp_ms {
         i64::MIN if segment.base_offset == segment.next_offset => i64::MIN,
         stated_ms if (0..=now_ms).contains(&stated_ms) => stated_ms,

@@ -4,6 +4,7 @@ use floe_journal::SegmentInfo;
 use floe_model::Offset;
 
 use super::contents::newest_ms;
+use super::tiered::stored_ranges;
 use crate::core::Core;
 use crate::partition::Partition;
 
@@ -11,7 +12,7 @@ use crate::partition::Partition;
 pub(crate) fn is_expiring(core: &Core, partition: &Partition, offset: Offset) -> bool {
     let state = core.metadata.state();
     let offset = offset.max(partition.log_start_offset());
-    let used = used_by(&partition.log().segments(), offset, core.clock.wall_ms());
+    let used = used_by(&stored_ranges(partition, &[]), offset, core.clock.wall_ms());
     let Some((topic, (age_ms, bytes))) = state.topic(&partition.key.topic_id).zip(used) else {
         return false;
     };

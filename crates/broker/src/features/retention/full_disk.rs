@@ -2,7 +2,7 @@
 //!
 //! That entry may wait behind records for which the follower has no space, so the follower asks its leader instead.
 //!
-//! Invariant: only applied entries below the leader's committed log start offset are deleted. The replica is then in the
+//! Invariant: only applied entries below the leader's committed local start offset are deleted. The replica is then in the
 //! same state as after installing a snapshot.
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const GROUPS_MAX: usize = 4096;
 
 impl Retention {
-    /// Returns the epoch and log start offset of each partition in `groups` that this node leads.
+    /// Returns the epoch and local start offset of each partition in `groups` that this node leads.
     pub(crate) fn log_starts(
         &self,
         groups: &[RaftGroupId],
@@ -30,7 +30,7 @@ impl Retention {
         let start = |&group: &RaftGroupId| {
             let partition = self.core.partitions.by_group(group)?;
             let epoch = partition.raft().role().serving_epoch()?;
-            Some((group, epoch, partition.log_start_offset()))
+            Some((group, epoch, partition.local_start_offset()))
         };
         groups.iter().take(GROUPS_MAX).filter_map(start).collect()
     }
@@ -81,7 +81,7 @@ async fn trim_like(core: &Core, leader: NodeId, groups: Vec<RaftGroupId>) {
         let log = partition.log();
         // Compacted segments follow the replica's own log start offset, so trimming could leave a gap behind them.
         let may_trim = partition.raft().role().epoch == epoch && !log.has_compacted_segments();
-        if !may_trim || start <= partition.log_start_offset().max(log.first_offset()) {
+        if !may_trim || start <= partition.local_start_offset().max(log.first_offset()) {
             continue;
         }
         // Only synced segments can be deleted.

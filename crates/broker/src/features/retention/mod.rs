@@ -3,21 +3,23 @@
 //! The leader decides the new log start offset and replicates it as a trim entry. Each replica then deletes
 //! its own segments below that offset. Only partitions that are due are checked: see `partition/schedule.rs`.
 //!
-//! Invariant: a replica deletes a segment only when it lies entirely below the committed log start offset.
+//! Invariant: a replica deletes a segment only when it lies entirely below the committed local start offset, which is
+//! the log start offset unless the topic is tiered.
 
-mod contents;
+pub(crate) mod contents;
 mod delete_records;
 mod findings;
 pub(crate) mod forecast;
 mod full_disk;
 mod producers;
 pub(crate) mod segments;
+mod tiered;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use floe_metadata::State;
-use floe_model::RaftGroupId;
+use floe_model::{Offset, RaftGroupId};
 use futures::stream::{self, StreamExt as _};
 
 use self::contents::{Contents, RetentionBounds};
@@ -110,22 +112,26 @@ async fn enforce(core: &Core, partition: &Partition, moment: Moment) -> Option<i
         bytes: config.retention_bytes().filter(|_| is_leader),
     };
     let group = partition.group();
-    if let Err(failure) = trim(partition, &keep).await {
+    let objects = Box::pin(tiered::oldest_objects(core, partition, &keep)).await;
+    let contents = || Contents::of(partition, objects.as_deref().unwrap_or_default());
+    if let Err(failure) = trim(partition, contents().next_start(&keep)).await {
         tracing::debug!(%group, %failure, "failed to advance the log start offset");
     }
-    if let Err(error) = partition.raft().trim(partition.log_start_offset()).await {
+    if let Err(error) = partition.raft().trim(partition.local_start_offset()).await {
         tracing::debug!(%group, %error, "failed to delete expired segments");
     }
-    Contents::of(partition).next_check_ms(&keep)
+    match objects {
+        Ok(_) => contents().next_check_ms(&keep),
+        Err(_) => Some(moment.now_ms),
+    }
 }
 
-/// If this replica leads, moves the log start offset past the records that exceed the topic's retention
-/// limits.
-async fn trim(partition: &Partition, keep: &RetentionBounds) -> Result<(), Error> {
+/// If this replica leads, moves the log start offset to `start`.
+async fn trim(partition: &Partition, start: Option<Offset>) -> Result<(), Error> {
     if partition.serving_epoch().is_err() {
         return Ok(());
     }
-    if let Some(start) = Contents::of(partition).next_start(keep) {
+    if let Some(start) = start {
         partition.control(Control::TrimBefore(start)).await?;
     }
     // The active segment is closed only when the next log entry arrives, and an idle partition gets no more entries.

@@ -8,6 +8,7 @@ use floe_rpc::{AlterTopic, TopicInfo, WaitTarget};
 
 use super::TopicCatalog;
 use super::plan::Intent;
+use super::plan::REMOTE_STORAGE;
 use crate::error::{Error, timed_out};
 use crate::metadata::{METADATA_TIMEOUT, ProposalError};
 
@@ -18,6 +19,7 @@ impl TopicCatalog {
     /// The topic does not exist, the change is invalid, or the request timed out.
     pub(crate) async fn alter_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
         self.core.check_serving_metadata()?;
+        self.check_bucket(request.configs.get(REMOTE_STORAGE).and_then(Option::as_ref))?;
         self.await_level_of(&request.configs).await;
         let topic_id = self.core.current_topic(&request.name).await?;
         let command = self.topic_alteration(topic_id, request.configs, request.partitions);
@@ -68,6 +70,9 @@ impl TopicCatalog {
         intent: Intent,
     ) -> Result<(), Error> {
         self.core.check_serving_metadata()?;
+        if let Some(ConfigEdit::Set(value)) = edits.get(REMOTE_STORAGE) {
+            self.check_bucket(Some(value))?;
+        }
         self.await_level_of(&edits).await;
         let topic_id = self.core.current_topic(name).await?;
         let command = Command::EditTopicConfig {

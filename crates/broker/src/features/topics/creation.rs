@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_metadata::{Command, MetadataEffect, NewTopic, State, TopicConfig};
-use floe_model::{NodeId, RequestId, TopicId, TopicName};
+use floe_model::{Level, NodeId, RequestId, TopicId, TopicName};
 use floe_rpc::{CreateTopic, TopicInfo, WaitTarget};
 
 use super::TopicCatalog;
+use super::plan::REMOTE_STORAGE;
 use super::plan::{Intent, LIMIT_MAX};
 use super::reserved_names::{OFFSETS_VIEW_ID, is_reserved, refuse_reserved};
 use crate::error::{Error, timed_out};
@@ -112,7 +113,7 @@ impl TopicCatalog {
     async fn creation(
         &self,
         topic_id: TopicId,
-        plan: TopicPlan,
+        mut plan: TopicPlan,
         if_not_exists: bool,
     ) -> Result<Command, Error> {
         self.core.check_serving_metadata()?;
@@ -120,7 +121,9 @@ impl TopicCatalog {
         if topic_id == OFFSETS_VIEW_ID {
             return Err(Error::invalid_request("the topic id is reserved"));
         }
+        self.check_bucket(plan.configs.get(REMOTE_STORAGE))?;
         self.await_level_of(&plan.configs).await;
+        self.tier_by_default(&mut plan.configs).await;
         let topic = NewTopic {
             topic_id,
             name: plan.name,
@@ -136,6 +139,28 @@ impl TopicCatalog {
             Some(nodes) => Command::CreateTopicAt { topic, nodes },
             None => Command::CreateTopic(topic),
         })
+    }
+
+    /// Adds `remote.storage.enable=true` if `remote.new_topics` asks for it and the other settings allow it.
+    async fn tier_by_default(&self, configs: &mut BTreeMap<String, String>) {
+        if !self.core.config.remote.tiers_new_topics || configs.contains_key(REMOTE_STORAGE) {
+            return;
+        }
+        let default = BTreeMap::from([(REMOTE_STORAGE.to_owned(), "true".to_owned())]);
+        self.await_level_of(&default).await;
+        let state = self.core.metadata.state();
+        let value = |key: &str| {
+            configs
+                .get(key)
+                .map(String::as_str)
+                .or(state.topic_defaults().get(key))
+        };
+        let needs_whole_log = value("cleanup.policy")
+            .is_some_and(|policy| policy.contains("compact"))
+            || value("key.index.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        if state.level() >= Level::TIERED && !needs_whole_log {
+            configs.extend(default);
+        }
     }
 
     /// Creates a missing topic that a Kafka client requested, if automatic topic creation is enabled.

@@ -31,6 +31,8 @@ pub enum Intent {
     Check,
 }
 
+pub(super) const REMOTE_STORAGE: &str = "remote.storage.enable";
+
 impl TopicCatalog {
     /// Lets a new cluster reach the feature level that these topic settings need, so that they are not refused.
     pub(super) async fn await_level_of<V: Sync>(&self, settings: &BTreeMap<String, V>) {
@@ -39,11 +41,28 @@ impl TopicCatalog {
         let levels = known.map(|row| match row.key {
             // The range of this setting depends on the level.
             "max.message.bytes" => Level::COMPATIBILITY.min(config.level_newest),
+            REMOTE_STORAGE => Level::TIERED.min(config.level_newest),
             _ => row.since,
         });
         let needed = levels.max().unwrap_or(Level::FIRST);
         if needed <= config.level_newest && !config.is_upgrade_manual {
             self.core.await_level(needed).await;
+        }
+    }
+
+    /// Refuses `remote.storage.enable=true` if this node has no bucket. Local retention would silently have no effect.
+    pub(super) fn check_bucket(
+        &self,
+        remote_storage: Option<&String>,
+    ) -> Result<(), ProposalError> {
+        let turns_on =
+            remote_storage.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+        match turns_on && self.core.config.remote.bucket.is_none() {
+            true => Err(floe_metadata::MetadataRefusal::from(
+                floe_metadata::ConfigError::WithoutBucket,
+            )
+            .into()),
+            false => Ok(()),
         }
     }
 

@@ -6,8 +6,9 @@
 //!
 //! Version 2 appends numbered sections to these fields, each {number u16, length u32, body}. Section 1 holds the
 //! compaction marks, and section 2 the transactions. Section 3 holds an offset i64, below which the markers of aborted
-//! transactions are left to earlier state files. Section 4 holds the forgotten producers. A section is written only once
-//! its feature is in use, and a state without sections is written as version 1. A partition that uses no newer feature
+//! transactions are left to earlier state files. Section 4 holds the forgotten producers, and section 5 the remote
+//! manifest. A section is written only once its feature is in use,
+//! and a state without sections is written as version 1. A partition that uses no newer feature
 //! therefore stays readable for older releases.
 //!
 //! The encoding has no checksum, because the journal adds one to every state file.
@@ -19,6 +20,7 @@ use std::collections::VecDeque;
 use bytes::{Buf, BufMut, Bytes};
 use floe_model::limits::PRODUCER_BATCHES_KEPT;
 use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
+use floe_remote::Manifest;
 
 use super::control::CompactionMarks;
 use super::producer::{ForgottenProducers, KeptBatch, Producer, Producers};
@@ -35,6 +37,8 @@ const TRANSACTIONS: u16 = 2;
 const OMITTED_ABORTS: u16 = 3;
 /// The number of the section with the forgotten producers.
 const FORGOTTEN: u16 = 4;
+/// The number of the section with the remote manifest.
+const REMOTE: u16 = 5;
 
 /// Why an encoded partition state cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -73,7 +77,13 @@ pub(super) fn encode_with_forgotten(state: &PartitionState, saved_before: Offset
     encode_with(state, sections)
 }
 
-fn encode_with(state: &PartitionState, sections: Vec<(u16, Vec<u8>)>) -> Bytes {
+fn encode_with(state: &PartitionState, mut sections: Vec<(u16, Vec<u8>)>) -> Bytes {
+    sections.extend(
+        state
+            .remote
+            .as_ref()
+            .map(|manifest| (REMOTE, manifest.encode())),
+    );
     let mut out = Vec::with_capacity(64 + state.epochs.len() * 12);
     out.put_u8(if sections.is_empty() {
         WITHOUT_SECTIONS
@@ -146,6 +156,7 @@ fn read_section(rest: &mut &[u8], state: &mut PartitionState) -> Result<(), Snap
         FORGOTTEN => {
             state.producers.forgotten = ForgottenProducers::decode(body).ok_or(unreadable)?;
         }
+        REMOTE => state.remote = Some(Manifest::decode(body).ok_or(unreadable)?.into()),
         // Skipping an unknown section would lose its data and make the replicas diverge.
         _ => return Err(unreadable),
     }

@@ -1,5 +1,5 @@
-//! The replicated state of a partition: its producers, transactions, leader epochs, log start offset and compaction
-//! marks.
+//! The replicated state of a partition: its producers, transactions, leader epochs, log start offset, compaction
+//! marks and remote manifest.
 //!
 //! Invariants:
 //! - The state is a pure function of the committed entries and reads no clock, so it is equal on all replicas
@@ -9,8 +9,13 @@
 //! - The log start offset never decreases and never passes the high watermark.
 //! - Log time, the latest timestamp of an applied entry, never decreases.
 
+mod tiers;
+
+use std::sync::Arc;
+
 use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use floe_record::{Entry, EntryBody, StampedBatch, read_gap, read_marker};
+use floe_remote::Manifest;
 
 use super::control::{CompactionMarks, Control, LogPoint};
 use super::producer::{BatchIdentity, IDLE_STEP_MAX_MS, Producers};
@@ -33,6 +38,8 @@ pub(crate) struct PartitionState {
     pub(crate) compaction: CompactionMarks,
     /// Its open and aborted transactions.
     pub(crate) transactions: Transactions,
+    /// Its objects in the bucket. It is `None` until the first upload.
+    pub(crate) remote: Option<Arc<Manifest>>,
 }
 
 impl PartitionState {
@@ -59,6 +66,8 @@ impl PartitionState {
                 Some(Control::TrimBefore(offset)) => self.trim_before(offset),
                 Some(Control::CleanBefore(marks)) => self.clean_before(marks),
                 Some(Control::ForgetProducers(since)) => self.forget_producers(since),
+                Some(Control::Uploaded { object, ends_fold }) => self.add_object(object, ends_fold),
+                Some(Control::DropLocalBefore(offset)) => self.drop_local_before(offset),
                 None => {}
             },
             EntryBody::Blank | EntryBody::Membership(_) => {}
@@ -158,6 +167,9 @@ impl PartitionState {
     }
 
     fn clean_before(&mut self, marks: CompactionMarks) {
+        if self.local_start_offset() > self.log_start_offset {
+            return;
+        }
         let first_open = self.transactions.first_open_offset();
         let decided_before = first_open.unwrap_or(self.next_offset);
         let own = &mut self.compaction;
@@ -174,6 +186,9 @@ impl PartitionState {
         let below = self.epochs.partition_point(|&(_, first)| first <= start);
         self.epochs.drain(..below.saturating_sub(1));
         self.transactions.aborted.forget_before(start);
+        if let Some(manifest) = &mut self.remote {
+            Arc::make_mut(manifest).trim_before(start);
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use floe_model::{Offset, ProducerId};
 use floe_record::{StampedBatch, hidden};
+use floe_remote::AbortedRange;
 
 const CHUNK_ENTRIES_MAX: usize = 256;
 
@@ -65,6 +66,40 @@ impl AbortedList {
             Some(chunks) => chunks.as_slice(),
             None => &[],
         }
+    }
+
+    /// The list in the footer of an object.
+    pub(crate) fn of_object<'a>(ranges: impl Iterator<Item = &'a AbortedRange>) -> Self {
+        let mut list = Self::default();
+        for &AbortedRange {
+            producer_id,
+            first_offset,
+            marker_offset,
+        } in ranges
+        {
+            list.push(AbortedTransaction {
+                producer_id,
+                first_offset,
+                marker_offset,
+            });
+        }
+        list
+    }
+
+    /// The list for the footer of an object with these offsets.
+    pub(crate) fn for_object(&self, offsets: Range<Offset>) -> Vec<AbortedRange> {
+        let mut overlapping = self.overlapping(offsets).by_producer;
+        overlapping.sort_unstable_by_key(|one| one.marker_offset);
+        let range = |AbortedTransaction {
+                         producer_id,
+                         first_offset,
+                         marker_offset,
+                     }| AbortedRange {
+            producer_id,
+            first_offset,
+            marker_offset,
+        };
+        overlapping.into_iter().map(range).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -13,11 +13,7 @@ impl Partition {
     pub(crate) fn view_with_open(&self) -> (StableView, BTreeMap<ProducerId, Offset>) {
         let high_watermark = self.log().high_watermark();
         let state = self.state.lock();
-        let view = StableView {
-            high_watermark,
-            last_stable_offset: state.last_stable_offset(high_watermark),
-            aborted: state.transactions.aborted.clone(),
-        };
+        let view = StableView::of(&state, high_watermark);
         let open = state.transactions.open();
         (
             view,

@@ -10,3 +10,4 @@ mod recreated;
 mod released;
 pub(crate) mod repair;
 mod slow_disks;
+mod tiered;

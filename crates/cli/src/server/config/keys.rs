@@ -227,6 +227,27 @@ keys! {
     COMPACTION_RATE = "storage.compaction_rate", Kind::Bytes(MIB, TIB), "16 MiB",
         "The bytes per second that log compaction may write. Bytes that it reads count a quarter. \
          Compaction exceeds the limit if producers would otherwise outrun it.";
+    REMOTE_URL = "remote.url", Kind::OptionalText, "",
+        "The bucket of [tiered storage](tiered-storage.md): `s3://BUCKET/PREFIX`, or the absolute \
+         path of a folder that all nodes share. It must be the same on all nodes.";
+    REMOTE_ENDPOINT = "remote.endpoint", Kind::OptionalText, "",
+        "The URL of an S3-compatible store. If empty, Amazon S3 is used.";
+    REMOTE_REGION = "remote.region", Kind::Text, "us-east-1",
+        "The region of the bucket.";
+    REMOTE_CA = "remote.ca", Kind::OptionalText, "",
+        "A PEM file with the CA or the self-signed certificate of remote.endpoint. If empty, the \
+         system's CAs are used.";
+    REMOTE_CREDENTIALS = "remote.credentials", Kind::Choice(&["file", "web-identity", "container", "instance"]), "file",
+        "The source of the access keys: remote.key_file, the IAM role of a Kubernetes service \
+         account, that of an ECS task or EKS pod, or that of an EC2 instance. No other source is tried.";
+    REMOTE_KEY_FILE = "remote.key_file", Kind::OptionalText, "",
+        "A file with the lines `aws_access_key_id = ...` and `aws_secret_access_key = ...`. \
+         Changes are reloaded within 10 seconds.";
+    REMOTE_NEW_TOPICS = "remote.new_topics", Kind::Bool, "false",
+        "Whether new topics get `remote.storage.enable=true`, unless they are compacted, have a \
+         key index or set it themselves.";
+    REMOTE_UPLOAD_INTERVAL = "remote.upload_interval", Kind::Time(SECOND, DAY), "10m",
+        "How long records wait for their upload if they do not fill an object of 32 MiB.";
     MEMORY = "limits.memory", Kind::Bytes(0, TIB), "0",
         "The memory that the node may use in total, at least 256 MiB. The other memory limits \
          are derived from it unless they are set. 0 means the memory limit of the process's \

@@ -41,6 +41,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         auto_create_topics: settings.optional_flag(&keys::AUTO_CREATE),
         default_partitions: small(settings, &keys::DEFAULT_PARTITIONS),
         journal: journal_config(settings),
+        remote: super::remote::config(settings),
         raft: raft_timings(settings),
         classic_groups: classic_group_limits(settings),
         consumer_groups: ConsumerGroupLimits {

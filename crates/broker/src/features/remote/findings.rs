@@ -1,0 +1,169 @@
+//! Reports a bucket that is missing or failing, objects that cannot be read, and transactions that block uploads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::State;
+use floe_rpc::FindingReport;
+
+use super::{Remote, millis};
+use crate::core::Core;
+use crate::partition::Partition;
+use crate::report::message::Message;
+use crate::report::wording::{Names, name_of};
+
+/// Shorter outages are normal for an object store.
+const OUTAGE_MIN: Duration = Duration::from_secs(10);
+/// How long a failed read is reported after its last attempt.
+const READ_FAILURE_SHOWN_FOR: Duration = Duration::from_secs(600);
+const CHECK_ADVICE: &str =
+    "check the bucket and the node's settings under [remote] with floe serve --check";
+
+pub(super) fn check(remote: &Remote, state: &State) -> Vec<FindingReport> {
+    let core = &remote.core;
+    let found = [
+        check_configured(core, state),
+        check_uploads(remote),
+        check_reads(core, state),
+        check_transactions(core, state),
+    ];
+    found.into_iter().flatten().collect()
+}
+
+/// The tiered partitions that this node leads.
+pub(super) fn led_uploading(core: &Core, state: &State) -> Vec<Arc<Partition>> {
+    let tiered = state.topics().filter(|topic| topic.config.is_tiered());
+    let groups = tiered
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.replica_set.raft_group);
+    let replicas = groups.filter_map(|group| core.partitions.by_group(group));
+    replicas
+        .filter(|partition| partition.serving_epoch().is_ok())
+        .collect()
+}
+
+fn check_configured(core: &Core, state: &State) -> Option<FindingReport> {
+    if core.config.remote.bucket.is_some() {
+        return None;
+    }
+    let (node, mut topics) = (core.config.node_id, Names::default());
+    for topic in state.topics().filter(|topic| topic.config.is_tiered()) {
+        topics.add(|| topic.name.to_string());
+    }
+    let what = format!(
+        "node {node} has no bucket, so it can neither upload nor read the remote records of {}",
+        topics.as_topics()
+    );
+    let message = Message::new(
+        what,
+        "give the node the same remote.url as the other nodes, and restart it",
+    );
+    (!topics.is_empty()).then(|| message.error("remote_not_configured", Some(node)))
+}
+
+fn check_uploads(remote: &Remote) -> Option<FindingReport> {
+    let (core, node) = (&remote.core, remote.core.config.node_id);
+    let failing = remote
+        .uploads
+        .outage
+        .failing()
+        .filter(|_| !remote.uploads.is_idle())?;
+    let lasted = core.env.clock.now().saturating_sub(failing.since);
+    let free_bytes = core.disk_use().free_bytes;
+    let usable_bytes = free_bytes.saturating_sub(core.config.journal.disk_reserve_bytes);
+    let outlook = outlook(
+        failing.free_bytes.saturating_sub(free_bytes),
+        lasted,
+        usable_bytes,
+    );
+    let what = format!(
+        "node {node} has been unable to upload to the bucket for {}: {}; {outlook}",
+        rounded(lasted),
+        failing.cause
+    );
+    (lasted >= OUTAGE_MIN)
+        .then(|| Message::new(what, CHECK_ADVICE).warning("remote_uploads_failing", Some(node)))
+}
+
+/// Says when the disk will be full, if it keeps growing by `grown_bytes` every `lasted`.
+fn outlook(grown_bytes: u64, lasted: Duration, usable_bytes: u64) -> String {
+    match Duration::try_from_secs_f64(
+        lasted.as_secs_f64() * usable_bytes as f64 / grown_bytes as f64,
+    ) {
+        _ if usable_bytes == 0 => "its disk is full".to_owned(),
+        Ok(left) => format!("its disk will be full in about {}", rounded(left)),
+        Err(_) => "its disk is not filling up".to_owned(),
+    }
+}
+
+fn rounded(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} minutes", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} hours", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+fn check_reads(core: &Core, state: &State) -> Option<FindingReport> {
+    let (node, now) = (core.config.node_id, core.env.clock.now());
+    let failed = core
+        .remote
+        .latest_failure()
+        .filter(|it| now < it.at + READ_FAILURE_SHOWN_FOR)?;
+    let (partition, object) = (core.partitions.by_group(failed.group)?, failed.object);
+    if partition.log_start_offset() >= object.next_offset {
+        return None;
+    }
+    let what = format!(
+        "node {node} cannot read the offsets {} to {} of {} from the object {}: {}",
+        object.base_offset,
+        object.next_offset.0 - 1,
+        name_of(state, failed.group),
+        object.name(failed.group),
+        failed.error
+    );
+    let advice = match failed.error.is_of_object() {
+        true => {
+            "restore the object from the bucket's versions or backups, or let the consumers seek past these offsets"
+        }
+        false => CHECK_ADVICE,
+    };
+    Some(Message::new(what, advice).error("remote_records_unreadable", Some(node)))
+}
+
+fn check_transactions(core: &Core, state: &State) -> Option<FindingReport> {
+    let before_ms = core.clock.wall_ms().saturating_sub(millis(
+        core.config
+            .remote
+            .upload_interval
+            .max(core.config.transaction_timeout_max),
+    ));
+    led_uploading(core, state).iter().find_map(|partition| {
+        let oldest = partition.transactions().open.into_iter().next().filter(|it| it.opened_at_ms < before_ms)?;
+        let what = format!(
+            "an open transaction of producer {} keeps the records of {} from offset {} on out of the bucket",
+            oldest.producer_id,
+            name_of(state, partition.group()),
+            oldest.first_offset
+        );
+        let message = Message::new(what, "find the transaction, and end or abort it").command("floe transaction list");
+        Some(message.warning("remote_uploads_blocked", Some(core.config.node_id)))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_outlook_extrapolates_the_growth_since_the_outage_began() {
+        let minute = Duration::from_secs(60);
+        assert_eq!(
+            outlook(1 << 20, minute, 180 << 20),
+            "its disk will be full in about 3 hours"
+        );
+        assert_eq!(outlook(0, minute, 1), "its disk is not filling up");
+        assert_eq!(outlook(0, minute, 0), "its disk is full");
+    }
+}

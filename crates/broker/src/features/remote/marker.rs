@@ -1,0 +1,54 @@
+//! Checks that this node uses the same bucket as the rest of its cluster.
+//!
+//! A node with another bucket, or with a folder that is not shared, would upload records that no other node can read.
+//! The first node that uploads therefore stores an empty object with a random name, and commits that name to the metadata.
+//!
+//! Invariant: a node uploads only after it has found the object that the metadata names.
+
+use std::time::Duration;
+
+use floe_env::{Bucket, BucketError};
+use floe_metadata::Command;
+use floe_model::ClusterId;
+use floe_remote::marker_name;
+
+use super::uploads::UploadError;
+use crate::core::Core;
+use crate::error::Error;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) async fn check(
+    core: &Core,
+    bucket: &dyn Bucket,
+    cluster: ClusterId,
+) -> Result<(), UploadError> {
+    if core.metadata.state().bucket_marker().is_none() {
+        let random = core.env.rng.next_u64();
+        let stored = tokio::time::timeout(
+            TIMEOUT,
+            bucket.put(&marker_name(cluster, random), Vec::new()),
+        )
+        .await;
+        stored.unwrap_or(Err(BucketError::TimedOut))?;
+        let proposed = core
+            .propose_once(&Command::RecordBucket { marker: random }, TIMEOUT)
+            .await;
+        proposed.map_err(Error::from)?;
+    }
+    let name = marker_name(
+        cluster,
+        core.metadata
+            .state()
+            .bucket_marker()
+            .ok_or(Error::Timeout)?,
+    );
+    match tokio::time::timeout(TIMEOUT, bucket.get(&name, None))
+        .await
+        .unwrap_or(Err(BucketError::TimedOut))
+    {
+        Ok(_) => Ok(()),
+        Err(BucketError::NotFound) => Err(UploadError::WithoutMarker(name)),
+        Err(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,179 @@
+//! Tiered storage: leaders upload records to the bucket, and replicas delete what local retention no longer keeps
+//! (ADR 74). `core/remote/` reads those records back.
+//!
+//! Invariants:
+//! - No produce request waits for anything here.
+//! - A replica deletes only records below the committed local start offset, which never passes the uploaded offset.
+//! - Nothing here deletes an object, because the command that refers to it may have been committed.
+
+mod findings;
+mod marker;
+mod metrics;
+mod outage;
+mod plan;
+mod uploads;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::{State, TopicConfig};
+use floe_model::RaftGroupId;
+use futures::stream::{self, StreamExt as _};
+
+use self::plan::Plan;
+use self::uploads::Uploads;
+use crate::core::{Core, Feature, Moment};
+use crate::partition::{Control, Partition, PartitionEvent, Schedule};
+use crate::report::findings::{Findings, Subject};
+use crate::report::gauges::Scrape;
+
+/// The longest time between the visits of a partition that has work left.
+const VISIT_INTERVAL: Duration = Duration::from_secs(1);
+/// A tiered partition without work is visited this much less often. Its appends publish no event.
+const IDLE_VISIT_FACTOR: u32 = 5;
+/// How many partitions are visited at a time. A busy partition can take seconds to accept a command.
+const CONCURRENT_PARTITIONS: usize = 32;
+/// How long to wait for the controller to confirm that a topic is no longer tiered.
+const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
+
+/// Moves records from the disks to the bucket.
+pub(crate) struct Remote {
+    core: Arc<Core>,
+    /// The next visits, in milliseconds of the monotonic clock.
+    schedule: Schedule,
+    uploads: Uploads,
+}
+
+impl Remote {
+    pub(crate) fn new(core: &Arc<Core>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            schedule: Schedule::default(),
+            uploads: Uploads::new(&core.config.remote),
+        })
+    }
+
+    fn interval(&self) -> Duration {
+        VISIT_INTERVAL.min(self.core.config.retention_check)
+    }
+}
+
+impl Feature for Remote {
+    fn on_joined(self: Arc<Self>) {
+        let core = &self.core;
+        let Some(bucket) = &core.config.remote.bucket else {
+            return;
+        };
+        core.spawn_until_stop(run(Arc::clone(&self)));
+        for _ in 0..uploads::CONCURRENT_UPLOADS {
+            core.spawn_until_stop(uploads::run(Arc::clone(&self), Arc::clone(bucket)));
+        }
+    }
+
+    fn on_partition(&self, group: RaftGroupId, _event: PartitionEvent) {
+        if self.core.config.remote.bucket.is_some() {
+            self.schedule.now(group);
+        }
+    }
+
+    fn metrics(&self, scrape: &mut Scrape<'_>) {
+        metrics::add(self, scrape.registry);
+    }
+
+    fn findings(&self, state: &State, found: &mut Findings) {
+        found.add(Subject::Disk, findings::check(self, state));
+    }
+}
+
+fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// Visits the partitions that are due. Runs until the future is dropped.
+async fn run(remote: Arc<Remote>) {
+    let (remote, core) = (&*remote, &*remote.core);
+    let mut timer = core.expiry_timer_every(remote.interval());
+    loop {
+        let moment = timer.tick().await;
+        core.remote.remove_unused();
+        let now = core.env.clock.now();
+        let visit = |group| async move {
+            if let Some(partition) = core.partitions.by_group(group)
+                && let Some(after) = visit(remote, &partition, moment).await
+            {
+                remote.schedule.at(group, millis(now + after));
+            }
+        };
+        let due = stream::iter(remote.schedule.take_due(millis(now)));
+        due.for_each_concurrent(CONCURRENT_PARTITIONS, visit).await;
+    }
+}
+
+/// Does what is due for one replica. Returns when to visit it again, or `None` if an event will say so.
+async fn visit(remote: &Remote, partition: &Partition, moment: Moment) -> Option<Duration> {
+    let (core, state) = (&*remote.core, remote.core.metadata.state());
+    let config = &state.topic(&partition.key.topic_id)?.config;
+    let mut next_visit = None;
+    if partition.serving_epoch().is_ok() {
+        if config.is_tiered() {
+            let plan = Plan::of(core, partition, config, moment);
+            if plan.upload_before.is_some() {
+                remote.uploads.request(partition.group(), moment);
+            }
+            if let Some(offset) = plan.drop_before {
+                propose(partition, Control::DropLocalBefore(offset)).await;
+            }
+            let factor = if plan.pending_bytes > 0 {
+                1
+            } else {
+                IDLE_VISIT_FACTOR
+            };
+            next_visit = Some(remote.interval() * factor);
+        } else if config.discards_remote_records()
+            && partition.local_start_offset() > partition.log_start_offset()
+        {
+            discard_remote_records(core, partition).await;
+            next_visit = Some(remote.interval());
+        }
+    }
+    let has_segments_left = delete_segments(partition).await;
+    has_segments_left
+        .then_some(remote.interval())
+        .or(next_visit)
+}
+
+/// Gives up the records that only the bucket has, if the controller confirms that tiering was turned off.
+async fn discard_remote_records(core: &Core, partition: &Partition) {
+    let start = partition.local_start_offset();
+    let Ok(state) = core.confirmer.confirm(CONFIRM_LIMIT).await else {
+        return;
+    };
+    let config = state
+        .topic(&partition.key.topic_id)
+        .map(|topic| &topic.config);
+    if config.is_some_and(TopicConfig::discards_remote_records) {
+        propose(partition, Control::TrimBefore(start)).await;
+    }
+}
+
+async fn propose(partition: &Partition, command: Control) {
+    if let Err(failure) = partition.control(command).await {
+        tracing::debug!(group = %partition.group(), %failure, ?command, "failed to commit a command");
+    }
+}
+
+/// Deletes the segments below the local start offset sooner than retention would. Returns whether there were any.
+async fn delete_segments(partition: &Partition) -> bool {
+    if partition.manifest().is_none() {
+        return false;
+    }
+    let (log, start) = (partition.log(), partition.local_start_offset());
+    let segments = log.segments();
+    let is_gone = matches!(&segments[..], [first, _, ..] if first.next_offset <= start)
+        && log.first_offset() < start;
+    if is_gone && matches!(partition.raft().trim(start).await, Ok(false)) {
+        // Only synced segments can be deleted.
+        log.request_checkpoint();
+    }
+    is_gone
+}

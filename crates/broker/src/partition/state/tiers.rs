@@ -1,0 +1,45 @@
+//! The part of a partition's state that says which records are in the bucket, and which are still on the replicas.
+//!
+//! Invariants:
+//! - Every readable record lies below the uploaded offset, or at or above the local start offset.
+//! - Records are never both compacted and only in the bucket, because the cleaner needs the whole log.
+
+use std::sync::Arc;
+
+use floe_model::Offset;
+use floe_remote::RemoteObject;
+
+use super::PartitionState;
+
+impl PartitionState {
+    /// The first offset that every replica must keep.
+    pub(crate) fn local_start_offset(&self) -> Offset {
+        let dropped = self
+            .remote
+            .as_ref()
+            .map(|manifest| manifest.local_start_offset());
+        dropped.unwrap_or_default().max(self.log_start_offset)
+    }
+
+    /// Whether compacted segments may hold readable records. They are deleted only with the log start offset.
+    pub(crate) fn has_compacted_records(&self) -> bool {
+        self.compaction.before > self.log_start_offset
+    }
+
+    pub(super) fn add_object(&mut self, object: RemoteObject, ends_fold: bool) {
+        if object.next_offset <= self.next_offset {
+            let manifest = Arc::make_mut(self.remote.get_or_insert_default());
+            manifest.add(object, ends_fold, self.log_start_offset);
+        }
+    }
+
+    pub(super) fn drop_local_before(&mut self, offset: Offset) {
+        if !self.has_compacted_records()
+            && let Some(manifest) = &mut self.remote
+        {
+            Arc::make_mut(manifest).drop_local_before(offset);
+            let start = self.local_start_offset();
+            self.transactions.aborted.forget_before(start);
+        }
+    }
+}

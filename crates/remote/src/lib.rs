@@ -1,0 +1,35 @@
+//! The formats of tiered storage: the objects in a bucket, and the manifest that lists those of one partition.
+//!
+//! Invariants:
+//! - This crate does no I/O and reads no clock.
+//! - Decoding never panics, and allocates no more than a small multiple of its input.
+
+mod block;
+mod fields;
+mod footer;
+mod manifest;
+mod object;
+mod writer;
+
+pub use block::{BlockInfo, batches_in};
+pub use footer::{AbortedRange, Footer};
+pub use manifest::{Fold, Manifest, Row};
+pub use object::{RemoteObject, marker_name};
+pub use writer::{ObjectOrigin, ObjectWriter};
+
+/// Why the bytes of an object cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FormatError {
+    /// The bytes differ from those that were uploaded.
+    #[error("its checksum is wrong")]
+    Checksum,
+    /// The bytes are not those of an object.
+    #[error("it is truncated or malformed")]
+    Malformed,
+    /// A newer release wrote the object.
+    #[error("it has version {0}, which this release cannot read")]
+    Version(u8),
+    /// The object is intact, but was stored under another name.
+    #[error("it has the content of another object")]
+    Misplaced,
+}
