@@ -34,10 +34,12 @@ pub use self::config::limits::StateLimits;
 pub use self::config::memory::MemoryBound;
 pub use self::config::remote::RemoteConfig;
 pub use self::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Seed};
+pub use self::core::remote::store::BackupError;
 pub use self::core::{GatewayMetrics, WarningLimit};
 pub use self::disaster_recovery::{
-    HiddenTransaction, KeptPartition, Repair, RepairError, RepairedGroup, ResetOffset, Survival,
-    SurvivalError, begin_repair, repair, survive,
+    BackupId, HiddenTransaction, KeptPartition, Repair, RepairError, RepairedGroup, ResetOffset,
+    Restore, RestoreError, RestoredPartition, Survival, SurvivalError, begin_repair, list_backups,
+    repair, survive,
 };
 pub use self::error::{NodeFailure, ShutdownError, StartError};
 pub use self::features::produce::ProduceAdmission;

@@ -118,6 +118,11 @@ pub(crate) enum Command {
     /// Inspect and repair the data directory of a stopped node
     #[command(subcommand)]
     Log(log::LogCommand),
+    /// Restore a cluster from the backups in its bucket
+    ///
+    /// The command takes the settings of the first node of the new cluster, and writes that node's data directory.
+    /// It only reads the bucket, so it is safe while the original cluster is running.
+    Restore(operations::restore::RestoreArgs),
     /// Create a certificate authority and issue TLS certificates
     #[command(subcommand)]
     Cert(cert::CertCommand),

@@ -135,7 +135,14 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
         Command::EditTopicDefaults { replace, edits } => {
             topics::edit_defaults(state, replace, edits)
         }
-        Command::RecordBucket { marker } => Ok(topics::record_bucket(state, marker)),
+        Command::RecordBucket { marker } => {
+            state.record_bucket(marker);
+            Ok((MetadataEffect::Done, Reach::Facts))
+        }
+        Command::RecordBackup { at_ms, random } => {
+            state.record_backup((at_ms, random));
+            Ok((MetadataEffect::Done, Reach::Facts))
+        }
         Command::CreateTopicAt { topic, nodes } => topics::create(state, topic, Some(&nodes)),
         Command::AddPartitionsAt {
             topic_id,

@@ -330,6 +330,13 @@ pub enum Command {
         /// The random part of the object's name.
         marker: u64,
     },
+    /// Records the name of a backup, before that backup is stored.
+    RecordBackup {
+        /// The time in its name.
+        at_ms: i64,
+        /// The random number in its name.
+        random: u64,
+    },
 }
 
 impl Command {
@@ -375,7 +382,7 @@ impl Command {
             Self::ReportRestored { .. } => Level::SAFETY,
             Self::StoreTokenKeys { .. } => Level::SAFETY,
             Self::EditTopicDefaults { .. } => Level::COMPATIBILITY,
-            Self::RecordBucket { .. } => Level::TIERED,
+            Self::RecordBucket { .. } | Self::RecordBackup { .. } => Level::TIERED,
         }
     }
 }

@@ -23,6 +23,7 @@ pub use command::{Command, NewTopic, Rebalance, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
 pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
 pub use refusal::{AssignmentFault, MetadataRefusal};
+pub use state::bucket::BACKUPS_RECORDED_MAX;
 pub use state::cluster::{ClientListener, DeadReplica, Formation, NodeRecord, NodeRegistration};
 pub use state::group_record::GroupRecord;
 pub use state::indexes::NodeLoad;

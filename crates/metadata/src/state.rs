@@ -10,6 +10,7 @@
 
 mod answered_requests;
 mod base_terms;
+pub(crate) mod bucket;
 pub(crate) mod cluster;
 mod compaction;
 pub(crate) mod group_record;
@@ -99,9 +100,9 @@ pub struct State {
     /// The terms in which re-created topics start. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) base_terms: BaseTerms,
-    /// See [`State::bucket_marker`]. A snapshot stores this field in its own section.
+    /// The marker and the backups in the bucket. A snapshot stores this field in its own section.
     #[serde(skip)]
-    pub(crate) bucket_marker: Option<u64>,
+    pub(crate) bucket: Arc<bucket::BucketRecord>,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -168,7 +169,7 @@ impl Default for State {
             token_keys: Arc::default(),
             forgotten_groups: None,
             base_terms: BaseTerms::default(),
-            bucket_marker: None,
+            bucket: Arc::default(),
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }
@@ -199,12 +200,6 @@ impl State {
     #[must_use]
     pub fn formation(&self) -> Option<&Formation> {
         self.formation.as_ref()
-    }
-
-    /// The random part of the name of the object that marks the cluster's bucket, once a node has stored one.
-    #[must_use]
-    pub fn bucket_marker(&self) -> Option<u64> {
-        self.bucket_marker
     }
 
     /// The cluster's feature level: the version of commands, messages and files that every node supports. No data is

@@ -10,6 +10,8 @@
 //! - Every entry in a log is kept, committed or not, because the only member commits all of them. The
 //!   exception is a log that compacted segments cover entirely.
 
+mod new_log;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -23,6 +25,7 @@ use openraft::entry::RaftEntry as _;
 use openraft::vote::RaftLeaderId as _;
 use tokio::sync::oneshot;
 
+pub use self::new_log::NewLog;
 use crate::binding::layout::{self, RaftGroupMeta, RaftGroupState};
 use crate::binding::saved_state;
 use crate::binding::type_config::{
@@ -108,9 +111,37 @@ pub async fn create_empty(
     kind: LogKind,
     replica_id: ReplicaId,
 ) -> io::Result<RaftGroupLog> {
+    create(journal, group, kind, replica_id, false).await
+}
+
+/// Like [`create_empty`], for the metadata, whose replicas have election timers.
+///
+/// # Errors
+/// The store failed.
+pub async fn create_empty_metadata(
+    journal: &Journal,
+    replica_id: ReplicaId,
+) -> io::Result<RaftGroupLog> {
+    create(
+        journal,
+        RaftGroupId::METADATA,
+        LogKind::State,
+        replica_id,
+        true,
+    )
+    .await
+}
+
+async fn create(
+    journal: &Journal,
+    group: RaftGroupId,
+    kind: LogKind,
+    replica_id: ReplicaId,
+    timers: bool,
+) -> io::Result<RaftGroupLog> {
     let meta = layout::encode_meta(&RaftGroupMeta {
         replica_id,
-        timers: false,
+        timers,
         founders: Vec::new(),
     });
     let created = match journal.renew_group(group, kind, meta.clone()).await {

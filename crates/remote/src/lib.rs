@@ -1,20 +1,27 @@
-//! The formats of tiered storage: the objects in a bucket, and the manifest that lists those of one partition.
+//! The formats of tiered storage: objects, the manifest that lists those of one partition, and backups.
 //!
 //! Invariants:
 //! - This crate does no I/O and reads no clock.
 //! - Decoding never panics, and allocates no more than a small multiple of its input.
 
+mod backup;
 mod block;
 mod fields;
 mod footer;
 mod manifest;
 mod object;
+mod sweep;
 mod writer;
 
+pub use backup::{
+    BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, Chunk, CopiedBatches, CopiedSegment, CopyIndex,
+    GroupBackup, ManifestEnd, Stamp,
+};
 pub use block::{BlockInfo, batches_in};
 pub use footer::{AbortedRange, Footer};
 pub use manifest::{Fold, Manifest, Row};
 pub use object::{RemoteObject, marker_name};
+pub use sweep::{ObjectName, Verdict};
 pub use writer::{ObjectOrigin, ObjectWriter};
 
 /// Why the bytes of an object cannot be used.

@@ -12,7 +12,7 @@
 use bytes::{Buf as _, BufMut as _};
 use floe_model::Offset;
 
-use crate::{Footer, RemoteObject, fields};
+use crate::{Footer, ManifestEnd, RemoteObject, fields};
 
 /// Consecutive objects that the manifest lists as one row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,6 +130,15 @@ impl Manifest {
     /// All rows, oldest first.
     pub fn rows(&self) -> impl DoubleEndedIterator<Item = Row> {
         self.rows_from(Offset(i64::MIN))
+    }
+
+    /// What a backup needs to find the manifest again, unless it has no rows.
+    #[must_use]
+    pub fn end(&self) -> Option<ManifestEnd> {
+        self.rows().next_back().map(|row| ManifestEnd {
+            newest: *row.newest(),
+            ends_fold: matches!(row, Row::Fold(_)),
+        })
     }
 
     /// Adds `object` if it continues the manifest, and returns whether it did. A late or repeated object is ignored.

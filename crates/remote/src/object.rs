@@ -9,11 +9,12 @@ use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _};
 use floe_model::{ClusterId, Offset, RaftGroupId};
+use serde::{Deserialize, Serialize};
 
 use crate::fields;
 
 /// An object in the bucket.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RemoteObject {
     /// The cluster that uploaded it.
     pub cluster: ClusterId,

@@ -105,6 +105,8 @@ pub enum ClusterRequest {
         /// The partitions' Raft groups.
         groups: Vec<RaftGroupId>,
     },
+    /// Asks leaders what the bucket has of their Raft groups. The receiver must support feature level 13.
+    ReportForBackup(Payload),
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -163,6 +165,8 @@ pub enum ClusterReply {
     Init(InitOutcome),
     /// To `LogStarts`: the epoch and log start offset of each partition that the receiver leads.
     LogStarts(Vec<(RaftGroupId, LeaderEpoch, Offset)>),
+    /// To `ReportForBackup`.
+    BackupReport(Payload),
 }
 
 /// A leader's confirmation that a follower is in sync and may serve consumers.

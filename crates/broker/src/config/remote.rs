@@ -14,6 +14,10 @@ pub struct RemoteConfig {
     pub tiers_new_topics: bool,
     /// The longest time that a record waits for its upload.
     pub upload_interval: Duration,
+    /// The time between two backups.
+    pub backup_interval: Duration,
+    /// How long backups are kept, and objects stay after they have become unneeded.
+    pub delete_delay: Duration,
     /// The memory for objects that are being uploaded.
     pub upload_bytes_max: usize,
     /// The memory for downloaded blocks and footers.
@@ -32,6 +36,8 @@ impl Default for RemoteConfig {
             bucket: None,
             tiers_new_topics: false,
             upload_interval: Duration::from_secs(600),
+            backup_interval: Duration::from_secs(300),
+            delete_delay: Duration::from_secs(86_400),
             upload_bytes_max: 128 << 20,
             cache_bytes_max: 128 << 20,
             object_bytes: 32 << 20,

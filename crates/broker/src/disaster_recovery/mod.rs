@@ -12,6 +12,7 @@ mod compacted;
 mod gaps;
 mod offsets;
 pub(crate) mod repair;
+mod restore;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use floe_raft::survivor;
 
 pub use self::gaps::HiddenTransaction;
 pub use self::repair::{Repair, RepairError, RepairedGroup, begin_repair, repair};
+pub use self::restore::{BackupId, Restore, RestoreError, RestoredPartition, list_backups};
 use crate::metadata::terms::newest_term;
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};

@@ -24,6 +24,27 @@ pub(super) fn reconcile(
     end_of: impl Fn(RaftGroupId) -> Offset,
     at_ms: i64,
 ) -> Result<Vec<ResetOffset>, OffsetsRefusal> {
+    adjust(stored, metadata, &end_of, true, at_ms)
+}
+
+/// Like [`reconcile`], but no offset keeps its leader epoch. A restored partition knows none of its earlier epochs, and a
+/// consumer would take that for a truncation.
+pub(super) fn reconcile_restored(
+    stored: &mut OffsetsState,
+    metadata: &State,
+    end_of: impl Fn(RaftGroupId) -> Offset,
+    at_ms: i64,
+) -> Result<Vec<ResetOffset>, OffsetsRefusal> {
+    adjust(stored, metadata, &end_of, false, at_ms)
+}
+
+fn adjust(
+    stored: &mut OffsetsState,
+    metadata: &State,
+    end_of: &dyn Fn(RaftGroupId) -> Offset,
+    keeps_epochs: bool,
+    at_ms: i64,
+) -> Result<Vec<ResetOffset>, OffsetsRefusal> {
     let fences = stored.groups().filter_map(|group| stored.fenced(group));
     let groups: Vec<_> = fences.map(|one| (one.group.clone(), one.kind)).collect();
     let mut reset = Vec::new();
@@ -39,20 +60,20 @@ pub(super) fn reconcile(
                 continue;
             };
             let end = end_of(partition.replica_set.raft_group);
-            if committed.offset <= end {
+            if committed.offset <= end && keeps_epochs {
                 continue;
             }
-            reset.push(ResetOffset {
+            reset.extend((committed.offset > end).then(|| ResetOffset {
                 group: group.clone(),
                 topic: topic.name.clone(),
                 partition: id.partition,
                 committed: committed.offset,
                 end,
-            });
+            }));
             offsets.push(OffsetCommit {
                 partition: id,
                 committed: CommittedOffset {
-                    offset: end,
+                    offset: end.min(committed.offset),
                     leader_epoch: None,
                     metadata: committed.metadata.clone(),
                 },

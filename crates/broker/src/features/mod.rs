@@ -3,6 +3,7 @@
 //! Invariant: a feature receives the features that it uses from its constructor, so they cannot form a cycle.
 
 pub(crate) mod advice;
+mod backup;
 pub(crate) mod cluster;
 mod compaction;
 mod controller;
@@ -28,6 +29,7 @@ pub(crate) mod transactions;
 use std::sync::Arc;
 
 use self::advice::Advice;
+use self::backup::Backups;
 use self::cluster::Cluster;
 use self::compaction::Compaction;
 use self::controller::Controller;
@@ -58,6 +60,7 @@ pub(crate) struct Features {
     pub(crate) security: Arc<Security>,
     pub(crate) topics: Arc<TopicCatalog>,
     pub(crate) retention: Arc<Retention>,
+    pub(crate) backups: Arc<Backups>,
     pub(crate) compaction: Arc<Compaction>,
     pub(crate) fetching: Arc<Fetching>,
     pub(crate) offset_lookup: Arc<OffsetLookup>,
@@ -84,6 +87,8 @@ impl Features {
         let security = Security::new(&core);
         let topics = TopicCatalog::new(&core, &cluster);
         let retention = Retention::new(&core);
+        let remote = Remote::new(&core);
+        let backups = Backups::new(&core, &remote);
         let compaction = Compaction::new(&core, &retention);
         let fetching = Fetching::new(&core);
         let offset_lookup = OffsetLookup::new(&core);
@@ -103,7 +108,8 @@ impl Features {
         let advice = Advice::new(&core, &groups);
         let registered: Vec<Arc<dyn Feature>> = vec![
             retention.clone(),
-            Remote::new(&core),
+            remote,
+            backups.clone(),
             compaction.clone(),
             healing,
             tables.clone(),
@@ -129,6 +135,7 @@ impl Features {
             security,
             topics,
             retention,
+            backups,
             compaction,
             fetching,
             offset_lookup,

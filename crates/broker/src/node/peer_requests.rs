@@ -127,6 +127,9 @@ impl ClusterHandler for PeerRequestHandler {
                 ClusterRequest::LogStarts { groups } => Ok(ClusterReply::LogStarts(
                     features.retention.log_starts(&groups),
                 )),
+                ClusterRequest::ReportForBackup(request) => Ok(ClusterReply::BackupReport(
+                    features.backups.report_encoded(&request)?,
+                )),
                 ClusterRequest::InitCluster => Ok(ClusterReply::Init(
                     Box::pin(init::init_here(&features.lifecycle)).await?,
                 )),

@@ -21,7 +21,7 @@ mod full_disk;
 mod overload;
 
 /// Compacts every record within a moment, and removes its tombstones a moment later.
-const EAGER: [(&str, &str); 3] = [
+pub(crate) const EAGER: [(&str, &str); 3] = [
     ("cleanup.policy", "compact"),
     ("max.compaction.lag.ms", "200"),
     ("delete.retention.ms", "200"),
@@ -34,7 +34,7 @@ fn row(offset: i64, key: &str, value: Option<&str>) -> Row {
     (offset, key.to_owned(), value.map(str::to_owned))
 }
 
-fn builder(timestamp_ms: i64, pairs: &[(&str, Option<&str>)]) -> BatchBuilder {
+pub(crate) fn builder(timestamp_ms: i64, pairs: &[(&str, Option<&str>)]) -> BatchBuilder {
     let mut builder = BatchBuilder::new(Compression::None);
     for (key, value) in pairs {
         builder.push(&Record {

@@ -5,3 +5,4 @@ pub(crate) mod doctor;
 pub(crate) mod log;
 pub(crate) mod moves;
 pub(crate) mod node;
+pub(crate) mod restore;

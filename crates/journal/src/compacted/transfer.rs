@@ -51,6 +51,21 @@ impl OutgoingSegments {
         self.set.manifest().encode(self.group.id).into()
     }
 
+    /// The offset at which the Raft log continues the segments.
+    #[must_use]
+    pub fn end(&self) -> Offset {
+        self.set.coverage.end
+    }
+
+    /// The base offset, next offset, size and CRC of each segment's file, which identify its content on any replica.
+    #[must_use]
+    pub fn fingerprints(&self) -> Vec<(Offset, Offset, u64, u32)> {
+        let summaries = self.set.segments.iter().map(|segment| segment.summary);
+        summaries
+            .map(|it| (it.base_offset, it.next_offset, it.len_bytes, it.crc))
+            .collect()
+    }
+
     /// Selects the segments that the receiver has asked for.
     pub fn select(&mut self, mut wanted: Vec<u32>) {
         wanted.retain(|index| (*index as usize) < self.set.segments.len());

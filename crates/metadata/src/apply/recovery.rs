@@ -12,14 +12,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use floe_model::{
-    FencingToken, Generation, GroupName, LeaderEpoch, LogIndex, NodeId, NodeUuid, RaftGroupId,
-    ReplicaId,
+    ClusterId, FencingToken, Generation, GroupName, Incarnation, LeaderEpoch, LogIndex, NodeId,
+    NodeUuid, RaftGroupId, ReplicaId,
 };
 
 use super::damage;
 use crate::state::group_record::RetiredGroup;
-use crate::{GroupRecord, MembershipReport, Replica, State};
+use crate::{GroupRecord, MembershipReport, MetadataRefusal, NodeRegistration, Replica, State};
 
+/// An address on which nothing can listen.
+const NOWHERE: &str = "127.0.0.1:0";
 /// The jump of every 64-bit counter.
 const IDS_AHEAD: u64 = 1 << 32;
 /// The amount by which disaster recovery advances the producer id counter. It is smaller than for the other counters,
@@ -78,6 +80,66 @@ impl State {
             forgotten.generation.0 = forgotten.generation.0.saturating_add(GENERATIONS_AHEAD);
             forgotten.next_token.0 = forgotten.next_token.0.saturating_add(IDS_AHEAD);
         }
+    }
+
+    /// Turns the metadata of a backup into that of a new cluster, in which one empty disk has a replica of every Raft group.
+    /// Returns that disk's metadata replica.
+    ///
+    /// All nodes lose their addresses until they register, so that neither nodes nor clients reach the original cluster.
+    ///
+    /// # Errors
+    /// The node was not a member.
+    pub fn move_to_new_cluster(
+        &mut self,
+        cluster_id: ClusterId,
+        disk: (NodeId, NodeUuid),
+        incarnation: Incarnation,
+        at_ms: i64,
+    ) -> Result<ReplicaId, MetadataRefusal> {
+        let (node_id, node_uuid) = disk;
+        for record in self.nodes.values_mut() {
+            let node = &mut Arc::make_mut(record).registration;
+            (node.client_addr, node.peer_addr) = (NOWHERE.to_owned(), NOWHERE.to_owned());
+            (node.kafka_addr, node.http_addr) = (None, None);
+        }
+        (self.listeners, self.bucket, self.answered) = Default::default();
+        if let Some(formation) = &mut self.formation {
+            formation.cluster_id = cluster_id;
+        }
+        let known = self
+            .node(node_id)
+            .ok_or(MetadataRefusal::UnknownNode { node_id })?;
+        let node = NodeRegistration {
+            node_uuid,
+            incarnation,
+            ..known.registration.clone()
+        };
+        super::nodes::register(self, node, at_ms)?;
+        let sets = self.replica_sets().map(|set| {
+            (
+                set.raft_group,
+                set.replica_on(node_id).map(|it| it.replica_id),
+            )
+        });
+        for (group, replica_id) in sets.collect::<Vec<_>>() {
+            let replica_id = self.assign_to_survivor(group, disk, replica_id);
+            // The other replicas of the backup are lost, so none of them counts as a voter.
+            self.update_replica_set(group, |set| {
+                let epoch = set
+                    .membership
+                    .as_ref()
+                    .map_or(LeaderEpoch(0), |known| known.epoch);
+                set.membership = Some(MembershipReport {
+                    epoch,
+                    log_index: LogIndex(0),
+                    voters: vec![replica_id],
+                    learners: Vec::new(),
+                });
+            });
+        }
+        self.node(node_id)
+            .map(|node| node.metadata_replica)
+            .ok_or(MetadataRefusal::UnknownNode { node_id })
     }
 
     /// Assigns a replica of a Raft group to the surviving disk, and returns the replica's id. An existing assignment to

@@ -164,12 +164,6 @@ pub(super) fn edit_defaults(
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
-/// The first marker wins, and its proposer learns that from the state.
-pub(super) fn record_bucket(state: &mut State, marker: u64) -> (MetadataEffect, Reach) {
-    state.bucket_marker.get_or_insert(marker);
-    (MetadataEffect::Done, Reach::Facts)
-}
-
 pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change {
     let topic = state
         .remove_topic(&topic_id)

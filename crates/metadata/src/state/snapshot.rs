@@ -14,6 +14,7 @@ use floe_access::{Access, Acl};
 use floe_model::Level;
 
 use crate::state::base_terms::BaseTerms;
+use crate::state::bucket::BucketRecord;
 use crate::state::layout_log::LayoutLog;
 use crate::versioned::{self, DecodeError};
 use crate::{Operations, State};
@@ -46,7 +47,7 @@ const FORGOTTEN_GROUPS: u16 = 12;
 const TOPIC_DEFAULTS: u16 = 8;
 /// The terms in which re-created topics start. It is present once a topic was deleted at feature level 11.
 const BASE_TERMS: u16 = 16;
-/// The marker of the bucket. It is present once there is one, which requires feature level 13.
+/// The marker and the backups in the bucket. It is present once there is a marker, which requires feature level 13.
 const BUCKET: u16 = 17;
 
 impl State {
@@ -88,10 +89,9 @@ impl State {
         if self.base_terms != BaseTerms::default() {
             sections.push((BASE_TERMS, versioned::encode(&self.base_terms)));
         }
-        sections.extend(
-            self.bucket_marker
-                .map(|marker| (BUCKET, versioned::encode(&marker))),
-        );
+        if *self.bucket != BucketRecord::default() {
+            sections.push((BUCKET, versioned::encode(&*self.bucket)));
+        }
         let lengths = sections
             .iter()
             .map(|(_, body)| SECTION_HEAD_BYTES + body.len());
@@ -130,7 +130,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut state, mut answered, mut operations) = (None, None, None);
     let (mut access, mut range_acls, mut compaction) = (None, None, None);
     let (mut listeners, mut token_keys, mut forgotten_groups) = (None, None, None);
-    let (mut topic_defaults, mut bucket_marker) = (None, None);
+    let (mut topic_defaults, mut bucket) = (None, None);
     let mut base_terms = BaseTerms::default();
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
@@ -153,7 +153,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             TOKEN_KEYS => token_keys = Some(versioned::decode_any_size(body)?),
             FORGOTTEN_GROUPS => forgotten_groups = Some(versioned::decode_any_size(body)?),
             BASE_TERMS => base_terms = versioned::decode_any_size(body)?,
-            BUCKET => bucket_marker = Some(versioned::decode_any_size(body)?),
+            BUCKET => bucket = Some(versioned::decode_any_size(body)?),
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
@@ -183,7 +183,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             token_keys: Arc::new(token_keys.unwrap_or_default()),
             forgotten_groups,
             base_terms,
-            bucket_marker,
+            bucket: Arc::new(bucket.unwrap_or_default()),
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

@@ -8,6 +8,7 @@
 mod cache;
 mod loads;
 mod search;
+pub(crate) mod store;
 
 use std::sync::Arc;
 use std::time::Duration;

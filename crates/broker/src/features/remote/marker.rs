@@ -18,7 +18,7 @@ use crate::error::Error;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn check(
+pub(crate) async fn check(
     core: &Core,
     bucket: &dyn Bucket,
     cluster: ClusterId,

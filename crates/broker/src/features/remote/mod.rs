@@ -7,11 +7,11 @@
 //! - Nothing here deletes an object, because the command that refers to it may have been committed.
 
 mod findings;
-mod marker;
+pub(crate) mod marker;
 mod metrics;
 mod outage;
 mod plan;
-mod uploads;
+pub(crate) mod uploads;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub(crate) struct Remote {
     core: Arc<Core>,
     /// The next visits, in milliseconds of the monotonic clock.
     schedule: Schedule,
-    uploads: Uploads,
+    pub(crate) uploads: Uploads,
 }
 
 impl Remote {
@@ -85,7 +85,7 @@ impl Feature for Remote {
     }
 }
 
-fn millis(time: Duration) -> i64 {
+pub(crate) fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 

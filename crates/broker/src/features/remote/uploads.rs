@@ -30,7 +30,7 @@ pub(super) const CONCURRENT_UPLOADS: usize = 4;
 const READ_BYTES: usize = 1 << 20;
 
 /// The size at which an object is full.
-pub(super) fn object_bytes(config: &RemoteConfig) -> usize {
+pub(crate) fn object_bytes(config: &RemoteConfig) -> usize {
     config
         .object_bytes
         .min(config.upload_bytes_max / CONCURRENT_UPLOADS)
@@ -38,7 +38,7 @@ pub(super) fn object_bytes(config: &RemoteConfig) -> usize {
 
 /// Why an upload did not complete.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum UploadError {
+pub(crate) enum UploadError {
     #[error(transparent)]
     Bucket(#[from] BucketError),
     #[error("it lacks the object {0}, so it is not the bucket that this cluster has used")]
@@ -56,13 +56,13 @@ struct Queue {
 }
 
 /// What the upload tasks share.
-pub(super) struct Uploads {
+pub(crate) struct Uploads {
     queue: Mutex<Queue>,
     queued: Notify,
-    pub(super) memory: ByteBudget,
+    pub(crate) memory: ByteBudget,
     disk: tokio::sync::Mutex<()>,
     pub(super) outage: Outage,
-    pub(super) uploaded_bytes: Counter,
+    pub(crate) uploaded_bytes: Counter,
     pub(super) failed_uploads: Counter,
 }
 

@@ -1,5 +1,6 @@
 //! Tiered storage on whole nodes, with a shared folder as the bucket.
 
+pub(crate) mod backups;
 mod failures;
 mod reads;
 

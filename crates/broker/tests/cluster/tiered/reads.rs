@@ -17,7 +17,7 @@ async fn existing_records_leave_the_disks_and_every_replica_serves_them_also_a_n
     alter(&cluster, &ONLY_REMOTE).await.unwrap();
     all_remote(&cluster, key).await;
     eventually("empty disks", async || {
-        replicas(&cluster).iter().all(|one| one.size_bytes < 1_000)
+        replicas(&cluster).iter().all(|one| one.size_bytes < 5_000)
     })
     .await;
     for (sought, expected) in [

@@ -1,11 +1,12 @@
 //! Readers of committed records across the boundary between the bucket and the disks.
 
-use floe_broker::api::{Fetch, Isolation, OffsetSought};
+use floe_broker::api::{ConfigEdit, Fetch, Intent, Isolation, OffsetSought};
 use floe_model::{Offset, TransactionOutcome};
 
-use super::producer::{Producer, Version};
-use crate::harness::{Cluster, eventually, fetch_request, key_of};
+use super::producer::{Producer, Version, committed_values};
+use crate::harness::{Cluster, PATIENCE, eventually, fetch_request, key_of, topic_name};
 use crate::retention::create;
+use crate::tiered::backups::{backed_up, backup_with, restored};
 use crate::tiered::{ONLY_REMOTE, offset, tiered};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -58,5 +59,46 @@ async fn aborted_records_stay_hidden_from_every_offset_and_an_open_transaction_s
             "{from}"
         );
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_decides_the_transactions_that_span_the_end_of_a_compacted_copy() {
+    let cluster = Cluster::start_with(1, backed_up).await;
+    let broker = cluster.broker(1);
+    let key = key_of(&create(&broker, "state", &[]).await, 0);
+    let mut producers = Vec::new();
+    for name in ["committed", "aborted", "open"] {
+        let mut producer = Producer::start(&cluster, name, Version::Two).await;
+        producer.write(&cluster, key, name).await.unwrap();
+        producers.push(producer);
+    }
+    producers[0]
+        .end(&cluster, TransactionOutcome::Commit)
+        .await
+        .unwrap();
+    producers[1]
+        .end(&cluster, TransactionOutcome::Abort)
+        .await
+        .unwrap();
+    // The test's records have no keys, so the topic becomes compacted only now.
+    let edits = [(
+        "cleanup.policy".to_owned(),
+        ConfigEdit::Set("compact".to_owned()),
+    )];
+    let intent = Intent::CarryOut { limit: PATIENCE };
+    broker
+        .edit_topic_config(&topic_name("state"), false, edits.into(), intent)
+        .await
+        .unwrap();
+    let copy = restored(
+        &cluster,
+        backup_with(&cluster, &[("state", 2)]).await,
+        1,
+        tiered,
+    )
+    .await;
+    assert_eq!(committed_values(&copy, key).await, ["committed"]);
+    copy.stop().await;
     cluster.stop().await;
 }

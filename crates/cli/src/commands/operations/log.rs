@@ -2,7 +2,7 @@
 
 mod accept_restore;
 mod repair;
-mod survive;
+pub(super) mod survive;
 
 use std::io;
 use std::ops::ControlFlow;

@@ -248,6 +248,11 @@ keys! {
          key index or set it themselves.";
     REMOTE_UPLOAD_INTERVAL = "remote.upload_interval", Kind::Time(SECOND, DAY), "10m",
         "How long records wait for their upload if they do not fill an object of 32 MiB.";
+    REMOTE_BACKUP_INTERVAL = "remote.backup_interval", Kind::Time(SECOND, DAY), "5m",
+        "How often the controller writes a backup of the cluster to the bucket.";
+    REMOTE_DELETE_DELAY = "remote.delete_delay", Kind::Time(10 * SECOND, 365 * DAY), "1d",
+        "How far back a cluster can be restored. Backups and deleted records stay in the bucket \
+         for at least this long. It must be at least four times remote.backup_interval.";
     MEMORY = "limits.memory", Kind::Bytes(0, TIB), "0",
         "The memory that the node may use in total, at least 256 MiB. The other memory limits \
          are derived from it unless they are set. 0 means the memory limit of the process's \

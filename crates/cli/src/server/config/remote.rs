@@ -30,6 +30,8 @@ pub(super) fn config(settings: &Settings) -> RemoteConfig {
     RemoteConfig {
         tiers_new_topics: settings.flag(&keys::REMOTE_NEW_TOPICS),
         upload_interval: Duration::from_millis(settings.number(&keys::REMOTE_UPLOAD_INTERVAL)),
+        backup_interval: Duration::from_millis(settings.number(&keys::REMOTE_BACKUP_INTERVAL)),
+        delete_delay: Duration::from_millis(settings.number(&keys::REMOTE_DELETE_DELAY)),
         ..RemoteConfig::default()
     }
 }
@@ -39,7 +41,12 @@ pub(crate) fn bucket(
     settings: &Settings,
     env: &Env,
 ) -> Result<Option<Arc<dyn Bucket>>, CommandError> {
-    let url = settings.text(&keys::REMOTE_URL);
+    let (url, config) = (settings.text(&keys::REMOTE_URL), config(settings));
+    if config.delete_delay < 4 * config.backup_interval {
+        return Err(refused(
+            "remote.delete_delay must be at least four times remote.backup_interval",
+        ));
+    }
     if url.starts_with("s3://") {
         let wanted = S3Settings {
             url: url.to_owned(),

@@ -123,7 +123,7 @@ pub(super) fn report_hidden(partition: &str, hidden: &HiddenTransaction) {
     ));
 }
 
-pub(super) fn report_resets(resets: &[ResetOffset]) {
+pub(crate) fn report_resets(resets: &[ResetOffset]) {
     for reset in resets {
         say(format_args!(
             "group {:?} had committed offset {} in {}/{} and continues at the log end, {}",

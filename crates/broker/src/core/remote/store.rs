@@ -1,0 +1,203 @@
+//! Reads and writes one cluster's backups in a bucket, with deadlines and checksums. It uses no cache.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use floe_env::{Bucket, BucketError, Listing};
+use floe_model::{ClusterId, Offset, RaftGroupId, versioned};
+use floe_remote::{
+    BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, Chunk, CopyIndex, Footer, FormatError, Manifest,
+    ManifestEnd, RemoteObject, Stamp,
+};
+
+use super::request_timeout;
+
+/// The size that a backup or a listing is assumed to have at most, for its deadline.
+const UNKNOWN_SIZE_BYTES: u64 = 32 << 20;
+
+/// Why an object of a backup cannot be used.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum BackupError {
+    /// A request has failed.
+    #[error("{name}: {source}")]
+    Bucket {
+        /// The object or folder.
+        name: String,
+        /// The reason.
+        source: BucketError,
+    },
+    /// An object is damaged.
+    #[error("{name}: {source}")]
+    Format {
+        /// The object.
+        name: String,
+        /// The reason.
+        source: FormatError,
+    },
+}
+
+impl BackupError {
+    /// Whether the bucket works, and the object itself is missing or damaged.
+    pub(crate) fn is_of_object(&self) -> bool {
+        matches!(
+            self,
+            Self::Format { .. }
+                | Self::Bucket {
+                    source: BucketError::NotFound,
+                    ..
+                }
+        )
+    }
+}
+
+fn damaged(name: String) -> impl FnOnce(FormatError) -> BackupError {
+    |source| BackupError::Format { name, source }
+}
+
+async fn in_time<T>(
+    name: &str,
+    size_bytes: u64,
+    request: impl Future<Output = Result<T, BucketError>>,
+) -> Result<T, BackupError> {
+    let outcome = tokio::time::timeout(request_timeout(size_bytes), request).await;
+    outcome
+        .unwrap_or(Err(BucketError::TimedOut))
+        .map_err(|source| BackupError::Bucket {
+            name: name.to_owned(),
+            source,
+        })
+}
+
+pub(crate) async fn list(bucket: &dyn Bucket, folder: &str) -> Result<Listing, BackupError> {
+    in_time(folder, UNKNOWN_SIZE_BYTES, bucket.list(folder)).await
+}
+
+/// The folder of one cluster.
+#[derive(Clone, Copy)]
+pub(crate) struct BackupStore<'a> {
+    pub(crate) bucket: &'a dyn Bucket,
+    pub(crate) cluster: ClusterId,
+}
+
+impl BackupStore<'_> {
+    async fn get(
+        &self,
+        name: &str,
+        range: Option<Range<u64>>,
+        size_bytes: u64,
+    ) -> Result<Bytes, BackupError> {
+        in_time(name, size_bytes, self.bucket.get(name, range)).await
+    }
+
+    pub(crate) async fn put(
+        &self,
+        folder: &str,
+        stamp: Stamp,
+        bytes: Bytes,
+    ) -> Result<(), BackupError> {
+        let name = stamp.name(self.cluster, folder);
+        in_time(
+            &name,
+            bytes.len() as u64,
+            self.bucket.put(&name, vec![bytes]),
+        )
+        .await
+    }
+
+    pub(crate) async fn list(&self, folder: &str) -> Result<Listing, BackupError> {
+        list(self.bucket, &format!("{}/{folder}", self.cluster)).await
+    }
+
+    /// The backups or the chunks, oldest first. Objects with other names are ignored.
+    pub(crate) async fn stamps(&self, folder: &str) -> Result<Vec<Stamp>, BackupError> {
+        Ok(self
+            .list(folder)
+            .await?
+            .objects
+            .iter()
+            .filter_map(|name| Stamp::parse(name))
+            .collect())
+    }
+
+    pub(crate) async fn delete(&self, names: &[String]) -> Result<(), BackupError> {
+        for names in names.chunks(1000) {
+            in_time(
+                &names[0],
+                UNKNOWN_SIZE_BYTES,
+                self.bucket.delete(names.to_vec()),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn backup(&self, stamp: Stamp) -> Result<Backup, BackupError> {
+        let name = stamp.name(self.cluster, BACKUPS_FOLDER);
+        Backup::decode(&self.get(&name, None, UNKNOWN_SIZE_BYTES).await?).map_err(damaged(name))
+    }
+
+    pub(crate) async fn chunk(&self, chunk: &Chunk) -> Result<Bytes, BackupError> {
+        let name = chunk.stamp.name(self.cluster, CHUNKS_FOLDER);
+        let bytes = self.get(&name, None, chunk.size_bytes.into()).await?;
+        chunk
+            .holds(&bytes)
+            .then_some(bytes)
+            .ok_or(FormatError::Checksum)
+            .map_err(damaged(name))
+    }
+
+    pub(crate) async fn file(&self, chunks: &[Chunk]) -> Result<Vec<u8>, BackupError> {
+        let mut file = Vec::new();
+        for chunk in chunks {
+            file.extend_from_slice(&self.chunk(chunk).await?);
+        }
+        Ok(file)
+    }
+
+    /// Returns `None` if there are no chunks.
+    pub(crate) async fn copy_index(
+        &self,
+        chunks: &[Chunk],
+    ) -> Result<Option<CopyIndex>, BackupError> {
+        let Some(first) = chunks.first() else {
+            return Ok(None);
+        };
+        let index = versioned::decode_any_size(&self.file(chunks).await?)
+            .map_err(|_| FormatError::Malformed);
+        index
+            .map(Some)
+            .map_err(damaged(first.stamp.name(self.cluster, CHUNKS_FOLDER)))
+    }
+
+    pub(crate) async fn footer(
+        &self,
+        group: RaftGroupId,
+        object: &RemoteObject,
+    ) -> Result<Footer, BackupError> {
+        let name = object.name(group);
+        let bytes = self
+            .get(
+                &name,
+                Some(object.footer_range()),
+                object.footer_bytes.into(),
+            )
+            .await?;
+        Footer::decode_of(group, object, &bytes).map_err(damaged(name))
+    }
+
+    /// Rebuilds the manifest that ends with `end`.
+    pub(crate) async fn manifest(
+        &self,
+        group: RaftGroupId,
+        end: ManifestEnd,
+        log_start: Offset,
+    ) -> Result<Manifest, BackupError> {
+        let mut manifest = self.footer(group, &end.newest).await?.manifest;
+        manifest.trim_before(log_start);
+        let is_added = manifest.add(end.newest, end.ends_fold, log_start);
+        is_added
+            .then_some(manifest)
+            .ok_or(FormatError::Misplaced)
+            .map_err(damaged(end.newest.name(group)))
+    }
+}

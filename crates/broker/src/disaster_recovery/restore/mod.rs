@@ -1,0 +1,293 @@
+//! Writes the data directory of one node from a backup in a bucket (`floe restore`).
+//!
+//! The node becomes the only member of a new cluster, as after `floe log survive`. Tiered records stay in the bucket.
+//!
+//! Invariants:
+//! - The bucket is only read, and the new cluster has no address of the original one, so a restore is a safe drill.
+//! - The metadata is written last, so an interrupted restore leaves no directory that serves a part of the backup.
+
+mod partitions;
+
+use std::collections::BTreeMap;
+use std::io;
+
+use floe_env::{Bucket, Env};
+use floe_journal::{Journal, JournalConfig, LogKind, OpenError, RaftGroupLog, StoreError};
+use floe_metadata::State;
+use floe_model::{ClusterId, Level, NodeId, Offset, PartitionIndex, RaftGroupId, Term, TopicName};
+use floe_raft::survivor;
+use floe_remote::{BACKUPS_FOLDER, Backup, GroupBackup, Stamp};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+
+use super::{ResetOffset, generations, offsets};
+use crate::core::remote::store::{BackupError, BackupStore, list};
+use crate::metadata::terms::newest_term;
+use crate::offsets_partition::OffsetsPartitionState;
+
+/// How many partitions are restored at a time. Each waits for the bucket and for syncs.
+const CONCURRENT_PARTITIONS: usize = 32;
+
+/// Why a restore has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The backup, or something that it refers to, cannot be read.
+    #[error("cannot read {0}")]
+    Bucket(#[from] BackupError),
+    /// The backup's metadata or offsets cannot be used.
+    #[error("the backup is unusable: {0}")]
+    Unusable(String),
+    /// The node id was not part of the cluster.
+    #[error("the cluster had no node {0}")]
+    UnknownNode(NodeId),
+    /// The directory already belongs to a node.
+    #[error("the directory is not empty")]
+    NotEmpty,
+    /// The directory cannot be opened.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// The storage has failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A log cannot be written.
+    #[error(transparent)]
+    Log(#[from] io::Error),
+}
+
+fn unusable(error: impl std::fmt::Display) -> RestoreError {
+    RestoreError::Unusable(error.to_string())
+}
+
+/// One backup in a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackupId {
+    /// The cluster that wrote it.
+    pub cluster: ClusterId,
+    stamp: Stamp,
+}
+
+impl BackupId {
+    /// When the backup was begun, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn at_ms(&self) -> i64 {
+        self.stamp.at_ms
+    }
+}
+
+/// Lists all backups in a bucket, by cluster and then by time.
+///
+/// # Errors
+/// The bucket cannot be listed.
+pub async fn list_backups(bucket: &dyn Bucket) -> Result<Vec<BackupId>, RestoreError> {
+    let mut all = Vec::new();
+    for cluster in list(bucket, "")
+        .await?
+        .folders
+        .iter()
+        .filter_map(|name| ClusterId::parse(name))
+    {
+        let stamps = BackupStore { bucket, cluster }
+            .stamps(BACKUPS_FOLDER)
+            .await?;
+        all.extend(stamps.into_iter().map(|stamp| BackupId { cluster, stamp }));
+    }
+    Ok(all)
+}
+
+/// What a restore brings back of one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoredPartition {
+    /// Its topic.
+    pub topic: TopicName,
+    /// Its index.
+    pub partition: PartitionIndex,
+    /// The offsets that are restored.
+    pub offsets: std::ops::Range<Offset>,
+    /// How many offsets the partition had at the time of the backup that are not restored.
+    pub lost_offsets: u64,
+}
+
+/// A backup that has been downloaded.
+pub struct Restore<'a> {
+    store: BackupStore<'a>,
+    backup: Backup,
+    state: State,
+}
+
+/// The offsets that a partition has after a restore. One without saved records continues at its former end.
+fn restored_offsets(saved: &GroupBackup) -> std::ops::Range<Offset> {
+    match saved.manifest.is_some() || !saved.file.is_empty() {
+        true => saved.log_start_offset..saved.saved_offset,
+        false => saved.high_watermark..saved.high_watermark,
+    }
+}
+
+impl<'a> Restore<'a> {
+    /// Downloads a backup, without the records that it refers to.
+    ///
+    /// # Errors
+    /// The backup cannot be read.
+    pub async fn load(bucket: &'a dyn Bucket, id: BackupId) -> Result<Self, RestoreError> {
+        let store = BackupStore {
+            bucket,
+            cluster: id.cluster,
+        };
+        let backup = store.backup(id.stamp).await?;
+        let state = State::from_snapshot(&backup.metadata).map_err(unusable)?;
+        match state.level() <= Level::NEWEST {
+            true => Ok(Self {
+                store,
+                backup,
+                state,
+            }),
+            false => Err(unusable("a newer release wrote it")),
+        }
+    }
+
+    /// The name of the cluster.
+    #[must_use]
+    pub fn cluster_name(&self) -> &str {
+        self.state
+            .formation()
+            .map_or("", |formation| &formation.name)
+    }
+
+    /// The ids of the cluster's nodes.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<NodeId> {
+        self.state
+            .nodes()
+            .map(|node| node.registration.node_id)
+            .collect()
+    }
+
+    /// What a restore would bring back.
+    #[must_use]
+    pub fn partitions(&self) -> Vec<RestoredPartition> {
+        let describe = |(group, saved): (&RaftGroupId, &GroupBackup)| {
+            let ((topic, partition), offsets) =
+                (self.state.partition_of(*group)?, restored_offsets(saved));
+            let lost = (saved.high_watermark.0 - saved.log_start_offset.0)
+                - (offsets.end.0 - offsets.start.0);
+            Some(RestoredPartition {
+                topic: topic.name.clone(),
+                partition: partition.index,
+                offsets,
+                lost_offsets: u64::try_from(lost).unwrap_or(0),
+            })
+        };
+        self.backup.partitions.iter().filter_map(describe).collect()
+    }
+
+    /// Writes the directory `config.dir` for `node`, and returns the committed offsets that had to be lowered.
+    ///
+    /// # Errors
+    /// See [`RestoreError`]. After a failure, the directory must be emptied before another attempt.
+    pub async fn write(
+        mut self,
+        config: JournalConfig,
+        node: NodeId,
+        env: &Env,
+    ) -> Result<Vec<ResetOffset>, RestoreError> {
+        if !self.nodes().contains(&node) {
+            return Err(RestoreError::UnknownNode(node));
+        }
+        let (vfs, dir) = (env.vfs.clone(), config.dir.clone());
+        if env
+            .spawn
+            .blocking(move || floe_journal::stored_identity(&*vfs, &dir))
+            .await??
+            .is_some()
+        {
+            return Err(RestoreError::NotEmpty);
+        }
+        let journal = Journal::open(config, node, env).await?;
+        let written = Box::pin(self.write_to(&journal, env)).await;
+        journal.shutdown().await?;
+        written
+    }
+
+    async fn committed_offsets(&self) -> Result<BTreeMap<RaftGroupId, OffsetsPartitionState>, RestoreError> {
+        let mut committed = BTreeMap::new();
+        for (group, saved) in &self.backup.offsets {
+            let (state, file) = (OffsetsPartitionState::default(), self.store.file(&saved.file).await?);
+            state.restore(Some(&file[..]).filter(|file| !file.is_empty())).map_err(unusable)?;
+            committed.insert(*group, state);
+        }
+        Ok(committed)
+    }
+
+    async fn create_log(&self, journal: &Journal, group: RaftGroupId, kind: LogKind) -> Result<RaftGroupLog, RestoreError> {
+        let replica = self.state.replica_set(group).and_then(|set| set.replica_on(journal.identity().node_id));
+        let replica = replica.ok_or_else(|| unusable(format!("it lacks the Raft group {group}")))?;
+        Ok(survivor::create_empty(journal, group, kind, replica.replica_id).await?)
+    }
+
+    async fn write_partitions(&self, journal: &Journal, now_ms: i64) -> Result<(), RestoreError> {
+        // Copies are appended through the journal's memory, so only one is restored at a time.
+        let copying = tokio::sync::Mutex::new(());
+        let restore = async |(&group, saved): (&RaftGroupId, &GroupBackup)| {
+            let log = self.create_log(journal, group, LogKind::Data).await?;
+            let target = partitions::Target { journal, log, known: newest_term(&self.state, group), now_ms };
+            let _turn = match saved.file.is_empty() {
+                true => None,
+                false => Some(copying.lock().await),
+            };
+            Box::pin(partitions::restore(self.store, target, saved)).await
+        };
+        let restored = stream::iter(&self.backup.partitions).map(restore);
+        restored.buffer_unordered(CONCURRENT_PARTITIONS).try_collect().await
+    }
+
+    async fn write_to(
+        &mut self,
+        journal: &Journal,
+        env: &Env,
+    ) -> Result<Vec<ResetOffset>, RestoreError> {
+        let (disk, cluster, now_ms) = (
+            journal.identity(),
+            ClusterId(env.rng.bytes16()),
+            env.clock.wall_ms(),
+        );
+        journal.seal(self.state.level()).await?;
+        let committed = self.committed_offsets().await?;
+        self.state.skip_lost_ids();
+        self.state.evict_all_members(&generations(&committed));
+        let metadata_replica = self
+            .state
+            .move_to_new_cluster(
+                cluster,
+                (disk.node_id, disk.node_uuid),
+                disk.incarnation,
+                now_ms,
+            )
+            .map_err(unusable)?;
+        self.write_partitions(journal, now_ms).await?;
+        let state = &self.state;
+        let end_of = |group| {
+            self.backup
+                .partitions
+                .get(&group)
+                .map_or(Offset::ZERO, |saved| restored_offsets(saved).end)
+        };
+        let mut reset = Vec::new();
+        for (&group, stored) in &committed {
+            reset.extend(
+                offsets::reconcile_restored(&mut stored.groups.lock(), state, end_of, now_ms)
+                    .map_err(unusable)?,
+            );
+            let log = self.create_log(journal, group, LogKind::State).await?;
+            survivor::make_only_member_with_state(
+                journal,
+                &log,
+                newest_term(state, group),
+                stored.snapshot().into(),
+            )
+            .await?;
+        }
+        journal.set_cluster(cluster, self.cluster_name()).await?;
+        let log = survivor::create_empty_metadata(journal, metadata_replica).await?;
+        survivor::make_only_member_with_state(journal, &log, Term(0), state.snapshot().into())
+            .await?;
+        Ok(reset)
+    }
+}

@@ -1,0 +1,153 @@
+//! Restores the log of one partition: an empty one that refers to the bucket, or the copy of a compacted one.
+//!
+//! Invariant: every record keeps its offset, and no transaction is left open.
+
+use std::io;
+use std::sync::Arc;
+
+use floe_journal::{Journal, RaftGroupLog, SegmentChunk};
+use floe_model::{
+    LeaderEpoch, Offset, Term, TransactionMarker, TransactionNumber, TransactionOutcome,
+};
+use floe_raft::survivor::NewLog;
+use floe_record::{StampedBatch, marker_batch};
+use floe_remote::{CopyIndex, GroupBackup, batches_in};
+use futures::stream::{self, StreamExt as _};
+use parking_lot::Mutex;
+
+use super::{RestoreError, restored_offsets, unusable};
+use crate::core::remote::store::BackupStore;
+use crate::metadata::publisher;
+use crate::partition::{CompactionMarks, PartitionMachine, PartitionState};
+
+/// How many chunks are downloaded ahead.
+const CONCURRENT_CHUNKS: usize = 8;
+
+/// The empty log of a partition.
+pub(super) struct Target<'a> {
+    pub(super) journal: &'a Journal,
+    pub(super) log: RaftGroupLog,
+    /// The newest term that the partition is known to have had.
+    pub(super) known: Term,
+    pub(super) now_ms: i64,
+}
+
+pub(super) async fn restore(
+    store: BackupStore<'_>,
+    target: Target<'_>,
+    saved: &GroupBackup,
+) -> Result<(), RestoreError> {
+    let (group, offsets) = (target.log.id(), restored_offsets(saved));
+    let mut state = PartitionState {
+        log_start_offset: offsets.start,
+        next_offset: offsets.end,
+        ..PartitionState::default()
+    };
+    let copy = store.copy_index(&saved.file).await?;
+    if let Some(copy) = &copy {
+        receive_segments(store, &target.log, copy).await?;
+        let status = target.log.compaction_status();
+        state.compaction = CompactionMarks {
+            before: status.end,
+            tombstones_before: status.clean_before,
+        };
+        // Without compacted segments, the log start offset may lie inside the first batch.
+        state.next_offset = match copy.batches.first() {
+            Some(run) => batches_of(&store.chunk(&run.chunk).await?, copy.batches_from)?
+                .first()
+                .map_or(copy.batches_from, StampedBatch::base_offset),
+            None => copy.batches_from,
+        };
+    } else if let Some(end) = saved.manifest {
+        let mut manifest = store.manifest(group, end, offsets.start).await?;
+        manifest.drop_local_before(offsets.end);
+        state.remote = Some(manifest.into());
+    }
+    let (next_offset, state) = (state.next_offset, Arc::new(Mutex::new(state)));
+    let mut machine = PartitionMachine::new(group, Arc::clone(&state), publisher().1);
+    let mut log = NewLog::begin(
+        target.journal,
+        &target.log,
+        target.known,
+        next_offset,
+        &mut machine,
+    )
+    .await?;
+    let Some(copy) = copy else {
+        return Ok(());
+    };
+    let mut chunks = stream::iter(&copy.batches)
+        .map(|run| store.chunk(&run.chunk))
+        .buffered(CONCURRENT_CHUNKS);
+    while let Some(chunk) = chunks.next().await {
+        let batches = batches_of(&chunk?, next_offset)?;
+        if batches
+            .first()
+            .is_some_and(|first| first.base_offset() != target.log.next_offset())
+        {
+            return Err(unusable(format!(
+                "the copy of the Raft group {group} has a gap"
+            )));
+        }
+        log.append(batches, target.now_ms).await?;
+    }
+    let markers = missing_markers(&state.lock(), &copy, target.now_ms);
+    Ok(log.append(markers, target.now_ms).await?)
+}
+
+fn batches_of(chunk: &[u8], from: Offset) -> Result<Vec<StampedBatch>, RestoreError> {
+    batches_in(chunk, from, usize::MAX).map_err(unusable)
+}
+
+async fn receive_segments(
+    store: BackupStore<'_>,
+    log: &RaftGroupLog,
+    copy: &CopyIndex,
+) -> Result<(), RestoreError> {
+    const TRANSFER: (u64, u64) = (0, 0);
+    let Some(manifest) = &copy.compacted_manifest else {
+        return Ok(());
+    };
+    log.receive_offer(TRANSFER, manifest, copy.batches_from)
+        .await
+        .map_err(io::Error::other)?;
+    for (segment, copied) in (0..).zip(&copy.segments) {
+        let mut chunks = stream::iter(&copied.file)
+            .map(|chunk| store.chunk(chunk))
+            .buffered(CONCURRENT_CHUNKS);
+        let mut position = 0;
+        while let Some(data) = chunks.next().await {
+            let chunk = SegmentChunk {
+                segment,
+                position,
+                data: data?,
+            };
+            position += chunk.data.len() as u64;
+            log.receive_chunk(TRANSFER, chunk)
+                .await
+                .map_err(io::Error::other)?;
+        }
+    }
+    Ok(log
+        .commit_received(TRANSFER)
+        .await
+        .map_err(io::Error::other)?)
+}
+
+/// The markers of the transactions that were decided after the end of the copy.
+fn missing_markers(state: &PartitionState, copy: &CopyIndex, at_ms: i64) -> Vec<StampedBatch> {
+    let marker = |(producer_id, _)| {
+        let marker = TransactionMarker {
+            producer_id,
+            producer_epoch: state.open_epoch(producer_id)?,
+            number: TransactionNumber(0),
+            outcome: match copy.aborted_later.contains(&producer_id) {
+                true => TransactionOutcome::Abort,
+                false => TransactionOutcome::Commit,
+            },
+            coordinator_epoch: LeaderEpoch(-1),
+        };
+        Some(marker_batch(&marker, at_ms))
+    };
+    state.transactions.open().filter_map(marker).collect()
+}

@@ -1,0 +1,60 @@
+//! Reports backups that fail or are incomplete, and a sweeper that has stopped. Only the controller knows of these.
+
+use floe_metadata::State;
+use floe_rpc::FindingReport;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::{Registry, Unit};
+
+use super::Backups;
+use crate::report::message::Message;
+use crate::report::wording::{Names, name_of};
+
+pub(super) fn check(backups: &Backups, state: &State) -> Vec<FindingReport> {
+    let (core, progress, mut found) = (&backups.core, backups.progress.lock(), Vec::new());
+    if let Some((cause, since)) = &progress.backup_failure
+        && core.env.clock.now() >= *since + core.config.remote.backup_interval
+    {
+        let advice =
+            "check the bucket and the controller's settings under [remote] with floe serve --check";
+        found.push(
+            Message::new(
+                format!("the cluster cannot write its backups: {cause}"),
+                advice,
+            )
+            .warning("backup_failing", None),
+        );
+    }
+    let mut outdated = Names::default();
+    for group in progress
+        .outdated
+        .iter()
+        .filter(|group| state.owner_of(**group).is_some())
+    {
+        outdated.add(|| name_of(state, *group));
+    }
+    if !outdated.is_empty() {
+        let what = format!("the recent backups have no current data of {outdated}");
+        let advice = "make sure that they have leaders that can use the bucket; a first copy of a large compacted topic takes time";
+        found.push(Message::new(what, advice).warning("backup_incomplete", None));
+    }
+    if let Some(cause) = &progress.sweep_failure {
+        let what = format!("unneeded objects are not deleted from the bucket: {cause}");
+        let advice = "check the bucket; if a copy of this cluster's disks is running, stop it and delete its backups";
+        found.push(Message::new(what, advice).warning("remote_sweep_failing", None));
+    }
+    found
+}
+
+pub(super) fn add_metrics(backups: &Backups, to: &mut Registry) {
+    let stored_ms = backups
+        .progress
+        .lock()
+        .stored
+        .map_or(0, |stamp| stamp.at_ms);
+    to.register_with_unit(
+        "remote_backup_timestamp",
+        "Unix time of the newest backup that this node has written as the controller, or 0",
+        Unit::Seconds,
+        ConstGauge::new(stored_ms / 1000),
+    );
+}

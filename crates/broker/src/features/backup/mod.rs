@@ -1,0 +1,112 @@
+//! Backs the cluster up to its bucket, and deletes the objects that nothing needs any longer (ADR 75).
+//!
+//! The controller asks every leader what the bucket has of its Raft groups, and stores the answers with a snapshot of the
+//! metadata. Leaders first copy what tiered storage does not upload: compacted partitions and committed offsets.
+//!
+//! Invariants:
+//! - A backup refers only to objects that were stored before it.
+//! - A backup's name is in the metadata before the backup is in the bucket, so any other backup there is a foreign one.
+//! - A cluster writes and deletes only in its own folder.
+
+mod compacted;
+mod findings;
+pub(crate) mod reports;
+mod rounds;
+mod sweeper;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use floe_env::Bucket;
+use floe_journal::ReadError;
+use floe_metadata::State;
+use floe_model::RaftGroupId;
+use parking_lot::Mutex;
+
+use self::reports::Copies;
+use self::rounds::Progress;
+use crate::core::remote::store::{BackupError, BackupStore};
+use crate::core::{Core, Feature};
+use crate::error::Error;
+use crate::features::remote::Remote;
+use crate::features::remote::uploads::UploadError;
+use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
+use crate::report::findings::{Findings, Subject};
+use crate::report::gauges::Scrape;
+
+/// Why a backup, a copy or a sweep did not complete.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Store(#[from] BackupError),
+    #[error(transparent)]
+    Marker(#[from] UploadError),
+    #[error(transparent)]
+    Cluster(#[from] Error),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("compaction or retention has overtaken the copy")]
+    Overtaken,
+    #[error("the backup {0} was not written by this cluster, so another cluster has the same id")]
+    ForeignBackup(String),
+}
+
+/// The backups of a node, as a leader and as the controller.
+pub(crate) struct Backups {
+    core: Arc<Core>,
+    remote: Arc<Remote>,
+    offsets: Mutex<BTreeMap<RaftGroupId, (Arc<OffsetsReplica>, OffsetsPartitionState)>>,
+    copies: Copies,
+    progress: Mutex<Progress>,
+}
+
+impl Backups {
+    pub(crate) fn new(core: &Arc<Core>, remote: &Arc<Remote>) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            remote: Arc::clone(remote),
+            offsets: Mutex::default(),
+            copies: Copies::default(),
+            progress: Mutex::default(),
+        })
+    }
+
+    /// Returns `None` without a bucket, or before the cluster has been formed.
+    fn store(&self) -> Option<BackupStore<'_>> {
+        let bucket: &dyn Bucket = self.core.config.remote.bucket.as_deref()?;
+        let cluster = self.core.metadata.state().formation()?.cluster_id;
+        Some(BackupStore { bucket, cluster })
+    }
+}
+
+impl Feature for Backups {
+    fn on_joined(self: Arc<Self>) {
+        if self.core.config.remote.bucket.is_some() {
+            self.core.spawn_until_stop(rounds::run(Arc::clone(&self)));
+            self.core.spawn_until_stop(sweeper::run(Arc::clone(&self)));
+            self.core.spawn_until_stop(reports::run(Arc::clone(&self)));
+        }
+    }
+
+    fn on_offsets_replica(
+        self: Arc<Self>,
+        replica: &Arc<OffsetsReplica>,
+        state: &OffsetsPartitionState,
+    ) {
+        self.offsets
+            .lock()
+            .insert(replica.raft.id(), (Arc::clone(replica), state.clone()));
+    }
+
+    fn metrics(&self, scrape: &mut Scrape<'_>) {
+        findings::add_metrics(self, scrape.registry);
+    }
+
+    fn findings(&self, state: &State, found: &mut Findings) {
+        found.add(Subject::Other, findings::check(self, state));
+    }
+
+    fn close(&self) {
+        self.offsets.lock().clear();
+    }
+}

@@ -1,0 +1,255 @@
+//! The controller's part of a backup: it collects the leaders' reports, and stores them with the metadata.
+//!
+//! Invariants:
+//! - A backup lists every partition of its metadata snapshot. One without a report keeps its previous values.
+//! - The metadata is read last, so it knows every topic that a report or a committed offset refers to.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::{Command, State};
+use floe_model::{Level, NodeId, RaftGroupId, versioned};
+use floe_remote::{BACKUPS_FOLDER, Backup, GroupBackup, Stamp};
+use floe_rpc::{ClusterReply, ClusterRequest, Payload};
+use futures::future::join_all;
+
+use super::reports::{Reply, Request};
+use super::{Backups, Failure};
+use crate::core::remote::store::BackupStore;
+use crate::error::Error;
+use crate::features::remote::{marker, millis};
+use crate::metadata::METADATA_TIMEOUT;
+
+/// The limit on the Raft groups in one request, so that the response fits in a control message.
+const GROUPS_MAX: usize = 1024;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest pause before a failed backup is tried again.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// The longest pause before leaders are asked again for their copies.
+const POLL_MAX: Duration = Duration::from_secs(1);
+
+/// What this node has done since it became the controller.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The newest backup that it has stored.
+    pub(super) stored: Option<Stamp>,
+    /// The Raft groups whose part of that backup is much older than the backup.
+    pub(super) outdated: Vec<RaftGroupId>,
+    /// Why the latest backup has failed, and since when they fail.
+    pub(super) backup_failure: Option<(String, Duration)>,
+    pub(super) sweep_failure: Option<String>,
+}
+
+/// The backups that the metadata knows of, oldest first. The last ones may never have been stored.
+pub(super) fn recorded(state: &State) -> impl DoubleEndedIterator<Item = Stamp> + '_ {
+    state
+        .backups()
+        .iter()
+        .map(|&(at_ms, random)| Stamp { at_ms, random })
+}
+
+/// Writes a backup at every interval while this node is the controller. Runs until the future is dropped.
+pub(super) async fn run(backups: Arc<Backups>) {
+    let (core, interval) = (&*backups.core, backups.core.config.remote.backup_interval);
+    let mut has_failed = false;
+    loop {
+        tokio::time::sleep(if has_failed {
+            RETRY_MAX.min(interval)
+        } else {
+            POLL_MAX.min(interval / 4)
+        })
+        .await;
+        let state = core.metadata.state();
+        let Some(store) = backups
+            .store()
+            .filter(|_| core.controller.is_here() && state.level() >= Level::TIERED)
+        else {
+            (*backups.progress.lock(), has_failed) = (Progress::default(), false);
+            continue;
+        };
+        let formed_at_ms = state.formation().map_or(0, |it| it.formed_at_ms);
+        let last_ms = recorded(&state)
+            .next_back()
+            .map_or(formed_at_ms, |last| last.at_ms);
+        if !has_failed && last_ms.abs_diff(core.clock.wall_ms()) < millis(interval).unsigned_abs() {
+            continue;
+        }
+        let outcome = Box::pin(back_up(&backups, store)).await;
+        has_failed = outcome.is_err();
+        let mut progress = backups.progress.lock();
+        let since = progress.backup_failure.take().map(|(_, since)| since);
+        match outcome {
+            Ok((stamp, outdated)) => (progress.stored, progress.outdated) = (Some(stamp), outdated),
+            Err(failure) => {
+                if since.is_none() {
+                    tracing::warn!(%failure, "cannot write a backup to the bucket");
+                }
+                progress.backup_failure =
+                    Some((failure.to_string(), since.unwrap_or(core.env.clock.now())));
+            }
+        }
+    }
+}
+
+/// Returns the new backup, and the Raft groups for which it has only outdated values.
+async fn back_up(
+    backups: &Backups,
+    store: BackupStore<'_>,
+) -> Result<(Stamp, Vec<RaftGroupId>), Failure> {
+    let (core, interval) = (&*backups.core, backups.core.config.remote.backup_interval);
+    marker::check(core, store.bucket, store.cluster).await?;
+    let stamp = Stamp {
+        at_ms: core.clock.wall_ms(),
+        random: core.env.rng.next_u64(),
+    };
+    let previous = newest_readable(store, &core.metadata.state()).await?;
+    let mut reports = BTreeMap::new();
+    let state = core.metadata.state();
+    // Offsets come first, so that they seldom lie beyond the records in the backup.
+    let offsets = state
+        .offsets_partitions()
+        .map(|it| it.replica_set.raft_group);
+    let (offsets, partitions): (BTreeSet<_>, BTreeSet<_>) =
+        (offsets.collect(), partition_groups(&state).collect());
+    for groups in [offsets.clone(), partitions] {
+        reports.extend(
+            collect(
+                backups,
+                groups,
+                &previous,
+                core.env.clock.now() + interval / 4,
+            )
+            .await,
+        );
+    }
+    let command = Command::RecordBackup {
+        at_ms: stamp.at_ms,
+        random: stamp.random,
+    };
+    core.propose_once(&command, METADATA_TIMEOUT)
+        .await
+        .map_err(Error::from)?;
+    let state = core.metadata.state();
+    let mut entry = |group| {
+        (
+            group,
+            reports
+                .remove(&group)
+                .or_else(|| previous.group(group).cloned())
+                .unwrap_or_default(),
+        )
+    };
+    let mut backup = Backup {
+        metadata: Vec::new(),
+        next_group: state.next_raft_group(),
+        partitions: partition_groups(&state).map(&mut entry).collect(),
+        offsets: offsets.into_iter().map(&mut entry).collect(),
+    };
+    let outdated = outdated(&backup, &previous, stamp.at_ms - 2 * millis(interval));
+    let encoded = core.env.spawn.blocking(move || {
+        backup.metadata = state.snapshot();
+        backup.encode()
+    });
+    store
+        .put(
+            BACKUPS_FOLDER,
+            stamp,
+            encoded.await.map_err(|_| Error::ShuttingDown)?.into(),
+        )
+        .await?;
+    Ok((stamp, outdated))
+}
+
+/// The Raft groups that were already in the previous backup, and whose report is from before `before_ms`.
+fn outdated(backup: &Backup, previous: &Backup, before_ms: i64) -> Vec<RaftGroupId> {
+    let all = backup.partitions.iter().chain(&backup.offsets);
+    let outdated = all.filter(|(group, it)| previous.group(**group).is_some() && it.at_ms < before_ms);
+    outdated.map(|(group, _)| *group).collect()
+}
+
+fn partition_groups(state: &State) -> impl Iterator<Item = RaftGroupId> + '_ {
+    state
+        .topics()
+        .flat_map(|topic| &topic.partitions)
+        .map(|it| it.replica_set.raft_group)
+}
+
+async fn newest_readable(store: BackupStore<'_>, state: &State) -> Result<Backup, Failure> {
+    let stored: BTreeSet<_> = store.stamps(BACKUPS_FOLDER).await?.into_iter().collect();
+    for stamp in recorded(state).rev().filter(|stamp| stored.contains(stamp)) {
+        match store.backup(stamp).await {
+            Err(error) if error.is_of_object() => {}
+            found => return Ok(found?),
+        }
+    }
+    Ok(Backup::default())
+}
+
+/// Asks the replicas of `groups` until each leader has finished its copy, or until `deadline`.
+async fn collect(
+    backups: &Backups,
+    mut groups: BTreeSet<RaftGroupId>,
+    previous: &Backup,
+    deadline: Duration,
+) -> BTreeMap<RaftGroupId, GroupBackup> {
+    let (core, mut reports) = (&*backups.core, BTreeMap::new());
+    loop {
+        let (state, mut requests) = (core.metadata.state(), BTreeMap::<NodeId, Request>::new());
+        for set in groups.iter().filter_map(|group| state.replica_set(*group)) {
+            let file = previous
+                .group(set.raft_group)
+                .map(|it| it.file.clone())
+                .unwrap_or_default();
+            let leaving = set.moving.iter().flat_map(|moving| &moving.leaving);
+            for replica in set
+                .replicas
+                .iter()
+                .chain(leaving)
+                .filter(|it| it.node_id == core.config.node_id || core.is_alive(it.node_id))
+            {
+                requests
+                    .entry(replica.node_id)
+                    .or_default()
+                    .push((set.raft_group, file.clone()));
+            }
+        }
+        groups.clear();
+        for (group, report) in join_all(
+            requests
+                .iter()
+                .map(|(node, request)| ask(backups, *node, request)),
+        )
+        .await
+        .concat()
+        {
+            match report {
+                Some(report) => drop(reports.insert(group, report)),
+                None => drop(groups.insert(group)),
+            }
+        }
+        if groups.is_empty() || core.env.clock.now() >= deadline {
+            return reports;
+        }
+        tokio::time::sleep(POLL_MAX.min(core.config.remote.backup_interval / 20)).await;
+    }
+}
+
+/// A node that does not answer reports nothing.
+async fn ask(backups: &Backups, node: NodeId, request: &Request) -> Reply {
+    let (core, mut reply) = (&*backups.core, Reply::new());
+    for part in request.chunks(GROUPS_MAX) {
+        if node == core.config.node_id {
+            reply.extend(backups.report(part.to_vec()));
+            continue;
+        }
+        let request = ClusterRequest::ReportForBackup(Payload(versioned::encode(&part).into()));
+        let Ok(ClusterReply::BackupReport(report)) =
+            core.raft.cluster_call(node, request, ANSWER_TIMEOUT).await
+        else {
+            break;
+        };
+        reply.extend(versioned::decode_any_size::<Reply>(&report.0).unwrap_or_default());
+    }
+    reply
+}

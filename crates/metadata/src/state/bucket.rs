@@ -1,0 +1,53 @@
+//! What the metadata knows of the cluster's bucket: its marker, and the backups that this cluster has begun.
+//!
+//! Invariant: only the newest [`BACKUPS_RECORDED_MAX`] backups are remembered.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use floe_model::RaftGroupId;
+use serde::{Deserialize, Serialize};
+
+use crate::State;
+
+/// At the default interval, this covers two weeks.
+pub const BACKUPS_RECORDED_MAX: usize = 4096;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BucketRecord {
+    marker: Option<u64>,
+    backups: VecDeque<(i64, u64)>,
+}
+
+impl State {
+    /// The random part of the name of the object that marks the cluster's bucket, once a node has stored one.
+    #[must_use]
+    pub fn bucket_marker(&self) -> Option<u64> {
+        self.bucket.marker
+    }
+
+    /// The time and the random number of each backup, oldest first.
+    #[must_use]
+    pub fn backups(&self) -> &VecDeque<(i64, u64)> {
+        &self.bucket.backups
+    }
+
+    /// The id that the next Raft group will get.
+    #[must_use]
+    pub fn next_raft_group(&self) -> RaftGroupId {
+        self.next_raft_group
+    }
+
+    /// The first marker wins, and its proposer learns that from the state.
+    pub(crate) fn record_bucket(&mut self, marker: u64) {
+        Arc::make_mut(&mut self.bucket).marker.get_or_insert(marker);
+    }
+
+    pub(crate) fn record_backup(&mut self, backup: (i64, u64)) {
+        let backups = &mut Arc::make_mut(&mut self.bucket).backups;
+        if !backups.contains(&backup) {
+            backups.push_back(backup);
+            backups.drain(..backups.len().saturating_sub(BACKUPS_RECORDED_MAX));
+        }
+    }
+}

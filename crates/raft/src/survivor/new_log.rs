@@ -1,0 +1,127 @@
+//! Fills the empty log of a stopped node from a backup.
+//!
+//! Invariant: each entry is applied as soon as it is durable, so the journal can move it to a segment, and a log of any
+//! size fits through the journal's memory.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use floe_journal::{AppendError, Journal, RaftGroupLog};
+use floe_model::{LogId, Offset, Term};
+use floe_record::{Entry, EntryBody, StampedBatch};
+
+use super::{append, take_over};
+use crate::StateMachine;
+use crate::binding::layout::{self, RaftGroupState};
+use crate::binding::type_config::{StoredMembership, invalid_data, to_raft};
+
+const ENTRY_BATCHES_MAX: usize = 256;
+const ENTRY_BYTES: usize = 1 << 20;
+const CAPACITY_RETRY: Duration = Duration::from_millis(10);
+/// A journal that makes no room within this time has a full disk.
+const CAPACITY_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// A log whose only member is the replica on this disk.
+pub struct NewLog<'a> {
+    log: &'a RaftGroupLog,
+    machine: &'a mut dyn StateMachine,
+    membership: StoredMembership,
+    last: LogId,
+}
+
+impl<'a> NewLog<'a> {
+    /// Starts the log at `next_offset` with the state of `machine`, in a term far above `known`.
+    ///
+    /// # Errors
+    /// The log cannot be written.
+    pub async fn begin(
+        journal: &Journal,
+        log: &'a RaftGroupLog,
+        known: Term,
+        next_offset: Offset,
+        machine: &'a mut dyn StateMachine,
+    ) -> io::Result<Self> {
+        let (last, membership) = take_over(journal, log, known).await?;
+        let membership = StoredMembership::new(Some(to_raft(last)), membership);
+        let mut new = Self {
+            log,
+            machine,
+            membership,
+            last,
+        };
+        log.reset(last, next_offset, new.state(next_offset))
+            .await
+            .map_err(io::Error::other)?;
+        Ok(new)
+    }
+
+    fn state(&mut self, next_offset: Offset) -> Bytes {
+        layout::encode_state(&RaftGroupState {
+            membership: self.membership.clone(),
+            next_offset,
+            machine: self.machine.snapshot(),
+        })
+    }
+
+    /// Appends and applies batches at the next offsets.
+    ///
+    /// # Errors
+    /// The log cannot be written.
+    pub async fn append(&mut self, batches: Vec<StampedBatch>, at_ms: i64) -> io::Result<()> {
+        let (mut part, mut size_bytes) = (Vec::new(), 0);
+        for batch in batches {
+            if !part.is_empty()
+                && (part.len() == ENTRY_BATCHES_MAX
+                    || size_bytes + batch.size_bytes() > ENTRY_BYTES)
+            {
+                self.append_entry(std::mem::take(&mut part), at_ms).await?;
+                size_bytes = 0;
+            }
+            size_bytes += batch.size_bytes();
+            part.push(batch);
+        }
+        match part.is_empty() {
+            true => Ok(()),
+            false => self.append_entry(part, at_ms).await,
+        }
+    }
+
+    async fn append_entry(
+        &mut self,
+        batches: Vec<StampedBatch>,
+        appended_at_ms: i64,
+    ) -> io::Result<()> {
+        let (log, id) = (
+            self.log,
+            LogId {
+                index: self.last.index.next(),
+                ..self.last
+            },
+        );
+        let mut entry = Entry {
+            term: id.term,
+            index: id.index,
+            base_offset: Offset(-1),
+            appended_at_ms,
+            body: EntryBody::Data(batches),
+        };
+        entry.stamp_offsets(log.next_offset());
+        let has_room = async {
+            while matches!(
+                log.admit(entry.encoded_len() as u64),
+                Err(AppendError::Full)
+            ) {
+                tokio::time::sleep(CAPACITY_RETRY).await;
+            }
+        };
+        tokio::time::timeout(CAPACITY_WAIT_MAX, has_room)
+            .await
+            .map_err(|_| io::ErrorKind::StorageFull)?;
+        append(log, entry.clone()).await?;
+        self.machine.apply(&entry).map_err(invalid_data)?;
+        log.applied(id, &mut || self.state(entry.next_offset()));
+        self.last = id;
+        Ok(())
+    }
+}
