@@ -178,7 +178,8 @@ fn replaceable_libraries_have_one_home() {
     let homes: &[(&str, &[&str])] = &[
         ("openraft", &["raft"]),
         ("openraft-rt-tokio", &["raft"]),
-        ("hyper", &["web", "token"]),
+        ("hyper", &["web", "token", "s3"]),
+        ("object_store", &["s3"]),
         ("jsonwebtoken", &["token"]),
         ("rustls", &["tls"]),
         ("rustls-webpki", &["tls"]),

@@ -226,7 +226,10 @@ mod tests {
             offsets: BTreeMap::new(),
         };
         let mut bytes = backup.encode();
-        assert_eq!(floe_model::to_hex(&bytes), "GOLDEN");
+        assert_eq!(
+            floe_model::to_hex(&bytes),
+            "01010908010702040806010000000000000000000000000000000000000000000000010118ab000000e8cbf545"
+        );
         assert_eq!(Backup::decode(&bytes), Ok(backup));
         bytes[3] ^= 1;
         assert_eq!(Backup::decode(&bytes), Err(FormatError::Checksum));

@@ -15,7 +15,7 @@ use floe_rpc::{CommitOffsets, CommittedOffset};
 use crate::harness::{Cluster, PATIENCE, create_topic, eventually, key_of, no_epoch};
 
 /// The tables of the page, with the name prefixes that they contain. The first match counts.
-const SECTIONS: [(&str, &[&str]); 8] = [
+const SECTIONS: [(&str, &[&str]); 9] = [
     (
         "Cluster health",
         &[
@@ -33,6 +33,7 @@ const SECTIONS: [(&str, &[&str]); 8] = [
     ("Consumer groups", &["floe_group_"]),
     ("Transactions", &["floe_transaction"]),
     ("Storage", &["floe_storage_"]),
+    ("Tiered storage and backups", &["floe_remote_"]),
     (
         "Access control",
         &[

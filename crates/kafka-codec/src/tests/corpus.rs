@@ -133,3 +133,11 @@ fn the_corpus_holds_the_golden_request_of_every_api_and_version() {
         assert_eq!(replay(&frame).as_ref(), Ok(&frame), "{name}");
     }
 }
+
+/// The independent implementation lacks this version, which adds only a special timestamp.
+#[test]
+fn list_offsets_11_has_the_layout_of_version_10() {
+    let frames = golden();
+    let after_version = |version| frames[&format!("golden_ListOffsets_v{version}")].slice(4..);
+    assert_eq!(after_version(11), after_version(10));
+}

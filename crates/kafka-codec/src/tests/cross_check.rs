@@ -141,6 +141,7 @@ macro_rules! cross_checks {
                 others.extend(unknown.map(|version| (stringify!($name), version)));
             )*
             let in_golden = [
+                ("ListOffsets", 11),
                 ("OffsetCommit", 1),
                 ("CreateTopics", 0),
                 ("CreateTopics", 1),

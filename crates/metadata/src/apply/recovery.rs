@@ -115,7 +115,8 @@ impl State {
             ..known.registration.clone()
         };
         super::nodes::register(self, node, at_ms)?;
-        let sets = self.replica_sets().map(|set| {
+        let sets = self.replica_sets().chain([&self.metadata_set]);
+        let sets = sets.map(|set| {
             (
                 set.raft_group,
                 set.replica_on(node_id).map(|it| it.replica_id),

@@ -138,9 +138,8 @@ fn more_in_sync_replicas_than_a_majority_are_refused() {
 }
 
 #[test]
-fn remote_storage_cannot_be_switched_on() {
-    let refused = one("remote.storage.enable", "TRUE").unwrap_err();
-    assert!(refused.to_string().ends_with("supported: false"));
+fn remote_storage_is_a_boolean() {
+    assert!(one("remote.storage.enable", "TRUE").unwrap().is_tiered());
     assert!(one("remote.storage.enable", "false").is_ok());
     assert!(matches!(
         one("remote.storage.enable", "0"),

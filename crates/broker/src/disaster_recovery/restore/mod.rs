@@ -206,19 +206,35 @@ impl<'a> Restore<'a> {
         written
     }
 
-    async fn committed_offsets(&self) -> Result<BTreeMap<RaftGroupId, OffsetsPartitionState>, RestoreError> {
+    async fn committed_offsets(
+        &self,
+    ) -> Result<BTreeMap<RaftGroupId, OffsetsPartitionState>, RestoreError> {
         let mut committed = BTreeMap::new();
         for (group, saved) in &self.backup.offsets {
-            let (state, file) = (OffsetsPartitionState::default(), self.store.file(&saved.file).await?);
-            state.restore(Some(&file[..]).filter(|file| !file.is_empty())).map_err(unusable)?;
+            let (state, file) = (
+                OffsetsPartitionState::default(),
+                self.store.file(&saved.file).await?,
+            );
+            state
+                .restore(Some(&file[..]).filter(|file| !file.is_empty()))
+                .map_err(unusable)?;
             committed.insert(*group, state);
         }
         Ok(committed)
     }
 
-    async fn create_log(&self, journal: &Journal, group: RaftGroupId, kind: LogKind) -> Result<RaftGroupLog, RestoreError> {
-        let replica = self.state.replica_set(group).and_then(|set| set.replica_on(journal.identity().node_id));
-        let replica = replica.ok_or_else(|| unusable(format!("it lacks the Raft group {group}")))?;
+    async fn create_log(
+        &self,
+        journal: &Journal,
+        group: RaftGroupId,
+        kind: LogKind,
+    ) -> Result<RaftGroupLog, RestoreError> {
+        let replica = self
+            .state
+            .replica_set(group)
+            .and_then(|set| set.replica_on(journal.identity().node_id));
+        let replica =
+            replica.ok_or_else(|| unusable(format!("it lacks the Raft group {group}")))?;
         Ok(survivor::create_empty(journal, group, kind, replica.replica_id).await?)
     }
 
@@ -227,7 +243,12 @@ impl<'a> Restore<'a> {
         let copying = tokio::sync::Mutex::new(());
         let restore = async |(&group, saved): (&RaftGroupId, &GroupBackup)| {
             let log = self.create_log(journal, group, LogKind::Data).await?;
-            let target = partitions::Target { journal, log, known: newest_term(&self.state, group), now_ms };
+            let target = partitions::Target {
+                journal,
+                log,
+                known: newest_term(&self.state, group),
+                now_ms,
+            };
             let _turn = match saved.file.is_empty() {
                 true => None,
                 false => Some(copying.lock().await),
@@ -235,7 +256,10 @@ impl<'a> Restore<'a> {
             Box::pin(partitions::restore(self.store, target, saved)).await
         };
         let restored = stream::iter(&self.backup.partitions).map(restore);
-        restored.buffer_unordered(CONCURRENT_PARTITIONS).try_collect().await
+        restored
+            .buffer_unordered(CONCURRENT_PARTITIONS)
+            .try_collect()
+            .await
     }
 
     async fn write_to(

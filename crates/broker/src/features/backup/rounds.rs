@@ -164,7 +164,8 @@ async fn back_up(
 /// The Raft groups that were already in the previous backup, and whose report is from before `before_ms`.
 fn outdated(backup: &Backup, previous: &Backup, before_ms: i64) -> Vec<RaftGroupId> {
     let all = backup.partitions.iter().chain(&backup.offsets);
-    let outdated = all.filter(|(group, it)| previous.group(**group).is_some() && it.at_ms < before_ms);
+    let outdated =
+        all.filter(|(group, it)| previous.group(**group).is_some() && it.at_ms < before_ms);
     outdated.map(|(group, _)| *group).collect()
 }
 

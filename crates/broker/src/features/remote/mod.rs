@@ -162,18 +162,25 @@ async fn propose(partition: &Partition, command: Control) {
     }
 }
 
-/// Deletes the segments below the local start offset sooner than retention would. Returns whether there were any.
+/// Deletes the segments below the local start offset sooner than retention would. Returns whether any may be left.
 async fn delete_segments(partition: &Partition) -> bool {
     if partition.manifest().is_none() {
         return false;
     }
     let (log, start) = (partition.log(), partition.local_start_offset());
     let segments = log.segments();
-    let is_gone = matches!(&segments[..], [first, _, ..] if first.next_offset <= start)
-        && log.first_offset() < start;
+    if log.first_offset() >= start {
+        return false;
+    }
+    let is_gone = matches!(&segments[..], [first, _, ..] if first.next_offset <= start);
+    // A segment counts as closed only once its last entries have been written, which no event reports.
+    let is_closing = segments
+        .last()
+        .map_or(log.first_offset(), |last| last.base_offset)
+        < log.growing_from();
     if is_gone && matches!(partition.raft().trim(start).await, Ok(false)) {
         // Only synced segments can be deleted.
         log.request_checkpoint();
     }
-    is_gone
+    is_gone || is_closing
 }

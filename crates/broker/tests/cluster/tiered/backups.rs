@@ -175,7 +175,10 @@ async fn a_restore_brings_back_records_tables_and_offsets_beside_the_running_clu
             (Offset(17), None)
         );
         write(&copy, key, batches..batches + 10).await;
-        all_remote(&copy, key).await;
+        // A lone node of a larger cluster waits a minute for its peers' clocks before it deletes anything.
+        if nodes > 1 {
+            all_remote(&copy, key).await;
+        }
         for broker in copy.brokers() {
             assert_serves(&broker, key, 0..batches * 2 + 20).await;
         }

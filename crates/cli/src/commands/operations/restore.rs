@@ -108,7 +108,9 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
         ))
         .next("list the backups by leaving out --cluster")
     })?;
-    let restore = Restore::load(&*bucket, *chosen).await.map_err(|error| explain(&error))?;
+    let restore = Restore::load(&*bucket, *chosen)
+        .await
+        .map_err(|error| explain(&error))?;
     say(format_args!(
         "this is the backup of the cluster '{}' from {}",
         restore.cluster_name(),
