@@ -1,4 +1,4 @@
-//! Reads the records that only the bucket has (ADR 74).
+//! Reads the records that only the bucket has (ADR 75).
 //!
 //! Invariants:
 //! - A read never awaits the bucket. It starts a load, which outlives the read, and returns what to wait for.

@@ -1,4 +1,4 @@
-//! Backs the cluster up to its bucket, and deletes the objects that nothing needs any longer (ADR 75).
+//! Backs the cluster up to its bucket, and deletes the objects that nothing needs any longer (ADR 76).
 //!
 //! The controller asks every leader what the bucket has of its Raft groups, and stores the answers with a snapshot of the
 //! metadata. Leaders first copy what tiered storage does not upload: compacted partitions and committed offsets.

@@ -1,5 +1,5 @@
 //! Tiered storage: leaders upload records to the bucket, and replicas delete what local retention no longer keeps
-//! (ADR 74). `core/remote/` reads those records back.
+//! (ADR 75). `core/remote/` reads those records back.
 //!
 //! Invariants:
 //! - No produce request waits for anything here.
