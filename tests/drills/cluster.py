@@ -59,14 +59,17 @@ class Cluster:
     def launch(self, *nodes: int, seeds: Sequence[int] = (1, 2, 3), binary: str | None = None) -> None:
         """Starts the nodes without waiting until they are ready."""
         for node in nodes:
-            settings = [
-                f"node.id={node}",
-                "cluster.seeds=" + ",".join(f"{seed}@{self.address(seed, 'peer')}" for seed in seeds),
-                f"storage.data_dir={self.data_directory(node)}",
-                *(f"listeners.{listener}={self.address(node, listener)}" for listener in LISTENERS),
-                *self.settings,
-            ]
+            settings = self.settings_of(node, seeds)
             self.nodes[node] = serve(binary or self.binary, settings, self.directory / f"{node}.log")
+
+    def settings_of(self, node: int, seeds: Sequence[int] = (1, 2, 3)) -> list[str]:
+        return [
+            f"node.id={node}",
+            "cluster.seeds=" + ",".join(f"{seed}@{self.address(seed, 'peer')}" for seed in seeds),
+            f"storage.data_dir={self.data_directory(node)}",
+            *(f"listeners.{listener}={self.address(node, listener)}" for listener in LISTENERS),
+            *self.settings,
+        ]
 
     def is_ready(self, node: int) -> bool:
         check(self.nodes[node].poll() is None, f"node {node} has exited")
@@ -90,10 +93,11 @@ class Cluster:
         while self.mounts:
             subprocess.run(["umount", self.mounts.pop()], check=True, timeout=60)
 
-    def give_own_disk(self, node: int) -> None:
+    def give_own_disk(self, node: int, size: str = "3g") -> None:
         disk = self.directory / str(node)
         disk.mkdir()
-        mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=3g", "drill", disk], check=False, timeout=60)
+        command = ["mount", "-t", "tmpfs", "-o", f"size={size}", "drill", str(disk)]
+        mounted = subprocess.run(command, check=False, timeout=60)
         check(mounted.returncode == 0, "this drill mounts a tmpfs, which requires root: sudo scripts/drills")
         self.mounts.append(disk)
 

@@ -27,8 +27,14 @@ class Goals:
         self.missed: list[str] = []
 
     def at_most(self, what: str, figure: float, goal: float, unit: str) -> None:
-        say(f"{what}: {figure:,.2f} {unit}; goal {goal:,.2f} {unit}: {'met' if figure <= goal else 'MISSED'}")
-        if figure > goal:
+        self._judge(what, figure, goal, unit, figure <= goal)
+
+    def at_least(self, what: str, figure: float, goal: float, unit: str) -> None:
+        self._judge(what, figure, goal, unit, figure >= goal)
+
+    def _judge(self, what: str, figure: float, goal: float, unit: str, is_met: bool) -> None:
+        say(f"{what}: {figure:,.2f} {unit}; goal {goal:,.2f} {unit}: {'met' if is_met else 'MISSED'}")
+        if not is_met:
             self.missed.append(what)
 
     def check(self) -> None:

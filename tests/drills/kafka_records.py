@@ -96,11 +96,11 @@ def fetched(response: Response) -> list[Fetched]:
             response.take(24)
             response.take(16 * max(response.integer(4), 0))
             preferred, records = response.integer(4), response.take(max(response.integer(4), 0))
-            found.append(Fetched(partition, error, preferred, len(records), _next_offset(records)))
+            found.append(Fetched(partition, error, preferred, len(records), offset_after(records)))
     return found
 
 
-def _next_offset(records: bytes) -> int | None:
+def offset_after(records: bytes | memoryview) -> int | None:
     position, next_offset = 0, None
     while position < len(records):
         base_offset, length, last_delta = struct.unpack_from(">qi11xi", records, position)

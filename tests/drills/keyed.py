@@ -32,12 +32,19 @@ class Options:
     batch_kib: int | None
     topic_set: list[str]
     no_baseline: bool
+    scale: float
 
 
 def positive(text: str) -> int:
     if int(text) < 1:
         raise argparse.ArgumentTypeError("must be positive")
     return int(text)
+
+
+def factor(text: str) -> float:
+    if not 0.01 <= float(text) <= 10:
+        raise argparse.ArgumentTypeError("must be from 0.01 to 10")
+    return float(text)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -50,6 +57,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--batch-kib", type=positive, metavar="N", help="batch size (default: 16 for keys, and 512 for compaction)")
     add("--topic-set", action="append", default=[], metavar="KEY=VALUE", help="an additional topic setting")
     add("--no-baseline", action="store_true", help="keys: do not write the same records without an index first")
+    add("--scale", type=factor, default=1, metavar="F", help="tiered-*: multiplies the sizes and rates (default: 1)")
 
 
 def read_options(arguments: argparse.Namespace) -> Options:

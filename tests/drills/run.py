@@ -25,6 +25,7 @@ from . import (
 )
 from .cluster import Cluster, DrillFailure
 from .keyed import Options, add_options, read_options
+from .tiered import capacity, drain, latency, reads, restore
 
 DRILLS = {
     "upgrade": operations.upgrade,
@@ -56,6 +57,11 @@ TABLE_DRILLS: dict[str, Callable[[Cluster, Options], None]] = {
     "keys": key_index.keys,
     "watchers": watchers.cost,
     "stalled-watchers": watchers.stalled,
+    "tiered-latency": latency.compare,
+    "tiered-reads": reads.measure,
+    "tiered-capacity": capacity.exceed_disk,
+    "tiered-drain": drain.compare,
+    "tiered-restore": restore.after_total_loss,
 }
 SUMMARIES = {name: drill.__doc__ for name, drill in [*DRILLS.items(), *TABLE_DRILLS.items()]}
 
