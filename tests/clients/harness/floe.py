@@ -12,7 +12,7 @@ class FloeCluster:
     # Of members of consumer groups; their clients have no say in it.
     TIMING = {"groups.consumer_heartbeat_interval": "1s", "groups.consumer_session_timeout": "6s"}
 
-    def __init__(self, directory, base_port, binary, has_tls=False, is_closed=False):
+    def __init__(self, directory, base_port, binary, has_tls=False, is_closed=False, has_bucket=False):
         self.directory, self.base_port = directory, base_port
         self.binary = binary
         self.program = directory + "-floe"
@@ -22,12 +22,13 @@ class FloeCluster:
         self.certificates = directory + "-certs" if has_tls else None
         self.ca = os.path.join(self.certificates, "ca.pem") if has_tls else None
         self.is_closed = is_closed
+        self.bucket = directory + "-bucket" if has_bucket else None
         # Further settings of all nodes; they take effect at `up`.
         self.settings = {}
 
     def up(self):
         # The script keeps the settings of the caller's shell away from the nodes.
-        settings = " ".join(f"--set {key}={value}" for key, value in (self.TIMING | self._tls() | self.settings).items())
+        settings = " ".join(f"--set {key}={value}" for key, value in (self.TIMING | self._tls() | self._remote() | self.settings).items())
         with open(self.program, "w") as program:
             racks = "".join(f"*/node-{node}/*) rack={self.rack(node)};; " for node in (1, 2, 3))
             program.write(f'#!/bin/sh\ncase "$*" in {racks}esac\nexec "{self.binary}" "$@" {settings} ${{rack:+--set node.rack=$rack}}\n')
@@ -48,6 +49,13 @@ class FloeCluster:
         settings["tls.crl"] = os.path.join(self.certificates, "ca.crl")
         # A closed cluster takes only TLS otherwise, and the tests' own client speaks none.
         return settings | ({"tls.kafka": "optional"} if self.is_closed else {})
+
+    def _remote(self) -> dict[str, str]:
+        """Creates the folder that serves as the bucket."""
+        if not self.bucket:
+            return {}
+        os.makedirs(self.bucket, exist_ok=True)
+        return {"remote.url": self.bucket, "remote.upload_interval": "1s"}
 
     def kill(self, node):
         self.nodes.run("kill", node)
@@ -97,5 +105,5 @@ class FloeCluster:
         self.nodes.clean()
         if os.path.exists(self.program):
             os.remove(self.program)
-        if self.certificates:
-            shutil.rmtree(self.certificates, ignore_errors=True)
+        for folder in filter(None, (self.certificates, self.bucket)):
+            shutil.rmtree(folder, ignore_errors=True)

@@ -12,14 +12,15 @@ from concurrent.futures import ThreadPoolExecutor
 
 from launcher import floe_binary, free_base_port
 
-from . import access, delivery, failover, followers, install, matrix, older, pairwise, snippets, sso, tables, transactions
+from . import access, delivery, failover, install, matrix, older, pairwise, snippets, sso, tables, transactions
 from .clients import Layout, all_clients
 from .driver import Driver, Failed, Lacks, Silent
+from .fetching import followers, tiered
 from .floe import FloeCluster
-from .issuer import Issuer
 from .reference import KafkaCluster
 from .results import FAIL, GAP, GAPS, LACKS, PASS, Results
 from .scenarios import SCENARIOS, Bench
+from .sso.issuer import Issuer
 from .topics import Topics
 from .wire import Wire
 
@@ -176,7 +177,7 @@ def one_pass(options, layout, binary, clients, native, results):
     if options.reference:
         cluster = KafkaCluster(directory, free_base_port(), layout.cached("java", "jars", "*"))
     else:
-        cluster = FloeCluster(directory, free_base_port(), binary, options.tls, options.closed)
+        cluster = FloeCluster(directory, free_base_port(), binary, options.tls, options.closed, has_bucket=True)
     issuer = Issuer() if options.closed else None
     try:
         if issuer:
@@ -198,6 +199,8 @@ def one_pass(options, layout, binary, clients, native, results):
             if wanted(options.only, "snippets"):
                 snippets.run(run)
             delivery.run(run, lambda cell: wanted(options.only, cell))
+            # It comes before the checks that kill nodes, after which leaders keep moving for a while.
+            tiered.run(run, lambda cell: wanted(options.only, cell))
             tables.run(run, lambda cell: wanted(options.only, cell))
             transactions.run(run, lambda cell: wanted(options.only, cell))
             followers.run(run, lambda cell: wanted(options.only, cell))

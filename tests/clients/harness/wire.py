@@ -18,6 +18,8 @@ PRODUCE, FETCH, LIST_OFFSETS, METADATA, CREATE_TOPICS = (0, 3), (1, 4), (2, 1), 
 SASL_HANDSHAKE, SASL_AUTHENTICATE = (17, 1), (36, 0)
 # The oldest version that allows every codec. Its request is that of PRODUCE, and its response only adds fields.
 PRODUCE_ANY_CODEC = (0, 7)
+# The oldest version that can ask for the local start offset. It has compact lengths and tagged fields.
+LIST_OFFSETS_TIERED, EARLIEST_LOCAL = (2, 8), -4
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 RETRIABLE = {3, 5, 6, 7, 14, 15, 16, 19, 20, 72, 78}
 
@@ -308,6 +310,19 @@ class Wire:
 
     def end_offset(self, topic, partition):
         return self._offset_at(topic, partition, -1)
+
+    def local_start_offset(self, topic: str, partition: int) -> int:
+        """Returns the first offset on the replicas' disks. Earlier records are only in the bucket."""
+        name = topic.encode()
+        assert len(name) < 127, "the length of the name must fit into one byte"
+        # The first byte ends the header, and the last three end the partition, the topic and the request.
+        body = struct.pack(">xibBB", -1, 0, 2, len(name) + 1) + name + struct.pack(">Biiq3x", 2, partition, -1, EARLIEST_LOCAL)
+
+        def code(answer: Reader) -> int:
+            answer.take("xiB"), answer.bytes(answer.take("B") - 1), answer.take("Bi")
+            return answer.take("h")
+
+        return self._at_leader(topic, partition, LIST_OFFSETS_TIERED, body, code).take("qq")[1]
 
     def _offset_at(self, topic, partition, moment):
         body = struct.pack(">ii", -1, 1) + _string(topic) + struct.pack(">iiq", 1, partition, moment)

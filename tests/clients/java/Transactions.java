@@ -36,6 +36,10 @@ final class Transactions {
   private KafkaConsumer<String, String> consumer(Map<String, Object> more) {
     Map<String, Object> settings = Driver.where(bootstrap);
     settings.putAll(Map.of("auto.offset.reset", "earliest", "enable.auto.commit", "false"));
+    String rack = System.getenv("FLOE_CLIENT_RACK");
+    if (rack != null) {
+      settings.put("client.rack", rack);
+    }
     settings.putAll(more);
     return new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
   }

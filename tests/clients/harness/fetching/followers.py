@@ -7,17 +7,19 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from .clients import Client
-from .driver import Driver
-from .scenarios import check
+from ..clients import Client
+from ..driver import Driver
+from ..scenarios import check
 
 if TYPE_CHECKING:
-    from .run import Run
+    from ..run import Run
 
+# The clients whose drivers set a rack.
+CLIENTS = ("confluent-kafka", "java", "franz-go")
 # A cell, the methods of the cluster that cause and end its fault, and its clients. franz-go leaves a replica that it
 # cannot reach only after `RecheckPreferredReplicaInterval`.
 FAULTS = (
-    ("follower fetching: follower stopped", "stop", "start", ("confluent-kafka", "java", "franz-go")),
+    ("follower fetching: follower stopped", "stop", "start", CLIENTS),
     ("follower fetching: follower killed", "kill", "start", ("confluent-kafka", "java")),
     ("follower fetching: follower paused", "pause", "resume", ("confluent-kafka", "java")),
 )
@@ -37,11 +39,14 @@ def run(run: "Run", is_wanted: Callable[[str], bool]) -> None:
             _fail_follower(run, cell, clients, getattr(run.cluster, cause), getattr(run.cluster, end))
 
 
+def in_rack_of(run: "Run", client: Client, node: int) -> Client:
+    return dataclasses.replace(client, environment=client.environment | {"FLOE_CLIENT_RACK": run.cluster.rack(node)})
+
+
 def _fail_follower(run: "Run", cell: str, clients: list[Client], cause: Callable[[int], None], end: Callable[[int], None]) -> None:
     topic, wire = run.topics.create("nearby", 1, {}), run.topics.wire
     follower = wire.leader(topic, 0) % 3 + 1
-    rack = {"FLOE_CLIENT_RACK": run.cluster.rack(follower)}
-    readers = [run.open(dataclasses.replace(client, environment=client.environment | rack)) for client in clients]
+    readers = [run.open(in_rack_of(run, client, follower)) for client in clients]
     for reader in readers:
         reader.start("consume", topic=topic, partition=0, start={"at": "start"}, count=COUNT, timeout_ms=CONSUME_LIMIT_S * 1000)
     written = in_a_row = 0
@@ -61,17 +66,17 @@ def _fail_follower(run: "Run", cell: str, clients: list[Client], cause: Callable
 
 def _follower_serves(run: "Run", topic: str, follower: int, readers: int) -> bool:
     """Writes a record, and returns whether the follower serves it to all readers within a second."""
-    goal_bytes = _served_bytes(run, follower) + readers * VALUE_BYTES
+    goal_bytes = served_bytes(run, follower) + readers * VALUE_BYTES
     run.topics.wire.produce(topic, 0, [bytes(VALUE_BYTES)])
     deadline = time.monotonic() + 1
     while time.monotonic() < deadline:
-        if _served_bytes(run, follower) >= goal_bytes:
+        if served_bytes(run, follower) >= goal_bytes:
             return True
         time.sleep(0.05)
     return False
 
 
-def _served_bytes(run: "Run", node: int) -> float:
+def served_bytes(run: "Run", node: int) -> float:
     url = f"http://127.0.0.1:{run.cluster.base_port + 10 * (node - 1) + 2}/metrics"
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=30) as page:
         return next(float(line.split()[1]) for line in page if line.startswith(b"floe_follower_fetch_bytes_total "))

@@ -12,14 +12,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from .access import ADMIN
-from .clients import Client
-from .driver import Driver, Failed
+from ..access import ADMIN
+from ..clients import Client
+from ..driver import Driver, Failed
+from ..scenarios import SESSION_MS, check
 from .issuer import GROUP, STRANGER, Issuer
-from .scenarios import SESSION_MS, check
 
 if TYPE_CHECKING:
-    from .run import Run
+    from ..run import Run
 
 CLIENTS = ("java", "confluent-kafka")
 PREFIX = "sso-"
