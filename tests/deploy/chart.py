@@ -15,7 +15,7 @@ IMAGE = {"image": {"repository": "floe", "tag": "current"}}
 Values = dict[str, Any]
 
 SECURED: Values = {"tls": {"secretName": "floe-tls"}, "access": {"closed": True, "firstUserSecretName": "floe-admin"}}
-# Together, these values reach every branch of the templates.
+# Together with BUCKETS, these values reach every branch of the templates.
 VARIANTS: dict[str, Values] = {
     "default": {},
     "single": {"replicas": 1, "seedNodes": 1, "spread": {"hosts": "preferred", "zones": "required"}},
@@ -39,6 +39,32 @@ VARIANTS: dict[str, Values] = {
         "priorityClassName": "high",
         "extraVolumes": [{"name": "keys", "secret": {"secretName": "floe-admin"}}],
         "extraVolumeMounts": [{"name": "keys", "mountPath": "/etc/floe/keys", "readOnly": True}],
+    },
+}
+S3: Values = {"url": "s3://orders/floe", "region": "eu-west-1", "caSecretName": "floe-s3-ca"}
+ROLE = {"eks.amazonaws.com/role-arn": "arn:aws:iam::111122223333:role/floe"}
+# No test may start a node with these values, because it would contact the store or a service that issues credentials.
+BUCKETS: dict[str, Values] = {
+    "keys": {
+        "remote": {
+            **S3,
+            "endpoint": "https://s3.example.com:9000",
+            "credentials": "file",
+            "keySecretName": "floe-s3",
+            "newTopics": True,
+            "uploadInterval": "1m",
+            "backupInterval": "2m",
+            "deleteDelay": "7d",
+        }
+    },
+    "plain-http": {"remote": {"url": "s3://orders", "endpoint": "http://s3.example.com", "keySecretName": "floe-s3"}},
+    "web-identity": {"remote": {**S3, "credentials": "web-identity"}, "serviceAccount": {"create": True, "annotations": ROLE}},
+    "container": {"remote": {**S3, "credentials": "container"}, "serviceAccount": {"name": "existing"}},
+    "instance": {"remote": {**S3, "credentials": "instance"}},
+    "folder": {
+        "remote": {"url": "/mnt/bucket/floe"},
+        "extraVolumes": [{"name": "bucket", "persistentVolumeClaim": {"claimName": "bucket"}}],
+        "extraVolumeMounts": [{"name": "bucket", "mountPath": "/mnt/bucket"}],
     },
 }
 

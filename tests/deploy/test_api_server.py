@@ -9,7 +9,7 @@ from typing import Any
 
 from drills.cluster import until
 
-from .chart import CHART, IMAGE, NAMESPACE, VARIANTS, Values, of_kind, render
+from .chart import BUCKETS, CHART, IMAGE, NAMESPACE, VARIANTS, Values, of_kind, render
 from .tools import DeployTest, run
 
 ETCD, SERVER = "http://127.0.0.1:2379", "https://127.0.0.1:6443"
@@ -142,7 +142,7 @@ class ApiServer(DeployTest):
     def test_the_objects_are_valid_and_the_pods_meet_the_restricted_standard(self) -> None:
         metadata = {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}
         self.assertEqual(self.request("/api/v1/namespaces", {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})[0], 201)
-        for name, values in VARIANTS.items():
+        for name, values in (VARIANTS | BUCKETS).items():
             objects = render(values)
             [stateful_set] = of_kind(objects, "StatefulSet")
             spec = stateful_set["spec"]["template"]["spec"]

@@ -3,8 +3,9 @@
 import json
 import re
 import unittest
+from typing import Any
 
-from .chart import CHART, IMAGE, SECURED, VARIANTS, Values, of_kind, render
+from .chart import BUCKETS, CHART, IMAGE, ROLE, S3, SECURED, VARIANTS, Values, of_kind, render
 from .tools import ROOT, run
 
 NODE_PORT = {"enabled": True, "authentication": ["scram"]}
@@ -42,6 +43,21 @@ WRONG: list[tuple[Values, str]] = [
     ({"settings": {"listeners.kafka": "0.0.0.0:1"}}, "the chart sets it"),
     ({"settings": {"auto_create": False}}, "is not a whole key"),
     ({"settings": {"topics": {"auto_create": False}}}, "is not a whole key"),
+    ({"remote": {"url": "orders"}}, "url"),
+    ({"remote": {**S3, "keySecretName": "keys", "endpoint": "https://id:secret@s3.example.com"}}, "endpoint"),
+    ({"remote": {**S3, "credentials": "environment"}}, "credentials"),
+    ({"remote": {"newTopics": True}}, "remote.newTopics requires remote.url"),
+    ({"remote": S3}, "requires remote.keySecretName"),
+    ({"remote": {**S3, "credentials": "instance", "keySecretName": "keys"}}, "cannot be combined"),
+    ({"remote": {**S3, "credentials": "web-identity"}}, "require serviceAccount.create"),
+    ({"remote": {**S3, "credentials": "container"}}, "require serviceAccount.create"),
+    ({"remote": {"url": "s3://orders", "keySecretName": "keys"}}, "the image has no CA bundle"),
+    ({**BUCKETS["web-identity"], "remote": {"url": "s3://orders", "endpoint": "http://s3.example.com", "credentials": "web-identity"}}, "the image has no CA bundle"),
+    ({"remote": {"url": "/var/lib/floe/bucket"}}, "that all pods share"),
+    ({**BUCKETS["folder"], "remote": {"url": "/mnt/bucket-2"}}, "that all pods share"),
+    ({**BUCKETS["folder"], "remote": {"url": "/mnt/bucket", "keySecretName": "keys"}}, "applies only if remote.url begins with s3://"),
+    ({**BUCKETS["keys"], "settings": {"remote.url": "s3://other"}}, "the chart sets it"),
+    ({"serviceAccount": {"name": "existing", "annotations": ROLE}}, "requires serviceAccount.create"),
 ]
 
 
@@ -51,9 +67,25 @@ def warnings(values: Values) -> list[str]:
     return re.findall(r"WARNING: .*\n.*", output)
 
 
+def pod_of(objects: list[Any], kind: str = "StatefulSet") -> Any:
+    [owner] = of_kind(objects, kind)
+    return owner["spec"]["template"]["spec"]
+
+
+def remote_settings(pod: Any) -> dict[str, str]:
+    prefix = "FLOE_REMOTE__"
+    return {variable["name"].removeprefix(prefix).lower(): variable["value"] for variable in pod["containers"][0]["env"] if variable["name"].startswith(prefix)}
+
+
+def mounted_secrets(pod: Any) -> dict[str, str]:
+    """Returns the name of the Secret at each mount path."""
+    secrets = {volume["name"]: volume["secret"]["secretName"] for volume in pod["volumes"]}
+    return {mount["mountPath"]: secrets[mount["name"]] for mount in pod["containers"][0]["volumeMounts"] if mount["name"] in secrets}
+
+
 class Chart(unittest.TestCase):
     def test_every_variant_passes_helm_lint(self) -> None:
-        for name, values in VARIANTS.items():
+        for name, values in (VARIANTS | BUCKETS).items():
             with self.subTest(name):
                 self.assertIn("0 chart(s) failed", run("helm", "lint", "--strict", CHART, "--values", "-", text=json.dumps(IMAGE | values)))
 
@@ -153,3 +185,49 @@ class Chart(unittest.TestCase):
         services = [one for one in of_kind(render(VARIANTS["load-balancer"]), "Service") if one["spec"].get("type") == "LoadBalancer"]
         hosts = {one["spec"]["selector"]["statefulset.kubernetes.io/pod-name"]: one["metadata"]["annotations"]["example.com/host"] for one in services}
         self.assertEqual(hosts, {f"floe-{ordinal}": f"floe-{ordinal}.example.com" for ordinal in range(3)})
+
+
+class Bucket(unittest.TestCase):
+    def test_every_remote_setting_has_a_value_and_the_keys_come_from_a_secret(self) -> None:
+        objects = render(BUCKETS["keys"])
+        pod = pod_of(objects)
+        expected = {
+            "url": "s3://orders/floe",
+            "endpoint": "https://s3.example.com:9000",
+            "region": "eu-west-1",
+            "ca": "/etc/floe/remote-ca/ca.crt",
+            "credentials": "file",
+            "key_file": "/etc/floe/remote-keys/keys",
+            "new_topics": "true",
+            "upload_interval": "1m",
+            "backup_interval": "2m",
+            "delete_delay": "7d",
+        }
+        self.assertEqual(remote_settings(pod), expected)
+        section = (ROOT / "docs" / "configuration.md").read_text().partition("## [remote]")[2].partition("\n## ")[0]
+        self.assertEqual(set(re.findall(r"(?m)^\| `(\w+)`", section)), set(expected))
+        self.assertEqual(mounted_secrets(pod), {"/etc/floe/remote-keys": "floe-s3", "/etc/floe/remote-ca": "floe-s3-ca"})
+        self.assertEqual(of_kind(objects, "Secret") + of_kind(objects, "ConfigMap"), [])
+        self.assertNotIn("floe-s3", json.dumps(pod_of(objects, "Job")))
+
+    def test_only_the_nodes_get_the_iam_role(self) -> None:
+        objects = render(BUCKETS["web-identity"])
+        [account], pod = of_kind(objects, "ServiceAccount"), pod_of(objects)
+        self.assertEqual(account["metadata"]["annotations"], ROLE)
+        self.assertEqual(pod["serviceAccountName"], account["metadata"]["name"])
+        self.assertNotIn("serviceAccountName", pod_of(objects, "Job"))
+        self.assertNotIn("key_file", remote_settings(pod))
+        self.assertEqual(mounted_secrets(pod)["/etc/ssl/certs/ca-certificates.crt"], "floe-s3-ca", "AWS STS is verified with the system's CAs")
+
+    def test_an_existing_service_account_is_not_created(self) -> None:
+        objects = render(BUCKETS["container"])
+        self.assertEqual((pod_of(objects)["serviceAccountName"], of_kind(objects, "ServiceAccount")), ("existing", []))
+
+    def test_a_release_without_a_bucket_is_unchanged(self) -> None:
+        objects = render({})
+        self.assertNotRegex(json.dumps(objects), '(?i)remote|"serviceAccount')
+        # With `helm upgrade --reuse-values`, an older release has none of these values, or only those that the command sets.
+        self.assertEqual(render({"remote": None, "serviceAccount": None}), objects)
+        values = BUCKETS["plain-http"]
+        missing = dict.fromkeys(BUCKETS["keys"]["remote"])
+        self.assertEqual(render({"remote": missing | values["remote"], "serviceAccount": None}), render(values))

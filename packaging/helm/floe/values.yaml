@@ -43,6 +43,34 @@ access:
   # A Secret whose key `user` contains NAME:PASSWORD of the first superuser.
   firstUserSecretName: ""
 
+# The bucket for tiered storage and backups. An empty value selects the node's default from docs/configuration.md.
+remote:
+  # s3://BUCKET/PREFIX, or the path of a volume in extraVolumeMounts that all pods share.
+  url: ""
+  # The URL of an S3-compatible store other than Amazon S3.
+  endpoint: ""
+  region: ""
+  # file (the default), web-identity, container or instance. web-identity and container require serviceAccount.
+  credentials: ""
+  # A Secret whose key `keys` has the lines `aws_access_key_id = ...` and `aws_secret_access_key = ...`.
+  keySecretName: ""
+  # A Secret whose key `ca.crt` has the CAs of the store. HTTPS requires it, because the image has no CA bundle.
+  caSecretName: ""
+  # Whether new topics are tiered by default.
+  newTopics: false
+  # Times such as 10m.
+  uploadInterval: ""
+  backupInterval: ""
+  deleteDelay: ""
+
+# The service account of the nodes, for an IAM role. It needs no permissions in Kubernetes.
+serviceAccount:
+  create: false
+  # The name of an existing service account, or of the created one, which by default is named like the StatefulSet.
+  name: ""
+  # The annotations of the created one, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+
 # A listener and a Service per node for clients outside Kubernetes.
 external:
   enabled: false

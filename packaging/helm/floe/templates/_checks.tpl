@@ -18,6 +18,7 @@
 {{- fail "podMonitor.basicAuthSecretName requires tls.secretName, because a node accepts passwords only over HTTPS" -}}
 {{- end -}}
 {{- include "floe.memoryChecks" . -}}
+{{- include "floe.remoteChecks" . -}}
 {{- if .Values.external.enabled -}}
 {{- include "floe.externalChecks" . -}}
 {{- end -}}

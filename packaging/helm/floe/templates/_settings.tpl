@@ -31,6 +31,7 @@ tls.ca: /etc/floe/tls/ca.crt
 {{- if .Values.access.firstUserSecretName }}
 access.first_user_file: /etc/floe/first-user/user
 {{- end }}
+{{- include "floe.remoteSettings" . }}
 {{- with .Values.external }}
 {{- if .enabled }}
 listeners.external.kafka: "{{ $any }}:9094"

@@ -1,5 +1,6 @@
 {{- include "floe.checks" . -}}
 {{- $scheme := eq (get .Values.settings "tls.http" | toString) "required" | ternary "HTTPS" "HTTP" -}}
+{{- $remote := .Values.remote | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -27,6 +28,9 @@ spec:
       {{- end }}
     spec:
       {{- include "floe.podSettings" . | nindent 6 }}
+      {{- with include "floe.serviceAccountName" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       # The stop hook uses up part of this period. The rest is for transferring leaderships.
       terminationGracePeriodSeconds: {{ add .Values.stopTimeoutSeconds 60 }}
       affinity:
@@ -108,10 +112,20 @@ spec:
             {{- if .Values.access.firstUserSecretName }}
             - {name: first-user, mountPath: /etc/floe/first-user, readOnly: true}
             {{- end }}
+            {{- if $remote.keySecretName }}
+            - {name: remote-keys, mountPath: /etc/floe/remote-keys, readOnly: true}
+            {{- end }}
+            {{- if $remote.caSecretName }}
+            - {name: remote-ca, mountPath: /etc/floe/remote-ca, readOnly: true}
+            {{- end }}
+            {{- if eq (toString $remote.credentials) "web-identity" }}
+            # A node verifies AWS STS with the system's CAs, and not with remote.ca.
+            - {name: remote-ca, mountPath: /etc/ssl/certs/ca-certificates.crt, subPath: ca.crt, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or .Values.tls.secretName .Values.access.firstUserSecretName .Values.extraVolumes }}
+      {{- if or .Values.tls.secretName .Values.access.firstUserSecretName $remote.keySecretName $remote.caSecretName .Values.extraVolumes }}
       # The mode 288 is 0440.
       volumes:
         {{- with .Values.tls.secretName }}
@@ -120,6 +134,14 @@ spec:
         {{- end }}
         {{- with .Values.access.firstUserSecretName }}
         - name: first-user
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
+        {{- end }}
+        {{- with $remote.keySecretName }}
+        - name: remote-keys
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
+        {{- end }}
+        {{- with $remote.caSecretName }}
+        - name: remote-ca
           secret: {secretName: {{ quote . }}, defaultMode: 288}
         {{- end }}
         {{- with .Values.extraVolumes }}
