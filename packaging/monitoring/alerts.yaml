@@ -133,3 +133,35 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The p99 sync latency of {{ $labels.instance }} is above 100 ms.
+
+  # Without a bucket, all metrics of these rules stay at 0.
+  - name: floe-bucket
+    rules:
+      - alert: FloeUploadsFailing
+        # Occasional errors are normal for an object store. If only some uploads succeed, the next alert applies.
+        expr: increase(floe_remote_failed_uploads_total[10m]) > 0 and increase(floe_remote_uploaded_bytes_total[10m]) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot upload to the bucket, so its disk fills. Run floe doctor."
+      - alert: FloeUploadBacklogGrowing
+        # The backlog rises and falls with each upload, so the rule compares its minima.
+        expr: min_over_time(floe_remote_pending_bytes[15m]) - min_over_time(floe_remote_pending_bytes[15m] offset 15m) > 64 * 2^20
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The uploads of {{ $labels.instance }} do not keep up with its producers.
+      - alert: FloeDownloadsFailing
+        # A failed download is retried, so a lasting fault exceeds three failures in five minutes.
+        expr: rate(floe_remote_failed_downloads_total[5m]) > 0.01
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Downloads from the bucket keep failing on {{ $labels.instance }}. Run floe doctor.
+      - alert: FloeBackupStale
+        # Only the controller reports a time, and a new controller reports 0 until its first backup.
+        expr: time() - max by (job) (max_over_time(floe_remote_backup_timestamp_seconds[1d]) > 0) > 30 * 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The newest backup is {{ $value | humanizeDuration }} old. Run floe doctor.

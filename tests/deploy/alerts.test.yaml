@@ -153,3 +153,59 @@ tests:
           - {labels: '{alertname="FloeDiskAlmostFull", instance="a"}', value: 1}
           - {labels: '{alertname="FloeDiskFillingUp", instance="a"}', value: 1}
           - {labels: '{alertname="FloeDiskSlow", instance="a"}', value: 1}
+
+  - name: uploads and downloads
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x90}
+      - {series: 'floe_remote_failed_uploads_total{job="floe", instance="a"}', values: 0+2x90}
+      - {series: 'floe_remote_uploaded_bytes_total{job="floe", instance="a"}', values: 5000x90}
+      - {series: 'floe_remote_pending_bytes{job="floe", instance="a"}', values: 0+10000000x90}
+      - {series: 'floe_remote_failed_downloads_total{job="floe", instance="a"}', values: 0+2x90}
+      # A busy node with occasional errors, which has taken over the partitions of another node.
+      - {series: 'floe_remote_failed_uploads_total{job="floe", instance="b"}', values: 0+1x90}
+      - {series: 'floe_remote_uploaded_bytes_total{job="floe", instance="b"}', values: 0+100000000x90}
+      - {series: 'floe_remote_pending_bytes{job="floe", instance="b"}', values: 0+90000000x19 0+90000000x19 900000000+90000000x14 900000000+90000000x14 900000000+90000000x14 900000000x5}
+      - {series: 'floe_remote_failed_downloads_total{job="floe", instance="b"}', values: 0x29 1x3 2x3 3x3 4x3 5x3 6x3 100x36}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 82m
+        exp_samples:
+          - {labels: '{alertname="FloeUploadsFailing", instance="a"}', value: 1}
+          - {labels: '{alertname="FloeUploadBacklogGrowing", instance="a"}', value: 1}
+          - {labels: '{alertname="FloeDownloadsFailing", instance="a"}', value: 1}
+      - expr: max_over_time(ALERTS{alertstate="firing", instance="b"}[90m])
+        eval_time: 90m
+        exp_samples: []
+
+  - name: backups
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x60}
+      - {series: 'floe_remote_backup_timestamp_seconds{job="floe", instance="a"}', values: 0+60x10 600x50}
+      - {series: 'floe_remote_backup_timestamp_seconds{job="floe", instance="b"}', values: 0x60}
+      # The controller restarts, and no node writes a backup afterwards.
+      - {series: 'floe_remote_backup_timestamp_seconds{job="floe-restarted", instance="c"}', values: 0+60x10 0x50}
+      # Another node becomes the controller, and continues the backups.
+      - {series: 'floe_remote_backup_timestamp_seconds{job="floe-ok", instance="d"}', values: 0+60x10 0x50}
+      - {series: 'floe_remote_backup_timestamp_seconds{job="floe-ok", instance="e"}', values: 0x14 900+60x45}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="FloeBackupStale", job="floe"}', value: 1}
+          - {labels: '{alertname="FloeBackupStale", job="floe-restarted"}', value: 1}
+
+  - name: no bucket
+    interval: 1m
+    input_series:
+      - {series: 'floe_finding{job="floe", instance="a", severity="error"}', values: 0x90}
+      - {series: 'floe_remote_backup_timestamp_seconds{job="floe", instance="a"}', values: 0x90}
+      - {series: 'floe_remote_failed_downloads_total{job="floe", instance="a"}', values: 0x90}
+      - {series: 'floe_remote_failed_uploads_total{job="floe", instance="a"}', values: 0x90}
+      - {series: 'floe_remote_pending_bytes{job="floe", instance="a"}', values: 0x90}
+      - {series: 'floe_remote_uploaded_bytes_total{job="floe", instance="a"}', values: 0x90}
+    promql_expr_test:
+      - expr: max_over_time(ALERTS[90m])
+        eval_time: 90m
+        exp_samples: []

@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from drills.cluster import Cluster, until
 
@@ -33,6 +33,7 @@ NODES = (1, 2, 3, 4, 5)
 PARTITIONS, READ, UNREAD = 10, 3, 7
 # The queries of these panels may be zero in a healthy cluster without running consumers. All others must be positive.
 MAY_BE_ZERO = {"Errors", "Warnings", "Offline partitions", "Under-replicated", "Partitions with problems", "Produce requests waiting for memory", "Members", "Client connections"}
+MAY_BE_ZERO |= {"Upload backlog", "Failed bucket requests per minute", "Memory for the bucket"}
 # The public key of an identity provider that issues no token.
 KEY_SET = {"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "1", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}
 
@@ -42,6 +43,11 @@ def dashboard_queries() -> list[tuple[str, str]]:
     panels = json.loads((PACKAGING / "monitoring" / "dashboard.json").read_text())["panels"]
     queries = [(panel["title"], target["expr"]) for panel in panels for target in panel.get("targets", [])]
     return [(title, query.replace("$job", "floe").replace("$__rate_interval", "5m")) for title, query in queries]
+
+
+def shortened_rules() -> str:
+    """Returns the rules with each minute shortened to two seconds."""
+    return re.sub(r"\b(\d+)(?:m| \* 60)\b", lambda minutes: f"{2 * int(minutes[1])}{'s' if minutes[0].endswith('m') else ''}", ALERTS.read_text())
 
 
 class Rules(unittest.TestCase):
@@ -91,11 +97,31 @@ class Monitored(DeployTest):
     def await_value(self, query: str, expected: float) -> None:
         until(lambda: self.values(query) == [expected], f"{query} is {expected}", limit_s=60, pause_s=0.5)
 
+    def await_alerts(self, *names: str, meanwhile: Callable[[], None] = lambda: time.sleep(0.5)) -> None:
+        missing = set(names)
+        deadline = time.monotonic() + 120
+        while missing:
+            self.assertLess(time.monotonic(), deadline, f"{missing} did not fire")
+            meanwhile()
+            missing -= {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"] if alert["state"] == "firing"}
+
+    def create_bucket(self) -> list[str]:
+        """Returns the settings for a folder as the bucket."""
+        self.bucket = self.directory / "bucket"
+        self.bucket.mkdir()
+        return [f"remote.url={self.bucket}", "remote.upload_interval=1s", "remote.backup_interval=2s"]
+
+    def fill_tiered_topic(self) -> None:
+        """Creates the topic `archive`, whose replicas delete their records as soon as they are uploaded."""
+        self.cluster.run("topic", "create", "archive", "--partitions", 1, "--set", "remote.storage.enable=true", "--set", "local.retention.ms=1")
+        run(*self.cluster.command("produce", "archive"), text="espresso\n")
+        self.await_value("sum(floe_remote_stored_bytes) > bool 0", 1)
+
 
 class Healthy(Monitored):
     def setUp(self) -> None:
         super().setUp()
-        self.monitor(secured_cluster(self.directory, NODES, "limits.memory=512 MiB"), NODES, ALERTS.read_text())
+        self.monitor(secured_cluster(self.directory, NODES, "limits.memory=512 MiB", *self.create_bucket()), NODES, ALERTS.read_text())
 
     def write_to_each_partition(self, count: int) -> None:
         lines = [json.dumps({"partition": partition, "value": "espresso"}) + "\n" for partition in range(PARTITIONS)] * count
@@ -104,6 +130,10 @@ class Healthy(Monitored):
     def await_panel(self, title: str, expected: float) -> None:
         [query] = [query for panel, query in dashboard_queries() if panel == title]
         self.await_value(query, expected)
+
+    def has_read_from_bucket(self) -> bool:
+        self.cluster.run("consume", "archive", "--offset", "start", "--until-end")
+        return self.values("sum(floe_remote_downloaded_bytes_total) > bool 0") == [1]
 
     def test_every_query_returns_data_and_follows_the_cluster(self) -> None:
         self.cluster.run("topic", "create", "orders", "--partitions", PARTITIONS)
@@ -117,6 +147,8 @@ class Healthy(Monitored):
             self.await_panel(title, 0)
 
         self.write_to_each_partition(1)
+        self.fill_tiered_topic()
+        until(self.has_read_from_bucket, "a consumer reads from the bucket", pause_s=1)
         for title, query in dashboard_queries():
             until(lambda: bool(self.values(query)), f"the panel '{title}' has data", limit_s=20)
             if title not in MAY_BE_ZERO and "follower" not in query:
@@ -162,8 +194,31 @@ class Recovering(Monitored):
         self.assertEqual(set(self.values("floe_group_lag_records")), {records}, "the other coordinators still report the lag")
 
 
+class BucketLost(Monitored):
+    def test_alerts_fire_while_the_bucket_is_gone(self) -> None:
+        self.monitor(secured_cluster(self.directory, NODES[:3], "limits.memory=256 MiB", *self.create_bucket()), NODES[:3], shortened_rules())
+        self.fill_tiered_topic()
+        self.await_value("max(floe_remote_backup_timestamp_seconds) > bool 0", 1)
+        site = Site(client_settings(self.cluster, "admin"))
+        consumer = Consumer({**site.settings, "group.id": "unused", "enable.auto.commit": False, "log_level": 2})
+        self.addCleanup(consumer.close)
+
+        def read_from_start() -> None:
+            """It succeeds until the replicas have deleted the record."""
+            consumer.assign([TopicPartition("archive", 0, 0)])
+            consumer.poll(1)
+            time.sleep(0.5)
+
+        moved = self.bucket.rename(self.directory / "moved")
+        self.await_alerts("FloeDownloadsFailing", meanwhile=read_from_start)
+        site.write("archive", [b"espresso"])
+        self.await_alerts("FloeUploadsFailing", "FloeBackupStale")
+        moved.rename(self.bucket)
+        self.await_value('absent(ALERTS{alertname=~"Floe(Upload|Download|Backup).*"})', 1)
+
+
 class Degraded(Monitored):
-    """Alerts must fire for real faults. Each minute in the rules is shortened to two seconds."""
+    """Alerts must fire for real faults."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -174,16 +229,8 @@ class Degraded(Monitored):
         self.keys.write_text(json.dumps(KEY_SET))
         run(floe_binary(), "cert", "revoke", "--dir", self.revoked.parent)
         cluster.give_own_disk(3)
-        self.monitor(cluster, NODES[:3], re.sub(r"\b(\d+)m\b", lambda minutes: f"{2 * int(minutes[1])}s", ALERTS.read_text()))
+        self.monitor(cluster, NODES[:3], shortened_rules())
         self.site = Site(client_settings(cluster, "admin"))
-
-    def await_alerts(self, *names: str, meanwhile: Callable[[], None] = lambda: time.sleep(0.5)) -> None:
-        missing = set(names)
-        deadline = time.monotonic() + 120
-        while missing:
-            self.assertLess(time.monotonic(), deadline, f"{missing} did not fire")
-            meanwhile()
-            missing -= {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"] if alert["state"] == "firing"}
 
     def check_lag_series(self) -> None:
         self.cluster.run("topic", "create", "events")
@@ -242,6 +289,7 @@ class Degraded(Monitored):
         self.check_lag_series()
         self.check_overload()
         self.check_stalled_group()
+        self.assertEqual(self.values('last_over_time(ALERTS{alertname=~"Floe(Upload|Download|Backup).*"}[1h])'), [], "this cluster has no bucket")
         self.await_alerts("FloeTokenKeysStale", "FloeRevocationListStale")
         findings = {row["finding"] for row in json.loads(self.cluster.run("doctor", "-o", "json"))["findings"]}
         self.assertLessEqual({"crl_reload_failed", "jwks_reload_failed"}, findings)
