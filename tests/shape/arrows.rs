@@ -71,6 +71,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "raft",
             "rpc",
             "metadata",
+            "remote",
             "journal",
             "record",
             "env",
@@ -81,7 +82,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "broker", "kafka", "console", "client", "demo", "jepsen", "raft", "metadata",
-            "journal", "record", "access", "env", "model", "tls", "token", "s3",
+            "journal", "record", "access", "env", "model", "tls", "token", "s3", "remote",
         ],
     ),
     (

@@ -37,9 +37,9 @@ pub use self::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Se
 pub use self::core::remote::store::BackupError;
 pub use self::core::{GatewayMetrics, WarningLimit};
 pub use self::disaster_recovery::{
-    BackupId, HiddenTransaction, KeptPartition, Repair, RepairError, RepairedGroup, ResetOffset,
-    Restore, RestoreError, RestoredPartition, Survival, SurvivalError, begin_repair, list_backups,
-    repair, survive,
+    BackupId, HiddenTransaction, KeptPartition, RESTORE_UNFINISHED, Repair, RepairError,
+    RepairedGroup, ResetOffset, Restore, RestoreError, RestoredPartition, Survival, SurvivalError,
+    begin_repair, list_backups, repair, survive, survive_with,
 };
 pub use self::error::{NodeFailure, ShutdownError, StartError};
 pub use self::features::produce::ProduceAdmission;

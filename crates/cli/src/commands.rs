@@ -118,6 +118,9 @@ pub(crate) enum Command {
     /// Inspect and repair the data directory of a stopped node
     #[command(subcommand)]
     Log(log::LogCommand),
+    /// Inspect the backups in the bucket of a running cluster
+    #[command(subcommand)]
+    Remote(operations::remote::RemoteCommand),
     /// Restore a cluster from the backups in its bucket
     ///
     /// The command takes the settings of the first node of the new cluster, and writes that node's data directory.

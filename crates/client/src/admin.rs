@@ -15,6 +15,7 @@ mod node_details;
 mod nodes;
 mod positions;
 mod probes;
+mod remote;
 mod topic_defaults;
 mod topic_details;
 mod topics;

@@ -10,6 +10,7 @@ import { topic, topicDefaults, topics } from "./topics.js";
 import { group, groups } from "./groups.js";
 import { acls, quotas, users } from "./security.js";
 import { transactions } from "./transactions.js";
+import { backups } from "./backups.js";
 
 const missing = {
   title: () => "Not found",
@@ -25,6 +26,7 @@ const PAGES = [
   [/^\/groups$/, groups],
   [/^\/group$/, group],
   [/^\/transactions$/, transactions],
+  [/^\/backups$/, backups],
   [/^\/users$/, users],
   [/^\/acls$/, acls],
   [/^\/quotas$/, quotas],
@@ -39,7 +41,7 @@ function find(path) {
 }
 
 const NAVIGATION = [
-  ["/", "Cluster", [cluster, node]],
+  ["/", "Cluster", [cluster, node, backups]],
   ["/topics", "Topics", [topics, topic, topicDefaults]],
   ["/groups", "Groups", [groups, group]],
   ["/transactions", "Transactions", [transactions]],

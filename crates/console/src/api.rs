@@ -2,6 +2,7 @@
 
 mod access;
 mod access_changes;
+mod backups;
 mod cluster;
 mod estimated_rates;
 mod groups;
@@ -35,7 +36,7 @@ use crate::{ConsoleOptions, search};
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
-const PATHS: [&str; 34] = [
+const PATHS: [&str; 35] = [
     "GET /api/v1/cluster",
     "GET /api/v1/traffic",
     "GET /api/v1/nodes/N",
@@ -50,6 +51,7 @@ const PATHS: [&str; 34] = [
     "GET /api/v1/groups",
     "GET /api/v1/group?name=G",
     "GET /api/v1/transactions",
+    "GET /api/v1/backups",
     "GET /api/v1/users",
     "GET /api/v1/acls",
     "GET /api/v1/quotas",
@@ -183,6 +185,7 @@ impl Api {
             ["groups"] => self.groups(request).await?,
             ["group"] => Box::pin(self.group(request, &parameter(request, "name")?)).await?,
             ["transactions"] => self.transactions().await?,
+            ["backups"] => Box::pin(self.backups(request)).await?,
             ["users"] => self.users(request).await?,
             ["acls"] => Box::pin(self.acls(request)).await?,
             ["quotas"] => self.quotas(request).await?,

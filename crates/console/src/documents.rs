@@ -12,6 +12,7 @@ mod diagnosis;
 mod duplicate_keys;
 mod group;
 mod record;
+mod remote;
 mod summary;
 mod topic;
 mod topic_defaults;
@@ -26,6 +27,7 @@ pub use group::{
     GroupDocument, GroupRow, MemberRow, PartitionLag, SeekRow, oldest_unread, phase_name,
 };
 pub use record::{HeaderRow, RecordRow};
+pub use remote::{RemoteDocument, TopicBackupRow};
 pub(crate) use summary::hidden_replicas;
 pub use summary::{Summary, SummaryState, stopped_without};
 pub(crate) use topic::live_leader;

@@ -65,6 +65,7 @@ impl Console {
             "latest.js",
             "groups.js",
             "transactions.js",
+            "backups.js",
             "changes.js",
             "chart.js",
             "record.js",
@@ -153,7 +154,7 @@ impl Pages {
             // These routes serve index.html, which then calls the API. Authenticating here makes the browser
             // prompt for credentials.
             ["" | "topics" | "groups" | "group" | "transactions" | "users" | "acls" | "quotas"]
-            | ["topic-defaults"]
+            | ["topic-defaults" | "backups"]
             | ["nodes" | "topics", _]
                 if request.is_read_only() =>
             {

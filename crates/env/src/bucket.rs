@@ -14,6 +14,9 @@ use bytes::Bytes;
 pub use self::folder::FolderBucket;
 use crate::net::BoxFuture;
 
+/// An interrupted `put` may leave an object whose name has this suffix.
+pub const UNFINISHED_SUFFIX: &str = ".partial";
+
 /// Why a request to a bucket has failed. A failed `put` or `delete` may still take effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BucketError {

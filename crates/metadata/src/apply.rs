@@ -139,6 +139,10 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
             state.record_bucket(marker);
             Ok((MetadataEffect::Done, Reach::Facts))
         }
+        Command::RecordTakeover { at_ms } => {
+            state.record_takeover(at_ms);
+            Ok((MetadataEffect::Done, Reach::Facts))
+        }
         Command::RecordBackup { at_ms, random } => {
             state.record_backup((at_ms, random));
             Ok((MetadataEffect::Done, Reach::Facts))

@@ -337,6 +337,11 @@ pub enum Command {
         /// The random number in its name.
         random: u64,
     },
+    /// Accepts the backups and claims that other clusters have written until a time.
+    RecordTakeover {
+        /// The time of this cluster's claim.
+        at_ms: i64,
+    },
 }
 
 impl Command {
@@ -382,7 +387,9 @@ impl Command {
             Self::ReportRestored { .. } => Level::SAFETY,
             Self::StoreTokenKeys { .. } => Level::SAFETY,
             Self::EditTopicDefaults { .. } => Level::COMPATIBILITY,
-            Self::RecordBucket { .. } | Self::RecordBackup { .. } => Level::TIERED,
+            Self::RecordBucket { .. } | Self::RecordBackup { .. } | Self::RecordTakeover { .. } => {
+                Level::TIERED
+            }
         }
     }
 }

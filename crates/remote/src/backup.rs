@@ -16,8 +16,10 @@ use crate::{FormatError, RemoteObject, fields};
 pub const BACKUPS_FOLDER: &str = "backups";
 /// The folder of a cluster that holds the chunks of its backups' files.
 pub const CHUNKS_FOLDER: &str = "chunks";
+/// The folder of a cluster that holds the claims of `floe remote take-over`.
+pub const CLAIMS_FOLDER: &str = "claims";
 
-/// Identifies a backup or a chunk. Ids are ordered by time.
+/// Identifies a backup, a chunk or a claim. Ids are ordered by time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Stamp {
     /// When the writing began, by the cluster's clock.
@@ -102,6 +104,23 @@ pub struct GroupBackup {
     pub manifest: Option<ManifestEnd>,
     /// The [`CopyIndex`] of a compacted partition, or the committed offsets of an offsets partition.
     pub file: Vec<Chunk>,
+}
+
+impl GroupBackup {
+    /// Whether the backup has any records or committed offsets of the Raft group.
+    #[must_use]
+    pub fn has_content(&self) -> bool {
+        self.manifest.is_some() || !self.file.is_empty()
+    }
+
+    /// The offsets that a partition has after a restore. One without saved records continues at its former end.
+    #[must_use]
+    pub fn restored_offsets(&self) -> std::ops::Range<Offset> {
+        match self.has_content() {
+            true => self.log_start_offset..self.saved_offset,
+            false => self.high_watermark..self.high_watermark,
+        }
+    }
 }
 
 /// A cluster at one time.

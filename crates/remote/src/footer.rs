@@ -12,7 +12,6 @@ use floe_model::{Offset, ProducerId, RaftGroupId};
 use crate::{BlockInfo, FormatError, Manifest, RemoteObject, fields};
 
 const VERSION: u8 = 1;
-const MAGIC: &[u8; 4] = b"FOBJ";
 const TRAILER_BYTES: usize = 12;
 /// The position of the [`RemoteObject`].
 const OBJECT_AT: usize = 9;
@@ -44,6 +43,9 @@ pub struct Footer {
 }
 
 impl Footer {
+    /// The last bytes of every object.
+    pub const MAGIC: &'static [u8; 4] = b"FOBJ";
+
     /// The number of the first block that ends after `offset`. It is the number of blocks if there is none.
     #[must_use]
     pub fn block_at(&self, offset: Offset) -> usize {
@@ -87,7 +89,7 @@ impl Footer {
         out[OBJECT_AT..OBJECT_AT + RemoteObject::ENCODED_BYTES].copy_from_slice(&object);
         out.put_u32_le(crc32c::crc32c(&out));
         out.put_u32_le(self.object.footer_bytes);
-        out.put_slice(MAGIC);
+        out.put_slice(Self::MAGIC);
         out
     }
 
@@ -104,7 +106,7 @@ impl Footer {
         let start = bytes
             .len()
             .checked_sub(size_bytes)
-            .filter(|_| trailer == MAGIC);
+            .filter(|_| trailer == Self::MAGIC);
         let body = start
             .and_then(|start| before.get(start..))
             .ok_or(FormatError::Malformed)?;

@@ -14,13 +14,13 @@ mod sweep;
 mod writer;
 
 pub use backup::{
-    BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, Chunk, CopiedBatches, CopiedSegment, CopyIndex,
-    GroupBackup, ManifestEnd, Stamp,
+    BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, CLAIMS_FOLDER, Chunk, CopiedBatches, CopiedSegment,
+    CopyIndex, GroupBackup, ManifestEnd, Stamp,
 };
 pub use block::{BlockInfo, batches_in};
 pub use footer::{AbortedRange, Footer};
 pub use manifest::{Fold, Manifest, Row};
-pub use object::{RemoteObject, marker_name};
+pub use object::{RemoteObject, group_folder, marker_name};
 pub use sweep::{ObjectName, Verdict};
 pub use writer::{ObjectOrigin, ObjectWriter};
 

@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - The folds and then the objects cover the offsets from the log start offset to the uploaded offset without a gap.
-//! - The local start offset never exceeds the uploaded offset, and neither decreases.
+//! - The local start offset never decreases. Unless a repair has lost rows, it does not exceed the uploaded offset.
 
 use bytes::{Buf as _, BufMut as _};
 use floe_model::Offset;
@@ -170,6 +170,14 @@ impl Manifest {
         self.local_start_offset = self
             .local_start_offset
             .max(offset.min(self.uploaded_offset));
+    }
+
+    /// Takes the rows of `other`. The local start offset does not decrease, because the records below it may be deleted.
+    pub fn restate(&mut self, other: &Self) {
+        *self = Self {
+            local_start_offset: self.local_start_offset.max(other.local_start_offset),
+            ..other.clone()
+        };
     }
 
     /// Removes the rows that lie wholly below the log start offset.

@@ -11,7 +11,7 @@ use bytes::{Buf as _, BufMut as _};
 use floe_model::{ClusterId, Offset, RaftGroupId};
 use serde::{Deserialize, Serialize};
 
-use crate::fields;
+use crate::{ObjectName, fields};
 
 /// An object in the bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,15 +40,7 @@ impl RemoteObject {
     /// The name in the bucket. It includes the time, so that the object's age does not depend on the store's clock.
     #[must_use]
     pub fn name(&self, group: RaftGroupId) -> String {
-        format!(
-            "{}/{:016x}/{:020}-{:020}-{}-{:016x}",
-            self.cluster,
-            group.0,
-            self.base_offset.0,
-            self.next_offset.0,
-            self.uploaded_at_ms.max(0),
-            self.random
-        )
+        ObjectName::of(self).name(self.cluster, group)
     }
 
     /// The position of the footer.
@@ -83,6 +75,12 @@ impl RemoteObject {
             uploaded_at_ms: rest.try_get_i64_le().ok()?,
         })
     }
+}
+
+/// The folder of a cluster that holds the objects of a partition.
+#[must_use]
+pub fn group_folder(group: RaftGroupId) -> String {
+    format!("{:016x}", group.0)
 }
 
 /// The name of the object by which a node recognizes its cluster's bucket. Its content does not matter.

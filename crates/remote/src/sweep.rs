@@ -3,9 +3,9 @@
 //! Invariant: an object that is dead according to a backup is dead according to every later state of the same history,
 //! so a verdict never expires.
 
-use floe_model::{Offset, RaftGroupId};
+use floe_model::{ClusterId, Offset, RaftGroupId};
 
-use crate::{Backup, RemoteObject, Stamp};
+use crate::{Backup, RemoteObject, Stamp, group_folder};
 
 /// What the name of an object says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,11 +35,28 @@ impl ObjectName {
         })
     }
 
-    /// Whether this is the name of `object`.
+    /// The name of `object`.
     #[must_use]
-    pub fn is_of(&self, object: &RemoteObject) -> bool {
-        (self.base_offset, self.next_offset, self.stamp.random)
-            == (object.base_offset, object.next_offset, object.random)
+    pub fn of(object: &RemoteObject) -> Self {
+        Self {
+            base_offset: object.base_offset,
+            next_offset: object.next_offset,
+            stamp: Stamp {
+                at_ms: object.uploaded_at_ms.max(0),
+                random: object.random,
+            },
+        }
+    }
+
+    /// The whole name in the bucket.
+    #[must_use]
+    pub fn name(&self, cluster: ClusterId, group: RaftGroupId) -> String {
+        let (base, next, Stamp { at_ms, random }) =
+            (self.base_offset.0, self.next_offset.0, self.stamp);
+        format!(
+            "{cluster}/{}/{base:020}-{next:020}-{at_ms}-{random:016x}",
+            group_folder(group)
+        )
     }
 }
 
@@ -118,7 +135,7 @@ mod tests {
                 }
                 let partition = GroupBackup { log_start_offset: start, manifest: manifest.end(), ..GroupBackup::default() };
                 let backup = Backup { partitions: [(GROUP, partition)].into(), ..Backup::default() };
-                let is_listed = |name: &ObjectName| manifest.rows().any(|row| name.is_of(row.newest()));
+                let is_listed = |name: &ObjectName| manifest.rows().any(|row| *name == ObjectName::of(row.newest()));
                 dead.extend(stored.iter().map(name_of).filter(|name| match backup.judge(GROUP, name) {
                     Verdict::Dead => true,
                     Verdict::Alive => false,

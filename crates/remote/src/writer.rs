@@ -106,7 +106,8 @@ impl ObjectWriter {
             group: origin.group,
             object: RemoteObject {
                 cluster: origin.cluster,
-                base_offset: self.base_offset,
+                // The gap of a repair can begin among the records that are already uploaded.
+                base_offset: self.base_offset.max(manifest.uploaded_offset()),
                 next_offset: self.next_offset,
                 random: origin.random,
                 data_bytes: fields::length(self.size_bytes),
@@ -185,6 +186,16 @@ mod tests {
              00ba6b771301000000050000000000000006000000000000004600000000000000000000000000000000000000000000\
              0000000000000000000e495e17a5000000464f424a"
         );
+    }
+
+    #[test]
+    fn an_object_continues_the_manifest_even_if_its_first_batch_begins_earlier() {
+        let mut manifest = Manifest::default();
+        assert!(manifest.add(object_of(&batches(&[2]), 100).0, false, Offset(10)));
+        let mut writer = ObjectWriter::new(manifest.uploaded_offset(), 100);
+        writer.push(&batches(&[5])[0]);
+        let (object, _) = writer.finish(ORIGIN, Vec::new(), manifest.clone()).unwrap();
+        assert!(manifest.add(object, false, Offset(10)));
     }
 
     #[test]

@@ -19,6 +19,7 @@ mod node_details;
 mod nodes;
 mod positions;
 mod records;
+mod remote;
 mod topic_defaults;
 mod topic_details;
 mod transaction;
@@ -58,6 +59,7 @@ pub use records::{
     Ownership, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt, Trim,
     WireBatch,
 };
+pub use remote::{BackupMethod, RemoteStatus, TopicBackup};
 pub use topic_defaults::{StricterCleanup, StricterCleanups, TopicDefault, TopicDefaultEdits};
 pub use topic_details::{ReplicaSize, TopicSetting, TopicSettingsRequest};
 pub use transaction::{
@@ -306,4 +308,8 @@ pub trait ClientApi {
     async fn unread_records(
         queries: Vec<UnreadQuery>,
     ) -> Result<Vec<Option<UnreadRecord>>, Failure>;
+    /// What a restore from the newest backup would bring back.
+    async fn remote_status() -> Result<RemoteStatus, Failure>;
+    /// Claims the cluster's folder in the bucket, and those of the clusters from which it was restored.
+    async fn take_over_bucket() -> Result<(), Failure>;
 }

@@ -311,6 +311,8 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 only_expiring: true,
             }],
         },
+        R::RemoteStatus {},
+        R::TakeOverBucket {},
     ]
 }
 

@@ -3,11 +3,11 @@
 
 mod suite;
 
-use std::io;
+use std::io::{self, BufRead as _, Write as _};
 use std::sync::Arc;
 
 use floe_env::{Bucket, BucketError, Connection, Env, FolderBucket, Listener, Net};
-use floe_s3::{S3Bucket, S3Settings, SettingsError};
+use floe_s3::{Credentials, S3Bucket, S3Settings, SettingsError};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use suite::{behaves_like_a_bucket, settings};
@@ -95,4 +95,77 @@ fn wrong_settings_are_refused_before_anything_is_dialed() {
         assert_eq!(refusal(settings), SettingsError::Url, "{url}");
     }
     assert!(net.0.lock().is_empty());
+}
+
+#[test]
+fn each_source_of_credentials_dials_only_its_own_service() {
+    let dir = tempfile::tempdir().unwrap();
+    let token_file = dir.path().join("token").display().to_string();
+    std::fs::write(&token_file, "invented").unwrap();
+    let web_identity = Credentials::WebIdentity {
+        token_file,
+        role_arn: "arn:aws:iam::0:role/floe".to_owned(),
+    };
+    for (credentials, service) in [
+        (web_identity, "sts.us-east-1.amazonaws.com:443"),
+        (Credentials::Task("/v2/floe".to_owned()), "169.254.170.2:80"),
+        (Credentials::Instance, "169.254.169.254:80"),
+    ] {
+        let (env, net) = closed_env();
+        let settings = S3Settings {
+            credentials,
+            ..settings(&dir, "http://127.0.0.1:9", "", "")
+        };
+        let bucket = S3Bucket::new(&settings, &env).unwrap();
+        let failure = futures::executor::block_on(bucket.get("a", None)).unwrap_err();
+        assert!(failure.to_string().contains("cannot reach"), "{failure}");
+        assert_eq!(*net.0.lock(), [service]);
+    }
+}
+
+#[test]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the agent stands for another process"
+)]
+fn a_pod_signs_its_requests_with_the_keys_that_its_agent_issues() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let keys = r#"{"AccessKeyId":"issued","SecretAccessKey":"invented","Token":"session","Expiration":"2200-01-01T00:00:00Z"}"#;
+    let server = std::thread::spawn(move || {
+        [keys, ""].map(|body| {
+            let mut stream = listener.accept().unwrap().0;
+            let lines = io::BufReader::new(&stream).lines().map(Result::unwrap);
+            let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+            let size = body.len();
+            write!(
+                stream,
+                "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {size}\r\n\r\n{body}"
+            )
+            .unwrap();
+            head.join("\n")
+        })
+    });
+    let dir = tempfile::tempdir().unwrap();
+    let token_file = dir.path().join("token").display().to_string();
+    std::fs::write(&token_file, "pod-token").unwrap();
+    let credentials = Credentials::Pod {
+        url: format!("{url}/credentials"),
+        token_file,
+    };
+    let settings = S3Settings {
+        credentials,
+        ..settings(&dir, &url, "", "")
+    };
+    let bucket = S3Bucket::new(&settings, &Env::real().unwrap()).unwrap();
+    assert_eq!(
+        futures::executor::block_on(bucket.get("a", None)),
+        Ok("".into())
+    );
+    let [asked, signed] = server.join().unwrap();
+    assert!(asked.contains("authorization: pod-token"), "{asked}");
+    assert!(
+        signed.contains("Credential=issued/") && signed.contains("x-amz-security-token: session"),
+        "{signed}"
+    );
 }

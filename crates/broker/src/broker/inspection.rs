@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use floe_metadata::State;
-use floe_model::{LogIndex, RaftGroupId, ReplicaId};
+use floe_model::{LogIndex, Offset, RaftGroupId, ReplicaId};
 use floe_raft::RaftGroup;
+use floe_remote::Manifest;
 
 use crate::broker::Broker;
 use crate::partition::snapshot;
@@ -50,6 +51,18 @@ impl Broker {
         self.core().examined.load(Ordering::Relaxed)
     }
 
+    /// The log start offset and the remote manifest of every replica that has one.
+    #[must_use]
+    pub fn remote_manifests(&self) -> Vec<(RaftGroupId, Offset, Arc<Manifest>)> {
+        let partitions = self.core().partitions.all();
+        let views = partitions
+            .iter()
+            .map(|partition| (partition.group(), partition.stable_view()));
+        views
+            .filter_map(|(group, view)| Some((group, view.log_start_offset, view.remote?)))
+            .collect()
+    }
+
     /// The state of every replica that has applied an entry, is undamaged, and is not installing a snapshot.
     #[must_use]
     pub fn replicated_states(&self) -> Vec<ReplicatedState> {
@@ -68,7 +81,14 @@ impl Broker {
         };
         let partitions = self.core().partitions.all();
         let partitions = partitions.iter().filter_map(|partition| {
-            let bytes = snapshot::encode_replicated(&partition.state().lock());
+            let first_offset = partition.log().first_offset();
+            let state = partition.state().lock();
+            // A new tiered replica lacks the aborted transactions before its log, until it has caught up and forgets them.
+            if state.remote.is_some() && state.transactions.aborted.lacks_some_before(first_offset)
+            {
+                return None;
+            }
+            let bytes = snapshot::encode_replicated(&state);
             state_of(partition.raft(), bytes.into())
         });
         let offsets = self.features.transactions.coordinators.all();

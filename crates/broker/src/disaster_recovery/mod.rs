@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use floe_env::Env;
+use floe_env::{Bucket, Env};
 use floe_journal::repair::open_stopped;
 use floe_journal::{Journal, LogKind, OpenError, RaftGroupLog, StoreError};
 use floe_metadata::State;
@@ -30,7 +30,10 @@ use floe_raft::survivor;
 
 pub use self::gaps::HiddenTransaction;
 pub use self::repair::{Repair, RepairError, RepairedGroup, begin_repair, repair};
-pub use self::restore::{BackupId, Restore, RestoreError, RestoredPartition, list_backups};
+use self::restore::survivor::BackupParts;
+pub use self::restore::{
+    BackupId, RESTORE_UNFINISHED, Restore, RestoreError, RestoredPartition, list_backups,
+};
 use crate::metadata::terms::newest_term;
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};
@@ -42,7 +45,15 @@ pub struct Survival {
     pub node_id: NodeId,
     /// The partitions that continue from their replica on the disk.
     pub kept: Vec<KeptPartition>,
-    /// The partitions without a readable replica on the disk. Their records are lost, and they restart empty.
+    /// The partitions that continue from the newest backup, with their ends. The disk lacks some of its records.
+    pub restored: Vec<(TopicName, PartitionIndex, Offset)>,
+    /// The number of offsets partitions that continue from the newest backup.
+    pub coordinators_restored: usize,
+    /// The topics in the newest backup that the disk does not know. They are lost, although a restore would have them.
+    pub only_in_backup: Vec<TopicName>,
+    /// Whether the cluster has used a bucket.
+    pub has_bucket: bool,
+    /// The partitions without a readable replica on the disk or in the backup. Their records are lost, and they restart empty.
     pub lost: Vec<(TopicName, PartitionIndex)>,
     /// The number of lost offsets partitions. The committed offsets stored in those partitions are lost too.
     pub coordinators_lost: usize,
@@ -101,6 +112,9 @@ pub enum SurvivalError {
         /// The reason.
         source: io::Error,
     },
+    /// The newest backup cannot be used.
+    #[error(transparent)]
+    Backup(#[from] RestoreError),
     /// The storage could not be closed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -112,11 +126,30 @@ pub enum SurvivalError {
 /// # Errors
 /// See [`SurvivalError`]. An interrupted run can be repeated.
 pub async fn survive(dir: &Path, env: &Env, is_dry_run: bool) -> Result<Survival, SurvivalError> {
+    survive_with(dir, env, None, is_dry_run).await
+}
+
+/// Like [`survive`], but the Raft groups that the disk lacks continue from the newest backup in `bucket`.
+///
+/// # Errors
+/// See [`SurvivalError`]. An interrupted run can be repeated.
+pub async fn survive_with(
+    dir: &Path,
+    env: &Env,
+    bucket: Option<&dyn Bucket>,
+    is_dry_run: bool,
+) -> Result<Survival, SurvivalError> {
     let journal = match is_dry_run {
         true => open_stopped(dir, env).await?,
         false => reopen_with_recorded_damage(|| open_stopped(dir, env)).await?,
     };
-    let mut survived = survive_in(&journal, env.clock.wall_ms(), is_dry_run).await;
+    let mut survived = Box::pin(survive_in(
+        &journal,
+        bucket,
+        env.clock.wall_ms(),
+        is_dry_run,
+    ))
+    .await;
     if survived.is_ok()
         && !is_dry_run
         && let Err(error) = stop_relying_on_peers(&journal).await
@@ -151,6 +184,7 @@ async fn reopen_with_recorded_damage<F: Future<Output = Result<Journal, OpenErro
 
 async fn survive_in(
     journal: &Journal,
+    bucket: Option<&dyn Bucket>,
     now_ms: i64,
     is_dry_run: bool,
 ) -> Result<Survival, SurvivalError> {
@@ -158,11 +192,13 @@ async fn survive_in(
         readable(journal, RaftGroupId::METADATA).ok_or(SurvivalError::WithoutMetadata)?;
     let metadata = read_metadata(&metadata_log).await?;
     let mut state = State::clone(&metadata.state());
-    let mut survival = inventory(journal, &state);
-    let stored = read_offsets(journal, &metadata).await?;
+    let backup = BackupParts::choose(bucket, journal, &metadata).await?;
+    let mut survival = inventory(journal, &state, &backup);
+    let stored = read_offsets(journal, &metadata, &backup).await?;
     state.skip_lost_ids();
     state.evict_all_members(&generations(&stored));
-    let aborts = transactions::doubtful_commits(journal, &metadata, &stored).await?;
+    let mut aborts = transactions::doubtful_commits(journal, &metadata, &stored).await?;
+    aborts.retain(|abort| backup.end_of(abort.group).is_none());
     for abort in &aborts {
         let named = state.partition_of(abort.group);
         let hidden = named
@@ -171,10 +207,22 @@ async fn survive_in(
     }
     let decided = transactions::reconcile(&stored, now_ms).map_err(io::Error::other);
     decided.map_err(in_group(RaftGroupId::OFFSETS_FIRST))?;
-    let end_of =
-        |group| readable(journal, group).map_or(Offset::ZERO, |log| survivor::end_offset(&log));
+    let local_end = |group| readable(journal, group).map(|log| survivor::end_offset(&log));
+    let end_of = |group| {
+        backup
+            .end_of(group)
+            .or_else(|| local_end(group))
+            .unwrap_or_default()
+    };
+    let is_restored = |group| backup.end_of(group).is_some();
     for (&group, stored) in &stored {
-        let reset = offsets::reconcile(&mut stored.groups.lock(), &state, end_of, now_ms);
+        let reset = offsets::reconcile(
+            &mut stored.groups.lock(),
+            &state,
+            end_of,
+            is_restored,
+            now_ms,
+        );
         let reset = reset.map_err(io::Error::other).map_err(in_group(group))?;
         survival.reset_offsets.extend(reset);
     }
@@ -183,6 +231,9 @@ async fn survive_in(
     }
     let groups: Vec<_> = state.replica_sets().map(|set| set.raft_group).collect();
     for group in groups {
+        if backup.restore(journal, &mut state, group, now_ms).await? {
+            continue;
+        }
         let taken = take_over(journal, &metadata, &mut state, group, stored.get(&group)).await;
         taken.map_err(in_group(group))?;
         transactions::write_aborts(journal, group, &aborts, now_ms)
@@ -218,18 +269,28 @@ fn readable(journal: &Journal, group: RaftGroupId) -> Option<RaftGroupLog> {
 }
 
 /// Lists which partitions have a readable replica on the disk, and where their logs end.
-fn inventory(journal: &Journal, state: &State) -> Survival {
+fn inventory(journal: &Journal, state: &State, backup: &BackupParts<'_>) -> Survival {
     let mut survival = Survival {
         node_id: journal.identity().node_id,
+        only_in_backup: backup.unknown_topics.clone(),
+        has_bucket: state.bucket_marker().is_some(),
         ..Survival::default()
     };
     for set in state.replica_sets() {
-        let log = readable(journal, set.raft_group);
+        let (log, restored_end) = (
+            readable(journal, set.raft_group),
+            backup.end_of(set.raft_group),
+        );
         let Some((topic, partition)) = state.partition_of(set.raft_group) else {
-            survival.coordinators_lost += usize::from(log.is_none());
+            survival.coordinators_lost += usize::from(log.is_none() && restored_end.is_none());
+            survival.coordinators_restored += usize::from(restored_end.is_some());
             continue;
         };
         let (topic, partition) = (topic.name.clone(), partition.index);
+        if let Some(end) = restored_end {
+            survival.restored.push((topic, partition, end));
+            continue;
+        }
         match log {
             Some(log) => survival.kept.push(KeptPartition {
                 topic,
@@ -290,10 +351,12 @@ async fn read_metadata(log: &RaftGroupLog) -> Result<MetadataWatch, SurvivalErro
     }
 }
 
-/// Replays the log of every offsets partition. The state of a partition without a readable replica is empty.
+/// Replays the log of every offsets partition. The state of a partition without a readable replica is that of
+/// the backup, or empty.
 async fn read_offsets(
     journal: &Journal,
     metadata: &MetadataWatch,
+    backup: &BackupParts<'_>,
 ) -> Result<BTreeMap<RaftGroupId, OffsetsPartitionState>, SurvivalError> {
     let mut all = BTreeMap::new();
     for partition in metadata.state().offsets_partitions() {
@@ -304,6 +367,7 @@ async fn read_offsets(
             let replayed = survivor::replay(&log, &mut machine).await;
             replayed.map_err(in_group(group))?;
         }
+        backup.load_offsets(group, &state).await?;
         all.insert(group, state);
     }
     Ok(all)

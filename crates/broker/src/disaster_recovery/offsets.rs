@@ -18,31 +18,14 @@ use super::ResetOffset;
 ///
 /// Each group loses all its members, and its generation is advanced to the one stored in `metadata`. Committed offsets
 /// beyond the end of a log are reset to that end. Committed offsets of unknown partitions are deleted.
+///
+/// The offsets of a partition that `is_restored` from a backup lose their leader epochs. It knows none of its earlier
+/// epochs, and a consumer would take that for a truncation.
 pub(super) fn reconcile(
     stored: &mut OffsetsState,
     metadata: &State,
     end_of: impl Fn(RaftGroupId) -> Offset,
-    at_ms: i64,
-) -> Result<Vec<ResetOffset>, OffsetsRefusal> {
-    adjust(stored, metadata, &end_of, true, at_ms)
-}
-
-/// Like [`reconcile`], but no offset keeps its leader epoch. A restored partition knows none of its earlier epochs, and a
-/// consumer would take that for a truncation.
-pub(super) fn reconcile_restored(
-    stored: &mut OffsetsState,
-    metadata: &State,
-    end_of: impl Fn(RaftGroupId) -> Offset,
-    at_ms: i64,
-) -> Result<Vec<ResetOffset>, OffsetsRefusal> {
-    adjust(stored, metadata, &end_of, false, at_ms)
-}
-
-fn adjust(
-    stored: &mut OffsetsState,
-    metadata: &State,
-    end_of: &dyn Fn(RaftGroupId) -> Offset,
-    keeps_epochs: bool,
+    is_restored: impl Fn(RaftGroupId) -> bool,
     at_ms: i64,
 ) -> Result<Vec<ResetOffset>, OffsetsRefusal> {
     let fences = stored.groups().filter_map(|group| stored.fenced(group));
@@ -60,7 +43,7 @@ fn adjust(
                 continue;
             };
             let end = end_of(partition.replica_set.raft_group);
-            if committed.offset <= end && keeps_epochs {
+            if committed.offset <= end && !is_restored(partition.replica_set.raft_group) {
                 continue;
             }
             reset.extend((committed.offset > end).then(|| ResetOffset {

@@ -240,7 +240,12 @@ fn plans(
             gaps,
             markers: BTreeMap::new(),
             founders: survivor::membership_entry(&voters(&set.founding)),
-            start_state: Some(start_state(set, found.node_id, is_only)),
+            start_state: Some(start_state(
+                set,
+                found.node_id,
+                is_only,
+                topic.config.is_tiered(),
+            )),
         };
         plans.insert(group, plan);
     }
@@ -248,7 +253,7 @@ fn plans(
 }
 
 /// Builds the state of a partition that remembers nothing from before the start of its log.
-fn start_state(set: &ReplicaSet, node_id: NodeId, is_only: bool) -> StartState {
+fn start_state(set: &ReplicaSet, node_id: NodeId, is_only: bool, is_tiered: bool) -> StartState {
     let voters = voters(&set.replicas);
     let is_only = is_only && set.replica_on(node_id).is_some();
     Arc::new(move |start: storage::LogStart| {
@@ -257,7 +262,13 @@ fn start_state(set: &ReplicaSet, node_id: NodeId, is_only: bool) -> StartState {
             return None;
         }
         let state = PartitionState {
-            log_start_offset: start.first_offset,
+            // The records before the log of a tiered partition are in the bucket, where its leader will find them.
+            log_start_offset: if is_tiered {
+                Offset::ZERO
+            } else {
+                start.first_offset
+            },
+            remote: is_tiered.then(Arc::default),
             next_offset: start.next_offset,
             ..PartitionState::default()
         };
@@ -393,7 +404,7 @@ async fn reconcile(journal: &Journal, env: &Env, repair: &mut Repair) -> Result<
     for one in &repair.groups {
         forget_former_end(journal, one).await?;
     }
-    let survival = survive_in(journal, env.clock.wall_ms(), false).await?;
+    let survival = Box::pin(survive_in(journal, None, env.clock.wall_ms(), false)).await?;
     repair.is_reconciled = true;
     repair.reset_offsets = survival.reset_offsets;
     for one in &mut repair.groups {

@@ -201,13 +201,13 @@ impl ClientService {
         Ok(&self.broker)
     }
 
-    /// Returns the broker for fault injection. Once ACLs are enforced, only superusers may inject faults.
-    pub(crate) fn as_superuser(&self) -> Result<&Broker, Error> {
+    /// Returns the broker for an `action` that only superusers may take once ACLs are enforced.
+    pub(crate) fn as_superuser(&self, action: &'static str) -> Result<&Broker, Error> {
         let is_closed = !self.is_free() && self.broker.access_phase() != Some(Phase::Prepared);
         if is_closed && !self.broker.access().is_superuser(&self.principal) {
             let reason = format!("{} is not a superuser", self.principal);
             let broker = &self.broker;
-            broker.audit_denial(&self.principal, "inject_fault", "the cluster", &reason);
+            broker.audit_denial(&self.principal, action, "the cluster", &reason);
             return Err(Error::Denied(reason));
         }
         Ok(&self.broker)

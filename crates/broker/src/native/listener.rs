@@ -217,12 +217,14 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::MemberHosts(answer) => answer.as_ref().err(),
         R::ClientReport(answer) => answer.as_ref().err(),
         R::UnreadRecords(answer) => answer.as_ref().err(),
+        R::RemoteStatus(answer) => answer.as_ref().err(),
         R::NodeTraffic(answer) => answer.as_ref().err(),
         R::InitCluster(answer) => answer.as_ref().err(),
         R::TopicDefaults(answer) | R::AlterTopicDefaults(answer) => answer.as_ref().err(),
         R::PreviewTopicDefaults(answer) => answer.as_ref().err(),
         R::Trim(answer)
         | R::AcceptLargeFrames(answer)
+        | R::TakeOverBucket(answer)
         | R::StageOffsets(answer)
         | R::AlterAcls(answer)
         | R::LeaveGroup(answer)

@@ -14,10 +14,10 @@ use floe_rpc::{
     LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys, MovePlan, NodeFindings,
     NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves, PartitionKey, PositionsPage,
     PositionsRequest, Produce, ProducePartReply, ProducerIdentity, RecordTime, RecordTimes,
-    ReplicaSize, SetReplication, StageOffsets, StopVerdict, StricterCleanups, TopicDefault,
-    TopicDefaultEdits, TopicInfo, TopicSetting, TopicSettingsRequest, Topics, TopicsRequest,
-    TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim, UnreadQuery,
-    UnreadRecord, UpgradeCluster,
+    RemoteStatus, ReplicaSize, SetReplication, StageOffsets, StopVerdict, StricterCleanups,
+    TopicDefault, TopicDefaultEdits, TopicInfo, TopicSetting, TopicSettingsRequest, Topics,
+    TopicsRequest, TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim,
+    UnreadQuery, UnreadRecord, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -183,7 +183,7 @@ impl ClientApi for ClientService {
     }
 
     async fn chaos(self, _: Context, request: ChaosRequest) -> Result<ChaosState, Failure> {
-        let broker = self.as_superuser()?;
+        let broker = self.as_superuser("inject_fault")?;
         Ok(self.admin(broker).chaos(request)?)
     }
 
@@ -433,6 +433,18 @@ impl ClientApi for ClientService {
         let broker = self.with(Operation::Describe, resource).await?;
         let sees = |resource: Resource<'_>| self.sees(Operation::Describe, resource);
         Ok(Box::pin(broker.client_report(group, &sees)).await?)
+    }
+
+    async fn remote_status(self, _: Context) -> Result<RemoteStatus, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        let mut status = Box::pin(broker.remote_status()).await;
+        status.topics.retain(|topic| self.sees_topic(&topic.name));
+        Ok(status)
+    }
+
+    async fn take_over_bucket(self, _: Context) -> Result<(), Failure> {
+        let broker = self.as_superuser("take_over_bucket")?;
+        Ok(self.admin(broker).take_over_bucket().await?)
     }
 
     async fn unread_records(

@@ -4,12 +4,15 @@
 //! i64. Kind 2 (compaction, from feature level 7 on) has the offsets `before` i64 and `tombstones_before` i64.
 //! Kind 3 (eviction of producers, from feature level 10 on) has `log_time_ms` i64 and `next_offset` i64.
 //! From feature level 13 on, kind 4 (upload) has `ends_fold` u8 and an object, and kind 5 (local deletion) an offset i64.
+//! Kind 6 (restatement) has the log start offset i64 and a manifest.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_model::Offset;
 use floe_raft::OnFullDisk;
 use floe_record::{Entry, EntryBody};
-use floe_remote::RemoteObject;
+use floe_remote::{Manifest, RemoteObject};
 
 const VERSION: u8 = 1;
 const TRIM_BEFORE: u8 = 1;
@@ -17,6 +20,7 @@ const CLEAN_BEFORE: u8 = 2;
 const FORGET_PRODUCERS: u8 = 3;
 const UPLOADED: u8 = 4;
 const DROP_LOCAL_BEFORE: u8 = 5;
+const RESTATE: u8 = 6;
 
 /// A point in the history of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +56,7 @@ impl CompactionMarks {
 }
 
 /// A command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Control {
     /// Moves the log start offset forward to this offset, or to the high watermark if that is lower.
     TrimBefore(Offset),
@@ -67,6 +71,11 @@ pub(crate) enum Control {
     },
     /// Moves the local start offset forward to this offset, or to the uploaded offset if that is lower.
     DropLocalBefore(Offset),
+    /// Replaces the rows of the remote manifest, and moves the log start offset forward.
+    Restate {
+        log_start: Offset,
+        manifest: Arc<Manifest>,
+    },
 }
 
 impl Control {
@@ -79,18 +88,29 @@ impl Control {
     }
 
     /// Only a command that frees disk space or memory may use the journal's last space.
-    pub(super) fn on_full_disk(self) -> OnFullDisk {
+    pub(super) fn on_full_disk(&self) -> OnFullDisk {
         match self {
             Self::TrimBefore(_)
             | Self::CleanBefore(_)
             | Self::ForgetProducers(_)
             | Self::Uploaded { .. }
+            | Self::Restate { .. }
             | Self::DropLocalBefore(_) => OnFullDisk::Accept,
         }
     }
 
-    pub(crate) fn encode(self) -> Bytes {
-        match self {
+    pub(crate) fn encode(&self) -> Bytes {
+        match *self {
+            Self::Restate {
+                log_start,
+                ref manifest,
+            } => [
+                &[VERSION, RESTATE][..],
+                &log_start.0.to_le_bytes(),
+                &manifest.encode(),
+            ]
+            .concat()
+            .into(),
             Self::TrimBefore(offset) => {
                 let mut bytes = vec![VERSION, TRIM_BEFORE];
                 bytes.extend_from_slice(&offset.0.to_le_bytes());
@@ -140,6 +160,13 @@ impl Control {
                 let offset = i64::from_le_bytes(offset.try_into().ok()?);
                 Some(Self::DropLocalBefore(Offset(offset)))
             }
+            [VERSION, RESTATE, fields @ ..] => {
+                let (log_start, manifest) = fields.split_first_chunk()?;
+                Some(Self::Restate {
+                    log_start: Offset(i64::from_le_bytes(*log_start)),
+                    manifest: Manifest::decode(manifest)?.into(),
+                })
+            }
             [VERSION, FORGET_PRODUCERS, point @ ..] => {
                 let (log_time_ms, next_offset) = point.split_first_chunk()?;
                 Some(Self::ForgetProducers(LogPoint {
@@ -175,6 +202,13 @@ mod tests {
             ends_fold: true,
         };
         let expected = [
+            (
+                Control::Restate {
+                    log_start: Offset(3),
+                    manifest: Arc::default(),
+                },
+                [&[1, 6, 3][..], &[0; 31]].concat(),
+            ),
             (uploaded, [&[1, 4, 1][..], &[0; 64]].concat()),
             (
                 Control::DropLocalBefore(Offset(258)),

@@ -4,8 +4,6 @@
 
 use floe_model::RaftGroupId;
 
-use super::control::Control;
-
 /// Something that has happened to a partition replica on this node, whether it leads or follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PartitionEvent {
@@ -22,7 +20,7 @@ pub(crate) enum PartitionEvent {
     /// It has applied an entry while it was empty, so it may now have records.
     FirstEntry,
     /// It has applied a command.
-    Command(Control),
+    Command,
     /// It has applied a control entry without a readable command, such as the gap that a repair leaves.
     CommandSkipped,
     /// Raft takes a snapshot of its state, as it does whenever a segment is closed.

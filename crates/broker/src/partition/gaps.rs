@@ -140,16 +140,19 @@ impl Partition {
         Ok(first.is_some_and(|one| one.producer_id == id && one.producer_epoch < epoch))
     }
 
-    /// The end of the oldest aborted transaction that began before the last repair and has not been compacted.
-    pub(crate) fn first_abort_before_repair(&self, epoch: LeaderEpoch) -> Option<Offset> {
-        let history = self.history(epoch);
-        if history == 0 {
-            return None;
-        }
+    /// The offset at which the partition's history in `epoch` begins, if a repair or a disaster recovery has preceded it.
+    pub(crate) fn recovered_at(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        let history = Some(self.history(epoch)).filter(|history| *history > 0)?;
         let state = self.state.lock();
         let mut epochs = state.epochs.iter();
         let repaired = epochs.find(|(epoch, _)| self.history(*epoch) >= history);
-        let repaired_at = repaired.map_or(state.next_offset, |(_, first)| *first);
+        Some(repaired.map_or(state.next_offset, |(_, first)| *first))
+    }
+
+    /// The end of the oldest aborted transaction that began before the last repair and has not been compacted.
+    pub(crate) fn first_abort_before_repair(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        let repaired_at = self.recovered_at(epoch)?;
+        let state = self.state.lock();
         let mut aborted = state.transactions.aborted.iter();
         let oldest = aborted.find(|one| one.marker_offset >= state.compaction.before)?;
         (oldest.first_offset < repaired_at).then_some(oldest.marker_offset)

@@ -83,7 +83,8 @@ impl PartitionMachine {
 impl StateMachine for PartitionMachine {
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry> {
         let command = Control::of(entry);
-        let is_skipped = command.is_none() && matches!(entry.body, EntryBody::Control(_));
+        let is_command = command.is_some();
+        let is_skipped = !is_command && matches!(entry.body, EntryBody::Control(_));
         if is_skipped && !entry.is_gap() {
             skip_or_stop(&self.metadata, entry, "unknown control entry")?;
         }
@@ -92,11 +93,12 @@ impl StateMachine for PartitionMachine {
         state.apply_decoded(entry, command);
         self.charge(&state);
         drop(state);
-        match command {
-            Some(command) => self.publish(PartitionEvent::Command(command)),
-            None if is_skipped => self.publish(PartitionEvent::CommandSkipped),
-            None if was_empty => self.publish(PartitionEvent::FirstEntry),
-            None => {}
+        if is_command {
+            self.publish(PartitionEvent::Command);
+        } else if is_skipped {
+            self.publish(PartitionEvent::CommandSkipped);
+        } else if was_empty {
+            self.publish(PartitionEvent::FirstEntry);
         }
         Ok(Bytes::new())
     }
@@ -113,7 +115,10 @@ impl StateMachine for PartitionMachine {
         match Control::decode(command)? {
             Control::CleanBefore(marks) => Some(marks.before),
             Control::DropLocalBefore(offset) => Some(offset),
-            Control::TrimBefore(_) | Control::ForgetProducers(_) | Control::Uploaded { .. } => None,
+            Control::TrimBefore(_)
+            | Control::ForgetProducers(_)
+            | Control::Uploaded { .. }
+            | Control::Restate { .. } => None,
         }
     }
 

@@ -193,6 +193,13 @@ impl Partition {
         self.state.lock().local_start_offset()
     }
 
+    /// See [`PartitionState::hole`].
+    pub(crate) fn hole(&self) -> Option<std::ops::Range<Offset>> {
+        // The log is read first, because it is trimmed only after the state allows that.
+        let first_offset = self.log().first_offset();
+        self.state.lock().hole(first_offset)
+    }
+
     /// The partition's objects in the bucket, if it has ever had any.
     pub(crate) fn manifest(&self) -> Option<Arc<Manifest>> {
         self.state.lock().remote.clone()
@@ -297,7 +304,15 @@ impl Partition {
     /// Appends a control entry to the log, and waits until the entry is applied. After a timeout the entry may still be
     /// applied, for example when the partition regains its majority.
     pub(crate) async fn control(&self, control: Control) -> Result<(), Error> {
-        let epoch = self.serving_epoch()?;
+        self.control_in(self.serving_epoch()?, control).await
+    }
+
+    /// Like [`Self::control`], but only as the leader of `epoch`.
+    pub(crate) async fn control_in(
+        &self,
+        epoch: LeaderEpoch,
+        control: Control,
+    ) -> Result<(), Error> {
         let proposal = Proposal::Control(control.encode(), control.on_full_disk());
         let applied = tokio::time::timeout(CONTROL_LIMIT, async {
             loop {

@@ -27,6 +27,8 @@ const FORMAT_7: &[u8] = include_bytes!("format-7.tar.zst");
 const FORMAT_10: &[u8] = include_bytes!("format-10.tar.zst");
 /// Three stopped nodes of commit a82d3a6: a topic that allows batches of 16 MiB, with an active segment.
 const FORMAT_11: &[u8] = include_bytes!("format-11.tar.zst");
+/// Three stopped nodes of format 12: a topic with a local retention that had no effect, whose entries were written once.
+const FORMAT_12: &[u8] = include_bytes!("format-12.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -107,6 +109,51 @@ fn table_key(cluster: &Cluster) -> PartitionKey {
         topic_id: topic.topic_id,
         partition: topic.partitions[0].index,
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_12_open_whole_and_use_the_bucket_only_after_an_upgrade() {
+    let cluster = Cluster::start_on(unpacked(FORMAT_12), 3, |config| {
+        crate::tiered::backups::backed_up(config);
+        with_small_journal(config);
+    })
+    .await;
+    let (key, broker) = (table_key(&cluster), cluster.broker(1));
+    let tier = || {
+        broker.alter_topic(floe_rpc::AlterTopic {
+            name: topic_name("table"),
+            configs: [("remote.storage.enable".to_owned(), Some("true".to_owned()))].into(),
+            partitions: None,
+            request_id: floe_model::RequestId(floe_env::Env::real().unwrap().rng.bytes16()),
+        })
+    };
+    assert!(tier().await.unwrap_err().to_string().contains("13"));
+    let bucket = cluster
+        .data_dir(floe_model::NodeId(1))
+        .with_file_name("bucket");
+    assert_eq!(
+        bucket.read_dir().unwrap().count(),
+        0,
+        "nodes can still go back"
+    );
+    let upgrade = UpgradeCluster {
+        without: Vec::new(),
+        is_question: false,
+    };
+    eventually("the upgrade", || async {
+        broker.upgrade_cluster(upgrade.clone()).await.is_ok()
+    })
+    .await;
+    tier().await.unwrap();
+    crate::tiered::all_remote(&cluster, key).await;
+    crate::tiered::backups::backup_with(&cluster, &[("table", 3)]).await;
+    let expected = (0..).map(Offset).zip(["a", "b", "c"].map(str::to_owned));
+    let expected: Vec<_> = expected.collect();
+    eventually("the records", || async {
+        read_all(&cluster, key).await == expected
+    })
+    .await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,4 +5,5 @@ pub(crate) mod doctor;
 pub(crate) mod log;
 pub(crate) mod moves;
 pub(crate) mod node;
+pub(crate) mod remote;
 pub(crate) mod restore;

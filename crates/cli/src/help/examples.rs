@@ -99,6 +99,8 @@ pub(super) const EXAMPLES: &[&str] = &[
     "floe log repair /var/lib/floe",
     "floe log survive /var/lib/floe",
     "floe log accept-restore /var/lib/floe",
+    "floe remote status",
+    "floe remote take-over",
     "floe restore --config /etc/floe/floe.toml",
     "floe cert ca",
     "floe cert node --config db1.toml",

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use floe_broker::api::ListenerId;
 use floe_broker::{BoundPort, Broker, Node, NodeConfig, bind_client_port, start_node};
 use floe_console::{Console, ConsoleOptions};
 use floe_env::{
-    ClientPriority, DescriptorShares, Env, Listener, lift_open_files_limit, open_files_limit,
+    ClientPriority, DescriptorShares, Env, Listener, OpenMode, lift_open_files_limit,
+    open_files_limit,
 };
 use floe_kafka::{Gateway, GatewayLimits};
 use floe_tls::NodeTls;
@@ -118,6 +120,25 @@ fn raise_file_limits(config: &mut NodeConfig) {
     }
 }
 
+/// The directory of an interrupted restore has no metadata, so its node would form a new, empty cluster.
+async fn check_restore_finished(dir: &Path, env: &Env) -> Result<(), CommandError> {
+    let (vfs, mark) = (
+        Arc::clone(&env.vfs),
+        dir.join(floe_broker::RESTORE_UNFINISHED),
+    );
+    let is_marked = env
+        .spawn
+        .blocking(move || vfs.open(&mark, OpenMode::READ).is_ok());
+    match is_marked.await {
+        Ok(true) => Err(CommandError::failed(format!(
+            "the restore of {} did not finish",
+            dir.display()
+        ))
+        .at("empty the directory, and run floe restore again")),
+        Ok(false) | Err(_) => Ok(()),
+    }
+}
+
 impl RunningNode {
     /// Starts the node. The Kafka and HTTP ports are bound first, so that a port conflict is found before any
     /// data is touched.
@@ -127,6 +148,7 @@ impl RunningNode {
         frontends: FrontendConfig,
         env: &Env,
     ) -> Result<Self, CommandError> {
+        check_restore_finished(&home.dir, env).await?;
         raise_file_limits(&mut config);
         let mut tasks = Vec::new();
         let tls = frontends.tls.map(|tls| follow_files(tls, env, &mut tasks));

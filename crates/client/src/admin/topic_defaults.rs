@@ -31,7 +31,7 @@ pub struct AffectedTopic {
     /// The topic and its new limits.
     pub cleanup: StricterCleanup,
     /// Whether the topic already holds records that the new limits allow to be removed. For compaction, any record
-    /// counts. It is `None` if the topic could not be examined in time.
+    /// counts. It is `None` if the topic could not be examined in time, or if its size in the bucket decides.
     pub loses_records: Option<bool>,
 }
 
@@ -98,7 +98,7 @@ impl Admin {
         })
     }
 
-    /// Whether the topic has records beyond its new limits, or `None` if a node did not answer.
+    /// Whether the topic has records beyond its new limits, or `None` if that is not known.
     async fn exceeds(&self, cleanup: &StricterCleanup) -> Option<bool> {
         // The whole topic counts, even if this handle selects partitions.
         let (admin, topic) = (self.client.admin(), cleanup.topic.as_str());
@@ -126,7 +126,8 @@ impl Admin {
             }
         }
         if let Some(limit_bytes) = cleanup.retention_bytes {
-            let topic_id = admin.describe_topic(topic).await.ok()?.topic_id;
+            let described = admin.describe_topic(topic).await.ok()?;
+            let topic_id = described.topic_id;
             let sizes = admin.topic_sizes(Some(topic_id)).await.ok()?;
             for partition in starts.into_keys() {
                 if sizes.partition_bytes(PartitionKey {
@@ -136,6 +137,18 @@ impl Admin {
                 {
                     return Some(true);
                 }
+            }
+            // The replicas' sizes lack the records that only the bucket has.
+            let settings = admin
+                .topic_settings(&described)
+                .await
+                .ok()?
+                .unwrap_or_default();
+            if settings
+                .iter()
+                .any(|it| it.name == "remote.storage.enable" && it.value == "true")
+            {
+                return None;
             }
         }
         Some(false)

@@ -13,13 +13,11 @@ use std::{fmt, iter};
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use super::{Bucket, BucketError, Listing};
+use super::{Bucket, BucketError, Listing, UNFINISHED_SUFFIX};
 use crate::net::BoxFuture;
 use crate::{Env, OpenMode, Spawn, Vfs};
 
 const THREADS_MAX: usize = 16;
-/// The suffix of a file that is still being written.
-const PARTIAL: &str = ".partial";
 
 /// A bucket whose objects are files.
 pub struct FolderBucket {
@@ -70,7 +68,7 @@ impl Bucket for FolderBucket {
     fn put(&self, name: &str, parts: Vec<Bytes>) -> BoxFuture<'_, Result<(), BucketError>> {
         let (path, partial) = (
             self.root.join(name),
-            self.root.join(format!("{name}{PARTIAL}")),
+            self.root.join(format!("{name}{UNFINISHED_SUFFIX}")),
         );
         self.run(move |vfs, root| {
             vfs.create_dir_all(path.parent().unwrap_or(root))?;
@@ -112,7 +110,7 @@ impl Bucket for FolderBucket {
             for entry in or_absent(vfs.list(&path))? {
                 if entry.is_dir {
                     listing.folders.push(entry.name);
-                } else if !entry.name.ends_with(PARTIAL) {
+                } else {
                     listing.objects.push(entry.name);
                 }
             }

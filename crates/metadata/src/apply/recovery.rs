@@ -102,9 +102,10 @@ impl State {
             (node.client_addr, node.peer_addr) = (NOWHERE.to_owned(), NOWHERE.to_owned());
             (node.kafka_addr, node.http_addr) = (None, None);
         }
-        (self.listeners, self.bucket, self.answered) = Default::default();
+        (self.listeners, self.answered) = Default::default();
         if let Some(formation) = &mut self.formation {
-            formation.cluster_id = cluster_id;
+            let former = std::mem::replace(&mut formation.cluster_id, cluster_id);
+            self.descend_from(former);
         }
         let known = self
             .node(node_id)

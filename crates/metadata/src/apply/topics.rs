@@ -159,8 +159,20 @@ pub(super) fn edit_defaults(
     if defaults == *state.topic_defaults {
         return Ok((MetadataEffect::Done, Reach::Nothing));
     }
-    state.topic_defaults = Arc::new(defaults);
+    let tiered = state.topics().filter(|topic| topic.config.is_tiered());
+    let tiered: Vec<_> = tiered.map(|topic| topic.topic_id).collect();
+    let former = std::mem::replace(&mut state.topic_defaults, Arc::new(defaults));
     state.share_topic_defaults();
+    // Tiered topics require feature level 13, so older nodes never get here.
+    if tiered.iter().any(|id| {
+        state
+            .topic(id)
+            .is_some_and(|topic| !topic.config.is_tiered())
+    }) {
+        state.topic_defaults = former;
+        state.share_topic_defaults();
+        return Err(crate::topic_config::ConfigError::NotTierable.into());
+    }
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 

@@ -1,11 +1,11 @@
-//! What the metadata knows of the cluster's bucket: its marker, and the backups that this cluster has begun.
+//! What the metadata knows of the cluster's bucket: its marker, the backups that this cluster has begun, and the folders that it uses.
 //!
 //! Invariant: only the newest [`BACKUPS_RECORDED_MAX`] backups are remembered.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use floe_model::RaftGroupId;
+use floe_model::{ClusterId, RaftGroupId};
 use serde::{Deserialize, Serialize};
 
 use crate::State;
@@ -17,6 +17,8 @@ pub const BACKUPS_RECORDED_MAX: usize = 4096;
 pub(crate) struct BucketRecord {
     marker: Option<u64>,
     backups: VecDeque<(i64, u64)>,
+    ancestors: Vec<ClusterId>,
+    takeover_ms: Option<i64>,
 }
 
 impl State {
@@ -30,6 +32,31 @@ impl State {
     #[must_use]
     pub fn backups(&self) -> &VecDeque<(i64, u64)> {
         &self.bucket.backups
+    }
+
+    /// The clusters from which this one was restored, oldest first. Each restore adds one.
+    #[must_use]
+    pub fn ancestors(&self) -> &[ClusterId] {
+        &self.bucket.ancestors
+    }
+
+    /// The time of this cluster's last claim on its folder and those of its ancestors.
+    #[must_use]
+    pub fn takeover_ms(&self) -> Option<i64> {
+        self.bucket.takeover_ms
+    }
+
+    pub(crate) fn record_takeover(&mut self, at_ms: i64) {
+        let takeover_ms = &mut Arc::make_mut(&mut self.bucket).takeover_ms;
+        *takeover_ms = Some(at_ms).max(*takeover_ms);
+    }
+
+    /// Forgets everything about the bucket except the ancestors, of which `former` becomes the newest.
+    pub(crate) fn descend_from(&mut self, former: ClusterId) {
+        self.bucket = Arc::new(BucketRecord {
+            ancestors: [self.ancestors(), &[former]].concat(),
+            ..BucketRecord::default()
+        });
     }
 
     /// The id that the next Raft group will get.

@@ -24,7 +24,7 @@ impl TopicConfig {
         self.value(key) == Some("true")
     }
 
-    /// Whether the topic's records belong in the bucket. A cluster-wide default can make a topic compacted later.
+    /// Whether the topic's records belong in the bucket.
     #[must_use]
     pub fn is_tiered(&self) -> bool {
         self.is_on(table::REMOTE_STORAGE) && self.can_be_tiered()

@@ -135,6 +135,11 @@ impl Admin<'_> {
         change.record(self.broker.upgrade_cluster(request).await)
     }
 
+    pub(crate) async fn take_over_bucket(self) -> Result<(), Error> {
+        let change = self.audit("take_over_bucket", Resource::Cluster);
+        change.record(self.broker.take_over_bucket().await)
+    }
+
     pub(crate) fn chaos(self, request: ChaosRequest) -> Result<ChaosState, Error> {
         let node = format!("node {}", self.broker.node_id());
         let change = match &request {

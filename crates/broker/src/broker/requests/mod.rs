@@ -3,6 +3,7 @@
 //! An asynchronous method returns the future of its feature, so forwarding adds nothing to it.
 
 mod advice;
+mod backup;
 mod cluster;
 mod compaction;
 mod fetch;

@@ -15,6 +15,8 @@ use floe_remote::{Footer, RemoteObject};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
 const PROTECTED_FOR: Duration = Duration::from_secs(2);
+/// The protection of content that has been read. A slow consumer downloads its block again instead of making others wait.
+const SERVED_PROTECTED_FOR: Duration = Duration::from_millis(250);
 /// Content is removed, and a load is given up, if nobody has asked for it for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(10);
 
@@ -94,6 +96,7 @@ struct Entry {
     state: State,
     urgency: Urgency,
     used_at: Duration,
+    protected_for: Duration,
 }
 
 impl Entry {
@@ -125,7 +128,12 @@ impl Cache {
         let entry = self.entries.get_mut(key)?;
         (entry.urgency, entry.used_at) = (entry.urgency.max(urgency), now);
         Some(match &entry.state {
-            State::Loaded { content, .. } => Ok(content.clone()),
+            State::Loaded { content, .. } => {
+                if urgency == Urgency::Needed {
+                    entry.protected_for = SERVED_PROTECTED_FOR;
+                }
+                Ok(content.clone())
+            }
             State::Loading {
                 waiters,
                 has_failed,
@@ -145,6 +153,7 @@ impl Cache {
             },
             urgency,
             used_at: now,
+            protected_for: PROTECTED_FOR,
         };
         self.entries.insert(key, entry);
         Load(load)
@@ -199,7 +208,7 @@ impl Cache {
     /// Removes the least wanted content that a load of this urgency may displace, and returns whether there was any.
     pub(super) fn evict_for(&mut self, urgency: Urgency, now: Duration) -> bool {
         let may_evict = |entry: &Entry| {
-            let is_idle = urgency == Urgency::Needed && now >= entry.used_at + PROTECTED_FOR;
+            let is_idle = urgency == Urgency::Needed && now >= entry.used_at + entry.protected_for;
             matches!(entry.state, State::Loaded { .. }) && (entry.urgency < urgency || is_idle)
         };
         let candidates = self.entries.iter().filter(|(_, entry)| may_evict(entry));
@@ -251,6 +260,11 @@ mod tests {
             [0, 1, 2].map(|now_s| freed_by(Urgency::Needed, now_s)),
             [128, 0, 64]
         );
+        cache.begin(key(0), Urgency::Needed, at(9));
+        let memory = budget.take(64).unwrap();
+        cache.finish(&key(0), Content::Block(Bytes::new()), memory, at(9));
+        assert!(cache.get(&key(0), Urgency::Needed, at(9)).is_some());
+        assert!(cache.evict_for(Urgency::Needed, at(10)), "it has been read");
     }
 
     #[test]

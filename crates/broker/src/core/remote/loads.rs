@@ -161,6 +161,11 @@ impl RemoteReads {
         self.cache.lock().remove_unused(self.env.clock.now());
     }
 
+    /// Whether the node has a bucket, and no download is known to be failing.
+    pub(crate) fn is_working(&self) -> bool {
+        self.bucket.is_some() && self.failure.lock().is_none()
+    }
+
     pub(crate) fn latest_failure(&self) -> Option<FailedLoad> {
         self.failure.lock().clone()
     }

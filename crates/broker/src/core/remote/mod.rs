@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A read never awaits the bucket. It starts a load, which outlives the read, and returns what to wait for.
-//! - Records and their aborted transactions come from the same object.
+//! - Records and their aborted transactions come from the same objects.
 //! - A failure of the bucket is never reported as a removed offset or as damage of the replica.
 
 mod cache;
@@ -24,8 +24,10 @@ use super::Core;
 use crate::error::Error;
 use crate::partition::{AbortedList, Partition, read_failure};
 
-/// How many blocks are loaded ahead of a consumer.
-const BLOCKS_AHEAD: usize = 4;
+/// How much is loaded for a consumer, including the block that it reads. This is five full blocks.
+const BYTES_AHEAD: u32 = 9 << 20;
+/// The limit on the blocks and footers among that.
+const PARTS_AHEAD: usize = 16;
 /// How long a request that cannot be resumed, such as a search by timestamp, waits for one load.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -52,44 +54,82 @@ impl<'a> RemoteLog<'a> {
         }
     }
 
-    /// Reads from the batch that contains `from`, up to `max_bytes` or the end of its block.
+    /// Reads from the batch that contains `from`, up to `max_bytes` or the first block that is not loaded.
     pub(crate) fn read(&self, from: Offset, max_bytes: usize) -> Result<StoredRecords, NotLoaded> {
-        let footer = self.footer_at(from, Urgency::Needed)?;
-        let number = footer.block_at(from);
-        let block = self.reads.block(&footer, number, Urgency::Needed)?;
-        let batches = batches_in(&block, from, max_bytes).ok();
-        let batches = batches
-            .filter(|it| !it.is_empty())
-            .ok_or_else(NotLoaded::failed)?;
-        if batches.last().map(StampedBatch::next_offset)
-            == footer.blocks.get(number).map(|it| it.next_offset)
-        {
+        let (mut batches, mut aborted) = (Vec::<StampedBatch>::new(), Vec::new());
+        let (mut next, mut left_bytes, mut urgency) = (from, max_bytes, Urgency::Needed);
+        loop {
+            let (footer, read) = match self.read_block(next, left_bytes, urgency) {
+                Err(not_loaded) if batches.is_empty() => return Err(not_loaded),
+                Err(_) => break,
+                Ok(found) => found,
+            };
+            let size_bytes: usize = read.iter().map(StampedBatch::size_bytes).sum();
+            // The gap of a repair can begin within the previous object.
+            let overlaps = read.first().is_some_and(|first| first.base_offset() < next);
+            if (size_bytes > left_bytes || overlaps) && !batches.is_empty() {
+                break;
+            }
+            let number = footer.block_at(next);
+            aborted.extend(
+                footer
+                    .aborted
+                    .iter()
+                    .filter(|one| one.marker_offset >= next)
+                    .copied(),
+            );
+            batches.extend(read);
+            next = batches.last().map_or(next, StampedBatch::next_offset);
+            if footer.blocks.get(number).map(|it| it.next_offset) != Some(next) {
+                break;
+            }
             self.reads
                 .release(self.group, footer.object, Part::Block(number));
+            (left_bytes, urgency) = (left_bytes.saturating_sub(size_bytes), Urgency::Ahead);
+            if left_bytes == 0 || next >= self.manifest.local_start_offset() {
+                break;
+            }
         }
-        let overlapping = footer
-            .aborted
-            .iter()
-            .filter(|one| one.marker_offset >= from);
-        let aborted = AbortedList::of_object(overlapping);
+        // A transaction that spans two blocks is listed for both.
+        aborted.sort_unstable_by_key(|one| (one.marker_offset, one.first_offset));
+        aborted.dedup();
+        let aborted = AbortedList::of_object(aborted.iter());
         Ok(StoredRecords { batches, aborted })
     }
 
-    /// Starts loading the blocks after the one that contains `from`, as far as memory is free.
+    /// Reads at least one batch from the block that contains `from`.
+    fn read_block(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        urgency: Urgency,
+    ) -> Result<(Arc<Footer>, Vec<StampedBatch>), NotLoaded> {
+        let footer = self.footer_at(from, urgency)?;
+        let block = self.reads.block(&footer, footer.block_at(from), urgency)?;
+        let batches = batches_in(&block, from, max_bytes).ok();
+        let batches = batches.filter(|it| !it.is_empty());
+        Ok((footer, batches.ok_or_else(NotLoaded::failed)?))
+    }
+
+    /// Starts loading what follows `from`, as far as memory is free. Small objects are loaded several at a time.
     pub(crate) fn read_ahead(&self, mut from: Offset) {
-        for _ in 0..=BLOCKS_AHEAD {
-            if from >= self.manifest.local_start_offset() {
+        let mut left_bytes = BYTES_AHEAD;
+        for _ in 0..PARTS_AHEAD {
+            if left_bytes == 0 || from >= self.manifest.local_start_offset() {
                 return;
             }
-            let Ok(footer) = self.footer_at(from, Urgency::Ahead) else {
+            let Ok(object) = self.object_at(from, Urgency::Ahead) else {
                 return;
             };
-            let number = footer.block_at(from);
-            drop(self.reads.block(&footer, number, Urgency::Ahead));
-            from = footer
-                .blocks
-                .get(number)
-                .map_or(footer.object.next_offset, |it| it.next_offset);
+            let (mut size_bytes, mut next) = (object.data_bytes, object.next_offset);
+            if let Ok(footer) = self.reads.footer(self.group, object, Urgency::Ahead)
+                && let number = footer.block_at(from)
+                && let Some(block) = footer.blocks.get(number)
+            {
+                drop(self.reads.block(&footer, number, Urgency::Ahead));
+                (size_bytes, next) = (block.size_bytes, block.next_offset);
+            }
+            (from, left_bytes) = (next, left_bytes.saturating_sub(size_bytes));
         }
     }
 
@@ -108,6 +148,11 @@ impl<'a> RemoteLog<'a> {
     }
 
     fn footer_at(&self, offset: Offset, urgency: Urgency) -> Result<Arc<Footer>, NotLoaded> {
+        self.reads
+            .footer(self.group, self.object_at(offset, urgency)?, urgency)
+    }
+
+    fn object_at(&self, offset: Offset, urgency: Urgency) -> Result<RemoteObject, NotLoaded> {
         let row = self
             .manifest
             .rows_from(offset)
@@ -116,10 +161,9 @@ impl<'a> RemoteLog<'a> {
         let mut objects = self.objects_with(&row, urgency)?.into_iter();
         let object = objects.find(|object| object.next_offset > offset);
         // Serving a later object would skip records.
-        let object = object
+        object
             .filter(|object| object.base_offset <= offset)
-            .ok_or_else(NotLoaded::failed)?;
-        self.reads.footer(self.group, object, urgency)
+            .ok_or_else(NotLoaded::failed)
     }
 }
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use floe_env::{Bucket, BucketError, Listing};
 use floe_model::{ClusterId, Offset, RaftGroupId, versioned};
 use floe_remote::{
-    BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, Chunk, CopyIndex, Footer, FormatError, Manifest,
-    ManifestEnd, RemoteObject, Stamp,
+    BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, Chunk, CopyIndex, Footer, FormatError, GroupBackup,
+    Manifest, ManifestEnd, ObjectName, RemoteObject, Row, Stamp, marker_name,
 };
 
 use super::request_timeout;
@@ -37,16 +37,24 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// Whether the bucket works, and the object itself is missing or damaged.
-    pub(crate) fn is_of_object(&self) -> bool {
+    pub(crate) fn name(&self) -> &str {
+        let (Self::Bucket { name, .. } | Self::Format { name, .. }) = self;
+        name
+    }
+
+    pub(crate) fn is_not_found(&self) -> bool {
         matches!(
             self,
-            Self::Format { .. }
-                | Self::Bucket {
-                    source: BucketError::NotFound,
-                    ..
-                }
+            Self::Bucket {
+                source: BucketError::NotFound,
+                ..
+            }
         )
+    }
+
+    /// Whether the bucket works, and the object itself is missing or damaged.
+    pub(crate) fn is_of_object(&self) -> bool {
+        matches!(self, Self::Format { .. }) || self.is_not_found()
     }
 }
 
@@ -136,6 +144,17 @@ impl BackupStore<'_> {
         Backup::decode(&self.get(&name, None, UNKNOWN_SIZE_BYTES).await?).map_err(damaged(name))
     }
 
+    pub(crate) async fn check_backup_exists(&self, stamp: Stamp) -> Result<(), BackupError> {
+        let name = stamp.name(self.cluster, BACKUPS_FOLDER);
+        self.get(&name, Some(0..1), 1).await.map(drop)
+    }
+
+    pub(crate) async fn check_marker_exists(&self, marker: u64) -> Result<(), BackupError> {
+        self.get(&marker_name(self.cluster, marker), None, 0)
+            .await
+            .map(drop)
+    }
+
     pub(crate) async fn chunk(&self, chunk: &Chunk) -> Result<Bytes, BackupError> {
         let name = chunk.stamp.name(self.cluster, CHUNKS_FOLDER);
         let bytes = self.get(&name, None, chunk.size_bytes.into()).await?;
@@ -183,6 +202,48 @@ impl BackupStore<'_> {
             )
             .await?;
         Footer::decode_of(group, object, &bytes).map_err(damaged(name))
+    }
+
+    /// Downloads a whole object, because its name does not say where the footer begins.
+    pub(crate) async fn footer_named(
+        &self,
+        group: RaftGroupId,
+        object: &ObjectName,
+    ) -> Result<Footer, BackupError> {
+        let name = object.name(self.cluster, group);
+        let footer = Footer::decode(&self.get(&name, None, UNKNOWN_SIZE_BYTES).await?);
+        let is_named = |it: &Footer| it.object.name(it.group) == name;
+        let footer = footer.and_then(|it| Some(it).filter(is_named).ok_or(FormatError::Misplaced));
+        footer.map_err(damaged(name))
+    }
+
+    /// The readable objects of a partition's backup that lie in the rows which overlap `offsets`, oldest first.
+    pub(crate) async fn objects(
+        &self,
+        group: RaftGroupId,
+        saved: &GroupBackup,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<RemoteObject>, BackupError> {
+        let Some(end) = saved.manifest else {
+            return Ok(Vec::new());
+        };
+        let (manifest, mut objects) = (
+            self.manifest(group, end, saved.log_start_offset).await?,
+            Vec::new(),
+        );
+        let rows = manifest
+            .rows_from(offsets.start)
+            .take_while(|row| row.base_offset() < offsets.end);
+        for row in rows.collect::<Vec<_>>() {
+            match row {
+                Row::Object(object) => objects.push(object),
+                Row::Fold(fold) => {
+                    objects.extend(fold.members(&self.footer(group, &fold.newest).await?))
+                }
+            }
+        }
+        objects.retain(|object| object.next_offset > saved.log_start_offset);
+        Ok(objects)
     }
 
     /// Rebuilds the manifest that ends with `end`.

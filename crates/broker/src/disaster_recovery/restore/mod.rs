@@ -4,21 +4,25 @@
 //!
 //! Invariants:
 //! - The bucket is only read, and the new cluster has no address of the original one, so a restore is a safe drill.
-//! - The metadata is written last, so an interrupted restore leaves no directory that serves a part of the backup.
+//! - An interrupted restore leaves the file [`RESTORE_UNFINISHED`], with which no node starts.
 
 mod partitions;
+mod salvage;
+pub(super) mod survivor;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 
-use floe_env::{Bucket, Env};
+use floe_env::{Bucket, Env, OpenMode};
 use floe_journal::{Journal, JournalConfig, LogKind, OpenError, RaftGroupLog, StoreError};
 use floe_metadata::State;
 use floe_model::{ClusterId, Level, NodeId, Offset, PartitionIndex, RaftGroupId, Term, TopicName};
-use floe_raft::survivor;
-use floe_remote::{BACKUPS_FOLDER, Backup, GroupBackup, Stamp};
+use floe_raft::survivor::{create_empty, create_empty_metadata, make_only_member_with_state};
+use floe_remote::{BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, GroupBackup, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
+use self::salvage::{ChunkCheck, salvage};
 use super::{ResetOffset, generations, offsets};
 use crate::core::remote::store::{BackupError, BackupStore, list};
 use crate::metadata::terms::newest_term;
@@ -26,6 +30,9 @@ use crate::offsets_partition::OffsetsPartitionState;
 
 /// How many partitions are restored at a time. Each waits for the bucket and for syncs.
 const CONCURRENT_PARTITIONS: usize = 32;
+
+/// A data directory has this file while it is being restored.
+pub const RESTORE_UNFINISHED: &str = "restore.unfinished";
 
 /// Why a restore has failed.
 #[derive(Debug, thiserror::Error)]
@@ -55,6 +62,20 @@ pub enum RestoreError {
 
 fn unusable(error: impl std::fmt::Display) -> RestoreError {
     RestoreError::Unusable(error.to_string())
+}
+
+async fn set_unfinished(dir: &Path, is_unfinished: bool, env: &Env) -> io::Result<()> {
+    let (vfs, dir) = (env.vfs.clone(), dir.to_owned());
+    let change = move || {
+        match is_unfinished {
+            true => vfs
+                .open(&dir.join(RESTORE_UNFINISHED), OpenMode::CREATE)?
+                .sync_data()?,
+            false => vfs.remove_file(&dir.join(RESTORE_UNFINISHED))?,
+        }
+        vfs.sync_dir(&dir)
+    };
+    env.spawn.blocking(change).await?
 }
 
 /// One backup in a bucket.
@@ -113,14 +134,6 @@ pub struct Restore<'a> {
     state: State,
 }
 
-/// The offsets that a partition has after a restore. One without saved records continues at its former end.
-fn restored_offsets(saved: &GroupBackup) -> std::ops::Range<Offset> {
-    match saved.manifest.is_some() || !saved.file.is_empty() {
-        true => saved.log_start_offset..saved.saved_offset,
-        false => saved.high_watermark..saved.high_watermark,
-    }
-}
-
 impl<'a> Restore<'a> {
     /// Downloads a backup, without the records that it refers to.
     ///
@@ -160,12 +173,55 @@ impl<'a> Restore<'a> {
             .collect()
     }
 
+    /// Whether the cluster enforced authentication and ACLs.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.state.access().phase() == floe_access::Phase::Closed
+    }
+
+    /// Checks the objects that a restore must read, and gives up what depends on a missing or damaged one. Returns a
+    /// description of each loss. Without `downloads_copies`, a damaged copy of a compacted partition is found only by
+    /// [`Self::write`].
+    ///
+    /// # Errors
+    /// The bucket has failed.
+    pub async fn salvage(&mut self, downloads_copies: bool) -> Result<Vec<String>, RestoreError> {
+        let (store, state) = (self.store, &self.state);
+        let listed = store.stamps(CHUNKS_FOLDER).await?.into_iter().collect();
+        let chunks = match downloads_copies {
+            true => ChunkCheck::Downloaded,
+            false => ChunkCheck::Listed(&listed),
+        };
+        let check = async |(&group, saved): (&RaftGroupId, &mut GroupBackup)| {
+            let partition = state.partition_of(group);
+            let lost = Box::pin(salvage(store, group, saved, partition.is_some(), chunks)).await?;
+            Ok::<_, RestoreError>(lost.map(|error| match partition {
+                Some((topic, it)) if saved.has_content() => format!(
+                    "{}/{} ends at offset {}: {error}",
+                    topic.name, it.index, saved.saved_offset
+                ),
+                Some((topic, it)) => format!("{}/{} is empty: {error}", topic.name, it.index),
+                None => format!("some groups lose their committed offsets: {error}"),
+            }))
+        };
+        let groups = self
+            .backup
+            .partitions
+            .iter_mut()
+            .chain(&mut self.backup.offsets);
+        let checked = stream::iter(groups)
+            .map(check)
+            .buffered(CONCURRENT_PARTITIONS);
+        let losses: Vec<_> = checked.try_collect().await?;
+        Ok(losses.into_iter().flatten().collect())
+    }
+
     /// What a restore would bring back.
     #[must_use]
     pub fn partitions(&self) -> Vec<RestoredPartition> {
         let describe = |(group, saved): (&RaftGroupId, &GroupBackup)| {
             let ((topic, partition), offsets) =
-                (self.state.partition_of(*group)?, restored_offsets(saved));
+                (self.state.partition_of(*group)?, saved.restored_offsets());
             let lost = (saved.high_watermark.0 - saved.log_start_offset.0)
                 - (offsets.end.0 - offsets.start.0);
             Some(RestoredPartition {
@@ -200,10 +256,17 @@ impl<'a> Restore<'a> {
         {
             return Err(RestoreError::NotEmpty);
         }
+        let dir = config.dir.clone();
         let journal = Journal::open(config, node, env).await?;
-        let written = Box::pin(self.write_to(&journal, env)).await;
+        let written = Box::pin(async {
+            set_unfinished(&dir, true, env).await?;
+            self.write_to(&journal, env).await
+        })
+        .await;
         journal.shutdown().await?;
-        written
+        let reset = written?;
+        set_unfinished(&dir, false, env).await?;
+        Ok(reset)
     }
 
     async fn committed_offsets(
@@ -235,7 +298,7 @@ impl<'a> Restore<'a> {
             .and_then(|set| set.replica_on(journal.identity().node_id));
         let replica =
             replica.ok_or_else(|| unusable(format!("it lacks the Raft group {group}")))?;
-        Ok(survivor::create_empty(journal, group, kind, replica.replica_id).await?)
+        Ok(create_empty(journal, group, kind, replica.replica_id).await?)
     }
 
     async fn write_partitions(&self, journal: &Journal, now_ms: i64) -> Result<(), RestoreError> {
@@ -291,16 +354,16 @@ impl<'a> Restore<'a> {
             self.backup
                 .partitions
                 .get(&group)
-                .map_or(Offset::ZERO, |saved| restored_offsets(saved).end)
+                .map_or(Offset::ZERO, |saved| saved.restored_offsets().end)
         };
         let mut reset = Vec::new();
         for (&group, stored) in &committed {
             reset.extend(
-                offsets::reconcile_restored(&mut stored.groups.lock(), state, end_of, now_ms)
+                offsets::reconcile(&mut stored.groups.lock(), state, end_of, |_| true, now_ms)
                     .map_err(unusable)?,
             );
             let log = self.create_log(journal, group, LogKind::State).await?;
-            survivor::make_only_member_with_state(
+            make_only_member_with_state(
                 journal,
                 &log,
                 newest_term(state, group),
@@ -309,9 +372,8 @@ impl<'a> Restore<'a> {
             .await?;
         }
         journal.set_cluster(cluster, self.cluster_name()).await?;
-        let log = survivor::create_empty_metadata(journal, metadata_replica).await?;
-        survivor::make_only_member_with_state(journal, &log, Term(0), state.snapshot().into())
-            .await?;
+        let log = create_empty_metadata(journal, metadata_replica).await?;
+        make_only_member_with_state(journal, &log, Term(0), state.snapshot().into()).await?;
         Ok(reset)
     }
 }

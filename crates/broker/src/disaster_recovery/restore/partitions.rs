@@ -15,7 +15,7 @@ use floe_remote::{CopyIndex, GroupBackup, batches_in};
 use futures::stream::{self, StreamExt as _};
 use parking_lot::Mutex;
 
-use super::{RestoreError, restored_offsets, unusable};
+use super::{RestoreError, unusable};
 use crate::core::remote::store::BackupStore;
 use crate::metadata::publisher;
 use crate::partition::{CompactionMarks, PartitionMachine, PartitionState};
@@ -37,7 +37,7 @@ pub(super) async fn restore(
     target: Target<'_>,
     saved: &GroupBackup,
 ) -> Result<(), RestoreError> {
-    let (group, offsets) = (target.log.id(), restored_offsets(saved));
+    let (group, offsets) = (target.log.id(), saved.restored_offsets());
     let mut state = PartitionState {
         log_start_offset: offsets.start,
         next_offset: offsets.end,

@@ -37,9 +37,25 @@ pub(super) fn check(backups: &Backups, state: &State) -> Vec<FindingReport> {
         let advice = "make sure that they have leaders that can use the bucket; a first copy of a large compacted topic takes time";
         found.push(Message::new(what, advice).warning("backup_incomplete", None));
     }
+    let mut missing = progress
+        .missing_objects
+        .iter()
+        .filter(|(group, _)| state.owner_of(**group).is_some());
+    if let Some((group, name)) = missing.next() {
+        let others = match missing.count() {
+            0 => String::new(),
+            count => format!(", and objects of {count} more partitions"),
+        };
+        let what = format!(
+            "the bucket lacks the object {name} of {}{others}",
+            name_of(state, *group)
+        );
+        let advice = "restore the objects from the bucket's versions, or trim the partitions beyond them; make sure that no lifecycle rule expires objects";
+        found.push(Message::new(what, advice).error("remote_objects_missing", None));
+    }
     if let Some(cause) = &progress.sweep_failure {
         let what = format!("unneeded objects are not deleted from the bucket: {cause}");
-        let advice = "check the bucket; if a copy of this cluster's disks is running, stop it and delete its backups";
+        let advice = "check the bucket; if another cluster has used the folder and is gone for good, run floe remote take-over";
         found.push(Message::new(what, advice).warning("remote_sweep_failing", None));
     }
     found

@@ -6,12 +6,15 @@
 //! Invariants:
 //! - A backup refers only to objects that were stored before it.
 //! - A backup's name is in the metadata before the backup is in the bucket, so any other backup there is a foreign one.
-//! - A cluster writes and deletes only in its own folder.
+//! - A cluster writes only in its own folder, and deletes elsewhere only after a takeover.
 
 mod compacted;
 mod findings;
+mod garbage;
+mod ownership;
 pub(crate) mod reports;
 mod rounds;
+mod status;
 mod sweeper;
 
 use std::collections::BTreeMap;
@@ -20,7 +23,7 @@ use std::sync::Arc;
 use floe_env::Bucket;
 use floe_journal::ReadError;
 use floe_metadata::State;
-use floe_model::RaftGroupId;
+use floe_model::{ClusterId, RaftGroupId};
 use parking_lot::Mutex;
 
 use self::reports::Copies;
@@ -47,8 +50,14 @@ enum Failure {
     Read(#[from] ReadError),
     #[error("compaction or retention has overtaken the copy")]
     Overtaken,
-    #[error("the backup {0} was not written by this cluster, so another cluster has the same id")]
+    #[error("the backup {0} is not known to this cluster, so another cluster may use that folder")]
     ForeignBackup(String),
+    #[error("another cluster has taken over the folder, as {0} shows")]
+    ForeignClaim(String),
+    #[error(
+        "another cluster has just written a backup to the folder {0}; if it is gone for good, try again in {1} s"
+    )]
+    StillRunning(ClusterId, u64),
 }
 
 /// The backups of a node, as a leader and as the controller.
@@ -58,6 +67,7 @@ pub(crate) struct Backups {
     offsets: Mutex<BTreeMap<RaftGroupId, (Arc<OffsetsReplica>, OffsetsPartitionState)>>,
     copies: Copies,
     progress: Mutex<Progress>,
+    summary: tokio::sync::Mutex<status::Summary>,
 }
 
 impl Backups {
@@ -68,6 +78,7 @@ impl Backups {
             offsets: Mutex::default(),
             copies: Copies::default(),
             progress: Mutex::default(),
+            summary: tokio::sync::Mutex::default(),
         })
     }
 

@@ -22,6 +22,14 @@ use crate::features::remote::uploads::object_bytes;
 use crate::features::remote::{marker, millis};
 use crate::partition::Partition;
 
+/// Why a leader is asked.
+#[derive(Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(super) enum Purpose {
+    Backup,
+    /// Only the offsets of the partitions are wanted, so nothing is copied.
+    Status,
+}
+
 /// For each Raft group, its file in the previous backup.
 pub(super) type Request = Vec<(RaftGroupId, Vec<Chunk>)>;
 /// The Raft groups that the node leads. `None` means that the copy is still in progress.
@@ -44,22 +52,45 @@ pub(super) struct Copies {
 impl Backups {
     /// Serves the controller's request.
     pub(crate) fn report_encoded(&self, request: &Payload) -> Result<Payload, Error> {
-        let request =
+        let (purpose, request) =
             versioned::decode_any_size(&request.0).map_err(|_| Error::InvalidRequest(None))?;
-        Ok(Payload(versioned::encode(&self.report(request)).into()))
+        Ok(Payload(
+            versioned::encode(&self.report(purpose, request)).into(),
+        ))
     }
 
-    pub(super) fn report(&self, request: Request) -> Reply {
+    pub(super) fn report(&self, purpose: Purpose, request: Request) -> Reply {
         let (core, state) = (&self.core, self.core.metadata.state());
         self.copies.states.lock().retain(|group, it| {
             matches!(it, CopyState::Running) || core.raft.group(*group).is_some()
         });
-        let report = |(group, previous)| {
+        let report = |(group, previous): (_, Vec<Chunk>)| {
             core.raft.group(group)?.role().serving_epoch()?;
             let needs_copy = match core.partitions.by_group(group) {
                 Some(partition) => {
                     let is_local = partition.local_start_offset() == partition.log_start_offset();
-                    if !(is_local && state.topic(&partition.key.topic_id)?.config.requires_keys()) {
+                    let config = &state.topic(&partition.key.topic_id)?.config;
+                    // The previous backup knows more of the bucket than a manifest with a hole.
+                    if purpose == Purpose::Backup
+                        && config.is_tiered()
+                        && partition.hole().is_some()
+                    {
+                        return None;
+                    }
+                    // A compacted topic that has become tiered keeps its copy until the uploads have replaced it.
+                    let awaits_uploads = config.is_tiered() && !previous.is_empty() && {
+                        let view = partition.stable_view();
+                        view.uploaded_offset()
+                            < view.last_stable_offset.min(
+                                partition
+                                    .compaction_marks()
+                                    .before
+                                    .max(view.log_start_offset + 1),
+                            )
+                    };
+                    if purpose == Purpose::Status
+                        || !(is_local && (config.requires_keys() || awaits_uploads))
+                    {
                         return Some((group, Some(position_of(&partition, core.clock.wall_ms()))));
                     }
                     true

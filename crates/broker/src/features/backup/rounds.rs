@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use floe_metadata::{Command, State};
 use floe_model::{Level, NodeId, RaftGroupId, versioned};
-use floe_remote::{BACKUPS_FOLDER, Backup, GroupBackup, Stamp};
+use floe_remote::{BACKUPS_FOLDER, Backup, Chunk, GroupBackup, Stamp};
 use floe_rpc::{ClusterReply, ClusterRequest, Payload};
 use futures::future::join_all;
 
-use super::reports::{Reply, Request};
+use super::reports::{Purpose, Reply, Request};
 use super::{Backups, Failure};
-use crate::core::remote::store::BackupStore;
+use crate::core::remote::store::{BackupError, BackupStore};
 use crate::error::Error;
 use crate::features::remote::{marker, millis};
 use crate::metadata::METADATA_TIMEOUT;
@@ -39,6 +39,10 @@ pub(super) struct Progress {
     /// Why the latest backup has failed, and since when they fail.
     pub(super) backup_failure: Option<(String, Duration)>,
     pub(super) sweep_failure: Option<String>,
+    /// For each partition, an object that the last sweep did not find.
+    pub(super) missing_objects: BTreeMap<RaftGroupId, String>,
+    /// The Raft groups whose next copy must not reuse chunks, because one of those is lost.
+    pub(super) lost_copies: BTreeSet<RaftGroupId>,
 }
 
 /// The backups that the metadata knows of, oldest first. The last ones may never have been stored.
@@ -103,26 +107,19 @@ async fn back_up(
         at_ms: core.clock.wall_ms(),
         random: core.env.rng.next_u64(),
     };
-    let previous = newest_readable(store, &core.metadata.state()).await?;
-    let mut reports = BTreeMap::new();
-    let state = core.metadata.state();
-    // Offsets come first, so that they seldom lie beyond the records in the backup.
-    let offsets = state
+    let previous = previous_backup(store, &core.metadata.state()).await?;
+    let offsets = core
+        .metadata
+        .state()
         .offsets_partitions()
-        .map(|it| it.replica_set.raft_group);
-    let (offsets, partitions): (BTreeSet<_>, BTreeSet<_>) =
-        (offsets.collect(), partition_groups(&state).collect());
-    for groups in [offsets.clone(), partitions] {
-        reports.extend(
-            collect(
-                backups,
-                groups,
-                &previous,
-                core.env.clock.now() + interval / 4,
-            )
-            .await,
-        );
-    }
+        .map(|it| it.replica_set.raft_group)
+        .collect();
+    let lost_copies = backups.progress.lock().lost_copies.clone();
+    let mut reports = collect_all(backups, &offsets, &previous, &lost_copies).await;
+    let renewed: BTreeSet<_> = lost_copies
+        .iter()
+        .filter(|it| reports.contains_key(it))
+        .collect();
     let command = Command::RecordBackup {
         at_ms: stamp.at_ms,
         random: stamp.random,
@@ -146,6 +143,7 @@ async fn back_up(
         partitions: partition_groups(&state).map(&mut entry).collect(),
         offsets: offsets.into_iter().map(&mut entry).collect(),
     };
+    let live: BTreeSet<_> = backup.partitions.keys().copied().collect();
     let outdated = outdated(&backup, &previous, stamp.at_ms - 2 * millis(interval));
     let encoded = core.env.spawn.blocking(move || {
         backup.metadata = state.snapshot();
@@ -158,7 +156,31 @@ async fn back_up(
             encoded.await.map_err(|_| Error::ShuttingDown)?.into(),
         )
         .await?;
+    let is_still_lost = |group: &RaftGroupId| !renewed.contains(group) && live.contains(group);
+    backups.progress.lock().lost_copies.retain(is_still_lost);
     Ok((stamp, outdated))
+}
+
+/// The reports of all leaders. The `offsets` partitions come first, so that committed offsets seldom lie beyond the records.
+async fn collect_all(
+    backups: &Backups,
+    offsets: &BTreeSet<RaftGroupId>,
+    previous: &Backup,
+    lost_copies: &BTreeSet<RaftGroupId>,
+) -> BTreeMap<RaftGroupId, GroupBackup> {
+    let (core, mut reports) = (&*backups.core, BTreeMap::new());
+    let reusable = |group| {
+        let saved = previous
+            .group(group)
+            .filter(|_| !lost_copies.contains(&group));
+        saved.map(|it| it.file.clone()).unwrap_or_default()
+    };
+    let partitions = partition_groups(&core.metadata.state()).collect();
+    for groups in [offsets.clone(), partitions] {
+        let deadline = core.env.clock.now() + core.config.remote.backup_interval / 4;
+        reports.extend(collect(backups, groups, Purpose::Backup, &reusable, deadline).await);
+    }
+    reports
 }
 
 /// The Raft groups that were already in the previous backup, and whose report is from before `before_ms`.
@@ -176,32 +198,52 @@ fn partition_groups(state: &State) -> impl Iterator<Item = RaftGroupId> + '_ {
         .map(|it| it.replica_set.raft_group)
 }
 
-async fn newest_readable(store: BackupStore<'_>, state: &State) -> Result<Backup, Failure> {
-    let stored: BTreeSet<_> = store.stamps(BACKUPS_FOLDER).await?.into_iter().collect();
-    for stamp in recorded(state).rev().filter(|stamp| stored.contains(stamp)) {
-        match store.backup(stamp).await {
-            Err(error) if error.is_of_object() => {}
+/// The previous backup. An older one is no substitute for a damaged one, because the sweeper may be deleting its chunks.
+async fn previous_backup(store: BackupStore<'_>, state: &State) -> Result<Backup, Failure> {
+    for stamp in recorded(state).rev() {
+        let mut found = store.backup(stamp).await;
+        // The first wrong answer may have been caused on its way.
+        if matches!(found, Err(BackupError::Format { .. })) {
+            found = store.backup(stamp).await;
+        }
+        match found {
+            Err(error) if error.is_not_found() => {}
+            Err(BackupError::Format { .. }) => break,
             found => return Ok(found?),
         }
     }
     Ok(Backup::default())
 }
 
+/// Where all partitions whose leaders answer begin and end.
+pub(super) async fn positions(
+    backups: &Backups,
+    state: &State,
+) -> BTreeMap<RaftGroupId, GroupBackup> {
+    let groups = partition_groups(state).collect();
+    collect(
+        backups,
+        groups,
+        Purpose::Status,
+        &|_| Vec::new(),
+        Duration::ZERO,
+    )
+    .await
+}
+
 /// Asks the replicas of `groups` until each leader has finished its copy, or until `deadline`.
 async fn collect(
     backups: &Backups,
     mut groups: BTreeSet<RaftGroupId>,
-    previous: &Backup,
+    purpose: Purpose,
+    reusable: &(impl Fn(RaftGroupId) -> Vec<Chunk> + Sync),
     deadline: Duration,
 ) -> BTreeMap<RaftGroupId, GroupBackup> {
     let (core, mut reports) = (&*backups.core, BTreeMap::new());
     loop {
         let (state, mut requests) = (core.metadata.state(), BTreeMap::<NodeId, Request>::new());
         for set in groups.iter().filter_map(|group| state.replica_set(*group)) {
-            let file = previous
-                .group(set.raft_group)
-                .map(|it| it.file.clone())
-                .unwrap_or_default();
+            let file = reusable(set.raft_group);
             let leaving = set.moving.iter().flat_map(|moving| &moving.leaving);
             for replica in set
                 .replicas
@@ -219,7 +261,7 @@ async fn collect(
         for (group, report) in join_all(
             requests
                 .iter()
-                .map(|(node, request)| ask(backups, *node, request)),
+                .map(|(node, request)| ask(backups, *node, purpose, request)),
         )
         .await
         .concat()
@@ -237,14 +279,15 @@ async fn collect(
 }
 
 /// A node that does not answer reports nothing.
-async fn ask(backups: &Backups, node: NodeId, request: &Request) -> Reply {
+async fn ask(backups: &Backups, node: NodeId, purpose: Purpose, request: &Request) -> Reply {
     let (core, mut reply) = (&*backups.core, Reply::new());
     for part in request.chunks(GROUPS_MAX) {
         if node == core.config.node_id {
-            reply.extend(backups.report(part.to_vec()));
+            reply.extend(backups.report(purpose, part.to_vec()));
             continue;
         }
-        let request = ClusterRequest::ReportForBackup(Payload(versioned::encode(&part).into()));
+        let request =
+            ClusterRequest::ReportForBackup(Payload(versioned::encode(&(purpose, part)).into()));
         let Ok(ClusterReply::BackupReport(report)) =
             core.raft.cluster_call(node, request, ANSWER_TIMEOUT).await
         else {

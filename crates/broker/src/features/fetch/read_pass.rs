@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use floe_model::{LeaderEpoch, Offset};
 use floe_record::StampedBatch;
+use floe_remote::Manifest;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Fetch, FetchPart, Fetching, Isolation, PartitionRead, Source, follower};
@@ -53,6 +54,18 @@ struct ReadBounds {
 }
 
 impl ReadBounds {
+    /// The manifest, if `offset` is to be read from the bucket. Records that were uploaded before a repair are intact
+    /// there, while the log may have gaps in their place.
+    fn remote_at(&self, core: &Core, partition: &Partition, offset: Offset) -> Option<&Manifest> {
+        let is_intact_there = |manifest: &&Manifest| {
+            (self.view.log_start_offset..manifest.uploaded_offset()).contains(&offset)
+                && partition.recovered_at(self.leader_epoch) > Some(offset)
+                && core.remote.is_working()
+        };
+        let uploaded = || self.view.remote.as_deref().filter(is_intact_there);
+        self.view.remote_at(offset).or_else(uploaded)
+    }
+
     fn of(
         fetching: &Fetching,
         partition: &Partition,
@@ -132,7 +145,7 @@ impl ReadPass {
                         false => None,
                     };
                     let asked = if permit.is_some() { asked } else { 0 };
-                    let remote = bounds.view.remote_at(part.offset);
+                    let remote = bounds.remote_at(core, partition, part.offset);
                     let mut reply = match remote.filter(|_| asked > 0) {
                         Some(manifest) => {
                             let log = RemoteLog::new(core, partition.group(), manifest);
@@ -172,7 +185,12 @@ impl ReadPass {
         is_last: bool,
     ) -> Result<Option<StoredRecords>, Error> {
         let read = log.read(part.offset, asked);
-        log.read_ahead(part.offset);
+        // Asking for a consumed block again would keep it in memory, in the place of the blocks ahead.
+        let last = read
+            .as_ref()
+            .ok()
+            .and_then(|records| records.batches.last());
+        log.read_ahead(last.map_or(part.offset, StampedBatch::next_offset));
         match read {
             Ok(records) => Ok(Some(records)),
             Err(NotLoaded {

@@ -25,6 +25,7 @@ pub(super) fn check(remote: &Remote, state: &State) -> Vec<FindingReport> {
         check_configured(core, state),
         check_uploads(remote),
         check_reads(core, state),
+        check_holes(core, state),
         check_transactions(core, state),
     ];
     found.into_iter().flatten().collect()
@@ -125,11 +126,27 @@ fn check_reads(core: &Core, state: &State) -> Option<FindingReport> {
     );
     let advice = match failed.error.is_of_object() {
         true => {
-            "restore the object from the bucket's versions or backups, or let the consumers seek past these offsets"
+            "check that this node has the same remote.url as the others; if the object is lost, restore it from the bucket's versions, or give up these records by letting the consumers seek past them"
         }
         false => CHECK_ADVICE,
     };
     Some(Message::new(what, advice).error("remote_records_unreadable", Some(node)))
+}
+
+fn check_holes(core: &Core, state: &State) -> Option<FindingReport> {
+    let led = led_uploading(core, state);
+    let (partition, hole) = led.iter().find_map(|it| Some((it, it.hole()?)))?;
+    let what = format!(
+        "after a recovery, the offsets {} to {} of {} are on no disk and were not found in the bucket, so uploads have stopped",
+        hole.start,
+        hole.end.0 - 1,
+        name_of(state, partition.group())
+    );
+    let advice = format!(
+        "if the bucket works and this persists, trim the partition to offset {}",
+        hole.end
+    );
+    Some(Message::new(what, advice).error("remote_records_unlisted", Some(core.config.node_id)))
 }
 
 fn check_transactions(core: &Core, state: &State) -> Option<FindingReport> {

@@ -11,6 +11,7 @@ pub(crate) mod marker;
 mod metrics;
 mod outage;
 mod plan;
+mod restate;
 pub(crate) mod uploads;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use floe_model::RaftGroupId;
 use futures::stream::{self, StreamExt as _};
 
 use self::plan::Plan;
+use self::restate::Restatements;
 use self::uploads::Uploads;
 use crate::core::{Core, Feature, Moment};
 use crate::partition::{Control, Partition, PartitionEvent, Schedule};
@@ -42,6 +44,7 @@ pub(crate) struct Remote {
     /// The next visits, in milliseconds of the monotonic clock.
     schedule: Schedule,
     pub(crate) uploads: Uploads,
+    restatements: Restatements,
 }
 
 impl Remote {
@@ -50,6 +53,7 @@ impl Remote {
             core: Arc::clone(core),
             schedule: Schedule::default(),
             uploads: Uploads::new(&core.config.remote),
+            restatements: Restatements::default(),
         })
     }
 
@@ -70,7 +74,10 @@ impl Feature for Remote {
         }
     }
 
-    fn on_partition(&self, group: RaftGroupId, _event: PartitionEvent) {
+    fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
+        if event == PartitionEvent::Closed {
+            self.restatements.forget(group);
+        }
         if self.core.config.remote.bucket.is_some() {
             self.schedule.now(group);
         }
@@ -115,7 +122,10 @@ async fn visit(remote: &Remote, partition: &Partition, moment: Moment) -> Option
     let config = &state.topic(&partition.key.topic_id)?.config;
     let mut next_visit = None;
     if partition.serving_epoch().is_ok() {
-        if config.is_tiered() {
+        if config.is_tiered() && remote.restatements.is_due(partition) {
+            remote.uploads.request(partition.group(), moment);
+            next_visit = Some(remote.interval() * IDLE_VISIT_FACTOR);
+        } else if config.is_tiered() {
             let plan = Plan::of(core, partition, config, moment);
             if plan.upload_before.is_some() {
                 remote.uploads.request(partition.group(), moment);
@@ -130,7 +140,8 @@ async fn visit(remote: &Remote, partition: &Partition, moment: Moment) -> Option
             };
             next_visit = Some(remote.interval() * factor);
         } else if config.discards_remote_records()
-            && partition.local_start_offset() > partition.log_start_offset()
+            && (partition.local_start_offset() > partition.log_start_offset()
+                || partition.manifest().is_some_and(|it| it.end().is_some()))
         {
             discard_remote_records(core, partition).await;
             next_visit = Some(remote.interval());
@@ -142,7 +153,8 @@ async fn visit(remote: &Remote, partition: &Partition, moment: Moment) -> Option
         .or(next_visit)
 }
 
-/// Gives up the records that only the bucket has, if the controller confirms that tiering was turned off.
+/// Gives up the partition's objects, if the controller confirms that tiering was turned off. If it is turned on again, all
+/// remaining records are uploaded again, which is how a cluster recovers from the loss of its bucket.
 async fn discard_remote_records(core: &Core, partition: &Partition) {
     let start = partition.local_start_offset();
     let Ok(state) = core.confirmer.confirm(CONFIRM_LIMIT).await else {
@@ -152,12 +164,16 @@ async fn discard_remote_records(core: &Core, partition: &Partition) {
         .topic(&partition.key.topic_id)
         .map(|topic| &topic.config);
     if config.is_some_and(TopicConfig::discards_remote_records) {
-        propose(partition, Control::TrimBefore(start)).await;
+        let command = Control::Restate {
+            log_start: start,
+            manifest: Arc::default(),
+        };
+        propose(partition, command).await;
     }
 }
 
 async fn propose(partition: &Partition, command: Control) {
-    if let Err(failure) = partition.control(command).await {
+    if let Err(failure) = partition.control(command.clone()).await {
         tracing::debug!(group = %partition.group(), %failure, ?command, "failed to commit a command");
     }
 }

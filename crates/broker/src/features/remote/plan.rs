@@ -74,6 +74,8 @@ impl Plan {
             });
             droppable = droppable.max(rested.map(|row| row.next_offset()));
         }
+        // A recovery may have lost the command by which this replica has deleted records.
+        droppable = droppable.max(Some(partition.log().first_offset().min(uploaded)));
         let may_drop = !partition.state().lock().has_compacted_records();
         Self {
             upload_before: Some(upload_before)

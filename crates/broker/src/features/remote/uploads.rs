@@ -22,6 +22,7 @@ use super::{Remote, marker};
 use crate::config::remote::RemoteConfig;
 use crate::core::byte_budget::ByteBudget;
 use crate::core::remote::request_timeout;
+use crate::core::remote::store::BackupStore;
 use crate::core::{Core, Moment};
 use crate::error::Error;
 use crate::partition::{Control, Partition, read_failure};
@@ -149,6 +150,15 @@ async fn upload(
     else {
         return Ok(false);
     };
+    if topic.config.is_tiered() && remote.restatements.is_due(partition) {
+        let store = BackupStore {
+            bucket,
+            cluster: formation.cluster_id,
+        };
+        let _memory = uploads.memory.wait(object_bytes(&core.config.remote)).await;
+        Box::pin(remote.restatements.restate(core, store, partition)).await?;
+        return Ok(false);
+    }
     let Some(end) = Plan::of(core, partition, &topic.config, moment).upload_before else {
         return Ok(false);
     };

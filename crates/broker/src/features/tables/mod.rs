@@ -66,7 +66,7 @@ impl Feature for Tables {
             }
             // The indexer reads the log.
             PartitionEvent::FirstEntry
-            | PartitionEvent::Command(_)
+            | PartitionEvent::Command
             | PartitionEvent::CommandSkipped
             | PartitionEvent::SnapshotTaken
             | PartitionEvent::Restored => {}

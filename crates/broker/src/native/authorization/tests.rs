@@ -97,6 +97,8 @@ fn expected(request: &Request) -> Answer {
         | Request::NodeSettings { .. }
         | Request::ClientReport { .. }
         | Request::UnreadRecords { .. }
+        | Request::RemoteStatus { .. }
+        | Request::TakeOverBucket { .. }
         | Request::NodeTraffic { .. }
         | Request::TopicDefaults { .. }
         | Request::PreviewTopicDefaults { .. }
@@ -307,6 +309,8 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
             }],
         },
         Request::NodeTraffic {},
+        Request::RemoteStatus {},
+        Request::TakeOverBucket {},
         Request::InitCluster {},
         Request::TopicDefaults {},
         Request::PreviewTopicDefaults {

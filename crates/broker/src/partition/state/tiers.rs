@@ -1,13 +1,15 @@
 //! The part of a partition's state that says which records are in the bucket, and which are still on the replicas.
 //!
 //! Invariants:
-//! - Every readable record lies below the uploaded offset, or at or above the local start offset.
+//! - Every readable record lies below the uploaded offset, or at or above the local start offset, unless a repair has
+//!   left a hole.
 //! - Records are never both compacted and only in the bucket, because the cleaner needs the whole log.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use floe_model::Offset;
-use floe_remote::RemoteObject;
+use floe_remote::{Manifest, RemoteObject};
 
 use super::PartitionState;
 
@@ -24,6 +26,21 @@ impl PartitionState {
     /// Whether compacted segments may hold readable records. They are deleted only with the log start offset.
     pub(crate) fn has_compacted_records(&self) -> bool {
         self.compaction.before > self.log_start_offset
+    }
+
+    /// The readable offsets that are neither in the manifest nor in a log that begins at `first_offset`. For a tiered
+    /// partition, there are none unless it is catching up, or a recovery has lost commands.
+    pub(crate) fn hole(&self, first_offset: Offset) -> Option<Range<Offset>> {
+        let uploaded = self.remote.as_ref().map(|it| it.uploaded_offset());
+        let start = uploaded.unwrap_or_default().max(self.log_start_offset);
+        let hole = start..first_offset.max(self.local_start_offset());
+        (!hole.is_empty() && !self.has_compacted_records()).then_some(hole)
+    }
+
+    pub(super) fn restate(&mut self, log_start: Offset, manifest: &Manifest) {
+        Arc::make_mut(self.remote.get_or_insert_default()).restate(manifest);
+        self.trim_before(log_start);
+        self.drop_local_before(manifest.local_start_offset());
     }
 
     pub(super) fn add_object(&mut self, object: RemoteObject, ends_fold: bool) {

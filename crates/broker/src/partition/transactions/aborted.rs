@@ -102,6 +102,11 @@ impl AbortedList {
         overlapping.into_iter().map(range).collect()
     }
 
+    /// Whether transactions were left out of the list, but only those whose markers lie below `offset`.
+    pub(crate) fn lacks_some_before(&self, offset: Offset) -> bool {
+        self.omitted_before.is_some_and(|before| before <= offset)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.chunks.is_none()
     }

@@ -73,7 +73,7 @@ fn end(state: &mut PartitionState, marker: &TransactionMarker) {
     apply(state, 9, EntryBody::Data(vec![marker_batch(marker, 0)]));
 }
 
-fn control(state: &mut PartitionState, control: Control) {
+fn control(state: &mut PartitionState, control: &Control) {
     apply(state, 9, EntryBody::Control(control.encode()));
 }
 
@@ -109,7 +109,7 @@ fn the_oldest_open_transaction_holds_the_last_stable_offset() {
     end(&mut state, &marker(1, 0, 1, Commit));
     assert_eq!(stable(&state), 1);
     assert_eq!(state.last_stable_offset(Offset(0)), Offset(0));
-    control(&mut state, Control::TrimBefore(Offset(3)));
+    control(&mut state, &Control::TrimBefore(Offset(3)));
     assert_eq!(stable(&state), 3, "it is never below the log start");
     end(&mut state, &marker(2, 0, 1, Abort));
     assert_eq!(stable(&state), 5);
@@ -126,9 +126,9 @@ fn an_aborted_transaction_is_kept_until_its_marker_is_deleted() {
         first_offset: Offset(0),
         marker_offset: Offset(1),
     };
-    control(&mut state, Control::TrimBefore(Offset(1)));
+    control(&mut state, &Control::TrimBefore(Offset(1)));
     assert!(state.transactions.aborted.iter().eq([&expected]));
-    control(&mut state, Control::TrimBefore(Offset(2)));
+    control(&mut state, &Control::TrimBefore(Offset(2)));
     assert!(state.transactions.aborted.is_empty());
 }
 
@@ -174,7 +174,7 @@ fn compaction_stops_at_an_open_transaction_and_lets_each_replica_forget_aborts()
         before: Offset(99),
         tombstones_before: Offset(0),
     };
-    control(&mut state, Control::CleanBefore(marks));
+    control(&mut state, &Control::CleanBefore(marks));
     assert_eq!(state.compaction.before, Offset(4));
 
     let mut cleaned = state.clone();
@@ -298,7 +298,7 @@ impl History {
                 marker_batch(&marker(id, 0, offset.0.cast_unsigned() + 1, outcome), 0)
             }
             Step::Trim(before) => {
-                return control(&mut self.state, Control::TrimBefore(Offset(before)));
+                return control(&mut self.state, &Control::TrimBefore(Offset(before)));
             }
             Step::Restart => {
                 let restored = snapshot::decode(&snapshot::encode(&self.state)).unwrap();

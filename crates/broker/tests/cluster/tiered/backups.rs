@@ -14,19 +14,19 @@ use crate::findings::found;
 use crate::members::{commit, stored};
 use crate::retention::now_ms;
 
-const DELAY: Duration = Duration::from_secs(3);
+pub(super) const DELAY: Duration = Duration::from_secs(3);
 
 pub(crate) fn backed_up(config: &mut NodeConfig) {
     tiered(config);
     config.remote.backup_interval = Duration::from_millis(400);
 }
 
-fn swept(config: &mut NodeConfig) {
+pub(super) fn swept(config: &mut NodeConfig) {
     backed_up(config);
     config.remote.delete_delay = DELAY;
 }
 
-fn bucket_of(cluster: &Cluster) -> FolderBucket {
+pub(super) fn bucket_of(cluster: &Cluster) -> FolderBucket {
     FolderBucket::new(beside_nodes(cluster, "bucket"), &Env::real().unwrap())
 }
 
@@ -76,7 +76,8 @@ pub(crate) async fn restored(
         dir: config.data_dir,
         ..config.journal
     };
-    let restore = Restore::load(&bucket, backup).await.unwrap();
+    let mut restore = Restore::load(&bucket, backup).await.unwrap();
+    restore.salvage(false).await.unwrap();
     restore
         .write(journal, NodeId(1), &Env::real().unwrap())
         .await
@@ -89,7 +90,7 @@ pub(crate) async fn restored(
 }
 
 /// The offset and the value of the newest record of each key.
-async fn table(cluster: &Cluster, key: PartitionKey) -> BTreeMap<Bytes, (i64, Bytes)> {
+pub(super) async fn table(cluster: &Cluster, key: PartitionKey) -> BTreeMap<Bytes, (i64, Bytes)> {
     let limits = Limits {
         batch_bytes_max: 8 << 20,
         decompressed_bytes_max: 8 << 20,
@@ -111,7 +112,7 @@ async fn table(cluster: &Cluster, key: PartitionKey) -> BTreeMap<Bytes, (i64, By
     table
 }
 
-async fn put_keys(cluster: &Cluster, key: PartitionKey, numbers: Range<i64>) {
+pub(super) async fn put_keys(cluster: &Cluster, key: PartitionKey, numbers: Range<i64>) {
     for number in numbers {
         let (name, value) = (format!("key {}", number % 30), format!("{number:700}"));
         cluster
@@ -120,7 +121,7 @@ async fn put_keys(cluster: &Cluster, key: PartitionKey, numbers: Range<i64>) {
     }
 }
 
-fn files_in(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn files_in(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir)
         .into_iter()
         .flatten()

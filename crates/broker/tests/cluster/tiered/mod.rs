@@ -3,6 +3,7 @@
 pub(crate) mod backups;
 mod failures;
 mod reads;
+mod recovery;
 
 use std::fmt;
 use std::ops::Range;

@@ -1,6 +1,7 @@
 //! `floe log`: inspects and repairs the data directory of a stopped node.
 
 mod accept_restore;
+mod object;
 mod repair;
 pub(super) mod survive;
 
@@ -25,7 +26,7 @@ use crate::ui::stderr::say;
 /// Subcommands of `floe log`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LogCommand {
-    /// Print the log entries
+    /// Print the log entries, or the batches of an object from the bucket
     Dump(DumpArgs),
     /// Verify all checksums and the consistency of the files, without changing anything
     Verify(DirArgs),
@@ -56,7 +57,7 @@ pub(crate) struct DirArgs {
 /// Arguments of `floe log dump`.
 #[derive(Args, Debug)]
 pub(crate) struct DumpArgs {
-    /// Data directory of the stopped node
+    /// Data directory of the stopped node, or the file of an object
     dir: PathBuf,
     /// Print only this Raft group
     #[arg(long, value_name = "ID")]
@@ -140,6 +141,9 @@ fn explain(error: &OpenError, dir: &Path) -> CommandError {
 }
 
 fn dump(args: &DumpArgs) -> Result<(), CommandError> {
+    if let Some(bytes) = object::read(&args.dir, &real_env()?) {
+        return object::dump(&args.dir, &bytes, args.output.output);
+    }
     let offline = open(&args.dir)?;
     let groups = match args.group.map(RaftGroupId) {
         None => offline.groups(),

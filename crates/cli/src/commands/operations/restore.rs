@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use floe_broker::{BackupId, Restore, RestoreError, list_backups};
+use floe_broker::{BackupId, NodeConfig, Restore, RestoreError, list_backups};
 use floe_model::ClusterId;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -28,9 +28,12 @@ pub(crate) struct RestoreArgs {
     /// Use the newest backup at or before this time, such as 2026-03-01T12:00:00Z
     #[arg(long, value_name = "TIME", requires = "cluster")]
     at: Option<Timestamp>,
-    /// Show what the backup would bring back, and write nothing
+    /// Check the backup and show what it would bring back, without writing anything
     #[arg(long, requires = "cluster")]
     dry_run: bool,
+    /// Restore the rest if objects are missing or damaged
+    #[arg(long, requires = "cluster")]
+    accept_loss: bool,
     #[command(flatten)]
     settings: SettingArgs,
     #[command(flatten)]
@@ -72,7 +75,7 @@ fn explain(error: &RestoreError) -> CommandError {
             failure.next("use the id of one of its nodes:  --set node.id=ID")
         }
         RestoreError::Bucket(_) | RestoreError::Unusable(_) => failure
-            .at("before another attempt, empty the data directory; --at selects an earlier backup"),
+            .at("before another attempt, empty the data directory; --at selects an earlier backup, and --accept-loss skips damaged objects"),
         RestoreError::Open(_) | RestoreError::Store(_) | RestoreError::Log(_) => {
             failure.at("before another attempt, empty the data directory")
         }
@@ -108,19 +111,55 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
         ))
         .next("list the backups by leaving out --cluster")
     })?;
-    let restore = Restore::load(&*bucket, *chosen)
+    let mut restore = Restore::load(&*bucket, *chosen)
         .await
         .map_err(|error| explain(&error))?;
     say(format_args!(
-        "this is the backup of the cluster '{}' from {}",
+        "this is the backup of the cluster '{}' with the nodes {} from {}",
         restore.cluster_name(),
+        restore
+            .nodes()
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(", "),
         time_of(chosen)
     ));
-    show_topics(&restore, &args.output)?;
+    check_objects(&mut restore, &args).await?;
     if args.dry_run {
         return Ok(());
     }
     let config = node_config(&settings)?;
+    check_settings(&restore, &config)?;
+    let reset = restore
+        .write(config.journal, config.node_id, &env)
+        .await
+        .map_err(|error| explain(&error))?;
+    report_resets(&reset);
+    say(format_args!(
+        "start node {} with {}, then start all other nodes with empty disks, and restart all clients",
+        config.node_id,
+        config.data_dir.display()
+    ));
+    say("a node that keeps its old disk, or that is restored too, belongs to a separate cluster");
+    Ok(())
+}
+
+/// Shows what the backup brings back, and fails if that is less than it should be.
+async fn check_objects(restore: &mut Restore<'_>, args: &RestoreArgs) -> Result<(), CommandError> {
+    let salvaged = restore.salvage(args.dry_run || args.accept_loss).await;
+    let losses = salvaged.map_err(|error| CommandError::failed(error.to_string()))?;
+    show_topics(restore, &args.output)?;
+    losses.iter().for_each(say);
+    match losses.is_empty() || args.accept_loss {
+        true => Ok(()),
+        false => Err(CommandError::failed("objects of the backup are missing or damaged; nothing was written")
+            .at("bring them back, choose an earlier backup with --at, or restore the rest with --accept-loss")),
+    }
+}
+
+/// Refuses settings with which the restored node would not start, or would be open although they say closed.
+fn check_settings(restore: &Restore<'_>, config: &NodeConfig) -> Result<(), CommandError> {
     if config.cluster_name != restore.cluster_name() {
         let fix = format!(
             "use the original name:  --set cluster.name={}",
@@ -128,16 +167,10 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
         );
         return Err(CommandError::usage("cluster.name differs from that of the backup").next(fix));
     }
-    let reset = restore
-        .write(config.journal, config.node_id, &env)
-        .await
-        .map_err(|error| explain(&error))?;
-    report_resets(&reset);
-    say(format_args!(
-        "start node {} with {}, then start the other nodes with empty disks, and restart all clients",
-        config.node_id,
-        config.data_dir.display()
-    ));
+    if config.starts_closed && !restore.is_closed() {
+        return Err(CommandError::usage("access.closed is set, but the cluster in the backup did not enforce authentication")
+            .at("restore it without that setting on a private network, and then close it with floe access"));
+    }
     Ok(())
 }
 

@@ -1,15 +1,17 @@
 //! `floe log survive`: disaster recovery from one disk, after a majority of the disks is permanently lost.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use floe_broker::{HiddenTransaction, ResetOffset, Survival, SurvivalError, survive as survive_on};
+use floe_broker::{HiddenTransaction, ResetOffset, Survival, SurvivalError, survive_with};
+use floe_env::Bucket;
 use serde::Serialize;
 
 use super::explain;
 use crate::arguments::OutputArgs;
 use crate::process::real_env;
+use crate::server::config::{SettingArgs, load, remote};
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 use crate::ui::stderr::say;
@@ -22,6 +24,21 @@ pub(crate) struct SurviveArgs {
     /// Confirm that data that existed only on the other disks is lost
     #[arg(long)]
     accept_loss: bool,
+    /// Configuration file of the node, which names the bucket if the cluster has one
+    #[arg(
+        short = 'c',
+        long,
+        env = "FLOE_CONFIG",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
+    config: Option<PathBuf>,
+    /// Set one key of that configuration; can be repeated
+    #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
+    set: Vec<String>,
+    /// Do not use the cluster's backups, because its bucket is lost too
+    #[arg(long)]
+    without_bucket: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -35,6 +52,8 @@ struct PartitionRow {
     /// The offset below which no acknowledged record is lost.
     confirmed_end: Option<i64>,
     last_append: Option<String>,
+    /// Whether the partition continues from the newest backup instead of the disk.
+    from_backup: bool,
     /// The consumer groups' committed offsets that lie beyond the log end offset `end`. They are reset to `end`.
     reset_offsets: Vec<ResetRow>,
 }
@@ -45,19 +64,59 @@ struct ResetRow {
     committed: i64,
 }
 
+impl SurviveArgs {
+    /// The flags that a repetition of the command needs to make the same choice of the bucket.
+    fn bucket_flags(&self) -> String {
+        let config = self
+            .config
+            .iter()
+            .map(|file| format!(" --config {}", file.display()));
+        let set = self.set.iter().map(|pair| format!(" --set {pair}"));
+        let without = self.without_bucket.then(|| " --without-bucket".to_owned());
+        config.chain(set).chain(without).collect()
+    }
+}
+
+fn explain_failure(error: SurvivalError, dir: &Path) -> CommandError {
+    let failure = CommandError::failed(error.to_string());
+    match error {
+        SurvivalError::Open(error) => explain(&error, dir),
+        SurvivalError::WithoutMetadata => failure.at("without metadata, the logs cannot be matched to topics; use another node's directory"),
+        SurvivalError::Backup(_) => failure.at("check the settings under [remote] and try again; if the bucket is lost too, add --without-bucket"),
+        SurvivalError::Log { .. } | SurvivalError::Store(_) => failure,
+    }
+}
+
+/// Reads the settings only for a cluster that has used a bucket.
+async fn run(args: &SurviveArgs) -> Result<Survival, CommandError> {
+    let env = real_env()?;
+    let attempt = async |bucket: Option<&dyn Bucket>, is_dry_run| {
+        let survived = survive_with(&args.dir, &env, bucket, is_dry_run).await;
+        survived.map_err(|error| explain_failure(error, &args.dir))
+    };
+    let planned = attempt(None, true).await?;
+    if !planned.has_bucket || args.without_bucket {
+        return match args.accept_loss {
+            true => attempt(None, false).await,
+            false => Ok(planned),
+        };
+    }
+    let settings = SettingArgs {
+        config: args.config.clone(),
+        set: args.set.clone(),
+        data_dir: None,
+    };
+    let bucket = remote::bucket(&load(&settings)?, &env)?.ok_or_else(|| {
+        CommandError::usage("the cluster has backups, which may hold records that this disk lacks")
+            .at("name the node's configuration with --config, or add --without-bucket if the bucket is lost too")
+    })?;
+    attempt(Some(&*bucket), !args.accept_loss).await
+}
+
 /// Runs `floe log survive`.
 pub(super) async fn survive(args: SurviveArgs) -> Result<(), CommandError> {
     let dir = args.dir.display();
-    let survived = survive_on(&args.dir, &real_env()?, !args.accept_loss).await;
-    let survival = survived.map_err(|error| match error {
-        SurvivalError::Open(error) => explain(&error, &args.dir),
-        SurvivalError::WithoutMetadata => CommandError::failed(error.to_string()).at(
-            "without metadata, the logs cannot be matched to topics; use another node's directory",
-        ),
-        SurvivalError::Log { .. } | SurvivalError::Store(_) => {
-            CommandError::failed(error.to_string())
-        }
-    })?;
+    let survival = Box::pin(run(&args)).await?;
     let rows = rows(&survival);
     let header = ["TOPIC", "PARTITION", "END", "LAST APPEND"];
     Stdout::new().rows(args.output.output, &rows, &header, PartitionRow::cells)?;
@@ -66,7 +125,7 @@ pub(super) async fn survive(args: SurviveArgs) -> Result<(), CommandError> {
         return Err(CommandError::usage("nothing was changed yet")
             .at("continue only if the other disks will never be used again, because they would form \
              a separate cluster")
-            .next(format!("to accept the loss:  floe log survive {dir} --accept-loss")));
+            .next(format!("to accept the loss:  floe log survive {dir}{} --accept-loss", args.bucket_flags())));
     }
     say("stop all producers and consumers now, and restart them once the node is ready");
     say(format_args!(
@@ -78,6 +137,11 @@ pub(super) async fn survive(args: SurviveArgs) -> Result<(), CommandError> {
          empty cluster",
         survival.node_id
     ));
+    if survival.has_bucket {
+        say(
+            "if floe doctor then reports backups that the cluster does not know, run floe remote take-over",
+        );
+    }
     Ok(())
 }
 
@@ -95,6 +159,17 @@ fn report_losses(survival: &Survival) {
         say(format_args!(
             "partitions without a readable replica on this disk, which start again empty: {}",
             survival.lost.len()
+        ));
+    }
+    for topic in &survival.only_in_backup {
+        say(format_args!(
+            "the topic '{topic}' in the newest backup is newer than this disk, and is lost; floe restore would bring it back"
+        ));
+    }
+    if survival.coordinators_restored > 0 {
+        say(format_args!(
+            "offsets partitions whose groups continue with the offsets of the newest backup: {}",
+            survival.coordinators_restored
         ));
     }
     if survival.coordinators_lost > 0 {
@@ -154,6 +229,7 @@ fn rows(survival: &Survival) -> Vec<PartitionRow> {
             end: Some(kept.end.0),
             confirmed_end: Some(kept.confirmed_end.0),
             last_append: at.map(|at| at.to_string()),
+            from_backup: false,
             reset_offsets: Vec::new(),
         }
     });
@@ -163,9 +239,22 @@ fn rows(survival: &Survival) -> Vec<PartitionRow> {
         end: None,
         confirmed_end: None,
         last_append: None,
+        from_backup: false,
         reset_offsets: Vec::new(),
     });
-    let mut rows: Vec<PartitionRow> = kept.chain(lost).collect();
+    let restored = survival
+        .restored
+        .iter()
+        .map(|(topic, partition, end)| PartitionRow {
+            topic: topic.to_string(),
+            partition: partition.0,
+            end: Some(end.0),
+            confirmed_end: Some(end.0),
+            last_append: None,
+            from_backup: true,
+            reset_offsets: Vec::new(),
+        });
+    let mut rows: Vec<PartitionRow> = kept.chain(restored).chain(lost).collect();
     for row in &mut rows {
         let of_partition = resets.remove(&(row.topic.clone(), row.partition));
         row.reset_offsets = of_partition.unwrap_or_default();
@@ -178,7 +267,15 @@ impl PartitionRow {
         let end = self
             .end
             .map_or_else(|| "lost".to_owned(), |end| end.to_string());
-        let last = self.last_append.clone().unwrap_or_else(|| "-".to_owned());
+        let otherwise = if self.from_backup {
+            "from the backup"
+        } else {
+            "-"
+        };
+        let last = self
+            .last_append
+            .clone()
+            .unwrap_or_else(|| otherwise.to_owned());
         vec![self.topic.clone(), self.partition.to_string(), end, last]
     }
 }

@@ -1,0 +1,101 @@
+//! Reduces a Raft group's backup to what the bucket still has, so that one lost object does not prevent a restore.
+//!
+//! Invariant: only an object that is missing or damaged is given up. Any other failure of the bucket ends the restore.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use floe_model::RaftGroupId;
+use floe_remote::{GroupBackup, ManifestEnd, ObjectName, Stamp, group_folder};
+
+use crate::core::remote::store::{BackupError, BackupStore};
+
+/// How thoroughly the chunks of a copy are checked.
+#[derive(Clone, Copy)]
+pub(super) enum ChunkCheck<'a> {
+    /// A chunk is downloaded only if this listing lacks it.
+    Listed(&'a BTreeSet<Stamp>),
+    Downloaded,
+}
+
+/// Changes `saved` if it refers to an unusable object that a restore must read, and returns that object's error.
+pub(super) async fn salvage(
+    store: BackupStore<'_>,
+    group: RaftGroupId,
+    saved: &mut GroupBackup,
+    is_partition: bool,
+    chunks: ChunkCheck<'_>,
+) -> Result<Option<BackupError>, BackupError> {
+    let error = match check(store, group, saved, is_partition, chunks).await {
+        Err(error) if error.is_of_object() => error,
+        checked => return checked.map(|()| None),
+    };
+    let lost = saved.manifest.take().filter(|_| saved.file.is_empty());
+    saved.file.clear();
+    if let Some(lost) = lost {
+        let store = BackupStore {
+            cluster: lost.newest.cluster,
+            ..store
+        };
+        saved.manifest = end_before(store, group, saved, lost).await?;
+        saved.saved_offset = saved
+            .manifest
+            .map_or(saved.saved_offset, |end| end.newest.next_offset);
+    }
+    Ok(Some(error))
+}
+
+async fn check(
+    store: BackupStore<'_>,
+    group: RaftGroupId,
+    saved: &GroupBackup,
+    is_partition: bool,
+    chunks: ChunkCheck<'_>,
+) -> Result<(), BackupError> {
+    if !is_partition {
+        return store.file(&saved.file).await.map(drop);
+    }
+    if let Some(index) = store.copy_index(&saved.file).await? {
+        for chunk in index.chunks() {
+            if !matches!(chunks, ChunkCheck::Listed(listed) if listed.contains(&chunk.stamp)) {
+                store.chunk(chunk).await?;
+            }
+        }
+    } else if let Some(end) = saved.manifest {
+        store.manifest(group, end, saved.log_start_offset).await?;
+    }
+    Ok(())
+}
+
+/// The manifest that ends with the last intact object before `lost`.
+async fn end_before(
+    store: BackupStore<'_>,
+    group: RaftGroupId,
+    saved: &GroupBackup,
+    lost: ManifestEnd,
+) -> Result<Option<ManifestEnd>, BackupError> {
+    let names = store.list(&group_folder(group)).await?.objects;
+    let mut earlier: Vec<_> = names
+        .iter()
+        .filter_map(|name| ObjectName::parse(name))
+        .collect();
+    earlier.retain(|it| {
+        let is_within =
+            saved.log_start_offset < it.next_offset && it.next_offset <= lost.newest.base_offset;
+        is_within && it.stamp.at_ms <= lost.newest.uploaded_at_ms
+    });
+    earlier.sort_by_key(|it| Reverse((it.next_offset, it.stamp)));
+    for object in earlier {
+        match store.footer_named(group, &object).await {
+            Ok(footer) => {
+                return Ok(Some(ManifestEnd {
+                    newest: footer.object,
+                    ends_fold: false,
+                }));
+            }
+            Err(error) if error.is_of_object() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}

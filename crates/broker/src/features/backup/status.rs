@@ -1,0 +1,124 @@
+//! Compares the newest backup with the live partitions (`floe remote status`).
+//!
+//! Invariant: the status describes a backup that this node has read from the bucket, not one that was only begun.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use floe_metadata::{State, Topic};
+use floe_model::{Level, Offset, RaftGroupId};
+use floe_remote::{GroupBackup, Stamp};
+use floe_rpc::{BackupMethod, RemoteStatus, TopicBackup};
+
+use super::Backups;
+use super::rounds::{positions, recorded};
+use crate::core::remote::store::{BackupError, BackupStore};
+
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(4);
+/// How many of the newest backups may have been begun without being stored.
+const UNSTORED_MAX: usize = 64;
+
+/// What a backup has of each partition, and when its leader reported that.
+#[derive(Default)]
+pub(super) struct Summary {
+    stamp: Option<Stamp>,
+    partitions: BTreeMap<RaftGroupId, (Range<Offset>, i64)>,
+}
+
+impl Summary {
+    /// Downloads the newest backup, unless that is the summarized one.
+    async fn refresh(&mut self, store: BackupStore<'_>, state: &State) -> Result<(), BackupError> {
+        for stamp in recorded(state).rev().take(UNSTORED_MAX) {
+            if self.stamp == Some(stamp) {
+                return store.check_backup_exists(stamp).await;
+            }
+            let backup = match store.backup(stamp).await {
+                Err(error) if error.is_not_found() => continue,
+                backup => backup?,
+            };
+            let summarize =
+                |(group, saved): (_, GroupBackup)| (group, (saved.restored_offsets(), saved.at_ms));
+            self.partitions = backup.partitions.into_iter().map(summarize).collect();
+            self.stamp = Some(stamp);
+            break;
+        }
+        Ok(())
+    }
+
+    fn compare(&self, topic: &Topic, live: &BTreeMap<RaftGroupId, GroupBackup>) -> TopicBackup {
+        let method = match () {
+            () if topic.config.is_tiered() => BackupMethod::Tiered,
+            () if topic.config.requires_keys() => BackupMethod::Copied,
+            () => BackupMethod::None,
+        };
+        let (mut restorable, mut lost, mut saved_at_ms) = (0, Some(0), Some(i64::MAX));
+        for partition in &topic.partitions {
+            let group = partition.replica_set.raft_group;
+            let (saved, at_ms) = self.partitions.get(&group).cloned().unwrap_or_default();
+            let now = live
+                .get(&group)
+                .map(|it| it.log_start_offset..it.high_watermark);
+            let both = now.clone().map_or(saved.clone(), |now| {
+                now.start.max(saved.start)..now.end.min(saved.end)
+            });
+            restorable += length(&both);
+            lost = lost
+                .zip(now)
+                .map(|(lost, now)| lost + length(&now) - length(&both));
+            saved_at_ms = saved_at_ms.min(Some(at_ms).filter(|at_ms| *at_ms > 0));
+        }
+        TopicBackup {
+            name: topic.name.clone(),
+            method,
+            saved_at_ms,
+            restorable_offsets: restorable,
+            lost_offsets: lost,
+        }
+    }
+}
+
+fn length(offsets: &Range<Offset>) -> u64 {
+    u64::try_from(offsets.end.0 - offsets.start.0).unwrap_or(0)
+}
+
+impl Backups {
+    /// Says what a restore would bring back now.
+    pub(crate) async fn status(&self) -> RemoteStatus {
+        let state = self.core.metadata.state();
+        let mut status = RemoteStatus {
+            bucket: self
+                .core
+                .config
+                .remote
+                .bucket
+                .as_ref()
+                .map(ToString::to_string),
+            is_supported: state.level() >= Level::TIERED,
+            ancestors: state.ancestors().to_vec(),
+            has_taken_over: state.takeover_ms().is_some(),
+            ..RemoteStatus::default()
+        };
+        let Some(store) = self.store().filter(|_| status.is_supported) else {
+            return status;
+        };
+        let live = Box::pin(positions(self, &state)).await;
+        let refreshed = tokio::time::timeout(BUCKET_TIMEOUT, async {
+            self.summary.lock().await.refresh(store, &state).await
+        });
+        status.bucket_error = match Box::pin(refreshed).await {
+            Ok(refreshed) => refreshed.err().map(|error| error.to_string()),
+            Err(_) => Some("the request timed out".to_owned()),
+        };
+        if status.bucket_error.is_none()
+            && let Ok(summary) = tokio::time::timeout(BUCKET_TIMEOUT, self.summary.lock()).await
+        {
+            status.backup_at_ms = summary.stamp.map(|stamp| stamp.at_ms);
+            status.topics = state
+                .topics_by_name()
+                .map(|it| summary.compare(it, &live))
+                .collect();
+        }
+        status
+    }
+}

@@ -1,0 +1,391 @@
+//! Tiered storage after `floe log repair`, `floe log survive` and a restore, and the status that precedes them.
+
+use floe_broker::api::Claimant;
+use floe_broker::{repair, survive_with};
+use floe_model::NodeId;
+use floe_rpc::{BackupMethod, Severity};
+
+use super::backups::{
+    DELAY, backed_up, backup_with, bucket_of, files_in, put_keys, restored, swept, table,
+};
+use super::*;
+use crate::compaction::EAGER;
+use crate::findings::{finding, found};
+use crate::members::{commit, stored};
+use crate::survival;
+
+const NODE: NodeId = NodeId(1);
+
+fn partition_dir(cluster: &Cluster, key: PartitionKey) -> PathBuf {
+    let state = cluster.broker(1).metadata_state();
+    let group = state.partition(&key).unwrap().replica_set.raft_group;
+    cluster.data_dir(NODE).join(format!("p/{:016x}", group.0))
+}
+
+/// Damages every saved state of a partition, and with them its manifest.
+async fn lose_manifest(cluster: &mut Cluster, key: PartitionKey) {
+    let dir = partition_dir(cluster, key);
+    let is_trimmed = |raft: &floe_raft::RaftGroup| raft.log().first_offset() == Offset(80);
+    eventually("the segments to be deleted", async || {
+        cluster.broker(1).replicas().iter().any(is_trimmed)
+    })
+    .await;
+    cluster.stop_node(NODE).await;
+    for file in files_in(&dir)
+        .iter()
+        .filter(|it| it.extension().is_some_and(|it| it == "state"))
+    {
+        std::fs::write(file, "rotten").unwrap();
+    }
+    let repaired = repair(&cluster.data_dir(NODE), &Env::real().unwrap()).await;
+    let group = repaired.unwrap().groups[0].group;
+    // The checkpoint has a later state, which a replica that was copied from this one would lack.
+    let (dir, env) = (cluster.data_dir(NODE), Env::real().unwrap());
+    let journal = floe_journal::repair::open_stopped(&dir, &env)
+        .await
+        .unwrap();
+    let log = journal.group(group).unwrap();
+    let (id, state) = (
+        log.last_log_id().unwrap(),
+        log.state_at_log_start().unwrap().1,
+    );
+    log.reset(id, log.first_offset(), state).await.unwrap();
+    journal.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manifest_that_a_repair_has_lost_is_rebuilt_from_the_bucket_or_reported() {
+    let (mut cluster, key) = start(1, &ONLY_REMOTE).await;
+    // The commands that list the first objects leave the log with their segments.
+    for batches in [0..20, 20..40] {
+        write(&cluster, key, batches).await;
+        all_remote(&cluster, key).await;
+    }
+    lose_manifest(&mut cluster, key).await;
+    set_fault(&cluster, DOWN, true);
+    survival::start(&mut cluster).await;
+    let broker = cluster.broker(1);
+    found(
+        &broker,
+        "remote_records_unlisted",
+        Severity::Error,
+        &["offsets 0 to"],
+    )
+    .await;
+    assert!(read(&broker, key, 0, 0).await.unwrap_err().is_retriable());
+    set_fault(&cluster, DOWN, false);
+    assert_serves(&broker, key, 0..80).await;
+    assert!(finding(&broker, "remote_records_unlisted").is_none());
+    write(&cluster, key, 40..45).await;
+    all_remote(&cluster, key).await;
+    assert_serves(&broker, key, 0..90).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn survive_takes_from_the_backup_what_the_disk_lacks_and_a_takeover_resumes_the_sweeper() {
+    let mut cluster = Cluster::start_with(1, swept).await;
+    let broker = cluster.broker(1);
+    let orders = create(&broker, "orders", &ONLY_REMOTE).await;
+    let (key, state) = (
+        key_of(&orders, 0),
+        key_of(&create(&broker, "state", &EAGER).await, 0),
+    );
+    write(&cluster, key, 0..5).await;
+    put_keys(&cluster, state, 0..5).await;
+    commit(&cluster, &orders, Claimant::Standalone, 7)
+        .await
+        .unwrap();
+    drop(broker);
+    let old_disk = survival::back_up(&mut cluster).await;
+    write(&cluster, key, 5..40).await;
+    put_keys(&cluster, state, 5..80).await;
+    create(&cluster.broker(1), "newer", &[]).await;
+    backup_with(&cluster, &[("orders", 80), ("state", 80)]).await;
+    let expected = table(&cluster, state).await;
+    survival::restore(&mut cluster, old_disk.path()).await;
+
+    let (dir, env, bucket) = (
+        cluster.data_dir(NODE),
+        Env::real().unwrap(),
+        bucket_of(&cluster),
+    );
+    let elsewhere = FolderBucket::new(dir.clone(), &env);
+    for is_dry_run in [true, false] {
+        let survived = survive_with(&dir, &env, Some(&bucket), is_dry_run)
+            .await
+            .unwrap();
+        assert_eq!(survived.only_in_backup, [topic_name("newer")]);
+        let ends: Vec<_> = survived.restored.iter().map(|it| it.2.0).collect();
+        assert_eq!((ends, survived.kept.len()), (vec![80, 80], 0));
+    }
+    survival::start(&mut cluster).await;
+    let broker = cluster.broker(1);
+    assert_eq!(table(&cluster, state).await, expected);
+    let committed = stored(&cluster).await.remove(0).1;
+    assert_eq!(
+        (committed.offset, committed.leader_epoch),
+        (Offset(7), None)
+    );
+    write(&cluster, key, 40..45).await;
+    assert_serves(&broker, key, 0..90).await;
+
+    found(
+        &broker,
+        "remote_sweep_failing",
+        Severity::Warning,
+        &["another cluster"],
+    )
+    .await;
+    eventually("the takeover", async || {
+        broker.take_over_bucket().await.is_ok()
+    })
+    .await;
+    eventually("the sweeper to resume", async || {
+        finding(&broker, "remote_sweep_failing").is_none()
+    })
+    .await;
+    drop(broker);
+    cluster.stop_node(NODE).await;
+    let refusal = survive_with(&dir, &env, Some(&elsewhere), true)
+        .await
+        .unwrap_err();
+    assert!(refusal.to_string().contains("/cluster-"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_sweeps_its_ancestors_folder_only_after_a_takeover() {
+    let mut original = Cluster::start_with(1, backed_up).await;
+    let key = key_of(
+        &create(&original.broker(1), "orders", &ONLY_REMOTE).await,
+        0,
+    );
+    write(&original, key, 0..30).await;
+    let backup = backup_with(&original, &[("orders", 60)]).await;
+    // The restored cluster abandons these records.
+    write(&original, key, 50..55).await;
+    backup_with(&original, &[("orders", 70)]).await;
+    let copy = restored(&original, backup, 1, swept).await;
+    let broker = copy.broker(1);
+    write(&copy, key, 30..40).await;
+    broker.delete_records(key, Some(Offset(21))).await.unwrap();
+    let refusal = broker.take_over_bucket().await.unwrap_err().to_string();
+    assert!(refusal.contains("has just written a backup"), "{refusal}");
+
+    original.stop_node(NODE).await;
+    let folder = beside_nodes(&original, "bucket").join(backup.cluster.to_string());
+    let (before, until_ms) = (
+        files_in(&folder),
+        crate::retention::now_ms() + 2 * DELAY.as_millis() as i64,
+    );
+    let has_swept = async || broker.remote_status().await.backup_at_ms > Some(until_ms);
+    eventually("two sweeps", has_swept).await;
+    assert_eq!(files_in(&folder), before);
+    broker.take_over_bucket().await.unwrap();
+    let range_of = |file: &PathBuf| {
+        let name = file.file_name()?.to_str()?;
+        Some((
+            name.get(..20)?.parse::<i64>().ok()?,
+            name.get(21..41)?.parse::<i64>().ok()?,
+        ))
+    };
+    eventually("only the inherited objects to remain", async || {
+        let ranges: Vec<_> = files_in(&folder).iter().filter_map(range_of).collect();
+        ranges.iter().all(|&(base, next)| next > 21 && base < 60)
+            && files_in(&folder.join("backups")).is_empty()
+    })
+    .await;
+    assert_serves(&broker, key, 21..80).await;
+
+    original.start_node(NODE).await;
+    found(
+        &original.broker(1),
+        "remote_sweep_failing",
+        Severity::Warning,
+        &["taken over"],
+    )
+    .await;
+    original.stop().await;
+    copy.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_says_what_a_restore_would_lose() {
+    let cluster = Cluster::start_with(3, backed_up).await;
+    let broker = cluster.broker(2);
+    let key = key_of(&create(&broker, "orders", &ONLY_REMOTE).await, 0);
+    let plain = key_of(
+        &create(&broker, "plain", &[("retention.ms", "-1")]).await,
+        0,
+    );
+    let state = key_of(&create(&broker, "state", &EAGER).await, 0);
+    write(&cluster, key, 0..10).await;
+    write(&cluster, plain, 0..3).await;
+    put_keys(&cluster, state, 0..4).await;
+    backup_with(&cluster, &[("orders", 20), ("state", 4)]).await;
+    alter(
+        &cluster,
+        &[
+            ("remote.log.copy.disable", "true"),
+            ("local.retention.ms", "-2"),
+        ],
+    )
+    .await
+    .unwrap();
+    backup_with(&cluster, &[]).await;
+    write(&cluster, key, 10..11).await;
+    let expected = [
+        (BackupMethod::Tiered, 20, Some(2)),
+        (BackupMethod::None, 0, Some(6)),
+        (BackupMethod::Copied, 4, Some(0)),
+    ];
+    eventually("the status", async || {
+        let topics = broker.remote_status().await.topics.into_iter();
+        topics
+            .map(|it| (it.method, it.restorable_offsets, it.lost_offsets))
+            .eq(expected)
+    })
+    .await;
+    set_fault(&cluster, DOWN, true);
+    let status = broker.remote_status().await;
+    assert!(
+        status.bucket_error.unwrap().contains("the bucket is down") && status.topics.is_empty()
+    );
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_sweeper_reports_a_lost_object_has_a_lost_copy_renewed_and_removes_unfinished_files() {
+    let cluster = Cluster::start_with(1, swept).await;
+    let broker = cluster.broker(1);
+    let key = key_of(&create(&broker, "orders", &ONLY_REMOTE).await, 0);
+    let uncleaned = [
+        ("cleanup.policy", "compact"),
+        ("min.compaction.lag.ms", "600000"),
+    ];
+    let state = key_of(&create(&broker, "state", &uncleaned).await, 0);
+    write(&cluster, key, 0..30).await;
+    put_keys(&cluster, state, 0..40).await;
+    let backup = backup_with(&cluster, &[("orders", 60), ("state", 40)]).await;
+    let is_first = |it: &PathBuf| it.to_str().unwrap().contains("/00000000000000000000-");
+    let first = objects(&cluster).into_iter().find(is_first).unwrap();
+    let unfinished = first.with_extension("partial");
+    std::fs::rename(&first, &unfinished).unwrap();
+    let chunks =
+        files_in(&beside_nodes(&cluster, "bucket").join(format!("{}/chunks", backup.cluster)));
+    // Only chunks of records are this large. The index that lists them stays.
+    for chunk in chunks
+        .iter()
+        .filter(|it| it.metadata().is_ok_and(|it| it.len() > 700))
+    {
+        drop(std::fs::remove_file(chunk));
+    }
+    let name = first.file_name().unwrap().to_str().unwrap();
+    found(&broker, "remote_objects_missing", Severity::Error, &[name]).await;
+    eventually("the unfinished file to go", async || !unfinished.exists()).await;
+    broker.delete_records(key, Some(Offset(40))).await.unwrap();
+    eventually("the finding to end", async || {
+        finding(&broker, "remote_objects_missing").is_none()
+    })
+    .await;
+    let copy = restored(&cluster, backup_with(&cluster, &[]).await, 1, tiered).await;
+    assert_eq!(table(&copy, state).await, table(&cluster, state).await);
+    copy.stop().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_gives_up_only_what_depends_on_a_lost_object() {
+    let mut cluster = Cluster::start_with(1, backed_up).await;
+    let key = key_of(&create(&cluster.broker(1), "orders", &ONLY_REMOTE).await, 0);
+    write(&cluster, key, 0..30).await;
+    let backup = backup_with(&cluster, &[("orders", 60)]).await;
+    cluster.stop_node(NODE).await;
+    let is_last = |it: &PathBuf| it.to_str().unwrap().contains(&format!("-{:020}-", 60));
+    let last = objects(&cluster).into_iter().find(is_last).unwrap();
+    let base: i64 = last.file_name().unwrap().to_str().unwrap()[..20]
+        .parse()
+        .unwrap();
+    std::fs::remove_file(last).unwrap();
+
+    let (bucket, env, dir) = (
+        bucket_of(&cluster),
+        Env::real().unwrap(),
+        tempfile::tempdir().unwrap(),
+    );
+    let load = || floe_broker::Restore::load(&bucket, backup);
+    let journal = floe_journal::JournalConfig {
+        dir: dir.path().to_owned(),
+        ..cluster.config(NODE).journal
+    };
+    load()
+        .await
+        .unwrap()
+        .write(journal, NODE, &env)
+        .await
+        .unwrap_err();
+    assert!(dir.path().join(floe_broker::RESTORE_UNFINISHED).exists());
+    let losses = load().await.unwrap().salvage(false).await.unwrap();
+    assert!(
+        matches!(&losses[..], [one] if one.starts_with(&format!("orders/0 ends at offset {base}"))),
+        "{losses:?}"
+    );
+    let copy = restored(&cluster, backup, 1, tiered).await;
+    assert!(
+        !copy
+            .data_dir(NODE)
+            .join(floe_broker::RESTORE_UNFINISHED)
+            .exists()
+    );
+    write(&copy, key, base / 2..30).await;
+    assert_serves(&copy.broker(1), key, 0..60).await;
+    copy.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_leaves_tiering_only_on_request_and_is_then_uploaded_again() {
+    let cluster = Cluster::start_with(1, backed_up).await;
+    let broker = cluster.broker(1);
+    let key = key_of(
+        &create(&broker, "orders", &[ONLY_REMOTE[0], ONLY_REMOTE[2]]).await,
+        0,
+    );
+    write(&cluster, key, 0..1).await;
+    backup_with(&cluster, &[("orders", 2)]).await;
+    let compact = [(
+        "cleanup.policy".to_owned(),
+        floe_broker::api::ConfigEdit::Set("compact".to_owned()),
+    )];
+    let refusal = broker
+        .edit_topic_defaults(
+            false,
+            compact.into(),
+            floe_broker::api::Intent::CarryOut {
+                limit: crate::harness::PATIENCE,
+            },
+        )
+        .await;
+    assert!(refusal.unwrap_err().to_string().contains("compact"));
+
+    objects(&cluster)
+        .iter()
+        .filter(|it| it.to_str().unwrap().contains("/00000000000000000000-"))
+        .for_each(|it| std::fs::remove_file(it).unwrap());
+    alter(
+        &cluster,
+        &[
+            ("remote.storage.enable", "false"),
+            ("remote.log.delete.on.disable", "true"),
+        ],
+    )
+    .await
+    .unwrap();
+    eventually("the objects to be forgotten", async || {
+        broker.remote_manifests()[0].2.end().is_none()
+    })
+    .await;
+    alter(&cluster, &ONLY_REMOTE).await.unwrap();
+    all_remote(&cluster, key).await;
+    assert_serves(&broker, key, 0..2).await;
+    cluster.stop().await;
+}

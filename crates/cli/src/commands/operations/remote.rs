@@ -1,0 +1,131 @@
+//! `floe remote`: shows what the bucket has of a running cluster, and decides which cluster may delete objects there.
+
+use clap::{Args, Subcommand};
+use floe_console::documents::{RemoteDocument, TopicBackupRow};
+use jiff::Timestamp;
+
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::connection::Connection;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// Subcommands of `floe remote`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RemoteCommand {
+    /// Show what a restore from the newest backup would bring back, and what it would lose
+    Status(StatusArgs),
+    /// Let this cluster delete the objects that an earlier cluster has left in the bucket
+    ///
+    /// Use this after floe restore or floe log survive, once the earlier cluster is gone for good. Never use it in a drill.
+    TakeOver(TakeOverArgs),
+}
+
+/// Arguments of `floe remote status`.
+#[derive(Args, Debug)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe remote take-over`.
+#[derive(Args, Debug)]
+pub(crate) struct TakeOverArgs {
+    /// Confirm that the earlier cluster and its backups are no longer needed
+    #[arg(long)]
+    accept_loss: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Runs `floe remote`.
+pub(crate) async fn run(command: RemoteCommand) -> Result<(), CommandError> {
+    match command {
+        RemoteCommand::Status(args) => status(args).await,
+        RemoteCommand::TakeOver(args) => take_over(args).await,
+    }
+}
+
+async fn describe(connection: &Connection) -> Result<RemoteDocument, CommandError> {
+    let status = connection.working_admin().remote_status().await;
+    Ok(status.map_err(|error| connection.explain(&error))?.into())
+}
+
+fn time_of(at_ms: i64) -> String {
+    format!(
+        "{:.0}",
+        Timestamp::from_millisecond(at_ms).unwrap_or_default()
+    )
+}
+
+async fn status(args: StatusArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let (document, mut out) = (describe(&connection).await?, Stdout::new());
+    if let Some((bucket, at_ms)) = document.bucket.as_ref().zip(document.backup_at_ms) {
+        say(format_args!(
+            "the newest backup in {bucket} is from {}",
+            time_of(at_ms)
+        ));
+    }
+    match args.output.output {
+        OutputForm::Json => out.json(&document)?,
+        OutputForm::Table if document.topics.is_empty() => {}
+        OutputForm::Table => {
+            let header = [
+                "TOPIC",
+                "BACKUP",
+                "SAVED AT",
+                "RESTORABLE OFFSETS",
+                "LOST OFFSETS",
+            ];
+            out.table(&header, document.topics.iter().map(cells))?;
+        }
+    }
+    out.flush()?;
+    connection.note_hidden_topics(args.output.output);
+    if !document.ancestors.is_empty() && !document.has_taken_over {
+        say(format_args!(
+            "this cluster was restored from {}, whose folder it reads and does not clean up; see floe remote take-over --help",
+            document.ancestors.join(" and ")
+        ));
+    }
+    document
+        .problem
+        .map_or(Ok(()), |problem| Err(CommandError::failed(problem)))
+}
+
+fn cells(row: &TopicBackupRow) -> Vec<String> {
+    vec![
+        row.topic.clone(),
+        row.backup.to_owned(),
+        row.saved_at_ms
+            .map_or_else(|| "not yet".to_owned(), time_of),
+        row.restorable_offsets.to_string(),
+        row.lost_offsets
+            .map_or_else(|| "unknown".to_owned(), |count| count.to_string()),
+    ]
+}
+
+async fn take_over(args: TakeOverArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    if !args.accept_loss {
+        let ancestors = describe(&connection).await?.ancestors;
+        let affected = match &ancestors[..] {
+            [] => "any other cluster that was started from the same disks".to_owned(),
+            ids => format!("the cluster {}", ids.join(" and ")),
+        };
+        return Err(CommandError::usage("nothing was changed yet")
+            .at(format!("after remote.delete_delay, this deletes the backups of {affected}, and all records that only they need"))
+            .next(format!("to accept that:  floe remote take-over --accept-loss{}", connection.here())));
+    }
+    let taken = connection.working_admin().take_over_bucket().await;
+    taken.map_err(|error| {
+        connection
+            .explain(&error)
+            .unknown_if(error.is_outcome_unknown())
+    })?;
+    say("this cluster now deletes the objects that it does not need, after remote.delete_delay");
+    Ok(())
+}

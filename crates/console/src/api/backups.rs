@@ -1,0 +1,30 @@
+//! Builds the API's JSON response that says what a restore would bring back.
+
+use floe_web::{Document, Request};
+use serde_json::json;
+
+use super::Api;
+use super::list::{Page, contains};
+use crate::documents::RemoteDocument;
+use crate::error::ApiError;
+
+impl Api {
+    pub(super) async fn backups(&self, request: &Request) -> Result<Document, ApiError> {
+        let (admin, snapshot) = (self.admin().await?, self.snapshot().await?);
+        let mut status = RemoteDocument::from(Box::pin(admin.remote_status()).await?);
+        let (all, search) = (
+            std::mem::take(&mut status.topics),
+            request.parameter("search").unwrap_or_default(),
+        );
+        let found: Vec<_> = all
+            .iter()
+            .filter(|row| contains(&row.topic, &search))
+            .collect();
+        let page = Page::of(request, &found, |row| row.topic.clone())?;
+        let mut document = json!(status);
+        document["topics"] = json!(page.rows);
+        document["total"] = json!(found.len());
+        document["next"] = json!(page.next);
+        Ok(self.document(&snapshot, document))
+    }
+}
