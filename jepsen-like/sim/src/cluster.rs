@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::book::{Book, now};
+use crate::bucket::SimBucket;
 use crate::machine;
 use crate::net::{Links, SimNet};
 use crate::plan::{Limits, NemesisPlan};
@@ -46,6 +47,7 @@ pub struct Server {
     nodes: u32,
     limits: Limits,
     vfs: SimVfs,
+    bucket: Option<SimBucket>,
     rng: Rng,
     links: Links,
     book: Book,
@@ -147,6 +149,7 @@ impl Server {
             nodes: plan.nodes,
             limits: plan.limits,
             vfs,
+            bucket: None,
             rng: rng.fork(),
             links: links.clone(),
             book: book.clone(),
@@ -154,6 +157,16 @@ impl Server {
             life: Arc::default(),
             stop: Arc::default(),
         }
+    }
+
+    /// The same machine, with access to a bucket.
+    pub fn with_bucket(self, bucket: Option<SimBucket>) -> Self {
+        Self { bucket, ..self }
+    }
+
+    /// The cluster's bucket, if the run is tiered.
+    pub fn bucket(&self) -> Option<&SimBucket> {
+        self.bucket.as_ref()
     }
 
     /// The host name.
@@ -467,6 +480,9 @@ impl Server {
             checkpoint_interval_ms: 2_000,
             ..JournalConfig::new(data_dir)
         };
+        if let Some(bucket) = &self.bucket {
+            config.remote = bucket.config(self.node_id, self.life.lock().gate.clone());
+        }
         self.limits.apply(&mut config, &self.rng);
         config
     }

@@ -12,6 +12,7 @@ compile_error!(
 
 mod arguments;
 mod book;
+mod bucket;
 mod cluster;
 mod machine;
 mod matrix;

@@ -10,6 +10,7 @@ mod backoff;
 mod durability;
 mod leaders;
 mod logs;
+mod manifests;
 mod quorums;
 mod replacements;
 mod states;
@@ -32,6 +33,7 @@ use backoff::Backoff;
 use durability::Durability;
 use leaders::Leaders;
 use logs::Logs;
+use manifests::Manifests;
 pub use quorums::required_progress;
 use replacements::Replacements;
 use states::States;
@@ -51,12 +53,15 @@ pub struct Oracle {
     durability: Durability,
     states: States,
     backoff: Backoff,
+    manifests: Manifests,
     replacements: Replacements,
     /// The Raft groups of the topic's partitions.
     partitions: BTreeMap<u32, RaftGroupId>,
     /// For each partition, the highest high watermark that any replica has had.
     watermarks: BTreeMap<RaftGroupId, Offset>,
     looks: u64,
+    /// Whether a repair may have lost commands of tiered storage, so that replicas differ until their leaders restate.
+    pub awaits_restatements: bool,
 }
 
 /// The last observation of a node. For a node that is down, it is the state just before it stopped.
@@ -111,11 +116,18 @@ impl Oracle {
 
     /// Compares the replicated state of all nodes.
     pub fn look_at_states(&mut self, servers: &[Server], signals: &Signals, book: &Book) {
+        if self.awaits_restatements {
+            return;
+        }
         let ours = self.partitions.iter();
         let migrated: BTreeSet<RaftGroupId> = ours
             .filter(|(partition, _)| signals.has_migrated(**partition))
             .map(|(_, group)| *group)
             .collect();
+        if let Some(bucket) = servers.first().and_then(Server::bucket) {
+            let brokers: Vec<_> = servers.iter().filter_map(Server::broker).collect();
+            self.manifests.check(&brokers, &mut bucket.contents(), book);
+        }
         for broker in servers.iter().filter_map(Server::broker) {
             self.states.compare(&broker, book);
             self.replacements

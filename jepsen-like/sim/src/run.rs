@@ -9,6 +9,7 @@ mod episodes;
 mod liveness;
 mod recovery;
 mod repair;
+mod tiered;
 mod transactions;
 
 use std::cell::RefCell;
@@ -23,6 +24,7 @@ use floe_model::{LogIndex, RaftGroupId};
 use turmoil::{Builder, Sim};
 
 use crate::book::Book;
+use crate::bucket::SimBucket;
 use crate::cluster::{Server, client_env, client_name, client_seeds};
 use crate::machine;
 use crate::nemesis::{Machines, Nemesis};
@@ -32,7 +34,7 @@ use crate::plan::{Bias, Episode, Fault, NemesisPlan, Scenario};
 use crate::signals::{Phase, Signals};
 use crate::verdict::Verdict;
 use crate::workload::transactions::{
-    TOPICS, TransactionVersion, read_from_followers, read_transactions,
+    TOPICS, TransactionVersion, read_from_followers, read_transactions, revisit_transactions,
 };
 use crate::workload::{
     GROUP, GroupProtocol, KAFKA_GROUP, TOPIC, Topic, Workload, churn, client_host,
@@ -202,8 +204,18 @@ fn start_servers(
     book: &Book,
     signals: &Signals,
 ) -> Vec<Server> {
+    let has_skew = plan
+        .faults
+        .iter()
+        .any(|timed| matches!(timed.fault, Fault::Skew { .. }));
+    let bucket = plan
+        .limits
+        .is_tiered
+        .then(|| SimBucket::new(rng.fork(), book, signals, has_skew));
     let servers: Vec<Server> = (1..=plan.nodes)
-        .map(|node| Server::new(node, plan, &rng.fork(), links, book, signals))
+        .map(|node| {
+            Server::new(node, plan, &rng.fork(), links, book, signals).with_bucket(bucket.clone())
+        })
         .collect();
     for server in &servers {
         let name = server.name();
@@ -258,6 +270,7 @@ fn start_other_clients(
             witness(&workload, &newcomer),
             workload.restarting(|| read_transactions(&workload, &committed_reader)),
             workload.restarting(|| read_from_followers(&workload, &rack_reader)),
+            workload.restarting(|| revisit_transactions(&workload, &rack_reader)),
         );
         Ok(())
     });
@@ -308,6 +321,7 @@ impl Stage {
                 false => TransactionVersion::Two,
             },
             has_small_budgets: plan.limits.budgets.is_some(),
+            is_tiered: plan.limits.is_tiered,
             backlog_leader: plan.liveness.and_then(|liveness| liveness.backlog?.leader),
         };
         start_clients(sim, rng, &links, &workload);
@@ -367,6 +381,11 @@ impl Stage {
             self.inject(sim, plan, &(0..plan.length_ms))?;
         }
 
+        let bucket = self.servers[0].bucket().cloned();
+        let bucket_under_faults = bucket.as_ref().map(|bucket| bucket.contents().clone());
+        if let Some(bucket) = bucket.as_ref().filter(|_| self.rng.chance(0.3)) {
+            bucket.contents().plant_foreign_backup();
+        }
         if let Some(liveness) = &plan.liveness {
             self.check_liveness(sim, liveness)?;
         }
@@ -385,6 +404,14 @@ impl Stage {
         }
         self.signals.enter(Phase::Drain);
         self.until(sim, DRAIN_LIMIT * 2, |_, is_finished| is_finished)?;
+        if let Some(bucket) = bucket {
+            self.await_sweeps(sim, &bucket)?;
+            if plan.scenario == Scenario::Tiered {
+                let earlier = bucket_under_faults
+                    .filter(|it| it.newest_backup().is_some() && self.rng.chance(0.5));
+                self.restore_cluster(sim, &bucket, earlier)?;
+            }
+        }
         Ok(())
     }
 
@@ -441,6 +468,7 @@ impl Stage {
             ));
         }
         tracing::info!(elapsed = ?(sim.elapsed() - begun), "settled");
+        self.oracle.awaits_restatements = false;
         self.oracle
             .look_at_states(&self.servers, &self.signals, &self.book);
         self.until(sim, STATES_PAUSE, |_, _| false)?;

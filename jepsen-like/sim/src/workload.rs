@@ -91,6 +91,8 @@ pub struct Workload {
     pub transaction_version: transactions::TransactionVersion,
     /// Whether the budgets of replicated state are so small that a client can fill them.
     pub has_small_budgets: bool,
+    /// Whether the cluster has a bucket.
+    pub is_tiered: bool,
     /// The node that is to lead the partition of the backlog.
     pub backlog_leader: Option<u32>,
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use floe_env::{Env, SimClock, SimVfs, Spawn};
+use floe_journal::JournalConfig;
 
 use super::{IO_LATENCY, Server, wall_now_ms};
 
@@ -69,6 +70,11 @@ impl Server {
     pub fn restore_disk(&self, snapshot: &SimVfs) {
         self.vfs.restore(snapshot);
         self.life.lock().wipes += 1;
+    }
+
+    /// The settings with which a tool creates the data directory.
+    pub fn journal_config(&self) -> JournalConfig {
+        self.config().journal
     }
 
     /// The environment of a tool that works on the disk of this machine while its node is stopped.

@@ -85,7 +85,7 @@ impl NemesisPlan {
             scenario,
         } = bias;
         let is_rotten = match scenario {
-            Scenario::Ordinary => rng.chance(0.2) || bias.contains(&"rot"),
+            Scenario::Ordinary | Scenario::Tiered => rng.chance(0.2) || bias.contains(&"rot"),
             _ => scenario == Scenario::Damage,
         };
         let is_wiped = rng.chance(0.4) && !bias.contains(&"rot");
@@ -354,7 +354,10 @@ impl Generator {
             "storm" => Fault::Storm,
             // A migration may leave two replicas, and if one of them rots only one good copy remains.
             // The episodes need a replica on every node too.
-            "migration" if self.rotten.is_none() && self.scenario == Scenario::Ordinary => {
+            "migration"
+                if self.rotten.is_none()
+                    && matches!(self.scenario, Scenario::Ordinary | Scenario::Tiered) =>
+            {
                 Fault::Migration
             }
             "skew" => self.skew(one_of(&self.rng, self.nodes)),

@@ -43,6 +43,8 @@ pub struct Limits {
     pub throttle_bytes_per_s: Option<u64>,
     /// The budgets of replicated state, unless they are the defaults.
     pub budgets: Option<Budgets>,
+    /// Whether the cluster has a bucket, and keeps only its newest records on the disks.
+    pub is_tiered: bool,
 }
 
 /// Budgets that leave the ordinary clients room, and that a few dozen more items fill.
@@ -74,6 +76,7 @@ impl Default for Limits {
             recovery_window_bytes: 16 * MIB,
             throttle_bytes_per_s: None,
             budgets: None,
+            is_tiered: false,
         }
     }
 }
@@ -113,6 +116,16 @@ impl Limits {
             }
             _ => {}
         }
+        limits.is_tiered = match scenario {
+            Scenario::Tiered => true,
+            Scenario::Damage | Scenario::Restore | Scenario::Repair | Scenario::Survive => {
+                rng.chance(0.3)
+            }
+            _ => false,
+        };
+        if limits.is_tiered {
+            limits.partition_segment_bytes = pick(rng, &[8 * KIB, 16 * KIB, 32 * KIB]);
+        }
         limits
     }
 
@@ -147,6 +160,10 @@ impl Limits {
             },
             ..config.journal.clone()
         };
+        if self.is_tiered {
+            // An object must not depend on where a replica closes its segments.
+            config.journal.partition_segment_bytes += KIB * u64::from(config.node_id.0);
+        }
     }
 }
 

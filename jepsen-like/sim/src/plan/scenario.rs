@@ -29,6 +29,8 @@ pub enum Scenario {
     Budgets,
     /// Before the faults, days pass between bursts of work.
     Days,
+    /// The topics are tiered, the bucket has faults, and the cluster is finally restored from it.
+    Tiered,
 }
 
 impl Scenario {
@@ -38,7 +40,7 @@ impl Scenario {
         Self::Damage,
         Self::Restore,
         Self::SlowDisk,
-        Self::Ordinary,
+        Self::Tiered,
         Self::Repair,
         Self::Survive,
         Self::Budgets,
@@ -111,7 +113,9 @@ impl Episode {
     pub(super) fn draw(rng: &Rng, scenario: Scenario) -> Option<Self> {
         let node = pick(rng, &[1, 2, 3]);
         Some(match scenario {
-            Scenario::Ordinary | Scenario::Damage | Scenario::Days => return None,
+            Scenario::Ordinary | Scenario::Damage | Scenario::Days | Scenario::Tiered => {
+                return None;
+            }
             Scenario::Budgets => Self::Producers,
             Scenario::Restore => Self::Restore {
                 node,

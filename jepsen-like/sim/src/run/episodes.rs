@@ -248,7 +248,7 @@ impl Stage {
     }
 
     /// Waits for a condition that is too expensive to evaluate in every step.
-    fn poll(
+    pub(super) fn poll(
         &mut self,
         sim: &mut Sim<'_>,
         limit: Duration,

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use floe_env::{Env, Rng, Vfs as _};
+use floe_env::{Env, Gate, Rng, Vfs as _};
 use floe_jepsen::{Action, Key, Loss};
 use floe_model::{Offset, TopicName};
 use turmoil::Sim;
@@ -51,7 +51,9 @@ impl Stage {
                 &signals,
             )
             .await
-        })
+        })?;
+        self.oracle.awaits_restatements = self.workload.is_tiered;
+        Ok(())
     }
 
     pub(super) fn survive(&mut self, sim: &mut Sim<'_>, node: u32, lag_ms: u64) -> turmoil::Result {
@@ -62,11 +64,14 @@ impl Stage {
         self.stop_everything(sim, true)?;
         let lost = self.servers.iter().filter(|server| server.node() != node);
         lost.for_each(Server::wipe_disk);
-        let survivor = self.server(node);
+        let (survivor, signals) = (self.server(node), self.signals.clone());
         self.signals.count_effect("survived-disasters", 1);
         self.recover(sim, move |env| async move {
             let env = survivor.tool_env(&env);
-            let survival = floe_broker::survive(Path::new(DATA_DIR), &env, false).await;
+            let bucket = survivor.bucket().map(|it| it.client(0, Gate::default()));
+            let survival =
+                floe_broker::survive_with(Path::new(DATA_DIR), &env, bucket.as_deref(), false)
+                    .await;
             let survival = survival.map_err(|error| format!("floe log survive failed: {error}"))?;
             let key = |topic: &TopicName, partition| Key(format!("{topic}/{partition}"));
             let mut loss = Loss {
@@ -78,6 +83,10 @@ impl Stage {
                 loss.gaps
                     .insert(key.clone(), vec![(kept.confirmed_end, kept.end)]);
                 loss.ends.insert(key, kept.end);
+            }
+            signals.count_effect("partitions-from-backups", survival.restored.len() as u64);
+            for (topic, partition, end) in &survival.restored {
+                loss.ends.insert(key(topic, *partition), *end);
             }
             for (topic, partition) in &survival.lost {
                 loss.ends.insert(key(topic, *partition), Offset::ZERO);

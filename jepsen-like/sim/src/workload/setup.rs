@@ -1,6 +1,6 @@
 //! Creates the topics that exist for the whole run.
 
-use floe_client::{Client, ErrorKind};
+use floe_client::{Client, ErrorKind, TopicDefaultEdits};
 use floe_env::Env;
 
 use super::{BACKLOG_TOPIC, RETRY, TOPIC, Workload, connect, table, transactions};
@@ -8,6 +8,9 @@ use super::{BACKLOG_TOPIC, RETRY, TOPIC, Workload, connect, table, transactions}
 /// Creates the topics, however long it takes, and signals that they are ready.
 pub async fn make_topics(workload: &Workload, env: &Env, replication: u32) {
     let client = connect(&workload.seeds, env).await;
+    if workload.is_tiered {
+        keep_little_locally(&client, env).await;
+    }
     create(&client, TOPIC, workload.topic.partitions, replication).await;
     create(&client, BACKLOG_TOPIC, 1, replication).await;
     table::create(&client, replication, &env.rng).await;
@@ -15,6 +18,17 @@ pub async fn make_topics(workload: &Workload, env: &Env, replication: u32) {
         create(&client, topic, transactions::PARTITIONS, replication).await;
     }
     workload.signals.topic_is_ready();
+}
+
+/// The nodes tier all new topics, including those that clients create during the run.
+async fn keep_little_locally(client: &Client, env: &Env) {
+    let kept_ms = crate::plan::pick(&env.rng, &["0", "300", "2000"]);
+    let edits: TopicDefaultEdits =
+        [("local.retention.ms".to_owned(), Some(kept_ms.to_owned()))].into();
+    while let Err(error) = client.admin().alter_topic_defaults(&edits).await {
+        tracing::debug!(%error, "defaults not set");
+        tokio::time::sleep(RETRY).await;
+    }
 }
 
 async fn create(client: &Client, topic: &str, partitions: u32, replication: u32) {

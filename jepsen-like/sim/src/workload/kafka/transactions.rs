@@ -8,6 +8,7 @@ mod idle;
 mod nearest;
 mod reader;
 mod replay;
+mod revisit;
 mod router;
 mod scratch;
 mod session;
@@ -20,6 +21,7 @@ use floe_jepsen::Key;
 pub use idle::IdleClients;
 pub use nearest::run as read_from_followers;
 pub use reader::run as read_transactions;
+pub use revisit::run as revisit_transactions;
 pub use scratch::TOPIC as SCRATCH_TOPIC;
 pub use worker::run as transact;
 

@@ -38,7 +38,7 @@ pub struct Fetched {
     pub high: Offset,
 }
 
-/// Fetches from `from` on without waiting for new records. Returns `None` if no replica answers, or if the leader
+/// Fetches from `from` on without waiting long for new records. Returns `None` if no replica answers, or if the leader
 /// redirects the client to a follower.
 pub async fn fetch(
     router: &mut Router<'_>,
@@ -49,6 +49,8 @@ pub async fn fetch(
 ) -> Option<Fetched> {
     let request = FetchRequest {
         isolation_level: isolation as i8,
+        max_wait_ms: router.wait_ms,
+        min_bytes: router.wait_ms.min(1),
         rack_id: router.rack.clone(),
         topics: vec![FetchTopic {
             topic: place.0.to_owned(),
@@ -74,7 +76,9 @@ pub async fn fetch(
     let is_listed = answer.aborted_transactions.is_some();
     let wrong = match batches(&answer.records.unwrap_or_default()) {
         // A deposed leader may not have the offset yet.
-        _ if error == KafkaError::OFFSET_OUT_OF_RANGE => return None,
+        _ if error == KafkaError::OFFSET_OUT_OF_RANGE && from.0 >= answer.high_watermark => {
+            return None;
+        }
         _ if error != KafkaError::NONE => error.to_string(),
         _ if is_listed != (isolation == Isolation::Committed) => {
             format!("the list of aborted transactions does not fit {isolation:?}")

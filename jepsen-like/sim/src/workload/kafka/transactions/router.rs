@@ -41,6 +41,8 @@ pub struct Router<'a> {
     pub is_redirected: bool,
     /// The rack that fetches name, or an empty string.
     pub rack: String,
+    /// How long a fetch waits for records. Those in the bucket take a moment.
+    pub wait_ms: i32,
 }
 
 impl<'a> Router<'a> {
@@ -53,6 +55,7 @@ impl<'a> Router<'a> {
             has_stray_write: false,
             is_redirected: false,
             rack: String::new(),
+            wait_ms: if workload.is_tiered { 60 } else { 0 },
         }
     }
 
