@@ -12,7 +12,7 @@
 use bytes::{Buf as _, BufMut as _};
 use floe_model::Offset;
 
-use crate::{Footer, ManifestEnd, RemoteObject, fields};
+use crate::{ManifestEnd, RemoteObject, fields};
 
 /// Consecutive objects that the manifest lists as one row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,10 +25,10 @@ pub struct Fold {
 }
 
 impl Fold {
-    /// The objects of the fold, given the footer of the newest one.
+    /// The objects of the fold, given the manifest in the footer of the newest one.
     #[must_use]
-    pub fn members(&self, footer: &Footer) -> Vec<RemoteObject> {
-        let earlier = footer.manifest.objects.iter().copied();
+    pub fn members(&self, before: &Manifest) -> Vec<RemoteObject> {
+        let earlier = before.objects.iter().copied();
         let earlier = earlier.filter(|object| object.base_offset >= self.base_offset);
         earlier.chain([self.newest]).collect()
     }
@@ -232,6 +232,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::Footer;
 
     fn object(base: i64, next: i64, random: usize) -> RemoteObject {
         RemoteObject {
@@ -292,7 +293,7 @@ mod tests {
                     manifest.trim_before(start);
                 }
                 let mut listed: Vec<_> = manifest.rows().flat_map(|row| match row {
-                    Row::Fold(fold) => fold.members(&footers[&fold.newest]),
+                    Row::Fold(fold) => fold.members(&footers[&fold.newest].manifest),
                     Row::Object(object) => vec![object],
                 }).collect();
                 listed.retain(|object| object.next_offset > start);

@@ -209,7 +209,7 @@ impl Contents {
                 Row::Object(object) => objects.push(object),
                 Row::Fold(fold) => {
                     if !self.folds.contains_key(&fold.newest) {
-                        let members = fold.members(&self.footer(group, &fold.newest)?);
+                        let members = fold.members(&self.footer(group, &fold.newest)?.manifest);
                         self.folds.insert(fold.newest, members);
                         self.signals.count_effect("folds", 1);
                     }

@@ -4,14 +4,16 @@
 //! - Loaded content holds its share of the memory budget until it is removed.
 //! - Content that a consumer has asked for stays for [`PROTECTED_FOR`], so that concurrent consumers cannot evict each
 //!   other's blocks before any of them is read.
+//! - A reader needs only the last part that it has asked for. The footers that led to it can be evicted, so that they
+//!   cannot take all memory while their blocks wait for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_model::RaftGroupId;
-use floe_remote::{Footer, RemoteObject};
+use floe_model::{Offset, RaftGroupId};
+use floe_remote::{Footer, Manifest, RemoteObject};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
 const PROTECTED_FOR: Duration = Duration::from_secs(2);
@@ -31,7 +33,8 @@ pub(super) type Key = (RaftGroupId, RemoteObject, Part);
 
 #[derive(Clone)]
 pub(super) enum Content {
-    Footer(Arc<Footer>),
+    /// The manifest is kept apart, because blocks hold on to the rest.
+    Footer(Arc<Footer>, Arc<Manifest>),
     Block(Bytes),
 }
 
@@ -97,6 +100,8 @@ struct Entry {
     urgency: Urgency,
     used_at: Duration,
     protected_for: Duration,
+    /// The footer of a block's object.
+    footer: Option<Arc<Footer>>,
 }
 
 impl Entry {
@@ -116,6 +121,31 @@ pub(super) struct Cache {
 impl Cache {
     pub(super) fn len(&self) -> usize {
         self.entries.len()
+    }
+
+    /// The object that contains `offset`, if any part of it is here, and its footer if a block is.
+    pub(super) fn object_at(
+        &self,
+        group: RaftGroupId,
+        offset: Offset,
+    ) -> Option<(RemoteObject, Option<Arc<Footer>>)> {
+        let entries = self
+            .entries
+            .range((group, RemoteObject::default(), Part::Footer)..);
+        let of_group = entries.take_while(|(key, _)| key.0 == group);
+        // The manifest may no longer list an object that cannot be loaded.
+        let containing = of_group.filter(|((_, object, _), entry)| {
+            (object.base_offset..object.next_offset).contains(&offset)
+                && !matches!(
+                    entry.state,
+                    State::Loading {
+                        has_failed: true,
+                        ..
+                    }
+                )
+        });
+        let (key, entry) = containing.max_by_key(|(_, entry)| entry.footer.is_some())?;
+        Some((key.1, entry.footer.clone()))
     }
 
     /// Returns `None` if the part is neither in memory nor being loaded.
@@ -144,7 +174,13 @@ impl Cache {
         })
     }
 
-    pub(super) fn begin(&mut self, key: Key, urgency: Urgency, now: Duration) -> Load {
+    pub(super) fn begin(
+        &mut self,
+        key: Key,
+        footer: Option<Arc<Footer>>,
+        urgency: Urgency,
+        now: Duration,
+    ) -> Load {
         let (waiters, load) = watch::channel(());
         let entry = Entry {
             state: State::Loading {
@@ -154,6 +190,7 @@ impl Cache {
             urgency,
             used_at: now,
             protected_for: PROTECTED_FOR,
+            footer,
         };
         self.entries.insert(key, entry);
         Load(load)
@@ -242,7 +279,7 @@ mod tests {
             .into_iter()
             .enumerate()
         {
-            cache.begin(key(number), urgency, at(0));
+            cache.begin(key(number), None, urgency, at(0));
             let memory = budget.take(64 << number).unwrap();
             cache.finish(&key(number), Content::Block(Bytes::new()), memory, at(0));
         }
@@ -260,7 +297,7 @@ mod tests {
             [0, 1, 2].map(|now_s| freed_by(Urgency::Needed, now_s)),
             [128, 0, 64]
         );
-        cache.begin(key(0), Urgency::Needed, at(9));
+        cache.begin(key(0), None, Urgency::Needed, at(9));
         let memory = budget.take(64).unwrap();
         cache.finish(&key(0), Content::Block(Bytes::new()), memory, at(9));
         assert!(cache.get(&key(0), Urgency::Needed, at(9)).is_some());
@@ -273,7 +310,7 @@ mod tests {
             Cache::default(),
             (RaftGroupId(1), RemoteObject::default(), Part::Footer),
         );
-        let load = cache.begin(key, Urgency::Needed, Duration::ZERO);
+        let load = cache.begin(key, None, Urgency::Needed, Duration::ZERO);
         assert!(!cache.give_up_if_unused(&key, UNUSED_MAX * 5));
         drop(load);
         assert!(!cache.give_up_if_unused(&key, UNUSED_MAX / 2));

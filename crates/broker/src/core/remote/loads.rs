@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{Bucket, BucketError, Env};
-use floe_model::RaftGroupId;
-use floe_remote::{BlockInfo, Footer, FormatError, RemoteObject};
+use floe_model::{Offset, RaftGroupId};
+use floe_remote::{BlockInfo, Footer, FormatError, Manifest, RemoteObject};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -69,6 +69,8 @@ struct Download {
     key: Key,
     range: Range<u64>,
     block: Option<BlockInfo>,
+    /// The footer that describes the block.
+    footer: Option<Arc<Footer>>,
 }
 
 impl Download {
@@ -123,21 +125,22 @@ impl RemoteReads {
         group: RaftGroupId,
         object: RemoteObject,
         urgency: Urgency,
-    ) -> Result<Arc<Footer>, NotLoaded> {
+    ) -> Result<(Arc<Footer>, Arc<Manifest>), NotLoaded> {
         let download = Download {
             key: (group, object, Part::Footer),
             range: object.footer_range(),
             block: None,
+            footer: None,
         };
         match self.request(download, urgency)? {
-            Content::Footer(footer) => Ok(footer),
+            Content::Footer(footer, manifest) => Ok((footer, manifest)),
             Content::Block(_) => Err(NotLoaded::failed()),
         }
     }
 
     pub(super) fn block(
         self: &Arc<Self>,
-        footer: &Footer,
+        footer: &Arc<Footer>,
         number: usize,
         urgency: Urgency,
     ) -> Result<Bytes, NotLoaded> {
@@ -145,11 +148,21 @@ impl RemoteReads {
             key: (footer.group, footer.object, Part::Block(number)),
             range: footer.block_range(number),
             block: Some(*footer.blocks.get(number).ok_or_else(NotLoaded::failed)?),
+            footer: Some(Arc::clone(footer)),
         };
         match self.request(download, urgency)? {
             Content::Block(block) => Ok(block),
-            Content::Footer(_) => Err(NotLoaded::failed()),
+            Content::Footer(..) => Err(NotLoaded::failed()),
         }
+    }
+
+    /// See [`Cache::object_at`].
+    pub(super) fn object_at(
+        &self,
+        group: RaftGroupId,
+        offset: Offset,
+    ) -> Option<(RemoteObject, Option<Arc<Footer>>)> {
+        self.cache.lock().object_at(group, offset)
     }
 
     pub(super) fn release(&self, group: RaftGroupId, object: RemoteObject, part: Part) {
@@ -193,7 +206,7 @@ impl RemoteReads {
                     .ok_or_else(NotLoaded::later)?,
             );
         }
-        let load = cache.begin(download.key, urgency, now);
+        let load = cache.begin(download.key, download.footer.clone(), urgency, now);
         drop(cache);
         let (reads, stop) = (Arc::clone(self), self.stop.clone());
         let task =
@@ -294,7 +307,11 @@ impl RemoteReads {
         self.downloaded_bytes.inc_by(bytes.len() as u64);
         Ok(match download.block {
             Some(block) => block.verify(&bytes).map(|()| Content::Block(bytes))?,
-            None => Content::Footer(Arc::new(Footer::decode_of(group, &object, &bytes)?)),
+            None => {
+                let mut footer = Footer::decode_of(group, &object, &bytes)?;
+                let manifest = std::mem::take(&mut footer.manifest);
+                Content::Footer(footer.into(), manifest.into())
+            }
         })
     }
 }

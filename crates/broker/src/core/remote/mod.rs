@@ -122,7 +122,7 @@ impl<'a> RemoteLog<'a> {
                 return;
             };
             let (mut size_bytes, mut next) = (object.data_bytes, object.next_offset);
-            if let Ok(footer) = self.reads.footer(self.group, object, Urgency::Ahead)
+            if let Ok(footer) = self.footer_at(from, Urgency::Ahead)
                 && let number = footer.block_at(from)
                 && let Some(block) = footer.blocks.get(number)
             {
@@ -142,17 +142,25 @@ impl<'a> RemoteLog<'a> {
         Ok(match row {
             Row::Object(object) => vec![*object],
             Row::Fold(fold) => {
-                fold.members(&*self.reads.footer(self.group, fold.newest, urgency)?)
+                fold.members(&self.reads.footer(self.group, fold.newest, urgency)?.1)
             }
         })
     }
 
     fn footer_at(&self, offset: Offset, urgency: Urgency) -> Result<Arc<Footer>, NotLoaded> {
-        self.reads
-            .footer(self.group, self.object_at(offset, urgency)?, urgency)
+        match self.reads.object_at(self.group, offset) {
+            Some((_, Some(footer))) => Ok(footer),
+            _ => Ok(self
+                .reads
+                .footer(self.group, self.object_at(offset, urgency)?, urgency)?
+                .0),
+        }
     }
 
     fn object_at(&self, offset: Offset, urgency: Urgency) -> Result<RemoteObject, NotLoaded> {
+        if let Some((object, _)) = self.reads.object_at(self.group, offset) {
+            return Ok(object);
+        }
         let row = self
             .manifest
             .rows_from(offset)

@@ -20,7 +20,7 @@ impl RemoteLog<'_> {
             let objects = self.objects_of(&row)?.into_iter();
             for object in objects.filter(|it| it.next_offset > from && it.max_timestamp_ms >= at_ms)
             {
-                let footer = self.reads.footer(self.group, object, Urgency::Needed)?;
+                let (footer, _) = self.reads.footer(self.group, object, Urgency::Needed)?;
                 let mut start = from.max(object.base_offset);
                 for block in footer
                     .blocks

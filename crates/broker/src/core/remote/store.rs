@@ -238,7 +238,7 @@ impl BackupStore<'_> {
             match row {
                 Row::Object(object) => objects.push(object),
                 Row::Fold(fold) => {
-                    objects.extend(fold.members(&self.footer(group, &fold.newest).await?))
+                    objects.extend(fold.members(&self.footer(group, &fold.newest).await?.manifest))
                 }
             }
         }

@@ -186,3 +186,19 @@ async fn one_fetch_advances_many_partitions_of_a_slow_bucket_with_little_memory(
         .unwrap();
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_readers_advance_although_their_footers_alone_exceed_the_cache() {
+    let cluster = Cluster::start_with(1, |config| {
+        tiered(config);
+        config.remote.cache_bytes_max = 12 << 10;
+    })
+    .await;
+    let broker = cluster.broker(1);
+    let key = key_of(&create(&broker, "orders", &ONLY_REMOTE).await, 0);
+    write(&cluster, key, 0..120).await;
+    all_remote(&cluster, key).await;
+    let read = |reader: i64| assert_serves(&broker, key, reader * 12..reader * 12 + 2);
+    futures::future::join_all((0..20).map(read)).await;
+    cluster.stop().await;
+}
