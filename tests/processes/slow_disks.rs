@@ -53,9 +53,21 @@ async fn a_node_locks_its_code_in_memory_once_its_disk_stays_saturated() {
         .map(|it| it.unwrap().path());
     let node = processes.find(is_child).unwrap();
     let mappings = || read_to_string(node.join("smaps")).unwrap();
-    // The flags of a mapping of code that is locked.
-    let is_locked = |line: &str| line.starts_with("VmFlags: rd ex") && line.contains(" lo ");
-    assert!(!mappings().lines().any(is_locked));
+    // Code is either locked or copied.
+    let is_protected = |mappings: String| {
+        let (_, code) = mappings.split_once(" r-xp ").unwrap();
+        let field = |name| {
+            code.split_once(name)
+                .unwrap()
+                .1
+                .lines()
+                .next()
+                .unwrap()
+                .trim()
+        };
+        field("VmFlags:").contains(" lo ") || field("Anonymous:") == field("Size:")
+    };
+    assert!(!is_protected(mappings()));
     let slow = ChaosRequest::Inject {
         fault: ChaosFault::DiskSlow { delay_ms: 50 },
         length_ms: 120_000,
@@ -76,9 +88,9 @@ async fn a_node_locks_its_code_in_memory_once_its_disk_stays_saturated() {
     let said = floe_testkit::until("an attempt to lock the program", attempt).await;
     load.abort();
     assert!(load.await.unwrap_err().is_cancelled());
-    // Without privileges, the usual limit on locked memory is too low, and the node must say so.
+    // A hardened kernel may allow neither, and the node must then say so.
     let is_refused = said.contains("LimitMEMLOCK");
-    assert_eq!(mappings().lines().any(is_locked), !is_refused, "{said}");
+    assert_eq!(is_protected(mappings()), !is_refused, "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
