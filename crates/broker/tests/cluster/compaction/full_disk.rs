@@ -26,9 +26,9 @@ async fn write(cluster: &Cluster, key: PartitionKey, prefix: &str, mib: usize) -
     rows
 }
 
-/// Starts a cluster whose third node has only 4 MiB left, and misses the deletion of its keys. Also returns the
-/// live records.
-async fn with_full_follower(settings: &[(&str, &str)], live_mib: usize) -> (Cluster, Vec<Row>) {
+/// Starts a cluster whose third node has only 4 MiB left, and misses the deletion of its keys after the first
+/// `kept_mib`. Also returns the live records.
+async fn with_full_follower(settings: &[(&str, &str)], kept_mib: usize) -> (Cluster, Vec<Row>) {
     let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 3, |config| {
         small_segments(config);
         config.journal.disk_reserve_bytes = 12 << 20;
@@ -46,9 +46,10 @@ async fn with_full_follower(settings: &[(&str, &str)], live_mib: usize) -> (Clus
     let key = key_of(&create(&cluster.broker(1), "table", settings).await, 0);
     make_leader(&cluster, key, NodeId(1)).await;
     put(&cluster, key, &[("gone", Some("1"))]).await;
-    let stored_mib = 26 + live_mib;
+    let stored_mib = 32 + kept_mib;
     // No key repeats, so the follower cannot make room by compacting its own log.
-    let old = write(&cluster, key, "old", stored_mib).await;
+    let mut live = write(&cluster, key, "kept", kept_mib).await;
+    let old = write(&cluster, key, "old", stored_mib - kept_mib).await;
     eventually("the follower to store the records", || async {
         log_of(&follower).is_some_and(|log| log.size_bytes() >= (stored_mib as u64) << 20)
     })
@@ -65,11 +66,11 @@ async fn with_full_follower(settings: &[(&str, &str)], live_mib: usize) -> (Clus
         files.len() == 1 && is_tight && finding(&follower, "disk_full").is_some()
     })
     .await;
-    write(&cluster, key, "live", live_mib).await;
+    write(&cluster, key, "live", 6).await;
     let deletion = put(&cluster, key, &[("gone", None)]).await;
     let tombstones: Vec<_> = old.iter().map(|row| (row.1.as_str(), None)).collect();
     put(&cluster, key, &tombstones).await;
-    let live = write(&cluster, key, "live", live_mib).await;
+    live.extend(write(&cluster, key, "live", 6).await);
     assert!(log_of(&follower).unwrap().next_offset() < deletion);
     (cluster, live)
 }
@@ -93,7 +94,7 @@ async fn recovered(cluster: &Cluster, live: &[Row]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_follower_deletes_expired_segments_before_it_receives_the_trim() {
-    let (cluster, live) = with_full_follower(&[], 6).await;
+    let (cluster, live) = with_full_follower(&[], 0).await;
     let replica = replica_on_full_disk(&cluster);
     let end = log_of(&cluster.broker(FULL.0)).unwrap().high_watermark();
     set(&cluster.broker(1), "retention.bytes", "14000000").await;
@@ -107,7 +108,8 @@ async fn a_full_follower_deletes_expired_segments_before_it_receives_the_trim() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_follower_is_rebuilt_once_the_compacted_partition_fits() {
     let settings = [EAGER[0], EAGER[2], ("min.compaction.lag.ms", "3600000")];
-    // No snapshot of this size fits, even if a checkpoint removes a journal file.
+    // The kept records come first, so every snapshot has them, however little the leader has compacted. No snapshot of
+    // this size fits, even if a checkpoint removes a journal file.
     let (cluster, live) = with_full_follower(&settings, 14).await;
     let replica = replica_on_full_disk(&cluster);
     found(
