@@ -173,7 +173,7 @@ impl Manifest {
     }
 
     /// Takes the rows of `other`. The local start offset does not decrease, because the records below it may be deleted.
-    pub fn restate(&mut self, other: &Self) {
+    pub fn replace_rows(&mut self, other: &Self) {
         *self = Self {
             local_start_offset: self.local_start_offset.max(other.local_start_offset),
             ..other.clone()

@@ -60,8 +60,8 @@ pub struct Oracle {
     /// For each partition, the highest high watermark that any replica has had.
     watermarks: BTreeMap<RaftGroupId, Offset>,
     looks: u64,
-    /// Whether a repair may have lost commands of tiered storage, so that replicas differ until their leaders restate.
-    pub awaits_restatements: bool,
+    /// Whether a repair may have lost commands of tiered storage, so that replicas differ until their leaders replace the manifests.
+    pub awaits_manifests: bool,
 }
 
 /// The last observation of a node. For a node that is down, it is the state just before it stopped.
@@ -116,7 +116,7 @@ impl Oracle {
 
     /// Compares the replicated state of all nodes.
     pub fn look_at_states(&mut self, servers: &[Server], signals: &Signals, book: &Book) {
-        if self.awaits_restatements {
+        if self.awaits_manifests {
             return;
         }
         let ours = self.partitions.iter();

@@ -468,7 +468,7 @@ impl Stage {
             ));
         }
         tracing::info!(elapsed = ?(sim.elapsed() - begun), "settled");
-        self.oracle.awaits_restatements = false;
+        self.oracle.awaits_manifests = false;
         self.oracle
             .look_at_states(&self.servers, &self.signals, &self.book);
         self.until(sim, STATES_PAUSE, |_, _| false)?;

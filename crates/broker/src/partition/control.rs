@@ -4,7 +4,7 @@
 //! i64. Kind 2 (compaction, from feature level 7 on) has the offsets `before` i64 and `tombstones_before` i64.
 //! Kind 3 (eviction of producers, from feature level 10 on) has `log_time_ms` i64 and `next_offset` i64.
 //! From feature level 13 on, kind 4 (upload) has `ends_fold` u8 and an object, and kind 5 (local deletion) an offset i64.
-//! Kind 6 (restatement) has the log start offset i64 and a manifest.
+//! Kind 6 (replacing the manifest) has the log start offset i64 and a manifest.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ const CLEAN_BEFORE: u8 = 2;
 const FORGET_PRODUCERS: u8 = 3;
 const UPLOADED: u8 = 4;
 const DROP_LOCAL_BEFORE: u8 = 5;
-const RESTATE: u8 = 6;
+const REPLACE_MANIFEST: u8 = 6;
 
 /// A point in the history of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub(crate) enum Control {
     /// Moves the local start offset forward to this offset, or to the uploaded offset if that is lower.
     DropLocalBefore(Offset),
     /// Replaces the rows of the remote manifest, and moves the log start offset forward.
-    Restate {
+    ReplaceManifest {
         log_start: Offset,
         manifest: Arc<Manifest>,
     },
@@ -94,18 +94,18 @@ impl Control {
             | Self::CleanBefore(_)
             | Self::ForgetProducers(_)
             | Self::Uploaded { .. }
-            | Self::Restate { .. }
+            | Self::ReplaceManifest { .. }
             | Self::DropLocalBefore(_) => OnFullDisk::Accept,
         }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
         match *self {
-            Self::Restate {
+            Self::ReplaceManifest {
                 log_start,
                 ref manifest,
             } => [
-                &[VERSION, RESTATE][..],
+                &[VERSION, REPLACE_MANIFEST][..],
                 &log_start.0.to_le_bytes(),
                 &manifest.encode(),
             ]
@@ -160,9 +160,9 @@ impl Control {
                 let offset = i64::from_le_bytes(offset.try_into().ok()?);
                 Some(Self::DropLocalBefore(Offset(offset)))
             }
-            [VERSION, RESTATE, fields @ ..] => {
+            [VERSION, REPLACE_MANIFEST, fields @ ..] => {
                 let (log_start, manifest) = fields.split_first_chunk()?;
-                Some(Self::Restate {
+                Some(Self::ReplaceManifest {
                     log_start: Offset(i64::from_le_bytes(*log_start)),
                     manifest: Manifest::decode(manifest)?.into(),
                 })
@@ -203,7 +203,7 @@ mod tests {
         };
         let expected = [
             (
-                Control::Restate {
+                Control::ReplaceManifest {
                     log_start: Offset(3),
                     manifest: Arc::default(),
                 },

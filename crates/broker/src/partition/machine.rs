@@ -118,7 +118,7 @@ impl StateMachine for PartitionMachine {
             Control::TrimBefore(_)
             | Control::ForgetProducers(_)
             | Control::Uploaded { .. }
-            | Control::Restate { .. } => None,
+            | Control::ReplaceManifest { .. } => None,
         }
     }
 

@@ -193,11 +193,11 @@ impl Partition {
         self.state.lock().local_start_offset()
     }
 
-    /// See [`PartitionState::hole`].
-    pub(crate) fn hole(&self) -> Option<std::ops::Range<Offset>> {
+    /// See [`PartitionState::unlisted_offsets`].
+    pub(crate) fn unlisted_offsets(&self) -> Option<std::ops::Range<Offset>> {
         // The log is read first, because it is trimmed only after the state allows that.
         let first_offset = self.log().first_offset();
-        self.state.lock().hole(first_offset)
+        self.state.lock().unlisted_offsets(first_offset)
     }
 
     /// The partition's objects in the bucket, if it has ever had any.

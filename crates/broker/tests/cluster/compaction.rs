@@ -129,7 +129,7 @@ async fn set(broker: &Broker, setting: &str, value: &str) {
     broker.alter_topic(request).await.unwrap();
 }
 
-async fn make_leader(cluster: &Cluster, key: PartitionKey, node: NodeId) {
+pub(crate) async fn make_leader(cluster: &Cluster, key: PartitionKey, node: NodeId) {
     eventually("the leadership to move", || async {
         lead(&cluster.leader(key).await.1, node).await && cluster.leader(key).await.0 == node
     })

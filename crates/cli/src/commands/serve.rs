@@ -54,10 +54,11 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
     if args.check {
         let tls = node_tls(&settings, &env)?;
         let of_tokens = oauth::check(&settings, &env).await?;
-        crate::server::config::remote::check(&settings, &env).await?;
+        let of_bucket =
+            crate::server::config::remote::check(&settings, &config.data_dir, &env).await?;
         let of_user = first_user::check(&settings);
         let of_tls = tls.iter().flat_map(|tls| &tls.warnings);
-        let warnings = of_tls.chain(&of_tokens).chain(&of_user);
+        let warnings = of_tls.chain(&of_tokens).chain(&of_bucket).chain(&of_user);
         warnings.for_each(|warning| say(format_args!("warning: {warning}")));
         say("the configuration is valid");
         return Ok(());

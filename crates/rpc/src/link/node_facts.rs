@@ -50,6 +50,8 @@ pub struct NodeFacts {
     pub tokens: Option<TokenFacts>,
     /// How much of its budgets for partition state the node uses.
     pub partition_state: PartitionStateUsage,
+    /// How long ago the node last reached the cluster's bucket, if it has.
+    pub bucket_worked_ago: Option<Duration>,
 }
 
 /// What the partition replicas of a node hold, and may hold. A release without these budgets reports zeros.
@@ -152,6 +154,7 @@ const PRODUCERS: u16 = 61;
 const PRODUCERS_MAX: u16 = 62;
 const ABORTS: u16 = 63;
 const ABORTS_MAX: u16 = 64;
+const BUCKET_WORKED_US_AGO: u16 = 70;
 
 /// Longest text in a field, bytes.
 const TEXT_BYTES_MAX: usize = 256;
@@ -187,6 +190,7 @@ impl NodeFacts {
         let times = [
             (WRITE_LATENCY_US, self.disk_speed.write_latency),
             (SEGMENT_US_PER_MIB, self.disk_speed.segment_time_per_mib),
+            (BUCKET_WORKED_US_AGO, self.bucket_worked_ago),
         ];
         let times = times
             .into_iter()
@@ -255,6 +259,7 @@ impl NodeFacts {
                 SEGMENT_US_PER_MIB => found.disk_speed.segment_time_per_mib = time,
                 IS_DISK_BEHIND => found.disk_speed.is_behind = value != 0,
                 IS_DISK_SLOW => found.disk_speed.is_slow = value != 0,
+                BUCKET_WORKED_US_AGO => found.bucket_worked_ago = time,
                 REPLICAS => found.partition_state.replicas = value,
                 PRODUCERS => found.partition_state.producers = value,
                 PRODUCERS_MAX => found.partition_state.producers_max = value,
@@ -310,6 +315,7 @@ mod tests {
                 is_behind: true,
                 is_slow: true,
             },
+            bucket_worked_ago: Some(Duration::from_secs(3)),
             is_fit: true,
             is_fallback_controller: true,
             running_ms: 60_000,

@@ -52,7 +52,7 @@ impl Stage {
             )
             .await
         })?;
-        self.oracle.awaits_restatements = self.workload.is_tiered;
+        self.oracle.awaits_manifests = self.workload.is_tiered;
         Ok(())
     }
 

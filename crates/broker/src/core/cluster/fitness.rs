@@ -4,6 +4,7 @@
 //! because the entries that free disk space come later in the log. A disk counts as full until it has had free
 //! space for a while, so that leadership does not flap.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use floe_journal::StoreStatus;
@@ -19,7 +20,7 @@ const WRITE_HANGS_AFTER: Duration = Duration::from_secs(5);
 pub(crate) enum Fitness {
     /// The node is healthy and can lead.
     Fit,
-    /// The node is healthy but is being drained, so it transfers its leaderships gradually.
+    /// The node is being drained or cannot use the bucket, so it transfers its leaderships gradually.
     Leaving,
     /// The node's disk is much slower than its peers', so it immediately transfers the leaderships of the groups that
     /// can commit without that disk.
@@ -63,6 +64,9 @@ pub(crate) fn fitness(core: &Core) -> Fitness {
     }
     if core.has_slow_disk(core.config.node_id) {
         return Fitness::DiskSlow;
+    }
+    if core.cluster.lacks_bucket.load(Ordering::Relaxed) {
+        return Fitness::Leaving;
     }
     match core.metadata.state().desired_state(core.config.node_id) {
         DesiredNodeState::Stay => Fitness::Fit,

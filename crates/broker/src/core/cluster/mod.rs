@@ -14,6 +14,8 @@ pub(super) mod peer_facts;
 pub(super) mod reports;
 mod role_changes;
 
+use std::sync::atomic::AtomicBool;
+
 use self::full_disk::FullDisk;
 use self::role_changes::RoleChanges;
 use super::PeerFacts;
@@ -23,4 +25,6 @@ pub(crate) struct ClusterState {
     pub(crate) peer_facts: PeerFacts,
     pub(crate) role_changes: RoleChanges,
     pub(crate) full_disk: FullDisk,
+    /// Whether this node cannot use the bucket although another node can.
+    pub(crate) lacks_bucket: AtomicBool,
 }

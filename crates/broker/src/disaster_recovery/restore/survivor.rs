@@ -170,5 +170,5 @@ async fn has_hole(
         return Ok(false);
     }
     let state = gaps::replay(log, metadata).await?.state;
-    Ok(state.hole(log.first_offset()).is_some())
+    Ok(state.unlisted_offsets(log.first_offset()).is_some())
 }

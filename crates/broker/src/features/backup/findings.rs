@@ -41,13 +41,14 @@ pub(super) fn check(backups: &Backups, state: &State) -> Vec<FindingReport> {
         .missing_objects
         .iter()
         .filter(|(group, _)| state.owner_of(**group).is_some());
-    if let Some((group, name)) = missing.next() {
+    if let Some((group, objects)) = missing.next() {
         let others = match missing.count() {
             0 => String::new(),
             count => format!(", and objects of {count} more partitions"),
         };
         let what = format!(
-            "the bucket lacks the object {name} of {}{others}",
+            "the bucket lacks the object {} of {}{others}",
+            objects.first_name,
             name_of(state, *group)
         );
         let advice = "restore the objects from the bucket's versions, or trim the partitions beyond them; make sure that no lifecycle rule expires objects";

@@ -3,6 +3,7 @@
 //! Invariant: the newest backup nominates objects, and the other kept backups can only spare them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use floe_env::UNFINISHED_SUFFIX;
 use floe_model::{ClusterId, Offset, RaftGroupId};
@@ -16,10 +17,27 @@ use crate::core::remote::store::{BackupError, BackupStore};
 /// What the newest backup refers to, and the bucket lacks.
 #[derive(Default)]
 pub(super) struct Missing {
-    /// The name of the first such object of each partition.
-    pub(super) objects: BTreeMap<RaftGroupId, String>,
+    pub(super) objects: BTreeMap<RaftGroupId, MissingObjects>,
     /// The Raft groups whose copy lacks a chunk.
     pub(super) copies: BTreeSet<RaftGroupId>,
+}
+
+/// The missing objects of one partition.
+pub(super) struct MissingObjects {
+    pub(super) first_name: String,
+    /// From the start of the first one to the end of the last one.
+    pub(super) offsets: Range<Offset>,
+}
+
+impl MissingObjects {
+    /// The object's footer lists those before it, so these are lost too.
+    fn up_to(name: &str) -> Self {
+        let object = name.rsplit('/').next().and_then(ObjectName::parse);
+        Self {
+            first_name: name.to_owned(),
+            offsets: Offset::ZERO..object.map_or(Offset(i64::MAX), |it| it.next_offset),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -125,10 +143,10 @@ impl Garbage {
             stored.sort();
             let listed = listed_by(store, newest, group, Offset::ZERO..Offset(i64::MAX)).await?;
             let absent = match &listed {
-                Ok(listed) => first_absent(store, group, listed, &stored).await,
-                Err(name) => Some(name.clone()),
+                Ok(listed) => absent(store, group, listed, &stored).await,
+                Err(name) => Some(MissingObjects::up_to(name)),
             };
-            missing.objects.extend(absent.map(|name| (group, name)));
+            missing.objects.extend(absent.map(|it| (group, it)));
             stored.retain(|object| object.stamp.at_ms < before_ms);
             keep_dead(&mut stored, newest, group, listed.as_deref().ok());
             if !stored.is_empty() {
@@ -200,7 +218,7 @@ async fn listed_by(
     store: BackupStore<'_>,
     backup: &Backup,
     group: RaftGroupId,
-    offsets: std::ops::Range<Offset>,
+    offsets: Range<Offset>,
 ) -> Result<Result<Vec<RemoteObject>, String>, BackupError> {
     let Some(saved) = backup.partitions.get(&group) else {
         return Ok(Ok(Vec::new()));
@@ -228,21 +246,27 @@ fn keep_dead(
     });
 }
 
-/// The first of the `listed` objects of this folder that does not exist. A listing may be stale, so it asks again.
-async fn first_absent(
+/// The `listed` objects of this folder that do not exist. A listing may be stale, so it asks again for the first one.
+async fn absent(
     store: BackupStore<'_>,
     group: RaftGroupId,
     listed: &[RemoteObject],
     stored: &[ObjectName],
-) -> Option<String> {
-    for object in listed.iter().filter(|it| it.cluster == store.cluster) {
-        if stored.binary_search(&ObjectName::of(object)).is_err()
-            && store
-                .footer(group, object)
-                .await
-                .is_err_and(|it| it.is_of_object())
+) -> Option<MissingObjects> {
+    let is_absent = |it: &&RemoteObject| {
+        it.cluster == store.cluster && stored.binary_search(&ObjectName::of(it)).is_err()
+    };
+    let absent: Vec<_> = listed.iter().filter(is_absent).collect();
+    for object in &absent {
+        if store
+            .footer(group, object)
+            .await
+            .is_err_and(|it| it.is_of_object())
         {
-            return Some(object.name(group));
+            return Some(MissingObjects {
+                first_name: object.name(group),
+                offsets: object.base_offset..absent.last()?.next_offset,
+            });
         }
     }
     None

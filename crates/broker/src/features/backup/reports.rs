@@ -28,6 +28,8 @@ pub(super) enum Purpose {
     Backup,
     /// Only the offsets of the partitions are wanted, so nothing is copied.
     Status,
+    /// The node lists the offsets that it has not found in the bucket, instead of reporting on Raft groups.
+    Unreadable,
 }
 
 /// For each Raft group, its file in the previous backup.
@@ -54,9 +56,11 @@ impl Backups {
     pub(crate) fn report_encoded(&self, request: &Payload) -> Result<Payload, Error> {
         let (purpose, request) =
             versioned::decode_any_size(&request.0).map_err(|_| Error::InvalidRequest(None))?;
-        Ok(Payload(
-            versioned::encode(&self.report(purpose, request)).into(),
-        ))
+        let reply = match purpose {
+            Purpose::Unreadable => versioned::encode(&self.unreadable()),
+            Purpose::Backup | Purpose::Status => versioned::encode(&self.report(purpose, request)),
+        };
+        Ok(Payload(reply.into()))
     }
 
     pub(super) fn report(&self, purpose: Purpose, request: Request) -> Reply {
@@ -70,10 +74,10 @@ impl Backups {
                 Some(partition) => {
                     let is_local = partition.local_start_offset() == partition.log_start_offset();
                     let config = &state.topic(&partition.key.topic_id)?.config;
-                    // The previous backup knows more of the bucket than a manifest with a hole.
+                    // The previous backup knows more of the bucket than an incomplete manifest.
                     if purpose == Purpose::Backup
                         && config.is_tiered()
-                        && partition.hole().is_some()
+                        && partition.unlisted_offsets().is_some()
                     {
                         return None;
                     }

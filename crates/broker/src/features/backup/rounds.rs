@@ -14,15 +14,17 @@ use floe_remote::{BACKUPS_FOLDER, Backup, Chunk, GroupBackup, Stamp};
 use floe_rpc::{ClusterReply, ClusterRequest, Payload};
 use futures::future::join_all;
 
+use super::garbage::MissingObjects;
 use super::reports::{Purpose, Reply, Request};
 use super::{Backups, Failure};
+use crate::core::Core;
 use crate::core::remote::store::{BackupError, BackupStore};
 use crate::error::Error;
 use crate::features::remote::{marker, millis};
 use crate::metadata::METADATA_TIMEOUT;
 
 /// The limit on the Raft groups in one request, so that the response fits in a control message.
-const GROUPS_MAX: usize = 1024;
+pub(super) const GROUPS_MAX: usize = 1024;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest pause before a failed backup is tried again.
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -39,8 +41,8 @@ pub(super) struct Progress {
     /// Why the latest backup has failed, and since when they fail.
     pub(super) backup_failure: Option<(String, Duration)>,
     pub(super) sweep_failure: Option<String>,
-    /// For each partition, an object that the last sweep did not find.
-    pub(super) missing_objects: BTreeMap<RaftGroupId, String>,
+    /// What the last sweep did not find.
+    pub(super) missing_objects: BTreeMap<RaftGroupId, MissingObjects>,
     /// The Raft groups whose next copy must not reuse chunks, because one of those is lost.
     pub(super) lost_copies: BTreeSet<RaftGroupId>,
 }
@@ -286,14 +288,24 @@ async fn ask(backups: &Backups, node: NodeId, purpose: Purpose, request: &Reques
             reply.extend(backups.report(purpose, part.to_vec()));
             continue;
         }
-        let request =
-            ClusterRequest::ReportForBackup(Payload(versioned::encode(&(purpose, part)).into()));
-        let Ok(ClusterReply::BackupReport(report)) =
-            core.raft.cluster_call(node, request, ANSWER_TIMEOUT).await
-        else {
-            break;
-        };
-        reply.extend(versioned::decode_any_size::<Reply>(&report.0).unwrap_or_default());
+        match call::<Reply>(core, node, purpose, part).await {
+            Some(reports) => reply.extend(reports),
+            None => break,
+        }
     }
     reply
+}
+
+pub(super) async fn call<T: serde::de::DeserializeOwned>(
+    core: &Core,
+    node: NodeId,
+    purpose: Purpose,
+    groups: &[(RaftGroupId, Vec<Chunk>)],
+) -> Option<T> {
+    let request = Payload(versioned::encode(&(purpose, groups)).into());
+    let request = ClusterRequest::ReportForBackup(request);
+    match core.raft.cluster_call(node, request, ANSWER_TIMEOUT).await {
+        Ok(ClusterReply::BackupReport(report)) => versioned::decode_any_size(&report.0).ok(),
+        Ok(_) | Err(_) => None,
+    }
 }

@@ -4,15 +4,18 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use floe_metadata::{State, Topic};
 use floe_model::{Level, Offset, RaftGroupId};
 use floe_remote::{GroupBackup, Stamp};
 use floe_rpc::{BackupMethod, RemoteStatus, TopicBackup};
+use futures::future::{join, join_all};
 
 use super::Backups;
-use super::rounds::{positions, recorded};
+use super::reports::Purpose;
+use super::rounds::{GROUPS_MAX, call, positions, recorded};
 use crate::core::remote::store::{BackupError, BackupStore};
 
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(4);
@@ -46,7 +49,12 @@ impl Summary {
         Ok(())
     }
 
-    fn compare(&self, topic: &Topic, live: &BTreeMap<RaftGroupId, GroupBackup>) -> TopicBackup {
+    fn compare(
+        &self,
+        topic: &Topic,
+        live: &BTreeMap<RaftGroupId, GroupBackup>,
+        unreadable: &BTreeMap<RaftGroupId, Range<Offset>>,
+    ) -> TopicBackup {
         let method = match () {
             () if topic.config.is_tiered() => BackupMethod::Tiered,
             () if topic.config.requires_keys() => BackupMethod::Copied,
@@ -62,10 +70,13 @@ impl Summary {
             let both = now.clone().map_or(saved.clone(), |now| {
                 now.start.max(saved.start)..now.end.min(saved.end)
             });
-            restorable += length(&both);
+            let broken = unreadable.get(&group).map_or(0, |it| {
+                length(&(it.start.max(both.start)..it.end.min(both.end)))
+            });
+            restorable += length(&both) - broken;
             lost = lost
                 .zip(now)
-                .map(|(lost, now)| lost + length(&now) - length(&both));
+                .map(|(lost, now)| lost + length(&now) - length(&both) + broken);
             saved_at_ms = saved_at_ms.min(Some(at_ms).filter(|at_ms| *at_ms > 0));
         }
         TopicBackup {
@@ -83,6 +94,36 @@ fn length(offsets: &Range<Offset>) -> u64 {
 }
 
 impl Backups {
+    /// The offsets whose objects this node's sweeper or consumers have found to be missing or damaged.
+    pub(super) fn unreadable(&self) -> Vec<(RaftGroupId, Range<Offset>)> {
+        let failed = self.core.remote.latest_failure();
+        let read = failed.filter(|it| {
+            it.error.is_of_object() && !self.core.cluster.lacks_bucket.load(Ordering::Relaxed)
+        });
+        let read = read.map(|it| (it.group, it.object.base_offset..it.object.next_offset));
+        let progress = self.progress.lock();
+        let swept = progress.missing_objects.iter();
+        let swept = swept.map(|(group, it)| (*group, it.offsets.clone()));
+        // The limit keeps the response within a control message.
+        read.into_iter()
+            .chain(swept)
+            .take(16 * GROUPS_MAX)
+            .collect()
+    }
+
+    /// For each partition, the smallest range that covers what any node cannot read.
+    async fn unreadable_anywhere(&self) -> BTreeMap<RaftGroupId, Range<Offset>> {
+        let (core, mut all) = (&*self.core, BTreeMap::<_, Range<Offset>>::new());
+        let peers = core.peers().into_iter().filter(|&node| core.is_alive(node));
+        let ask = |node| call::<Vec<_>>(core, node, Purpose::Unreadable, &[]);
+        let theirs = join_all(peers.map(ask)).await.into_iter().flatten();
+        for (group, offsets) in self.unreadable().into_iter().chain(theirs.flatten()) {
+            let known = all.entry(group).or_insert(offsets.clone());
+            *known = known.start.min(offsets.start)..known.end.max(offsets.end);
+        }
+        all
+    }
+
     /// Says what a restore would bring back now.
     pub(crate) async fn status(&self) -> RemoteStatus {
         let state = self.core.metadata.state();
@@ -102,7 +143,8 @@ impl Backups {
         let Some(store) = self.store().filter(|_| status.is_supported) else {
             return status;
         };
-        let live = Box::pin(positions(self, &state)).await;
+        let (live, unreadable) =
+            Box::pin(join(positions(self, &state), self.unreadable_anywhere())).await;
         let refreshed = tokio::time::timeout(BUCKET_TIMEOUT, async {
             self.summary.lock().await.refresh(store, &state).await
         });
@@ -116,7 +158,7 @@ impl Backups {
             status.backup_at_ms = summary.stamp.map(|stamp| stamp.at_ms);
             status.topics = state
                 .topics_by_name()
-                .map(|it| summary.compare(it, &live))
+                .map(|it| summary.compare(it, &live, &unreadable))
                 .collect();
         }
         status

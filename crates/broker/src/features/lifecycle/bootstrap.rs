@@ -18,7 +18,7 @@ use crate::features::lifecycle::formation::{
     ask_for_replica, form_or_join, unfinished, watch_for_seekers,
 };
 use crate::features::lifecycle::restore::witness;
-use crate::features::lifecycle::{removal, restore, seeds};
+use crate::features::lifecycle::{other_cluster, removal, restore, seeds};
 use crate::features::replicas::reconciler;
 use crate::metadata::{METADATA_TIMEOUT, MetadataMachine, MetadataPublisher, ProposalError};
 
@@ -50,6 +50,7 @@ pub(crate) async fn run(lifecycle: Arc<Lifecycle>, publisher: MetadataPublisher)
     core.spawn_until_stop(removal::watch(Arc::clone(&lifecycle)));
     match register(&lifecycle).await {
         Ok(()) => {
+            core.spawn_until_stop(other_cluster::watch(Arc::clone(&lifecycle)));
             listeners::register(core).await;
             restore::trim_starts(core).await;
         }

@@ -6,6 +6,7 @@ mod findings;
 pub(crate) mod formation;
 pub(crate) mod joining_peers;
 mod objections;
+mod other_cluster;
 mod removal;
 pub(crate) mod restore;
 pub(crate) mod seeds;
@@ -56,6 +57,7 @@ impl Lifecycle {
 impl Feature for Lifecycle {
     fn findings(&self, state: &State, found: &mut Findings) {
         found.add(Subject::Joining, findings::check(self));
+        found.add(Subject::Joining, other_cluster::findings(&self.core, state));
         found.add(Subject::Restore, restore::findings::check(self, state));
     }
 }

@@ -22,10 +22,10 @@ const CHECK_ADVICE: &str =
 pub(super) fn check(remote: &Remote, state: &State) -> Vec<FindingReport> {
     let core = &remote.core;
     let found = [
-        check_configured(core, state),
+        check_configured(core, state).or_else(|| check_access(remote)),
         check_uploads(remote),
         check_reads(core, state),
-        check_holes(core, state),
+        check_unlisted(core, state),
         check_transactions(core, state),
     ];
     found.into_iter().flatten().collect()
@@ -60,6 +60,13 @@ fn check_configured(core: &Core, state: &State) -> Option<FindingReport> {
         "give the node the same remote.url as the other nodes, and restart it",
     );
     (!topics.is_empty()).then(|| message.error("remote_not_configured", Some(node)))
+}
+
+fn check_access(remote: &Remote) -> Option<FindingReport> {
+    let (node, cause) = (remote.core.config.node_id, remote.access.failure()?);
+    let what =
+        format!("node {node} avoids leading, because only other nodes can use the bucket: {cause}");
+    Some(Message::new(what, CHECK_ADVICE).error("remote_bucket_unusable", Some(node)))
 }
 
 fn check_uploads(remote: &Remote) -> Option<FindingReport> {
@@ -133,18 +140,20 @@ fn check_reads(core: &Core, state: &State) -> Option<FindingReport> {
     Some(Message::new(what, advice).error("remote_records_unreadable", Some(node)))
 }
 
-fn check_holes(core: &Core, state: &State) -> Option<FindingReport> {
+fn check_unlisted(core: &Core, state: &State) -> Option<FindingReport> {
     let led = led_uploading(core, state);
-    let (partition, hole) = led.iter().find_map(|it| Some((it, it.hole()?)))?;
+    let (partition, unlisted) = led
+        .iter()
+        .find_map(|it| Some((it, it.unlisted_offsets()?)))?;
     let what = format!(
         "after a recovery, the offsets {} to {} of {} are on no disk and were not found in the bucket, so uploads have stopped",
-        hole.start,
-        hole.end.0 - 1,
+        unlisted.start,
+        unlisted.end.0 - 1,
         name_of(state, partition.group())
     );
     let advice = format!(
         "if the bucket works and this persists, trim the partition to offset {}",
-        hole.end
+        unlisted.end
     );
     Some(Message::new(what, advice).error("remote_records_unlisted", Some(core.config.node_id)))
 }

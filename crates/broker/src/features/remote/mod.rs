@@ -6,12 +6,13 @@
 //! - A replica deletes only records below the committed local start offset, which never passes the uploaded offset.
 //! - Nothing here deletes an object, because the command that refers to it may have been committed.
 
+mod access;
 mod findings;
+mod manifest_sync;
 pub(crate) mod marker;
 mod metrics;
 mod outage;
 mod plan;
-mod restate;
 pub(crate) mod uploads;
 
 use std::sync::Arc;
@@ -19,10 +20,12 @@ use std::time::Duration;
 
 use floe_metadata::{State, TopicConfig};
 use floe_model::RaftGroupId;
+use floe_rpc::NodeFacts;
 use futures::stream::{self, StreamExt as _};
 
+use self::access::Access;
+use self::manifest_sync::ManifestSyncs;
 use self::plan::Plan;
-use self::restate::Restatements;
 use self::uploads::Uploads;
 use crate::core::{Core, Feature, Moment};
 use crate::partition::{Control, Partition, PartitionEvent, Schedule};
@@ -44,7 +47,8 @@ pub(crate) struct Remote {
     /// The next visits, in milliseconds of the monotonic clock.
     schedule: Schedule,
     pub(crate) uploads: Uploads,
-    restatements: Restatements,
+    manifest_syncs: ManifestSyncs,
+    access: Access,
 }
 
 impl Remote {
@@ -53,7 +57,8 @@ impl Remote {
             core: Arc::clone(core),
             schedule: Schedule::default(),
             uploads: Uploads::new(&core.config.remote),
-            restatements: Restatements::default(),
+            manifest_syncs: ManifestSyncs::default(),
+            access: Access::default(),
         })
     }
 
@@ -65,6 +70,7 @@ impl Remote {
 impl Feature for Remote {
     fn on_joined(self: Arc<Self>) {
         let core = &self.core;
+        core.spawn_until_stop(access::run(Arc::clone(&self)));
         let Some(bucket) = &core.config.remote.bucket else {
             return;
         };
@@ -76,11 +82,15 @@ impl Feature for Remote {
 
     fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
         if event == PartitionEvent::Closed {
-            self.restatements.forget(group);
+            self.manifest_syncs.forget(group);
         }
         if self.core.config.remote.bucket.is_some() {
             self.schedule.now(group);
         }
+    }
+
+    fn facts(&self, facts: &mut NodeFacts) {
+        facts.bucket_worked_ago = self.access.worked_ago(self.core.env.clock.now());
     }
 
     fn metrics(&self, scrape: &mut Scrape<'_>) {
@@ -122,7 +132,7 @@ async fn visit(remote: &Remote, partition: &Partition, moment: Moment) -> Option
     let config = &state.topic(&partition.key.topic_id)?.config;
     let mut next_visit = None;
     if partition.serving_epoch().is_ok() {
-        if config.is_tiered() && remote.restatements.is_due(partition) {
+        if config.is_tiered() && remote.manifest_syncs.is_due(partition) {
             remote.uploads.request(partition.group(), moment);
             next_visit = Some(remote.interval() * IDLE_VISIT_FACTOR);
         } else if config.is_tiered() {
@@ -164,7 +174,7 @@ async fn discard_remote_records(core: &Core, partition: &Partition) {
         .topic(&partition.key.topic_id)
         .map(|topic| &topic.config);
     if config.is_some_and(TopicConfig::discards_remote_records) {
-        let command = Control::Restate {
+        let command = Control::ReplaceManifest {
             log_start: start,
             manifest: Arc::default(),
         };

@@ -150,13 +150,13 @@ async fn upload(
     else {
         return Ok(false);
     };
-    if topic.config.is_tiered() && remote.restatements.is_due(partition) {
+    if topic.config.is_tiered() && remote.manifest_syncs.is_due(partition) {
         let store = BackupStore {
             bucket,
             cluster: formation.cluster_id,
         };
         let _memory = uploads.memory.wait(object_bytes(&core.config.remote)).await;
-        Box::pin(remote.restatements.restate(core, store, partition)).await?;
+        Box::pin(remote.manifest_syncs.sync(core, store, partition)).await?;
         return Ok(false);
     }
     let Some(end) = Plan::of(core, partition, &topic.config, moment).upload_before else {

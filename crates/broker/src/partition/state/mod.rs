@@ -68,10 +68,10 @@ impl PartitionState {
                 Some(Control::ForgetProducers(since)) => self.forget_producers(since),
                 Some(Control::Uploaded { object, ends_fold }) => self.add_object(object, ends_fold),
                 Some(Control::DropLocalBefore(offset)) => self.drop_local_before(offset),
-                Some(Control::Restate {
+                Some(Control::ReplaceManifest {
                     log_start,
                     manifest,
-                }) => self.restate(log_start, &manifest),
+                }) => self.replace_manifest(log_start, &manifest),
                 None => {}
             },
             EntryBody::Blank | EntryBody::Membership(_) => {}

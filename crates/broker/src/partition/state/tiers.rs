@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Every readable record lies below the uploaded offset, or at or above the local start offset, unless a repair has
-//!   left a hole.
+//!   left unlisted records.
 //! - Records are never both compacted and only in the bucket, because the cleaner needs the whole log.
 
 use std::ops::Range;
@@ -30,15 +30,15 @@ impl PartitionState {
 
     /// The readable offsets that are neither in the manifest nor in a log that begins at `first_offset`. For a tiered
     /// partition, there are none unless it is catching up, or a recovery has lost commands.
-    pub(crate) fn hole(&self, first_offset: Offset) -> Option<Range<Offset>> {
+    pub(crate) fn unlisted_offsets(&self, first_offset: Offset) -> Option<Range<Offset>> {
         let uploaded = self.remote.as_ref().map(|it| it.uploaded_offset());
         let start = uploaded.unwrap_or_default().max(self.log_start_offset);
-        let hole = start..first_offset.max(self.local_start_offset());
-        (!hole.is_empty() && !self.has_compacted_records()).then_some(hole)
+        let unlisted = start..first_offset.max(self.local_start_offset());
+        (!unlisted.is_empty() && !self.has_compacted_records()).then_some(unlisted)
     }
 
-    pub(super) fn restate(&mut self, log_start: Offset, manifest: &Manifest) {
-        Arc::make_mut(self.remote.get_or_insert_default()).restate(manifest);
+    pub(super) fn replace_manifest(&mut self, log_start: Offset, manifest: &Manifest) {
+        Arc::make_mut(self.remote.get_or_insert_default()).replace_rows(manifest);
         self.trim_before(log_start);
         self.drop_local_before(manifest.local_start_offset());
     }

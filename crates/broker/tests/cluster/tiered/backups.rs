@@ -310,3 +310,42 @@ async fn a_foreign_backup_stops_the_sweeper() {
     eventually("the sweeper to continue", async || !has_first_object()).await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_week_without_traffic_the_bucket_has_not_grown_and_restores_everything() {
+    // The clock moves by less than an hour between two backups. More would be a jump, by which nothing gets older.
+    const STEP_MS: i64 = 25 * 60_000;
+    let cluster = Cluster::start_with(1, |config| {
+        swept(config);
+        config.remote.backup_interval = Duration::from_millis(10);
+    })
+    .await;
+    let (broker, bucket) = (cluster.broker(1), bucket_of(&cluster));
+    let key = key_of(&create(&broker, "orders", &ONLY_REMOTE).await, 0);
+    let state = key_of(&create(&broker, "state", &EAGER).await, 0);
+    write(&cluster, key, 0..20).await;
+    put_keys(&cluster, state, 0..40).await;
+    backup_with(&cluster, &[("orders", 40), ("state", 40)]).await;
+    let newest = async || list_backups(&bucket).await.unwrap().pop().unwrap();
+    let is_data = |it: &PathBuf| !it.to_str().unwrap().contains("/backups/");
+    let data_files = || objects(&cluster).into_iter().filter(is_data).count();
+    let (expected, files) = (table(&cluster, state).await, data_files());
+    for step in 1..=7 * 24 * 3_600_000 / STEP_MS {
+        let shifted_ms = now_ms() + step * STEP_MS;
+        cluster.shift_wall_clock(NodeId(1), step * STEP_MS);
+        eventually("a backup", async || newest().await.at_ms() >= shifted_ms).await;
+    }
+    let last_ms = newest().await.at_ms();
+    eventually("the week's backups to be swept", async || {
+        list_backups(&bucket).await.unwrap()[0].at_ms() >= last_ms
+    })
+    .await;
+    assert!(data_files() <= files);
+    assert_eq!(crate::findings::finding(&broker, "backup_incomplete"), None);
+    assert_serves(&broker, key, 0..40).await;
+    let copy = restored(&cluster, newest().await, 1, tiered).await;
+    assert_serves(&copy.broker(1), key, 0..40).await;
+    assert_eq!(table(&copy, state).await, expected);
+    copy.stop().await;
+    cluster.stop().await;
+}

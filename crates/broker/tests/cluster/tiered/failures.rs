@@ -132,3 +132,32 @@ async fn a_node_with_another_folder_or_none_uploads_nothing() {
     assert!(refusal.contains("remote.url"), "{refusal}");
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_with_another_folder_hands_over_to_a_node_that_can_read() {
+    let (mut cluster, key) = start(3, &ONLY_REMOTE).await;
+    write(&cluster, key, 0..10).await;
+    all_remote(&cluster, key).await;
+    let (preferred, _) = cluster.leader(key).await;
+    cluster.stop_node(preferred).await;
+    let mut config = cluster.config(preferred);
+    use_folder(&mut config, "other");
+    let wrong = cluster.start_node_in(config, Env::real().unwrap()).await;
+    let words = ["avoids leading", "not the bucket"];
+    found(&wrong, "remote_bucket_unusable", Severity::Error, &words).await;
+    crate::compaction::make_leader(&cluster, key, preferred).await;
+    eventually("another node to lead", async || {
+        cluster.leader(key).await.0 != preferred
+    })
+    .await;
+    assert_serves(&cluster.leader(key).await.1, key, 0..20).await;
+
+    let other = beside_nodes(&cluster, "other");
+    std::fs::remove_dir(&other).unwrap();
+    std::os::unix::fs::symlink(beside_nodes(&cluster, "bucket"), other).unwrap();
+    eventually("the finding to end", async || {
+        finding(&wrong, "remote_bucket_unusable").is_none()
+    })
+    .await;
+    cluster.stop().await;
+}

@@ -282,6 +282,13 @@ async fn the_sweeper_reports_a_lost_object_has_a_lost_copy_renewed_and_removes_u
     }
     let name = first.file_name().unwrap().to_str().unwrap();
     found(&broker, "remote_objects_missing", Severity::Error, &[name]).await;
+    let status = broker.remote_status().await;
+    let orders = status.topics.iter().find(|it| it.name.as_str() == "orders");
+    let (restorable, lost) = orders
+        .map(|it| (it.restorable_offsets, it.lost_offsets))
+        .unwrap();
+    let first_end: u64 = name[21..41].parse().unwrap();
+    assert_eq!((restorable, lost), (60 - first_end, Some(first_end)));
     eventually("the unfinished file to go", async || !unfinished.exists()).await;
     broker.delete_records(key, Some(Offset(40))).await.unwrap();
     eventually("the finding to end", async || {
@@ -387,5 +394,49 @@ async fn a_topic_leaves_tiering_only_on_request_and_is_then_uploaded_again() {
     alter(&cluster, &ONLY_REMOTE).await.unwrap();
     all_remote(&cluster, key).await;
     assert_serves(&broker, key, 0..2).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_node_names_an_old_node_and_stops_when_most_old_nodes_return() {
+    let mut cluster = Cluster::start_with(3, backed_up).await;
+    let key = key_of(&create(&cluster.broker(1), "orders", &ONLY_REMOTE).await, 0);
+    write(&cluster, key, 0..5).await;
+    let backup = backup_with(&cluster, &[("orders", 10)]).await;
+    for node in cluster.ids() {
+        cluster.stop_node(node).await;
+    }
+    cluster.wipe(NODE);
+    let (config, bucket) = (cluster.config(NODE), bucket_of(&cluster));
+    let journal = floe_journal::JournalConfig {
+        dir: config.data_dir,
+        ..config.journal
+    };
+    let (restore, env) = (
+        floe_broker::Restore::load(&bucket, backup),
+        Env::real().unwrap(),
+    );
+    restore
+        .await
+        .unwrap()
+        .write(journal, NODE, &env)
+        .await
+        .unwrap();
+    cluster.start_node(NODE).await;
+    let broker = cluster.broker(1);
+    assert_serves(&broker, key, 0..10).await;
+
+    cluster.start_node(NodeId(2)).await;
+    let words = ["node 2", "from whose backup"];
+    found(&broker, "node_in_other_cluster", Severity::Error, &words).await;
+    write(&cluster, key, 5..6).await;
+    cluster.start_node(NodeId(3)).await;
+    let failure = cluster.failed(1).await;
+    assert!(
+        failure.to_string().contains(&backup.cluster.to_string()),
+        "{failure}"
+    );
+    drop(broker);
+    cluster.kill_node(NODE).await;
     cluster.stop().await;
 }

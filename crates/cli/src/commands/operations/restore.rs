@@ -141,7 +141,9 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
         config.node_id,
         config.data_dir.display()
     ));
-    say("a node that keeps its old disk, or that is restored too, belongs to a separate cluster");
+    say(
+        "a node that keeps its old disk, or that is restored too, belongs to a separate cluster, and this node stops if most seeds do",
+    );
     Ok(())
 }
 

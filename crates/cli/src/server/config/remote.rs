@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_broker::RemoteConfig;
 use floe_env::{Bucket, BucketError, Env, FolderBucket};
+use floe_journal::stored_identity;
 use floe_s3::{Credentials, S3Bucket, S3Settings};
 
 use super::Settings;
@@ -118,11 +119,19 @@ fn credentials(
     }
 }
 
-/// Stores, reads, lists and deletes one small object.
-pub(crate) async fn check(settings: &Settings, env: &Env) -> Result<(), CommandError> {
+/// Stores, reads, lists and deletes one small object. Returns a warning if the bucket has nothing of the node's cluster.
+pub(crate) async fn check(
+    settings: &Settings,
+    data_dir: &Path,
+    env: &Env,
+) -> Result<Option<String>, CommandError> {
     let Some(bucket) = bucket(settings, env)? else {
-        return Ok(());
+        return Ok(None);
     };
+    let (vfs, dir) = (env.vfs.clone(), data_dir.to_owned());
+    let stored = env.spawn.blocking(move || stored_identity(&*vfs, &dir));
+    // Starting the node reports a directory that cannot be read.
+    let cluster = stored.await.ok().and_then(|it| it.ok()??.cluster_id);
     let name = format!("checks/{:016x}", env.rng.next_u64());
     let tried = async {
         bucket
@@ -140,7 +149,18 @@ pub(crate) async fn check(settings: &Settings, env: &Env) -> Result<(), CommandE
         bucket
             .delete(vec![name.clone()])
             .await
-            .map_err(|error| ("delete from", error))
+            .map_err(|error| ("delete from", error))?;
+        let Some(cluster) = cluster else {
+            return Ok(None);
+        };
+        let listing = bucket.list(&cluster.to_string()).await;
+        let markers = listing.map_err(|error| ("list", error))?.objects;
+        Ok(markers.is_empty().then(|| {
+            format!(
+                "the bucket {bucket} has nothing of this node's cluster {cluster}; unless the cluster has yet to write \
+                 its first backup, correct remote.url"
+            )
+        }))
     };
     let outcome = tokio::time::timeout(CHECK_TIMEOUT, tried).await;
     outcome

@@ -1,11 +1,11 @@
 //! Gives all replicas the same complete manifest after a repair or a disaster recovery.
 //!
-//! A repair can lose the commands or the state that list objects. A replica then has a *hole*: records that it has deleted
-//! and that its manifest lacks. The bucket still has them, and every footer has the manifest from before its object.
+//! A repair can lose the commands or the state that list objects. A replica then has *unlisted* records, which it has deleted
+//! and which its manifest lacks. The bucket still has them, and every footer has the manifest from before its object.
 //!
 //! Invariants:
-//! - A leader of a recovered partition restates its manifest before it proposes any other change to it.
-//! - A hole is never skipped. Its readers get a retriable error until it is closed or trimmed.
+//! - A leader of a recovered partition replicates its whole manifest before it proposes any other change to it.
+//! - Unlisted records are never skipped. Their readers get a retriable error until they are listed or trimmed.
 
 use std::collections::BTreeMap;
 
@@ -18,41 +18,41 @@ use crate::core::remote::store::{BackupError, BackupStore};
 use crate::error::Error;
 use crate::partition::{Control, Partition};
 
-/// The leader epochs in which this node has restated its partitions.
+/// The leader epochs in which this node has replicated the whole manifests of its partitions.
 #[derive(Default)]
-pub(super) struct Restatements(Mutex<BTreeMap<RaftGroupId, LeaderEpoch>>);
+pub(super) struct ManifestSyncs(Mutex<BTreeMap<RaftGroupId, LeaderEpoch>>);
 
-impl Restatements {
+impl ManifestSyncs {
     pub(super) fn is_due(&self, partition: &Partition) -> bool {
         let is_due_in = |epoch| {
             partition.history(epoch) > 0 && self.0.lock().get(&partition.group()) != Some(&epoch)
         };
-        partition.hole().is_some() || partition.serving_epoch().is_ok_and(is_due_in)
+        partition.unlisted_offsets().is_some() || partition.serving_epoch().is_ok_and(is_due_in)
     }
 
     pub(super) fn forget(&self, group: RaftGroupId) {
         self.0.lock().remove(&group);
     }
 
-    pub(super) async fn restate(
+    pub(super) async fn sync(
         &self,
         core: &Core,
         store: BackupStore<'_>,
         partition: &Partition,
     ) -> Result<(), Error> {
         let (epoch, group) = (partition.serving_epoch()?, partition.group());
-        let (manifest, log_start) = match partition.hole() {
+        let (manifest, log_start) = match partition.unlisted_offsets() {
             None => (
                 partition.manifest().unwrap_or_default(),
                 partition.log_start_offset(),
             ),
-            Some(hole) => {
-                let rebuilt = rebuild(core, store, partition, hole.end).await;
+            Some(unlisted) => {
+                let rebuilt = rebuild(core, store, partition, unlisted.end).await;
                 let rebuilt = rebuilt.inspect_err(
                     |error| tracing::debug!(%group, %error, "cannot rebuild a manifest"),
                 );
                 let (manifest, log_start) = rebuilt.ok().flatten().ok_or(Error::StorageFailed)?;
-                tracing::info!(%group, from = %hole.start, to = %hole.end, "found unlisted records in the bucket");
+                tracing::info!(%group, from = %unlisted.start, to = %unlisted.end, "found unlisted records in the bucket");
                 (manifest.into(), log_start)
             }
         };
@@ -60,7 +60,7 @@ impl Restatements {
         partition
             .control_in(
                 epoch,
-                Control::Restate {
+                Control::ReplaceManifest {
                     log_start,
                     manifest,
                 },

@@ -1,0 +1,165 @@
+//! Notices that this node cannot use the bucket although another node can, so that it stops leading.
+//!
+//! Such a leader could neither upload nor serve remote records. While a topic is tiered, every node reads the bucket's
+//! marker regularly, and tells its peers when that last succeeded.
+//!
+//! Invariant: an outage of the whole bucket moves no leadership. A node gives up only after a peer has succeeded between
+//! two of its own failures.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use floe_env::BucketError;
+use floe_metadata::State;
+use floe_remote::marker_name;
+use parking_lot::Mutex;
+
+use super::Remote;
+use super::uploads::UploadError;
+use crate::core::Core;
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A bucket that fails some of its requests must not move leaderships.
+const FAILURES_MIN: u32 = 3;
+/// How many probes in a row must succeed before the node leads again.
+const SUCCESSES_MIN: u32 = 3;
+
+/// The recent probes. Times are those of the monotonic clock.
+#[derive(Default)]
+struct History {
+    /// When the latest successful probe began.
+    worked_at: Option<Duration>,
+    successes: u32,
+    /// When the first of the current failures ended, and how many there are.
+    failures: Option<(Duration, u32)>,
+    /// Why the node avoids leading.
+    cause: Option<String>,
+}
+
+impl History {
+    fn note_success(&mut self, began_at: Duration) {
+        (self.worked_at, self.failures) = (Some(began_at), None);
+        self.successes = self.successes.saturating_add(1);
+        self.cause.take_if(|_| self.successes >= SUCCESSES_MIN);
+    }
+
+    /// `peer_worked_at` is the latest success of a peer that was known before the probe began.
+    fn note_failure(&mut self, cause: String, peer_worked_at: Option<Duration>, now: Duration) {
+        let (since, count) = self.failures.get_or_insert((now, 0));
+        (*count, self.successes) = (count.saturating_add(1), 0);
+        if self.cause.is_some() || (*count >= FAILURES_MIN && peer_worked_at > Some(*since)) {
+            self.cause = Some(cause);
+        }
+    }
+}
+
+/// Whether this node can use the bucket.
+#[derive(Default)]
+pub(super) struct Access(Mutex<History>);
+
+impl Access {
+    /// How long ago this node last reached the cluster's bucket.
+    pub(super) fn worked_ago(&self, now: Duration) -> Option<Duration> {
+        self.0.lock().worked_at.map(|at| now.saturating_sub(at))
+    }
+
+    /// Why the node cannot use the bucket, if another node can.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.0.lock().cause.clone()
+    }
+}
+
+/// Runs until the future is dropped.
+pub(super) async fn run(remote: Arc<Remote>) {
+    let (core, history) = (&*remote.core, &remote.access.0);
+    loop {
+        tokio::time::sleep(PROBE_INTERVAL.min(core.config.retention_check * 5)).await;
+        let (began_at, peer_worked_at) = (core.env.clock.now(), peer_worked_at(core));
+        let name = needed_marker(&core.metadata.state());
+        match name {
+            None => *history.lock() = History::default(),
+            Some(name) => match probe(core, name).await {
+                Ok(()) => history.lock().note_success(began_at),
+                Err(cause) => {
+                    history
+                        .lock()
+                        .note_failure(cause, peer_worked_at, core.env.clock.now())
+                }
+            },
+        }
+        let cause = remote.access.failure();
+        let lacked = core
+            .cluster
+            .lacks_bucket
+            .swap(cause.is_some(), Ordering::Relaxed);
+        match (lacked, cause) {
+            (false, Some(cause)) => {
+                tracing::warn!(%cause, "only other nodes can use the bucket, so this node stops leading");
+            }
+            (true, None) => tracing::info!("this node can use the bucket again"),
+            (false, None) | (true, Some(_)) => {}
+        }
+    }
+}
+
+/// The name of the marker, if any topic depends on the bucket.
+fn needed_marker(state: &State) -> Option<String> {
+    let name = marker_name(state.formation()?.cluster_id, state.bucket_marker()?);
+    let mut topics = state.topics();
+    topics.any(|topic| topic.config.is_tiered()).then_some(name)
+}
+
+fn peer_worked_at(core: &Core) -> Option<Duration> {
+    let reports = core.cluster.peer_facts.all().into_values();
+    reports
+        .filter_map(|it| it.heard_at.checked_sub(it.facts.bucket_worked_ago?))
+        .max()
+}
+
+async fn probe(core: &Core, name: String) -> Result<(), String> {
+    let Some(bucket) = &core.config.remote.bucket else {
+        return Err("remote.url is not set".to_owned());
+    };
+    let found = tokio::time::timeout(PROBE_TIMEOUT, bucket.get(&name, None)).await;
+    match found.unwrap_or(Err(BucketError::TimedOut)) {
+        Ok(_) => Ok(()),
+        Err(BucketError::NotFound) => Err(UploadError::WithoutMarker(name).to_string()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fail(history: &mut History, peer_worked_s: u64, now_s: u64) -> bool {
+        let [worked_at, now] = [peer_worked_s, now_s].map(Duration::from_secs);
+        history.note_failure("down".to_owned(), Some(worked_at), now);
+        history.cause.is_some()
+    }
+
+    #[test]
+    fn an_outage_that_all_nodes_share_changes_nothing() {
+        let mut history = History::default();
+        assert!((10..1000).all(|now_s| !fail(&mut history, 9, now_s)));
+    }
+
+    #[test]
+    fn a_node_gives_up_after_three_failures_and_returns_after_three_successes() {
+        let mut history = History::default();
+        for _ in 0..2 {
+            let lacks = [10, 11].map(|now_s| fail(&mut history, now_s, now_s));
+            assert_eq!(lacks, [false, false]);
+            history.note_success(Duration::ZERO);
+        }
+        let lacks = [20, 21, 22].map(|now_s| fail(&mut history, now_s, now_s));
+        assert_eq!(lacks, [false, false, true]);
+        let succeed = |_| {
+            history.note_success(Duration::ZERO);
+            history.cause.is_some()
+        };
+        assert_eq!([(); 3].map(succeed), [true, true, false]);
+    }
+}
