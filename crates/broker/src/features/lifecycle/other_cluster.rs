@@ -34,7 +34,8 @@ pub(super) async fn watch(lifecycle: Arc<Lifecycle>) {
 
 fn is_restored_alone(state: &State) -> bool {
     let metadata = state.replica_set(RaftGroupId::METADATA);
-    !state.ancestors().is_empty() && metadata.is_some_and(|set| set.replicas.len() == 1)
+    let membership = metadata.and_then(|set| set.membership.as_ref());
+    !state.ancestors().is_empty() && membership.is_some_and(|it| it.voters.len() == 1)
 }
 
 pub(super) fn findings(core: &Core, state: &State) -> Vec<FindingReport> {
