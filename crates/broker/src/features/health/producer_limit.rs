@@ -26,8 +26,9 @@ const APPENDS_SHARE: f64 = 2.0 / 3.0;
 /// While the appends exceed their target by this factor, the limit affects hardly any connection yet, and falls quickly.
 const LOOSE_FACTOR: f64 = 1.35;
 const LOOSE_STEP: f64 = 0.75;
-/// Otherwise a sample corrects this part of the error, because peers apply a new limit up to a sample later.
-const CORRECTION_EXPONENT: f64 = 1.0 / 3.0;
+/// A sample corrects this part of the error, because peers apply a new limit up to a sample later.
+const CORRECTION: f64 = 1.0 / 3.0;
+const EXCESS_MAX: f64 = 6.0;
 /// Below this rate, each small request would wait for seconds.
 const BYTES_PER_S_MIN: f64 = 256.0;
 const GAIN_PERIOD: Duration = Duration::from_secs(60);
@@ -158,9 +159,12 @@ impl ProducerLimit {
             limit.gain_start = *now;
         }
         let excess = now.appended_bytes_per_s(previous) / limit.appended_bytes_per_s;
-        let step = match excess > LOOSE_FACTOR {
-            true => LOOSE_STEP,
-            false => excess.max(0.5).powf(-CORRECTION_EXPONENT),
+        // A saturated disk appends in bursts. A burst must lower the limit by as much as the pauses around it raise it.
+        let step = (CORRECTION * (1.0 - excess.min(EXCESS_MAX))).exp();
+        let step = if excess > LOOSE_FACTOR {
+            step.min(LOOSE_STEP)
+        } else {
+            step
         };
         let next = limit.connection_bytes_per_s * step;
         limit.connection_bytes_per_s = next.clamp(BYTES_PER_S_MIN, limit.appended_bytes_per_s);
@@ -221,6 +225,28 @@ mod tests {
                 shares.chunks(30).all(|part| mean(part) > 0.6),
                 "{connections}"
             );
+        }
+    }
+
+    #[test]
+    fn producers_yield_a_third_on_a_disk_that_appends_in_bursts() {
+        for burst_s in 2..=4 {
+            let (mut control, mut now, mut limit) = (ProducerLimit::default(), saturated(), None);
+            let mut produced_bytes = 0;
+            for second in 1..=280 {
+                let allowed = limit.map_or(f64::MAX, |limit| limit as f64 * 12.0);
+                produced_bytes += allowed.min(DISK_BYTES_PER_S) as u64;
+                now.at += SECOND;
+                now.lag.recovered_bytes += DISK_BYTES_PER_S as u64;
+                now.lag.produced_bytes = produced_bytes;
+                if second % burst_s == 0 {
+                    now.appended_bytes = produced_bytes;
+                }
+                now.is_limited = limit.is_some();
+                limit = control.sample(now);
+            }
+            let share = produced_bytes as f64 / 280.0 / DISK_BYTES_PER_S;
+            assert!((0.33..0.75).contains(&share), "{burst_s}: {share}");
         }
     }
 
