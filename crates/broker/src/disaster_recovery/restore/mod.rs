@@ -22,7 +22,7 @@ use floe_raft::survivor::{create_empty, create_empty_metadata, make_only_member_
 use floe_remote::{BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, GroupBackup, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
-use self::salvage::{ChunkCheck, salvage};
+use self::salvage::{ChunkCheck, first_gap, salvage};
 use super::{ResetOffset, generations, offsets};
 use crate::core::remote::store::{BackupError, BackupStore, list};
 use crate::metadata::terms::newest_term;
@@ -188,6 +188,7 @@ impl<'a> Restore<'a> {
     pub async fn salvage(&mut self, downloads_copies: bool) -> Result<Vec<String>, RestoreError> {
         let (store, state) = (self.store, &self.state);
         let listed = store.stamps(CHUNKS_FOLDER).await?.into_iter().collect();
+        let clusters = [state.ancestors(), &[store.cluster]].concat();
         let chunks = match downloads_copies {
             true => ChunkCheck::Downloaded,
             false => ChunkCheck::Listed(&listed),
@@ -195,14 +196,19 @@ impl<'a> Restore<'a> {
         let check = async |(&group, saved): (&RaftGroupId, &mut GroupBackup)| {
             let partition = state.partition_of(group);
             let lost = Box::pin(salvage(store, group, saved, partition.is_some(), chunks)).await?;
-            Ok::<_, RestoreError>(lost.map(|error| match partition {
+            let gap = Box::pin(first_gap(store, &clusters, group, saved)).await?;
+            let gap = gap.zip(partition).map(|(gap, (topic, it))| {
+                format!("{}/{} has no object for the offsets {} to {}; its consumers must seek past them", topic.name, it.index, gap.start, gap.end.0 - 1)
+            });
+            let lost = lost.map(|error| match partition {
                 Some((topic, it)) if saved.has_content() => format!(
                     "{}/{} ends at offset {}: {error}",
                     topic.name, it.index, saved.saved_offset
                 ),
                 Some((topic, it)) => format!("{}/{} is empty: {error}", topic.name, it.index),
                 None => format!("some groups lose their committed offsets: {error}"),
-            }))
+            });
+            Ok::<_, RestoreError>([lost, gap])
         };
         let groups = self
             .backup
@@ -213,7 +219,7 @@ impl<'a> Restore<'a> {
             .map(check)
             .buffered(CONCURRENT_PARTITIONS);
         let losses: Vec<_> = checked.try_collect().await?;
-        Ok(losses.into_iter().flatten().collect())
+        Ok(losses.into_iter().flatten().flatten().collect())
     }
 
     /// What a restore would bring back.

@@ -4,8 +4,9 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
-use floe_model::RaftGroupId;
+use floe_model::{ClusterId, Offset, RaftGroupId};
 use floe_remote::{GroupBackup, ManifestEnd, ObjectName, Stamp, group_folder};
 
 use crate::core::remote::store::{BackupError, BackupStore};
@@ -65,6 +66,41 @@ async fn check(
         store.manifest(group, end, saved.log_start_offset).await?;
     }
     Ok(())
+}
+
+/// The first offsets of a tiered partition that no object in the folders of `clusters` holds. A restore reads only the
+/// newest object, so it would not notice them otherwise.
+pub(super) async fn first_gap(
+    store: BackupStore<'_>,
+    clusters: &[ClusterId],
+    group: RaftGroupId,
+    saved: &GroupBackup,
+) -> Result<Option<Range<Offset>>, BackupError> {
+    if saved.manifest.is_none() || !saved.file.is_empty() {
+        return Ok(None);
+    }
+    let (wanted, mut held) = (saved.restored_offsets(), Vec::new());
+    for &cluster in clusters {
+        let names = BackupStore { cluster, ..store }
+            .list(&group_folder(group))
+            .await?
+            .objects;
+        held.extend(
+            names
+                .iter()
+                .filter_map(|name| ObjectName::parse(name))
+                .map(|it| (it.base_offset, it.next_offset)),
+        );
+    }
+    held.sort_unstable();
+    let mut covered = wanted.start;
+    for (base, next) in held {
+        if base > covered {
+            return Ok(Some(covered..base.min(wanted.end)).filter(|gap| !gap.is_empty()));
+        }
+        covered = covered.max(next);
+    }
+    Ok(Some(covered..wanted.end).filter(|gap| !gap.is_empty()))
 }
 
 /// The manifest that ends with the last intact object before `lost`.

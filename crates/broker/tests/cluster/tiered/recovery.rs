@@ -347,6 +347,14 @@ async fn a_restore_gives_up_only_what_depends_on_a_lost_object() {
     write(&copy, key, base / 2..30).await;
     assert_serves(&copy.broker(1), key, 0..60).await;
     copy.stop().await;
+
+    let is_first = |it: &PathBuf| it.to_str().unwrap().contains(&format!("/{:020}-", 0));
+    std::fs::remove_file(objects(&cluster).into_iter().find(is_first).unwrap()).unwrap();
+    let losses = load().await.unwrap().salvage(false).await.unwrap();
+    assert!(
+        losses[1].starts_with("orders/0 has no object for the offsets 0 to"),
+        "{losses:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -431,7 +439,8 @@ async fn a_restored_node_names_an_old_node_and_stops_when_most_old_nodes_return(
     found(&broker, "node_in_other_cluster", Severity::Error, &words).await;
     write(&cluster, key, 5..6).await;
     cluster.start_node(NodeId(3)).await;
-    let failure = cluster.failed(1).await;
+    let failure = tokio::time::timeout(crate::harness::PATIENCE, cluster.failed(1));
+    let failure = failure.await.expect("the restored node stops");
     assert!(
         failure.to_string().contains(&backup.cluster.to_string()),
         "{failure}"
