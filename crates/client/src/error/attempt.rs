@@ -41,6 +41,13 @@ impl Attempt {
         }
     }
 
+    pub(super) fn is_other_cluster(&self) -> bool {
+        matches!(
+            &*self.error,
+            ConnectError::Refused(Refusal::WrongCluster { .. })
+        )
+    }
+
     pub(super) fn is_tls_required(&self) -> bool {
         matches!(&*self.error, ConnectError::Refused(Refusal::TlsRequired))
     }

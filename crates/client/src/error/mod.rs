@@ -198,6 +198,13 @@ impl Error {
         }
     }
 
+    /// Returns whether a node belongs to another cluster than the one that this client reached first.
+    #[must_use]
+    pub fn is_other_cluster(&self) -> bool {
+        self.code() == Some(ErrorCode::WrongCluster)
+            || self.attempts().iter().any(Attempt::is_other_cluster)
+    }
+
     /// Returns whether a node requires TLS and this client connected without it.
     #[must_use]
     pub fn is_tls_required(&self) -> bool {

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_client::{
-    Admin, ErrorCode, ErrorKind, FindingReport, Level, NodeFindings, NodeInfo, NodeLevel, Severity,
-    TlsError, UpgradeCluster,
+    Admin, ErrorKind, FindingReport, Level, NodeFindings, NodeInfo, NodeLevel, Severity, TlsError,
+    UpgradeCluster,
 };
 use floe_model::ordering::OrderBy as _;
 use serde::Serialize;
@@ -140,7 +140,7 @@ impl Diagnosis {
                 }
                 Err(error) if error.access().is_some() => Reason::Denied,
                 Err(error) if error.tls().is_some_and(is_refusal) => Reason::Tls,
-                Err(error) if error.code() == Some(ErrorCode::WrongCluster) => Reason::OtherNode,
+                Err(error) if error.is_other_cluster() => Reason::OtherNode,
                 Err(error) if error.kind() == ErrorKind::Incompatible && error.tls().is_none() => {
                     Reason::OlderBuild
                 }

@@ -212,6 +212,8 @@ impl LinkConnection {
             Err(ConnectError::Refused(refusal)) => {
                 return Err(self.handshake_refused(target.node_id, refusal));
             }
+            // A failure at the other address says nothing about the node that has refused at the usual one.
+            Err(_) if other.is_some() && self.refusal().is_some() => return Err(LinkError::Down),
             Err(ConnectError::ConnectionRefused) => {
                 self.state.send_replace(LinkState::Down {
                     refused: true,

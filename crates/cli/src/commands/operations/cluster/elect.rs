@@ -103,7 +103,7 @@ fn outlook(node: NodeId, is_drained: bool, is_full: bool) -> String {
         (true, _) => "because it is being drained",
         (false, true) => "while its disk is full, and for five minutes afterwards",
         (false, false) => {
-            "only if it is drained, or if its disk has a problem or was full in the last five minutes"
+            "only if it is drained, if it cannot use the bucket, or if its disk has a problem or was full in the last five minutes"
         }
     };
     format!("node {node} transfers the leaderships away again {why}")
