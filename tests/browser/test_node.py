@@ -104,12 +104,8 @@ class NodeTest(unittest.TestCase):
             self.assertEqual(axis_minutes(visitor), {15})
             self.assertEqual(visitor.complaints, [])
 
-
-if __name__ == "__main__":
-    unittest.main()
-
-    def test_the_page_of_backups_says_what_a_restore_would_lose(self) -> None:
-        with Dev(FLOE, "--set", "remote.backup_interval=1s") as dev, chromium() as browser:
+    def test_before_the_first_backup_its_page_says_that_a_restore_would_lose_everything(self) -> None:
+        with Dev(FLOE) as dev, chromium() as browser:
             dev.command("topic", "create", "table", "--set", "cleanup.policy=compact")
             dev.command("topic", "create", "plain")
             for topic in ("table", "plain"):
@@ -117,7 +113,11 @@ if __name__ == "__main__":
             visitor = Visitor(browser)
             visitor.page.goto(f"{dev.url}/backups")
             rows = visitor.page.locator("tbody tr")
-            saved = re.compile(r"table\s+copied with each backup\s.*\s7\s+0$")
-            visitor.wait_until(lambda: any(map(saved.match, rows.all_inner_texts())), "the table is in a backup")
+            unsaved = re.compile(r"table\s+copied with each backup\s+not yet\s+0\s+7$")
+            visitor.wait_until(lambda: any(map(unsaved.match, rows.all_inner_texts())), "the table is listed")
             self.assertRegex(rows.filter(has_text="plain").inner_text(), r"settings only\s.*\s0\s+7$")
             self.assertEqual(visitor.complaints, [])
+
+
+if __name__ == "__main__":
+    unittest.main()
