@@ -341,7 +341,11 @@ async fn after_a_week_without_traffic_the_bucket_has_not_grown_and_restores_ever
     })
     .await;
     assert!(data_files() <= files);
-    assert_eq!(crate::findings::finding(&broker, "backup_incomplete"), None);
+    // With such a short interval, a slow report makes a backup incomplete for a moment.
+    eventually("a complete backup", async || {
+        crate::findings::finding(&broker, "backup_incomplete").is_none()
+    })
+    .await;
     assert_serves(&broker, key, 0..40).await;
     let copy = restored(&cluster, newest().await, 1, tiered).await;
     assert_serves(&copy.broker(1), key, 0..40).await;
