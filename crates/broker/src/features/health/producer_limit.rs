@@ -99,6 +99,8 @@ pub(super) struct ProducerLimit {
 struct Limit {
     connection_bytes_per_s: f64,
     appended_bytes_per_s: f64,
+    /// Whether every sample so far has exceeded the target by [`LOOSE_FACTOR`].
+    is_loose: bool,
     gain_start: Sample,
     ends_at: Duration,
 }
@@ -136,6 +138,7 @@ impl ProducerLimit {
         Some(Limit {
             connection_bytes_per_s: appended_bytes_per_s.max(BYTES_PER_S_MIN),
             appended_bytes_per_s: appended_bytes_per_s.max(BYTES_PER_S_MIN),
+            is_loose: true,
             gain_start: *now,
             ends_at: now.at + LIMITED_FOR_MAX,
         })
@@ -161,7 +164,8 @@ impl ProducerLimit {
         let excess = now.appended_bytes_per_s(previous) / limit.appended_bytes_per_s;
         // A saturated disk appends in bursts. A burst must lower the limit by as much as the pauses around it raise it.
         let step = (CORRECTION * (1.0 - excess.min(EXCESS_MAX))).exp();
-        let step = if excess > LOOSE_FACTOR {
+        limit.is_loose &= excess > LOOSE_FACTOR;
+        let step = if limit.is_loose {
             step.min(LOOSE_STEP)
         } else {
             step
