@@ -65,7 +65,8 @@ async fn a_node_locks_its_code_in_memory_once_its_disk_stays_saturated() {
                 .unwrap()
                 .trim()
         };
-        field("VmFlags:").contains(" lo ") || field("Anonymous:") == field("Size:")
+        field("VmFlags:").split(' ').any(|flag| flag == "lo")
+            || field("Anonymous:") == field("Size:")
     };
     assert!(!is_protected(mappings()));
     let slow = ChaosRequest::Inject {
