@@ -147,7 +147,7 @@ impl LinkConnection {
 
     async fn keep_on(&self, env: &Env, me: &watch::Receiver<PeerIdentity>, target: &PeerTarget) {
         let mut backoff = BACKOFF_FIRST;
-        let (mut is_elsewhere, mut failing_since) = (false, None);
+        let (mut is_elsewhere, mut failing_since, mut foreign) = (false, None, None);
         loop {
             if self.channel != Channel::Control {
                 self.status.send_replace(Status::Idle);
@@ -156,7 +156,18 @@ impl LinkConnection {
             self.status.send_replace(Status::Dialling);
             let started = env.clock.now();
             let other = target.other_addr.as_ref().filter(|_| is_elsewhere);
-            match self.attempt(env, me, target, other).await {
+            let outcome = self.attempt(env, me, target, other).await;
+            // A failure at the registered address must not hide the node of another cluster at the alternative one.
+            match (&foreign, outcome.is_err() && other.is_none()) {
+                (Some(foreign), true) => self.note_refusal(foreign),
+                (None, true) => {}
+                (_, false) => {
+                    foreign = self
+                        .refusal()
+                        .filter(|it| matches!(it, Refusal::WrongCluster { .. }))
+                }
+            }
+            match outcome {
                 Ok(()) if env.clock.now().saturating_sub(started) >= SETTLED_AFTER => {
                     (backoff, failing_since) = (BACKOFF_FIRST, None);
                     continue;
@@ -212,8 +223,6 @@ impl LinkConnection {
             Err(ConnectError::Refused(refusal)) => {
                 return Err(self.handshake_refused(target.node_id, refusal));
             }
-            // A failure at the other address says nothing about the node that has refused at the usual one.
-            Err(_) if other.is_some() && self.refusal().is_some() => return Err(LinkError::Down),
             Err(ConnectError::ConnectionRefused) => {
                 self.state.send_replace(LinkState::Down {
                     refused: true,
@@ -294,6 +303,14 @@ impl LinkConnection {
             tracing::warn!(%node, %refusal, "cannot connect to a peer node");
         }
         LinkError::Refused(refusal)
+    }
+
+    fn note_refusal(&self, known: &Refusal) {
+        self.state.send_modify(|state| {
+            if let LinkState::Down { refusal, .. } = state {
+                refusal.get_or_insert_with(|| known.clone());
+            }
+        });
     }
 
     fn lost(&self) {

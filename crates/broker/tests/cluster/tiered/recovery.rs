@@ -437,6 +437,11 @@ async fn a_restored_node_names_an_old_node_and_stops_when_most_old_nodes_return(
     cluster.start_node(NodeId(2)).await;
     let words = ["node 2", "from whose backup"];
     found(&broker, "node_in_other_cluster", Severity::Error, &words).await;
+    // The link alternates between two addresses, of which only one has the old node.
+    for _ in 0..12 {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        assert!(crate::findings::finding(&broker, "node_in_other_cluster").is_some());
+    }
     write(&cluster, key, 5..6).await;
     cluster.start_node(NodeId(3)).await;
     let failure = tokio::time::timeout(crate::harness::PATIENCE, cluster.failed(1));
