@@ -9,6 +9,7 @@ use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,14 +28,15 @@ use crate::retention::{create, often};
 /// While a file with one of these names exists beside the bucket, the bucket has that fault.
 const DOWN: &str = "down";
 const SLOW: &str = "slow";
-/// Half of the uploads are stored, but reported as failed.
+/// Two of every four uploads are stored, but reported as failed. The pattern is fixed, because the node doubles its
+/// backoff with each failure, so a long random run of failures would outlast a test's wait.
 const LOSSY: &str = "lossy";
 
 #[derive(Debug)]
 struct FaultyBucket {
     folder: FolderBucket,
     faults: PathBuf,
-    env: Env,
+    lossy_uploads: AtomicU32,
 }
 
 impl FaultyBucket {
@@ -61,8 +63,9 @@ impl Bucket for FaultyBucket {
         Box::pin(async move {
             self.suffer().await?;
             stored.await?;
-            let is_lost =
-                self.faults.join(LOSSY).exists() && !is_marker && self.env.rng.chance(0.5);
+            let is_lost = self.faults.join(LOSSY).exists()
+                && !is_marker
+                && self.lossy_uploads.fetch_add(1, Ordering::Relaxed) % 4 < 2;
             (!is_lost).then_some(()).ok_or(BucketError::TimedOut)
         })
     }
@@ -98,7 +101,7 @@ fn use_folder(config: &mut NodeConfig, name: &str) {
     config.remote.bucket = Some(Arc::new(FaultyBucket {
         folder,
         faults,
-        env,
+        lossy_uploads: AtomicU32::new(0),
     }));
 }
 
