@@ -42,7 +42,7 @@ fn an_interrupted_demo_still_verifies_its_run() {
 #[test]
 fn a_demo_whose_leader_is_killed_loses_nothing() {
     let output = Command::new(binary())
-        .args(["demo", "--seconds", "8", "--couriers", "50"])
+        .args(["demo", "--seconds", "8", "--couriers", "2000"])
         .args(["--kill-leader-at", "3", "-o", "json"])
         .output()
         .unwrap();
@@ -50,6 +50,13 @@ fn a_demo_whose_leader_is_killed_loses_nothing() {
     assert!(output.status.success(), "{report:#}");
     assert_eq!(report["kills"], 1, "{report:#}");
     assert_eq!(report["lost"], 0, "{report:#}");
+    let queue = |name: &str| report["queue"][name].as_u64().unwrap();
+    assert!(queue("sent") > 0 && queue("retries") > 0, "{report:#}");
+    assert_eq!(
+        queue("sent") + queue("dead_letters"),
+        queue("messages"),
+        "{report:#}"
+    );
 }
 
 fn is_under_way(line: &str) -> bool {

@@ -41,6 +41,7 @@ mod moves;
 mod no_loss;
 mod nodes;
 mod process;
+mod queues;
 mod signal;
 mod slow_disks;
 mod slow_readers;

@@ -26,6 +26,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("metadata", &["access", "model"]),
     ("group", &["model"]),
     ("transaction", &["model"]),
+    ("queue", &["model"]),
     (
         "broker",
         &[
@@ -38,6 +39,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "metadata",
             "group",
             "transaction",
+            "queue",
             "access",
             "env",
             "model",

@@ -32,7 +32,7 @@ pub use acl_index::ACLS_MAX;
 pub use credential_file::credential_in;
 pub use edit::{AccessEdit, EditRefusal, TooMany};
 pub use ineffective::IneffectiveAcl;
-pub use principal::{Principal, Protocol};
+pub use principal::{Principal, Protocol, StoredPrincipal};
 pub use quota::{ClientQuota, QuotaEntity, QuotaKey, QuotaName, QuotaRate, QuotaShare};
 pub use rule::{
     Grant, ImpossibleTopic, NamePattern, Operation, Permission, RequiredPermission, Resource,

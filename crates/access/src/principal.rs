@@ -4,6 +4,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{Session, UserName, VerifiedToken};
 
 /// The protocol in which a request arrived.
@@ -26,6 +28,57 @@ impl Protocol {
             Self::Kafka => "kafka",
             Self::Http => "http",
         }
+    }
+}
+
+/// What the ACLs need to know of a client, for work that the cluster does later on its behalf.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredPrincipal {
+    user: UserName,
+    address: IpAddr,
+    /// The groups of its token, if it had one.
+    groups: Option<Vec<UserName>>,
+}
+
+impl StoredPrincipal {
+    /// Returns `None` for an anonymous client.
+    #[must_use]
+    pub fn of(principal: &Principal) -> Option<Self> {
+        let groups = principal.token.as_ref().map(|token| token.groups.clone());
+        Some(Self {
+            user: principal.user.clone()?,
+            address: principal.address,
+            groups,
+        })
+    }
+
+    /// A principal to which the same ACLs apply.
+    #[must_use]
+    pub fn principal(&self) -> Principal {
+        let user = self.user.clone();
+        match self.groups.clone() {
+            Some(groups) => Principal::with_token(
+                Arc::new(VerifiedToken {
+                    user,
+                    groups,
+                    expires_at_ms: i64::MAX,
+                    not_before_ms: None,
+                }),
+                self.address,
+            ),
+            None => Principal::user(user, self.address),
+        }
+    }
+
+    /// The bytes of its names.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        self.groups
+            .iter()
+            .flatten()
+            .chain([&self.user])
+            .map(|it| it.as_str().len())
+            .sum()
     }
 }
 

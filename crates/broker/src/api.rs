@@ -6,17 +6,19 @@
 pub use floe_group::offsets::CommittedOffset;
 pub use floe_group::{
     Assignor, Claim, Client, Departure, Description, GroupState, MemberDescription, MemberRefusal,
-    classic, consumer,
+    classic, consumer, share,
 };
 pub use floe_metadata::{
-    ClientListener, ConfigEdit, Effect, MoveRate, SETTINGS, Setting, SettingKind,
-    StoredCompression, TopicConfig, TopicDefaults, setting, setting_at, settings_table,
+    ClientListener, ConfigEdit, Effect, MoveRate, SETTINGS, SHARE_SETTINGS, Setting, SettingKind,
+    ShareEdit, ShareSetting, ShareSettingKind, StoredCompression, TopicConfig, TopicDefaults,
+    setting, setting_at, settings_table,
 };
+pub use floe_queue::{Acknowledgement, Acquired, Outcome};
 pub use floe_rpc::{
     AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, LeaderHint, ListTransactions,
     MetadataGroup, MetadataReplica, NodeSetting, PartitionInfo, PartitionKey, ProducerIdentity,
-    StopVerdict, TopicInfo, Topics, TopicsRequest, TransactionInfo, TransactionPhase,
-    TransactionsPage, Trim, WaitTarget,
+    QueueDescription, QueueProgress, StopVerdict, TopicInfo, Topics, TopicsRequest,
+    TransactionInfo, TransactionPhase, TransactionsPage, Trim, WaitTarget,
 };
 
 pub use crate::broker::admin::offset_deletion::{OffsetDeletion, OffsetRefusal};
@@ -25,7 +27,7 @@ pub use crate::broker::lookup::{KnownNode, LogEnds};
 pub use crate::config::listeners::{
     AuthenticationMethod, AuthenticationMethods, ListenerId, NamedListener,
 };
-pub use crate::error::{BatchFault, Error, OverBudget, RecordFault, StateKind};
+pub use crate::error::{BatchFault, Error, OverBudget, RecordFault, ShareError, StateKind};
 pub use crate::features::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
 pub use crate::features::groups::members::JoinOutcome;
 pub use crate::features::groups::offsets::{Claimant, StableOffsets};
@@ -36,6 +38,8 @@ pub use crate::features::list_offsets::{FoundOffset, ListOffset, OffsetSought};
 pub use crate::features::operations::reassignment::PartitionMove;
 pub use crate::features::produce::transactions::ProduceTransaction;
 pub use crate::features::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
+pub use crate::features::queues::fetch::{LockedRecords, ShareFetch, ShareReads};
+pub use crate::features::queues::sessions::ShareSession;
 pub use crate::features::topics::creation::{PlannedTopic, TopicPlan};
 pub use crate::features::topics::plan::Intent;
 pub use crate::features::topics::reserved_names::OFFSETS_VIEW_ID;

@@ -13,6 +13,7 @@ pub(crate) mod group;
 pub(crate) mod latest;
 pub(crate) mod operations;
 pub(crate) mod produce;
+pub(crate) mod queue;
 pub(crate) mod security;
 pub(crate) mod serve;
 pub(crate) mod topic;
@@ -79,6 +80,9 @@ pub(crate) enum Command {
     /// List, describe and delete consumer groups, and reset their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),
+    /// Create and inspect queues, process their records, and redrive dead letters
+    #[command(subcommand)]
+    Queue(queue::QueueCommand),
     /// List, describe and abort transactions
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),

@@ -91,6 +91,7 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Get(args) => latest::get(args).await,
         Command::Watch(args) => latest::watch(args).await,
         Command::Group(command) => group::run(command).await,
+        Command::Queue(command) => commands::queue::run(command).await,
         Command::Transaction(command) => transaction::run(command).await,
         Command::Cluster(command) => cluster::run(command).await,
         Command::Doctor(args) => doctor::run(args).await,

@@ -15,6 +15,7 @@ mod node_details;
 mod nodes;
 mod positions;
 mod probes;
+mod queues;
 mod remote;
 mod topic_defaults;
 mod topic_details;
@@ -22,6 +23,7 @@ mod topics;
 mod transactions;
 
 pub use groups::GroupList;
+pub use queues::AlterQueueRequest;
 pub use topic_defaults::{AffectedTopic, TopicDefaultsPreview};
 pub use topic_details::TopicSizes;
 pub use topics::{AlterTopicRequest, CreateTopicRequest};

@@ -1,4 +1,4 @@
-//! The native Rust client for Floe: producers, consumers, transactions, tables and cluster administration.
+//! The native Rust client for Floe: producers, consumers, queues, transactions, tables and cluster administration.
 //!
 //! A [`Client`] starts from one or more seed addresses, discovers the rest of the cluster, and
 //! routes each request to the node that can serve it. It retries after leader changes, lost
@@ -54,6 +54,7 @@ mod message;
 mod partitioner;
 mod piece;
 mod producer;
+mod queue;
 mod record;
 mod routing;
 mod seeds;
@@ -61,8 +62,8 @@ mod table;
 mod transaction;
 
 pub use admin::{
-    Admin, AffectedTopic, AlterTopicRequest, CreateTopicRequest, GroupList, TopicDefaultsPreview,
-    TopicSizes, TransactionList,
+    Admin, AffectedTopic, AlterQueueRequest, AlterTopicRequest, CreateTopicRequest, GroupList,
+    TopicDefaultsPreview, TopicSizes, TransactionList,
 };
 pub use builder::ClientBuilder;
 pub use client::{Client, ClientStats};
@@ -74,6 +75,7 @@ pub use message::Message;
 pub use partitioner::{murmur2, partition_for_key};
 pub use piece::{Piece, PieceReader};
 pub use producer::{Ack, Delivery, Producer, ProducerBuilder, Undelivered, UndeliveredRecord};
+pub use queue::{Job, QueueBuilder, QueueConsumer};
 pub use record::Record;
 pub use table::{
     Change, InvalidCursor, ListBuilder, ListCursor, Listing, Lookup, Table, Watch, WatchBuilder,
@@ -99,10 +101,11 @@ pub use floe_rpc::{
     GroupPositions, InitOutcome, LetThroughInfo, MoveOrder, MovePlan, NodeFindings, NodeInfo,
     NodeLevel, NodeOrder, NodeSetting, NodeState, NodeStats, ObservedGroup, ObservedPosition,
     ObservedProducer, ObservedRebalances, OpenTransaction, PROTOCOL_VERSION, PartitionInfo,
-    PartitionKey, PlannedMove, PositionsPage, PositionsRequest, QuotaInfo, RemoteStatus, Severity,
-    StopVerdict, StoreHealth, StricterCleanup, StuckCopy, TopicBackup, TopicDefault,
-    TopicDefaultEdits, TopicInfo, TopicSetting, TrafficSample, TransactionInfo, TransactionPhase,
-    UnreadQuery, UnreadRecord, UpgradeCluster, UserInfo,
+    PartitionKey, PlannedMove, PositionsPage, PositionsRequest, QueueDescription, QueueProgress,
+    QueueSetting, QueueTopic, QuotaInfo, RemoteStatus, Severity, StopVerdict, StoreHealth,
+    StricterCleanup, StuckCopy, TopicBackup, TopicDefault, TopicDefaultEdits, TopicInfo,
+    TopicSetting, TrafficSample, TransactionInfo, TransactionPhase, UnreadQuery, UnreadRecord,
+    UpgradeCluster, UserInfo,
 };
 
 /// The partition that a replica belongs to. Another name for [`CopyOf`].
@@ -119,6 +122,11 @@ struct Guide;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/tables.md")]
 struct TableGuide;
+
+/// Compiles the example of queues.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/queues.md")]
+struct QueueGuide;
 
 /// Compiles the examples of transactions.
 #[cfg(doctest)]

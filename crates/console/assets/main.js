@@ -11,6 +11,7 @@ import { group, groups } from "./groups.js";
 import { acls, quotas, users } from "./security.js";
 import { transactions } from "./transactions.js";
 import { backups } from "./backups.js";
+import { queue, queues } from "./queues.js";
 
 const missing = {
   title: () => "Not found",
@@ -26,6 +27,8 @@ const PAGES = [
   [/^\/groups$/, groups],
   [/^\/group$/, group],
   [/^\/transactions$/, transactions],
+  [/^\/queues$/, queues],
+  [/^\/queue$/, queue],
   [/^\/backups$/, backups],
   [/^\/users$/, users],
   [/^\/acls$/, acls],
@@ -44,6 +47,7 @@ const NAVIGATION = [
   ["/", "Cluster", [cluster, node, backups]],
   ["/topics", "Topics", [topics, topic, topicDefaults]],
   ["/groups", "Groups", [groups, group]],
+  ["/queues", "Queues", [queues, queue]],
   ["/transactions", "Transactions", [transactions]],
   ["/users", "Security", [users, acls, quotas]],
 ];

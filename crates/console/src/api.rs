@@ -8,6 +8,7 @@ mod estimated_rates;
 mod groups;
 mod list;
 mod nodes;
+mod queues;
 pub(crate) mod topic_defaults;
 mod topics;
 mod transactions;
@@ -36,7 +37,7 @@ use crate::{ConsoleOptions, search};
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
-const PATHS: [&str; 35] = [
+const PATHS: [&str; 37] = [
     "GET /api/v1/cluster",
     "GET /api/v1/traffic",
     "GET /api/v1/nodes/N",
@@ -51,6 +52,8 @@ const PATHS: [&str; 35] = [
     "GET /api/v1/groups",
     "GET /api/v1/group?name=G",
     "GET /api/v1/transactions",
+    "GET /api/v1/queues",
+    "GET /api/v1/queue?name=Q",
     "GET /api/v1/backups",
     "GET /api/v1/users",
     "GET /api/v1/acls",
@@ -185,6 +188,8 @@ impl Api {
             ["groups"] => self.groups(request).await?,
             ["group"] => Box::pin(self.group(request, &parameter(request, "name")?)).await?,
             ["transactions"] => self.transactions().await?,
+            ["queues"] => Box::pin(self.queues(request)).await?,
+            ["queue"] => Box::pin(self.queue(&parameter(request, "name")?)).await?,
             ["backups"] => Box::pin(self.backups(request)).await?,
             ["users"] => self.users(request).await?,
             ["acls"] => Box::pin(self.acls(request)).await?,

@@ -66,6 +66,7 @@ impl Console {
             "groups.js",
             "transactions.js",
             "backups.js",
+            "queues.js",
             "changes.js",
             "chart.js",
             "record.js",
@@ -154,7 +155,7 @@ impl Pages {
             // These routes serve index.html, which then calls the API. Authenticating here makes the browser
             // prompt for credentials.
             ["" | "topics" | "groups" | "group" | "transactions" | "users" | "acls" | "quotas"]
-            | ["topic-defaults" | "backups"]
+            | ["topic-defaults" | "backups" | "queues" | "queue"]
             | ["nodes" | "topics", _]
                 if request.is_read_only() =>
             {

@@ -5,7 +5,7 @@ import { count, html } from "./ui.js";
 const GROUPS = {
   "customer-ui": { title: "Customers’ maps", does: "Feeds this map, and estimates when each order arrives.", effects: "orders tracked" },
   analytics: { title: "Analytics", does: "Counts couriers and their speed for each city block.", effects: "blocks counted" },
-  notifications: { title: "Notifications", does: "Sends “100 m away” and “delivered” once per order.", effects: "messages sent" },
+  notifications: { title: "Notifications", does: "Queues “100 m away” and “delivered” once per order.", effects: "messages queued" },
 };
 /** A lag below this counts as keeping up, because couriers send only once per second. */
 const CLOSE_MS = 1000;
@@ -51,6 +51,21 @@ function Lag({ lags, top }) {
   return html`<svg class="lag" viewBox="0 0 120 40" preserveAspectRatio="none" aria-hidden="true">
     <path class="area" d=${`${line}L120 40L${120 - lags.length + 1} 40z`} /><path d=${line} />
   </svg>`;
+}
+
+export function Queue({ workers, sent, retries, dead_letters }) {
+  const figures = [
+    ["sent", "Sent", sent, `${workers} workers share the messages.`],
+    ["retries", "Retries", retries, "The provider fails one call in four. Each retry waits twice as long."],
+    ["dead", "Dead letters", dead_letters, "An unknown address, or five failures, set a message aside."],
+  ];
+  return html`<ul class="cards">
+    ${figures.map(([key, title, figure, meaning]) => html`<li class="card" key=${key} data-queue=${key}>
+      <h3>${title}</h3>
+      <p class="state">${count(figure)}</p>
+      <p class="quiet">${meaning}</p>
+    </li>`)}
+  </ul>`;
 }
 
 export function Nodes({ nodes, partitions, order }) {

@@ -1,7 +1,7 @@
 // The page of the demo: one stream of events, one state, and views of it.
 
 import { City, PHASES, outline } from "./city.js";
-import { Groups, Nodes } from "./cards.js";
+import { Groups, Nodes, Queue } from "./cards.js";
 import { Follow } from "./follow.js";
 import { Strip } from "./strip.js";
 import { ask, count, html, render, url } from "./ui.js";
@@ -90,6 +90,7 @@ function show() {
   render(html`<${Legend} ...${city.counts()} story=${story} />`, element("legend"));
   render(html`<${Price} ...${strip.summary()} />`, element("price"));
   render(html`<${Groups} groups=${state.groups} lags=${page.lags} order=${order} />`, element("groups"));
+  render(html`<${Queue} ...${page.report?.queue ?? state.queue} />`, element("queue"));
   render(html`<${Nodes} nodes=${state.nodes} partitions=${story.partitions} order=${order} />`, element("nodes"));
 }
 
@@ -130,13 +131,15 @@ function Sentence({ story, state, isLost, isJudging, report, refusal }) {
   </p>`;
 }
 
-function Verdict({ verdict, acked, lost, kills, groups }) {
+function Verdict({ verdict, acked, lost, kills, groups, queue }) {
   const missing = Object.values(groups).reduce((sum, group) => sum + group.missing, 0);
   const killed = kills === 1 ? "1 node was killed" : `${kills} nodes were killed`;
   return html`<div class=${`verdict ${verdict === "pass" ? "" : "failed"}`}>
-    <p><b>${lost + missing === 0 ? "Nothing was lost." : `${count(lost)} positions were lost, and the groups missed ${count(missing)}.`}</b>${" "}
+    <p><b>${lost + missing + queue.missing === 0 ? "Nothing was lost." : `${count(lost)} positions were lost, and the groups missed ${count(missing)}.`}</b>${" "}
       ${killed}. Of ${count(acked)} acknowledged positions, ${count(acked - lost)} are in the log, and each group has read
       ${missing === 0 ? " all of them." : " those that it received."}</p>
+    <p>Of ${count(queue.messages)} notifications, ${count(queue.sent)} were sent, ${count(queue.dead_letters)} are dead letters,
+      ${" "}and ${queue.missing === 0 ? "none" : count(queue.missing)} went missing.</p>
     <p class="quiet">The demo has ended. To run it again: <code>floe demo</code></p>
   </div>`;
 }

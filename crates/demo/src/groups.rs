@@ -50,6 +50,14 @@ impl Effects {
         }
     }
 
+    /// Returns the messages to customers that have been issued since the last call.
+    pub(crate) fn take_messages(&mut self) -> Vec<String> {
+        match self {
+            Self::Notifications(notifications) => std::mem::take(&mut notifications.outbox),
+            Self::CustomerUi(_) | Self::Analytics(_) => Vec::new(),
+        }
+    }
+
     /// How many effects there are.
     #[must_use]
     pub(crate) fn count(&self) -> u64 {

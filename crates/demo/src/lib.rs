@@ -1,5 +1,5 @@
-//! The delivery demo: simulated couriers produce positions, three consumer groups read them, and the results
-//! are verified against the log at the end. A live map shows the run in a browser.
+//! The delivery demo: simulated couriers produce positions, three consumer groups read them, a queue sends the
+//! notifications, and the results are verified against the log at the end. A live map shows the run in a browser.
 //!
 //! The demo uses Floe only as a user would, through `floe serve` processes and the client library.
 //!
@@ -20,6 +20,7 @@ mod position;
 mod positions;
 mod reading;
 mod report;
+mod senders;
 mod snapshot;
 mod story;
 mod strip;
@@ -31,5 +32,6 @@ pub use options::DemoOptions;
 pub use position::{Phase, Position};
 pub use positions::Positions;
 pub use report::{GroupReport, Report, Verdict};
+pub use senders::{QueueFigures, QueueReport};
 pub use snapshot::{Failover, GroupLine, NodeLine, Snapshot};
 pub use story::{DemoError, run};

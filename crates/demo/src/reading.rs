@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_client::{Client, Consumer, Error};
+use floe_client::{Client, Consumer, Error, Record};
 use floe_env::Env;
 use tokio::sync::watch;
 
 use crate::groups::{Audit, Effects};
 use crate::map::CourierPositions;
 use crate::position::Position;
+use crate::senders::OUTBOX;
 
 /// How long a consumer group may take to catch up after the couriers have stopped producing.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -71,6 +72,7 @@ pub(crate) async fn read(
 ) -> Result<GroupAccount, Error> {
     let GroupRole { name, effects, map } = role;
     let mut consumer = client.consumer(name).topics([topic]).build().await?;
+    let outbox = client.producer(OUTBOX).build().await?;
     let mut account = GroupAccount {
         audit: Audit::default(),
         effects,
@@ -88,6 +90,9 @@ pub(crate) async fn read(
                 let message = message?;
                 newest_ms = message.timestamp_ms;
                 account.process(&message.value.unwrap_or_default(), map.as_ref());
+                for text in account.effects.take_messages() {
+                    drop(outbox.enqueue(Record::new(text)).await?);
+                }
             }
             _ = timer.tick() => {
                 lag_records = if is_reading {
@@ -121,6 +126,8 @@ pub(crate) async fn read(
     }
     // A failure to leave the group does not affect its results.
     drop(consumer.close().await);
+    // The verdict counts a message that was not written as missing.
+    drop(outbox.close().await);
     Ok(account)
 }
 

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::QueueFigures;
+
 /// Where a run stands.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Snapshot {
@@ -21,6 +23,8 @@ pub struct Snapshot {
     pub failed: u64,
     /// By group.
     pub groups: Vec<GroupLine>,
+    /// The queue that sends the notifications.
+    pub queue: QueueFigures,
     /// By node.
     pub nodes: Vec<NodeLine>,
     /// The most recent failover, in which a node lost all its partition leaderships.
@@ -103,7 +107,16 @@ impl Snapshot {
                 group.name, group.received, group.effects, group.lag_records, lag_s
             ));
         }
-        line(format_args!(""));
+        let QueueFigures {
+            workers,
+            sent,
+            retries,
+            dead_letters,
+            ..
+        } = self.queue;
+        line(format_args!(
+            "\n  queue: {workers} workers, {sent} notifications sent, {retries} retries, {dead_letters} dead letters\n"
+        ));
         for node in &self.nodes {
             let state = if node.running { "running" } else { "killed" };
             line(format_args!(

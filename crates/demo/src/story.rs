@@ -21,6 +21,7 @@ use crate::nodes::{NODES, Nodes, NodesError};
 use crate::position::Position;
 use crate::reading::{self, GroupAccount, GroupProgress, GroupRole};
 use crate::report::{GroupReport, Report, Verdict};
+use crate::senders::Senders;
 use crate::snapshot::{Failover, GroupLine, NodeLine, Snapshot};
 use crate::strip::LatencyChart;
 
@@ -84,18 +85,20 @@ pub async fn run(
         .config("key.index.enable", "true")
         .send()
         .await?;
+    let mut senders = Senders::start(env, &client).await?;
     let strip = watch::Sender::new(LatencyChart::default());
     let (map, orders) = Map::start(env, listener, options, client.clone(), strip.subscribe());
     let mut story = Story::begin(env, nodes, client, options, &stop, strip, &map);
     let mut show = |mut snapshot: Snapshot| {
         snapshot.map.clone_from(&url);
+        snapshot.queue = senders.figures();
         map.show(&snapshot);
         show(&snapshot);
     };
     let outcome = story.play(options, &stop, orders, &mut show).await;
     map.show_judging();
     let judged = match outcome {
-        Ok(()) => story.finish(options).await,
+        Ok(()) => story.finish(options, &mut senders).await,
         Err(error) => Err(error),
     };
     map.end(judged.as_ref().ok()).await;
@@ -397,6 +400,7 @@ impl Story {
             acked: fleet.acked,
             failed: fleet.failed,
             groups: groups.collect(),
+            queue: crate::QueueFigures::default(),
             nodes,
             last_failover: self.failed.map(|(node, killed)| Failover {
                 node,
@@ -409,7 +413,11 @@ impl Story {
 
     /// Stops the couriers, lets the groups catch up, and verifies their results against a fresh read of the
     /// log.
-    async fn finish(&mut self, options: &DemoOptions) -> Result<Report, DemoError> {
+    async fn finish(
+        &mut self,
+        options: &DemoOptions,
+        senders: &mut Senders,
+    ) -> Result<Report, DemoError> {
         self.fleet_stop.cancel();
         for group in &self.groups {
             group.is_paused.send_replace(false);
@@ -430,13 +438,18 @@ impl Story {
             }
         }
         let (progress, acked) = fleet.ok_or(DemoError::Interrupted)?;
-        let (log, truth) = self.fresh_read().await?;
+        let (log, mut truth) = self.fresh_read().await?;
+        let messages: Vec<_> = truth
+            .iter_mut()
+            .flat_map(|(_, effects)| effects.take_messages())
+            .collect();
         let report = Report {
             verdict: Verdict::Fail,
             produced: progress.produced,
             acked: progress.acked,
             lost: log.missing_of(&acked),
             kills: self.kills,
+            queue: senders.finish(&messages).await?,
             unavailable_ms_max: progress.unavailable_ms_max,
             groups: groups
                 .iter()

@@ -21,6 +21,7 @@ pub mod offsets;
 mod refusal;
 mod replication;
 mod request;
+pub mod share;
 pub mod size;
 
 pub use assignor::{Assignor, Subscriber, TopicShape, Topics, assign};

@@ -3,7 +3,7 @@
 use floe_model::{Generation, MemberId, MembershipKind, TopicIdPartition};
 
 use crate::offsets::Committer;
-use crate::{MemberRefusal, classic, consumer};
+use crate::{MemberRefusal, classic, consumer, share};
 
 /// Identifies a request until it is answered. A ticket is never reused within a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,8 +51,10 @@ pub enum MemberRequest {
     NativeJoin(consumer::NativeJoin),
     /// A heartbeat of Floe's own (native) protocol, which keeps the session alive and fetches the assignment.
     NativeHeartbeat(consumer::NativeHeartbeat),
-    /// Native: leave the group.
+    /// Native: leave the group. The coordinator also removes a silent member of a share group in this way.
     NativeLeave(MemberId),
+    /// Share groups: join, keep the session alive, or leave.
+    ShareHeartbeat(share::Heartbeat),
 }
 
 impl MemberRequest {
@@ -66,6 +68,7 @@ impl MemberRequest {
             Self::NativeJoin(_) | Self::NativeHeartbeat(_) | Self::NativeLeave(_) => {
                 Some(MembershipKind::Native)
             }
+            Self::ShareHeartbeat(_) => Some(MembershipKind::Share),
             Self::Commit(..) | Self::Leave(_) => None,
         }
     }
@@ -78,6 +81,7 @@ impl MemberRequest {
             Self::Sync(sync) => Some(&sync.claim.member_id),
             Self::Heartbeat(claim) | Self::Commit(claim, _) => Some(&claim.member_id),
             Self::ConsumerHeartbeat(beat) => Some(&beat.member_id),
+            Self::ShareHeartbeat(beat) => Some(&beat.member_id),
             Self::NativeJoin(join) => Some(&join.member_id),
             Self::NativeHeartbeat(beat) => Some(&beat.member_id),
             Self::Leave(_) | Self::NativeLeave(_) | Self::ReadOffsets(_) => None,
@@ -91,6 +95,7 @@ impl MemberRequest {
     pub fn is_join(&self) -> bool {
         match self {
             Self::Join(_) => true,
+            Self::ShareHeartbeat(beat) => beat.member_epoch == consumer::JOIN_EPOCH,
             Self::ConsumerHeartbeat(beat) => beat.member_epoch == consumer::JOIN_EPOCH,
             Self::NativeJoin(_) | Self::NativeHeartbeat(_) | Self::NativeLeave(_) => true,
             Self::Sync(_)
@@ -110,7 +115,7 @@ impl MemberRequest {
             MembershipKind::Classic if !self.is_join() => MemberRefusal::UnknownMember,
             _ if !has_members => MemberRefusal::Loading,
             MembershipKind::Classic => MemberRefusal::InconsistentProtocol,
-            MembershipKind::Consumer => MemberRefusal::UnknownGroup,
+            MembershipKind::Consumer | MembershipKind::Share => MemberRefusal::UnknownGroup,
             MembershipKind::Native => MemberRefusal::Invalid,
         }
     }

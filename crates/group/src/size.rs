@@ -6,8 +6,8 @@
 use floe_model::GroupName;
 use floe_model::limits::STATE_COPIES;
 
-use crate::MemberRequest;
 use crate::offsets::CommittedOffset;
+use crate::{MemberRequest, consumer, share};
 
 /// A member's details are in the coordinator's memory in addition to the replicated state.
 pub(crate) const MEMBER_COPIES: usize = STATE_COPIES + 1;
@@ -47,8 +47,9 @@ pub fn of_request(request: &MemberRequest) -> usize {
                 .sum()
         }
         MemberRequest::Sync(sync) => sync.assignments.iter().map(|(_, one)| one.len()).sum(),
-        MemberRequest::ConsumerHeartbeat(beat) => {
-            let topics = beat.topics.iter().flatten();
+        MemberRequest::ConsumerHeartbeat(consumer::Heartbeat { topics, .. })
+        | MemberRequest::ShareHeartbeat(share::Heartbeat { topics, .. }) => {
+            let topics = topics.iter().flatten();
             topics.map(|topic| topic.as_str().len()).sum()
         }
         _ => 0,

@@ -9,19 +9,22 @@ use crate::messages::{
     AddPartitionsToTxnResponse, AlterClientQuotasRequest, AlterClientQuotasResponse,
     AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse,
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiVersionsRequest,
     ApiVersionsResponse, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, CreateAclsRequest,
     CreateAclsResponse, CreateDelegationTokenRequest, CreateDelegationTokenResponse,
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteAclsRequest, DeleteAclsResponse, DeleteGroupsRequest, DeleteGroupsResponse,
-    DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+    DeleteRecordsRequest, DeleteRecordsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
     DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, DescribeClusterRequest, DescribeClusterResponse,
     DescribeConfigsRequest, DescribeConfigsResponse, DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse, DescribeGroupsRequest, DescribeGroupsResponse,
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeProducersRequest,
     DescribeProducersResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribeTransactionsRequest,
     DescribeTransactionsResponse, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse, EndTxnRequest,
@@ -37,9 +40,11 @@ use crate::messages::{
     OffsetFetchResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProduceRequest,
     ProduceResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
-    SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
-    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
+    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
+    ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse, SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest,
+    TxnOffsetCommitResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 
 /// The supported versions of one API.
@@ -160,6 +165,20 @@ macro_rules! for_each_api {
                 0..=1 flexible 0;
             75 DescribeTopicPartitions DescribeTopicPartitionsRequest
                 DescribeTopicPartitionsResponse 0..=0 flexible 0;
+            76 ShareGroupHeartbeat ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse
+                1..=1 flexible 0;
+            77 ShareGroupDescribe ShareGroupDescribeRequest ShareGroupDescribeResponse
+                1..=1 flexible 0;
+            78 ShareFetch ShareFetchRequest ShareFetchResponse
+                1..=2 flexible 0;
+            79 ShareAcknowledge ShareAcknowledgeRequest ShareAcknowledgeResponse
+                1..=2 flexible 0;
+            90 DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse
+                0..=1 flexible 0;
+            91 AlterShareGroupOffsets AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse
+                0..=0 flexible 0;
+            92 DeleteShareGroupOffsets DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse
+                0..=0 flexible 0;
         }
     };
 }

@@ -129,6 +129,7 @@ pub(crate) async fn serve(
         return;
     };
     record_end(&shared, peer_addr, read_end);
+    memory.reading_ended.cancel();
     pipeline.close();
     let session_end = Box::pin(async {
         memory.session_ended.cancelled().await;

@@ -26,6 +26,7 @@ use crate::errors::admin::AdminError;
 use crate::lookup::endpoints::Endpoints;
 use crate::lookup::missing_topics::MissingTopics;
 use crate::security::pattern_subscription::PatternSubscription;
+use crate::share::sessions::ShareSessions;
 
 /// What all connections of a gateway share.
 pub(crate) struct GatewayCore {
@@ -106,6 +107,9 @@ pub(crate) struct ConnectionMemory {
     pub(crate) redirects: Redirects,
     /// Cancelled when the connection's user is deleted, or its token expires.
     pub(crate) session_ended: CancellationToken,
+    /// Cancelled when the client can send no more requests, so that a waiting fetch locks no records for it.
+    pub(crate) reading_ended: CancellationToken,
+    pub(crate) share_sessions: ShareSessions,
     pub(crate) standalone_commits: StandaloneCommits,
     pub(crate) early_commits: EarlyCommits,
     pub(crate) producer: Arc<ProducerAccount>,

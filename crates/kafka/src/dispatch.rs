@@ -8,13 +8,14 @@ use floe_broker::ResponseKind;
 use floe_kafka_codec::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AlterClientQuotasRequest,
     AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
-    AlterUserScramCredentialsRequest, ApiVersionsRequest, ConsumerGroupDescribeRequest,
-    ConsumerGroupHeartbeatRequest, CreateAclsRequest, CreateDelegationTokenRequest,
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteGroupsRequest,
-    DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
-    DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest,
-    DescribeGroupsRequest, DescribeLogDirsRequest, DescribeProducersRequest, DescribeQuorumRequest,
-    DescribeTopicPartitionsRequest, DescribeTransactionsRequest,
+    AlterShareGroupOffsetsRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest,
+    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreateAclsRequest,
+    CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
+    DeleteGroupsRequest, DeleteRecordsRequest, DeleteShareGroupOffsetsRequest, DeleteTopicsRequest,
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClusterRequest,
+    DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeGroupsRequest,
+    DescribeLogDirsRequest, DescribeProducersRequest, DescribeQuorumRequest,
+    DescribeShareGroupOffsetsRequest, DescribeTopicPartitionsRequest, DescribeTransactionsRequest,
     DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest,
     ExpireDelegationTokenRequest, FetchRequest, FindCoordinatorRequest, HeartbeatRequest,
     IncrementalAlterConfigsRequest, InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest,
@@ -22,7 +23,9 @@ use floe_kafka_codec::messages::{
     ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest,
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest,
     ProduceRequest, RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
-    SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
+    ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupDescribeRequest,
+    ShareGroupHeartbeatRequest, SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest,
+    UpdateFeaturesRequest,
 };
 use floe_kafka_codec::{ApiKey, DecodeError, EncodeError, Frame, Request, RequestHeader};
 use futures::FutureExt as _;
@@ -148,6 +151,13 @@ served! {
     ConsumerGroupDescribe ConsumerGroupDescribeRequest consumer_group_describe;
     ListConfigResources ListConfigResourcesRequest list_config_resources;
     DescribeTopicPartitions DescribeTopicPartitionsRequest describe_topic_partitions;
+    ShareGroupHeartbeat ShareGroupHeartbeatRequest share_group_heartbeat;
+    ShareGroupDescribe ShareGroupDescribeRequest share_group_describe;
+    ShareFetch ShareFetchRequest share_fetch;
+    ShareAcknowledge ShareAcknowledgeRequest share_acknowledge;
+    DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest describe_share_group_offsets;
+    AlterShareGroupOffsets AlterShareGroupOffsetsRequest alter_share_group_offsets;
+    DeleteShareGroupOffsets DeleteShareGroupOffsetsRequest delete_share_group_offsets;
 }
 
 /// Updates the request metrics for a request that is answered without a call to [`begin`].
@@ -218,6 +228,8 @@ fn lists_state(api: ApiKey) -> bool {
             | ApiKey::DescribeTransactions
             | ApiKey::ListTransactions
             | ApiKey::ConsumerGroupDescribe
+            | ApiKey::ShareGroupDescribe
+            | ApiKey::DescribeShareGroupOffsets
             | ApiKey::ListConfigResources
             | ApiKey::DescribeTopicPartitions
     )
@@ -232,9 +244,10 @@ async fn answer_within_budget(api: ApiKey, cx: RequestContext, received: RawRequ
     };
     let turn = match api {
         // The semaphore is never closed.
-        ApiKey::DescribeGroups | ApiKey::ConsumerGroupDescribe | ApiKey::ListGroups => {
-            cx.shared.group_descriptions.acquire().await.ok()
-        }
+        ApiKey::DescribeGroups
+        | ApiKey::ConsumerGroupDescribe
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::ListGroups => cx.shared.group_descriptions.acquire().await.ok(),
         _ => None,
     };
     let bytes = match answer(api, &cx, &received).await {

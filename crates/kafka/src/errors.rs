@@ -55,6 +55,7 @@ pub(crate) fn kafka_error(error: &Error, asked: RequestFamily) -> KafkaError {
         Error::Group(refusal) => group::refusal_error(*refusal),
         Error::Offsets(refusal) => of_code(refusal.code(), asked),
         Error::Transaction(refusal) => transaction::refusal_error(*refusal, asked),
+        Error::Share(refusal) => crate::share::refusal_error(*refusal),
         Error::Metadata(refusal) => of_code(refusal.code(), asked),
         Error::FromPeer(failure) => of_code(failure.code, asked),
         Error::OverBudget(refusal) => over_budget(refusal.kind),

@@ -20,6 +20,7 @@ mod gateway;
 mod lookup;
 mod offsets_topic;
 mod security;
+mod share;
 
 pub use compatibility::api_table;
 pub use connection::limits::GatewayLimits;

@@ -16,6 +16,7 @@ mod nodes;
 mod operations;
 mod recovery;
 mod reports;
+mod share_groups;
 mod topics;
 
 #[cfg(test)]
@@ -26,6 +27,7 @@ use std::sync::Arc;
 
 use floe_model::RequestId;
 
+pub use self::share_groups::ShareEdit;
 pub use self::topics::place_on_live_nodes;
 use crate::{Command, MetadataEffect, MetadataRefusal, Outcome, State};
 
@@ -135,6 +137,11 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
         Command::EditTopicDefaults { replace, edits } => {
             topics::edit_defaults(state, replace, edits)
         }
+        Command::EditShareGroup {
+            group,
+            edits,
+            at_ms,
+        } => share_groups::edit(state, &group, edits, at_ms),
         Command::RecordBucket { marker } => {
             state.record_bucket(marker);
             Ok((MetadataEffect::Done, Reach::Facts))

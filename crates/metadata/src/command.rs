@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::versioned::{self, DecodeError};
 use crate::{
     ConfigEdit, DesiredNodeState, LeaderReport, MembershipReport, MoveRate, NodeListeners,
-    NodeRegistration, TokenKeys,
+    NodeRegistration, ShareEdit, TokenKeys,
 };
 
 /// The first byte of an entry that has a request id. Other entries start with their format version.
@@ -342,6 +342,15 @@ pub enum Command {
         /// The time of this cluster's claim.
         at_ms: i64,
     },
+    /// Changes a share group atomically.
+    EditShareGroup {
+        /// The group.
+        group: GroupName,
+        /// The changes, one after the other.
+        edits: Vec<ShareEdit>,
+        /// Time of the proposal.
+        at_ms: i64,
+    },
 }
 
 impl Command {
@@ -349,6 +358,11 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
+            Self::EditShareGroup { .. }
+            | Self::CompleteRebalance(Rebalance {
+                kind: MembershipKind::Share,
+                ..
+            }) => Level::QUEUES,
             Self::Form { .. }
             | Self::RegisterNode { .. }
             | Self::CreateTopic(_)

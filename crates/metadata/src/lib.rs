@@ -14,15 +14,19 @@ pub mod placement;
 pub mod plan;
 mod refusal;
 pub mod replication;
+mod share_settings;
 mod state;
 mod topic_config;
 pub mod voters;
 
-pub use apply::{apply, apply_request, place_on_live_nodes};
+pub use apply::{ShareEdit, apply, apply_request, place_on_live_nodes};
 pub use command::{Command, NewTopic, Rebalance, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
 pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
 pub use refusal::{AssignmentFault, MetadataRefusal};
+pub use share_settings::{
+    DEAD_LETTER_TOPIC, SHARE_SETTINGS, ShareSetting, ShareSettingKind, ShareSettings, ShareStart,
+};
 pub use state::bucket::BACKUPS_RECORDED_MAX;
 pub use state::cluster::{ClientListener, DeadReplica, Formation, NodeRecord, NodeRegistration};
 pub use state::group_record::GroupRecord;
@@ -32,6 +36,7 @@ pub use state::listeners::{ListenerAddresses, NodeListeners};
 pub use state::operations::{DesiredNodeState, MoveRate, Operations};
 pub use state::replica_move::ReplicaMove;
 pub use state::replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};
+pub use state::share_groups::{PartitionStart, ShareGroups, Subscription};
 pub use state::token_keys::{TOKEN_KEYS_BYTES_MAX, TokenKeys};
 pub use state::topic::{OffsetsPartition, Partition, Tombstone, Topic};
 pub use state::{RaftGroupOwner, State, offsets_partition_of, transaction_partition_of};

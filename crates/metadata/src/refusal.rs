@@ -1,6 +1,7 @@
 //! The reasons why a metadata command is refused. A refusal is deterministic and changes nothing.
 
 use floe_access::EditRefusal;
+use floe_model::limits::TOPIC_SHARE_GROUPS_MAX;
 use floe_model::{
     ErrorCode, Generation, GroupName, Incarnation, LeaderEpoch, Level, MemberId, NodeId, NodeUuid,
     RaftGroupId, TopicId, TopicIdPartition, TopicName,
@@ -248,6 +249,20 @@ pub enum MetadataRefusal {
         "partitions cannot be added to a topic with key.index.enable=true, because its keys would move to other partitions"
     )]
     PartitionsOfIndexedTopic,
+    /// A setting of a share group is unknown or has an invalid value.
+    #[error("{reason}")]
+    InvalidShareSetting {
+        /// What is wrong.
+        reason: String,
+    },
+    /// A topic has reached its limit on share groups.
+    #[error(
+        "the topic '{topic}' already has {TOPIC_SHARE_GROUPS_MAX} share groups; delete one that is unused"
+    )]
+    TooManyShareGroups {
+        /// The topic.
+        topic: TopicName,
+    },
 }
 
 /// The reason why a replica assignment is invalid.
@@ -302,7 +317,7 @@ impl MetadataRefusal {
             Self::InvalidReplication { .. } | Self::InvalidAssignment { .. } => {
                 ErrorCode::InvalidReplication
             }
-            Self::InvalidConfig(_) => ErrorCode::InvalidConfig,
+            Self::InvalidConfig(_) | Self::InvalidShareSetting { .. } => ErrorCode::InvalidConfig,
             Self::CoordinatorFenced { .. } => ErrorCode::NotCoordinator,
             Self::GenerationMismatch { .. } => ErrorCode::IllegalGeneration,
             Self::UnknownGroup { .. } => ErrorCode::UnknownGroup,
@@ -321,6 +336,7 @@ impl MetadataRefusal {
             | Self::UnknownOffsetsPartition { .. }
             | Self::TooManyMembers { .. }
             | Self::WrongKind
+            | Self::TooManyShareGroups { .. }
             | Self::InvalidCount { .. }
             | Self::BelowLevel { .. }
             | Self::NodeInUse { .. }

@@ -21,6 +21,7 @@ mod node_use;
 pub(crate) mod operations;
 pub(crate) mod replica_move;
 pub(crate) mod replica_set;
+pub(crate) mod share_groups;
 mod snapshot;
 pub(crate) mod token_keys;
 pub(crate) mod topic;
@@ -103,6 +104,9 @@ pub struct State {
     /// The marker and the backups in the bucket. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) bucket: Arc<bucket::BucketRecord>,
+    /// The settings and subscriptions of share groups. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) shares: Arc<share_groups::ShareGroups>,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -170,6 +174,7 @@ impl Default for State {
             forgotten_groups: None,
             base_terms: BaseTerms::default(),
             bucket: Arc::default(),
+            shares: Arc::default(),
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }

@@ -273,6 +273,20 @@ impl TopicConfig {
         self.cleans_up_by("compact")
     }
 
+    /// Checks that share groups may write their dead letters to the topic.
+    ///
+    /// # Errors
+    /// The reason, as it follows "because".
+    pub fn check_dead_letters(&self) -> Result<(), &'static str> {
+        match () {
+            () if self.value(table::DEAD_LETTERS) != Some("true") => {
+                Err("it lacks errors.deadletterqueue.group.enable=true")
+            }
+            () if self.requires_keys() => Err("it is compacted"),
+            () => Ok(()),
+        }
+    }
+
     /// Whether `compact` is the only cleanup policy, which forbids deleting records by offset.
     #[must_use]
     pub fn only_compacts(&self) -> bool {

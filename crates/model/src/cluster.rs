@@ -64,6 +64,8 @@ pub enum MembershipKind {
     /// Floe's own (non-Kafka) protocol. An offset commit carries, for each partition, a number that proves that the
     /// member still owns the partition (the fencing token).
     Native,
+    /// Kafka's share groups (KIP-932), which commit no offsets. Requires feature level 14.
+    Share,
 }
 
 impl TopicPartition {

@@ -26,6 +26,10 @@ number!(
     NodeId(u32)
 );
 number!(
+    /// Identifies the subscription of one share group to one topic. The metadata never reuses an id.
+    SubscriptionId(u64)
+);
+number!(
     /// Identifies one run of a node process. It increases with each restart on the same data
     /// directory.
     Incarnation(u64)

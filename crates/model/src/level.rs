@@ -38,8 +38,10 @@ impl Level {
     pub const WRITE_ONCE: Self = Self(12);
     /// Adds tiered storage.
     pub const TIERED: Self = Self(13);
+    /// Adds share groups.
+    pub const QUEUES: Self = Self(14);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::TIERED;
+    pub const NEWEST: Self = Self::QUEUES;
 }
 
 impl Default for Level {

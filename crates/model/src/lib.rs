@@ -26,8 +26,8 @@ pub use error_code::ErrorCode;
 pub use hex::{from_hex, to_hex};
 pub use id::{
     ClusterId, FencingToken, Generation, Incarnation, NodeId, NodeUuid, PartitionIndex,
-    ProducerEpoch, ProducerId, RaftGroupId, ReplicaId, RequestId, Sequence, TopicId,
-    TransactionNumber,
+    ProducerEpoch, ProducerId, RaftGroupId, ReplicaId, RequestId, Sequence, SubscriptionId,
+    TopicId, TransactionNumber,
 };
 pub use level::Level;
 pub use log_clock::LogClock;

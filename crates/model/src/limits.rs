@@ -38,6 +38,8 @@ pub const OFFSETS_PARTITIONS: u32 = 8;
 pub const PRODUCER_BATCHES_KEPT: usize = 5;
 /// Members one consumer group may have.
 pub const GROUP_MEMBERS_MAX: usize = 10_000;
+/// The share groups that one topic may have.
+pub const TOPIC_SHARE_GROUPS_MAX: usize = 64;
 /// Longest member id of a consumer group, bytes.
 pub const MEMBER_ID_BYTES_MAX: usize = 512;
 /// The maximum size in bytes of the metadata string of a committed offset, as in Kafka.

@@ -411,10 +411,14 @@ impl RaftNode {
                     .map_err(failed);
             }
             let link = self.core.links.get(to).ok_or(CallError::NotAPeer(to))?;
-            let call = link.control(timeout, |api, ctx| async move {
-                api.cluster(ctx, request).await
-            });
-            match call.await {
+            let is_large = matches!(request, ClusterRequest::DeadLetters { .. });
+            let method =
+                |api: floe_rpc::PeerCalls, ctx| async move { api.cluster(ctx, request).await };
+            let reply = match is_large {
+                true => link.bulk(timeout, method).await,
+                false => link.control(timeout, method).await,
+            };
+            match reply {
                 Ok(reply) => reply.map_err(failed),
                 Err(LinkError::Down | LinkError::Full | LinkError::TooLarge) => {
                     Err(CallError::Down(to))

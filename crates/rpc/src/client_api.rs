@@ -18,6 +18,7 @@ mod latest;
 mod node_details;
 mod nodes;
 mod positions;
+mod queues;
 mod records;
 mod remote;
 mod topic_defaults;
@@ -54,6 +55,10 @@ pub use nodes::{
     CopyOf, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
 };
 pub use positions::{GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
+pub use queues::{
+    AlterQueue, JobOutcome, QueueAcknowledge, QueueDescription, QueueFetch, QueueHeartbeat,
+    QueueMember, QueuePart, QueueProgress, QueueRecords, QueueReopen, QueueSetting, QueueTopic,
+};
 pub use records::{
     Fetch, FetchPart, FetchPartReply, ListOffsets, ListOffsetsPart, ListedOffset, OffsetAt,
     Ownership, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt, Trim,
@@ -72,7 +77,9 @@ pub use upgrade::{ClusterLevel, NodeLevel, UpgradeCluster};
 use std::fmt;
 
 use floe_access::{AclEdit, UserName};
-use floe_model::{ErrorCode, GroupName, LeaderEpoch, NodeAddress, NodeId, TopicId, TopicName};
+use floe_model::{
+    ErrorCode, GroupName, LeaderEpoch, NodeAddress, NodeId, Offset, TopicId, TopicName,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::StopVerdict;
@@ -312,4 +319,20 @@ pub trait ClientApi {
     async fn remote_status() -> Result<RemoteStatus, Failure>;
     /// Claims the cluster's folder in the bucket, and those of the clusters from which it was restored.
     async fn take_over_bucket() -> Result<(), Failure>;
+    /// Joins, stays in or leaves a queue. Returns the heartbeat interval in milliseconds.
+    async fn queue_heartbeat(request: QueueHeartbeat) -> Result<u32, Failure>;
+    /// Locks and returns records of a queue.
+    async fn queue_fetch(request: QueueFetch) -> Result<QueueRecords, Failure>;
+    /// Ends or renews locks. It responds when the outcomes are committed, with a result for each.
+    async fn queue_acknowledge(
+        request: QueueAcknowledge,
+    ) -> Result<Vec<Result<(), Failure>>, Failure>;
+    /// Delivers finished records again. Returns the offsets whose records no longer exist.
+    async fn queue_reopen(request: QueueReopen) -> Result<Vec<Offset>, Failure>;
+    /// Creates or changes a queue.
+    async fn alter_queue(request: AlterQueue) -> Result<(), Failure>;
+    /// The names of all queues.
+    async fn list_queues() -> Result<Vec<GroupName>, Failure>;
+    /// Describes a queue.
+    async fn describe_queue(group: GroupName) -> Result<QueueDescription, Failure>;
 }

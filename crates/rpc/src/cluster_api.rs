@@ -5,12 +5,12 @@
 
 use floe_model::{
     ClusterId, Incarnation, LeaderEpoch, Level, LogId, LogIndex, NodeId, NodeUuid, Offset,
-    Participant, ProducerIdentity, RaftGroupId, ReplicaId, TransactionError, TransactionMarker,
-    TransactionNumber, TransactionalId,
+    Participant, ProducerIdentity, RaftGroupId, ReplicaId, SubscriptionId, TransactionError,
+    TransactionMarker, TransactionNumber, TransactionalId,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{InitOutcome, Payload};
+use crate::{InitOutcome, PartitionKey, Payload, QueueProgress};
 
 /// A request to another node's broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +107,16 @@ pub enum ClusterRequest {
     },
     /// Asks leaders what the bucket has of their Raft groups. The receiver must support feature level 13.
     ReportForBackup(Payload),
+    /// Asks leaders how far share groups have got. The receiver must support feature level 14.
+    ShareProgress(Vec<(RaftGroupId, SubscriptionId)>),
+    /// Appends dead letters to a partition that the receiver leads. Unlike the other requests, it is sent over the bulk
+    /// connection. The receiver must support feature level 14.
+    DeadLetters {
+        /// The partition.
+        key: PartitionKey,
+        /// One record batch.
+        batch: Payload,
+    },
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -167,6 +177,8 @@ pub enum ClusterReply {
     LogStarts(Vec<(RaftGroupId, LeaderEpoch, Offset)>),
     /// To `ReportForBackup`.
     BackupReport(Payload),
+    /// To `ShareProgress`, in the same order: the number that each share partition has begun with, and its progress.
+    ShareProgress(Vec<Option<(u64, QueueProgress)>>),
 }
 
 /// A leader's confirmation that a follower is in sync and may serve consumers.

@@ -313,7 +313,59 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         },
         R::RemoteStatus {},
         R::TakeOverBucket {},
+        R::QueueHeartbeat {
+            request: crate::QueueHeartbeat {
+                member: queue_member(),
+                topics: Some(vec![TopicName::new("emails").unwrap()]),
+            },
+        },
+        R::QueueFetch {
+            request: crate::QueueFetch {
+                member: queue_member(),
+                partitions: vec![key()],
+                records_max: 8,
+                bytes_max: 1000,
+                wait_ms_max: 250,
+            },
+        },
+        R::QueueAcknowledge {
+            request: crate::QueueAcknowledge {
+                member: queue_member(),
+                outcomes: vec![(
+                    key(),
+                    floe_model::Offset(3),
+                    crate::JobOutcome::Retry(Some(5)),
+                )],
+            },
+        },
+        R::QueueReopen {
+            request: crate::QueueReopen {
+                group: queue_member().group,
+                key: key(),
+                offsets: vec![floe_model::Offset(3)],
+            },
+        },
+        R::AlterQueue {
+            request: crate::AlterQueue {
+                group: queue_member().group,
+                creates: true,
+                settings: [("a".to_owned(), None)].into(),
+                topics: Vec::new(),
+                is_dry_run: false,
+            },
+        },
+        R::ListQueues {},
+        R::DescribeQueue {
+            group: queue_member().group,
+        },
     ]
+}
+
+fn queue_member() -> crate::QueueMember {
+    crate::QueueMember {
+        group: GroupName::new("mailer").unwrap(),
+        member_id: "m".to_owned(),
+    }
 }
 
 pub(crate) fn fetched(values: &[usize]) -> ClientApiResponse {

@@ -98,6 +98,10 @@ pub struct NodeConfig {
     pub produce_bytes_max: usize,
     /// The memory limit for the producer state of all partition replicas. New producers wait for room.
     pub producer_state_bytes_max: usize,
+    /// The memory limit for the state of share groups in all partition replicas. Beyond it, fewer records are delivered.
+    pub share_state_bytes_max: usize,
+    /// The limit on the open records of a share partition. Only tests change it.
+    pub share_open_max: u64,
     /// How long a producer must have been idle before it may be evicted. Only tests change it.
     pub producer_idle_min: Duration,
     /// The memory limit for the aborted transactions of all partition replicas. New transactions wait for room.
@@ -218,6 +222,10 @@ impl Default for RaftTimings {
 }
 
 impl NodeConfig {
+    /// The value of `share_state_bytes_max` without a memory bound.
+    pub const SHARE_STATE_BYTES_MAX: usize = 64 << 20;
+    /// The value of `share_open_max` outside tests.
+    pub const SHARE_OPEN_MAX: u64 = 20_000;
     /// The idle time after which a producer may be evicted. It exceeds the delivery timeouts of common clients.
     pub const PRODUCER_IDLE_MIN: Duration = Duration::from_secs(15 * 60);
     /// The default of `answer_bytes_max`.
@@ -273,6 +281,8 @@ impl NodeConfig {
             socket_budget: None,
             produce_bytes_max: 64 << 20,
             producer_state_bytes_max: 512 << 20,
+            share_state_bytes_max: NodeConfig::SHARE_STATE_BYTES_MAX,
+            share_open_max: NodeConfig::SHARE_OPEN_MAX,
             producer_idle_min: NodeConfig::PRODUCER_IDLE_MIN,
             aborted_bytes_max: 128 << 20,
             answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,

@@ -31,6 +31,8 @@ pub(super) async fn state_beyond_log(
     state.next_offset = status.end;
     // The entries that deleted records and allowed this compaction were not received either.
     state.log_start_offset = state.log_start_offset.max(log.first_offset());
+    let start = state.log_start_offset;
+    state.shares.trim_before(start);
     state.compaction = CompactionMarks {
         before: status.end,
         tombstones_before: status.clean_before,

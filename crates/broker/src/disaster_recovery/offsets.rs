@@ -70,13 +70,18 @@ pub(super) fn reconcile(
             members: BTreeMap::new(),
             tokens: BTreeMap::new(),
         });
+        apply(stored, at_ms, fence)?;
+        // A share group has no committed offsets.
+        if kind == floe_model::MembershipKind::Share {
+            continue;
+        }
         let commit = Command::Commit {
             group: group.clone(),
             committer: Committer::Standalone,
             at_ms,
             offsets,
         };
-        for command in [fence, commit, Command::DeleteOffsets { group, partitions }] {
+        for command in [commit, Command::DeleteOffsets { group, partitions }] {
             apply(stored, at_ms, command)?;
         }
     }

@@ -11,6 +11,7 @@
 mod failure;
 mod native;
 mod over_budget;
+mod share;
 
 use std::fmt;
 use std::time::Duration;
@@ -23,6 +24,7 @@ use floe_rpc::{Failure, LeaderHint, WaitTarget};
 
 pub use self::failure::{NodeFailure, ShutdownError, StartError};
 pub use self::over_budget::{OverBudget, StateKind};
+pub use self::share::ShareError;
 
 /// Why a request to the broker, or one partition of a request, failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,6 +95,8 @@ pub enum Error {
     Group(floe_group::MemberRefusal),
     /// The state machine of committed offsets refused a command.
     Offsets(Box<offsets::OffsetsRefusal>),
+    /// A request of a share consumer was refused.
+    Share(ShareError),
     /// A transactional request was refused.
     Transaction(TransactionError),
     /// The metadata state machine refused a command.

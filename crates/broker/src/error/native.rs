@@ -39,6 +39,7 @@ impl Error {
             Self::Group(refusal) => refusal.code(),
             Self::Offsets(refusal) => refusal.code(),
             Self::Transaction(refusal) => refusal.code(),
+            Self::Share(refusal) => refusal.code(),
             Self::Metadata(refusal) => refusal.code(),
             Self::InvalidRequest(_)
             | Self::CompactedTopic
@@ -86,6 +87,7 @@ impl From<Error> for Failure {
             Error::InvalidBatch { index, fault } => Some(batch_detail(index, *fault)),
             Error::Offsets(refusal) => Some(offsets_detail(&refusal)),
             Error::Transaction(refusal) => Some(reason(refusal.to_string())),
+            Error::Share(refusal) => Some(reason(refusal.to_string())),
             Error::Metadata(refusal) => metadata_detail(&refusal),
             Error::FencedToken { given, owner } => Some(FailureDetail::Token { given, owner }),
             Error::OffsetOutOfRange {

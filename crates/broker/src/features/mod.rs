@@ -17,6 +17,7 @@ pub(crate) mod list_offsets;
 pub(crate) mod operations;
 pub(crate) mod produce;
 mod producer_ids;
+pub(crate) mod queues;
 mod remote;
 pub(crate) mod replicas;
 pub(crate) mod responses;
@@ -43,6 +44,7 @@ use self::list_offsets::OffsetLookup;
 use self::operations::Operations;
 use self::produce::Producing;
 use self::producer_ids::ProducerIds;
+use self::queues::Queues;
 use self::remote::Remote;
 use self::replicas::Replicas;
 use self::responses::ResponseBudgets;
@@ -68,6 +70,7 @@ pub(crate) struct Features {
     pub(crate) producer_ids: Arc<ProducerIds>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) producing: Arc<Producing>,
+    pub(crate) queues: Arc<Queues>,
     pub(crate) tables: Arc<Tables>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) leadership: Arc<Leadership>,
@@ -82,13 +85,13 @@ pub(crate) struct Features {
 
 impl Features {
     /// Creates and registers the features. No task is started.
+    #[expect(clippy::too_many_lines, reason = "a list of all features")]
     pub(crate) fn new(core: Arc<Core>) -> Self {
         let cluster = Cluster::new(&core);
         let security = Security::new(&core);
         let topics = TopicCatalog::new(&core, &cluster);
         let retention = Retention::new(&core);
         let remote = Remote::new(&core);
-        let backups = Backups::new(&core, &remote);
         let compaction = Compaction::new(&core, &retention);
         let fetching = Fetching::new(&core);
         let offset_lookup = OffsetLookup::new(&core);
@@ -96,6 +99,8 @@ impl Features {
         let producer_ids = ProducerIds::new(&core);
         let transactions = Transactions::new(&core, &groups, &producer_ids);
         let producing = Producing::new(&core, &transactions);
+        let queues = Queues::new(&core, &fetching, &offset_lookup, &groups, &producing);
+        let backups = Backups::new(&core, &remote, &queues);
         let tables = Tables::new(&core, &transactions);
         let healing = Healing::new(&core, &tables);
         let replicas = Replicas::new(&core);
@@ -114,6 +119,7 @@ impl Features {
             healing,
             tables.clone(),
             groups.clone(),
+            queues.clone(),
             transactions.clone(),
             cluster.clone(),
             fetching.clone(),
@@ -143,6 +149,7 @@ impl Features {
             producer_ids,
             transactions,
             producing,
+            queues,
             tables,
             replicas,
             leadership,

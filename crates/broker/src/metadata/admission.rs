@@ -142,6 +142,7 @@ fn can_grow(command: &Command) -> bool {
             | Command::AddPartitionsAt { .. }
             | Command::MoveReplicas { nodes: Some(_), .. }
             | Command::EditTopicConfig { .. }
+            | Command::EditShareGroup { .. }
             | Command::AlterAccess { .. }
             | Command::AlterAccessWithRanges { .. }
             | Command::ChangeOwnPassword { .. }

@@ -29,6 +29,7 @@ use crate::features::security::authorization::{Authorization, Denial};
 use crate::features::security::sessions::{OpenSession, SESSION_ENDED};
 use crate::metadata::METADATA_TIMEOUT;
 use crate::native::frame_limit::FrameLimit;
+use crate::native::queues::QueueSession;
 use crate::partition::ProducerAccount;
 
 /// Handles the requests of one connection of Floe's own (native) protocol, on behalf of the principal that the client
@@ -46,6 +47,7 @@ pub(crate) struct ClientService {
     pub(crate) producer: Arc<ProducerAccount>,
     pub(crate) read_gate: ReadGate,
     pub(super) frame_limit: FrameLimit,
+    pub(super) queue_session: QueueSession,
     session: Option<Arc<OpenSession>>,
     /// The TLS settings of the listener, if the listener offers TLS but the user authenticated without it.
     unused_tls: Option<Arc<dyn Tls>>,
@@ -76,6 +78,7 @@ impl ClientService {
             producer: Arc::default(),
             read_gate: ReadGate::default(),
             frame_limit: FrameLimit::default(),
+            queue_session: QueueSession::default(),
             session: None,
             unused_tls: None,
         }
@@ -154,6 +157,11 @@ impl ClientService {
             true => Err(Error::Denied(SESSION_ENDED.to_owned())),
             false => Ok(()),
         }
+    }
+
+    /// The client's address, in the form in which Kafka shows the host of a member.
+    pub(super) fn host(&self) -> String {
+        format!("/{}", self.principal.address)
     }
 
     /// The user name that quotas are charged to.
@@ -337,7 +345,7 @@ impl ClientService {
     }
 
     /// The topics on which the client may not perform `operation`, each with its error.
-    async fn refused_topics(
+    pub(super) async fn refused_topics(
         &self,
         operation: Operation,
         ids: BTreeSet<TopicId>,

@@ -222,7 +222,14 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::InitCluster(answer) => answer.as_ref().err(),
         R::TopicDefaults(answer) | R::AlterTopicDefaults(answer) => answer.as_ref().err(),
         R::PreviewTopicDefaults(answer) => answer.as_ref().err(),
+        R::QueueHeartbeat(answer) => answer.as_ref().err(),
+        R::QueueFetch(answer) => answer.as_ref().err(),
+        R::QueueAcknowledge(answer) => answer.as_ref().err(),
+        R::QueueReopen(answer) => answer.as_ref().err(),
+        R::ListQueues(answer) => answer.as_ref().err(),
+        R::DescribeQueue(answer) => answer.as_ref().err(),
         R::Trim(answer)
+        | R::AlterQueue(answer)
         | R::AcceptLargeFrames(answer)
         | R::TakeOverBucket(answer)
         | R::StageOffsets(answer)

@@ -4,20 +4,21 @@
 //! request that needs more than that is handled in the file for its subject.
 
 use floe_access::{AclEdit, Operation, Resource, UserName};
-use floe_model::{GroupName, NodeAddress, TopicId, TopicName};
+use floe_model::{GroupName, NodeAddress, Offset, TopicId, TopicName};
 use floe_rpc::{
-    AbortInPartition, AccessEdits, AccessQuestion, AccessReport, AclListing, AlterTopic,
-    ChaosRequest, ChaosState, ClientApi, ClientReport, ClusterInfo, ClusterLevel, CommitOffsets,
-    CommittedOffset, CompactionBounds, CreateTopic, ElectLeaders, EndTransaction, Failure, Fetch,
-    FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat, GroupHeartbeatReply,
-    GroupListing, InitOutcome, InitTransactions, JoinGroup, JoinGroupReply, Latest, LatestPage,
-    LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys, MovePlan, NodeFindings,
-    NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves, PartitionKey, PositionsPage,
-    PositionsRequest, Produce, ProducePartReply, ProducerIdentity, RecordTime, RecordTimes,
-    RemoteStatus, ReplicaSize, SetReplication, StageOffsets, StopVerdict, StricterCleanups,
-    TopicDefault, TopicDefaultEdits, TopicInfo, TopicSetting, TopicSettingsRequest, Topics,
-    TopicsRequest, TrafficSample, TransactionInfo, TransactionalProduce, TransactionsPage, Trim,
-    UnreadQuery, UnreadRecord, UpgradeCluster,
+    AbortInPartition, AccessEdits, AccessQuestion, AccessReport, AclListing, AlterQueue,
+    AlterTopic, ChaosRequest, ChaosState, ClientApi, ClientReport, ClusterInfo, ClusterLevel,
+    CommitOffsets, CommittedOffset, CompactionBounds, CreateTopic, ElectLeaders, EndTransaction,
+    Failure, Fetch, FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat,
+    GroupHeartbeatReply, GroupListing, InitOutcome, InitTransactions, JoinGroup, JoinGroupReply,
+    Latest, LatestPage, LeaveGroup, ListOffsets, ListTransactions, ListedOffset, LocateKeys,
+    MovePlan, NodeFindings, NodeSetting, NodeState, NodeStats, OpenTransaction, OrderMoves,
+    PartitionKey, PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity,
+    QueueAcknowledge, QueueDescription, QueueFetch, QueueHeartbeat, QueueRecords, QueueReopen,
+    RecordTime, RecordTimes, RemoteStatus, ReplicaSize, SetReplication, StageOffsets, StopVerdict,
+    StricterCleanups, TopicDefault, TopicDefaultEdits, TopicInfo, TopicSetting,
+    TopicSettingsRequest, Topics, TopicsRequest, TrafficSample, TransactionInfo,
+    TransactionalProduce, TransactionsPage, Trim, UnreadQuery, UnreadRecord, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -445,6 +446,42 @@ impl ClientApi for ClientService {
     async fn take_over_bucket(self, _: Context) -> Result<(), Failure> {
         let broker = self.as_superuser("take_over_bucket")?;
         Ok(self.admin(broker).take_over_bucket().await?)
+    }
+
+    async fn queue_heartbeat(self, _: Context, request: QueueHeartbeat) -> Result<u32, Failure> {
+        Ok(Box::pin(self.beat_in_queue(request)).await?)
+    }
+
+    async fn queue_fetch(self, _: Context, request: QueueFetch) -> Result<QueueRecords, Failure> {
+        Box::pin(self.fetch_from_queue(request)).await
+    }
+
+    async fn queue_acknowledge(
+        self,
+        _: Context,
+        request: QueueAcknowledge,
+    ) -> Result<Vec<Result<(), Failure>>, Failure> {
+        Ok(Box::pin(self.acknowledge_in_queue(request)).await?)
+    }
+
+    async fn queue_reopen(self, _: Context, request: QueueReopen) -> Result<Vec<Offset>, Failure> {
+        Ok(Box::pin(self.reopen_in_queue(request)).await?)
+    }
+
+    async fn alter_queue(self, _: Context, request: AlterQueue) -> Result<(), Failure> {
+        Ok(Box::pin(self.change_queue(request)).await?)
+    }
+
+    async fn list_queues(self, _: Context) -> Result<Vec<GroupName>, Failure> {
+        Ok(Box::pin(self.visible_queues()).await?)
+    }
+
+    async fn describe_queue(
+        self,
+        _: Context,
+        group: GroupName,
+    ) -> Result<QueueDescription, Failure> {
+        Ok(Box::pin(self.visible_queue(group)).await?)
     }
 
     async fn unread_records(

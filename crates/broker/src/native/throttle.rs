@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use floe_access::QuotaKey;
 use floe_rpc::{
-    ClientApi as _, ClientApiRequest, ClientApiResponse, Context, FetchPartReply, Serve as _,
-    ServerError, TransactionalProduce,
+    ClientApi as _, ClientApiRequest, ClientApiResponse, Context, Serve as _, ServerError,
+    TransactionalProduce, WireBatch,
 };
 
 use crate::error::Error;
@@ -26,6 +26,10 @@ const CLIENT_ID: &str = "";
 const HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// Serves a request, charges it to the client's quotas, and delays the response if they are exceeded.
+#[expect(
+    clippy::too_many_lines,
+    reason = "one arm for each request that has a quota"
+)]
 pub(crate) async fn answer(
     service: ClientService,
     context: Context,
@@ -66,6 +70,14 @@ pub(crate) async fn answer(
             if wait > HOLD_MAX {
                 broker.core().metrics.failed("fetch", &Error::AboveQuota);
                 return Ok(ClientApiResponse::Fetch(Err(Error::AboveQuota.into())));
+            }
+            request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
+        }
+        ClientApiRequest::QueueFetch { request } => {
+            let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
+            hold(wait).await;
+            if wait > HOLD_MAX {
+                return Ok(ClientApiResponse::QueueFetch(Err(Error::AboveQuota.into())));
             }
             request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
         }
@@ -116,7 +128,16 @@ async fn hold(wait: Duration) {
 
 fn consumed_bytes(response: &ClientApiResponse) -> usize {
     match response {
-        ClientApiResponse::Fetch(Ok(parts)) => read_bytes(parts),
+        ClientApiResponse::Fetch(Ok(parts)) => {
+            read_bytes(parts.iter().flat_map(|part| &part.outcome).flatten())
+        }
+        ClientApiResponse::QueueFetch(Ok(records)) => read_bytes(
+            records
+                .parts
+                .iter()
+                .flat_map(|it| &it.1)
+                .flat_map(|it| &it.batches),
+        ),
         ClientApiResponse::Latest(Ok(page)) | ClientApiResponse::LatestInHistory(Ok((page, _))) => {
             page.size_bytes()
         }
@@ -124,8 +145,7 @@ fn consumed_bytes(response: &ClientApiResponse) -> usize {
     }
 }
 
-fn read_bytes(parts: &[FetchPartReply]) -> usize {
-    let batches = parts.iter().flat_map(|part| &part.outcome).flatten();
+fn read_bytes<'a>(batches: impl Iterator<Item = &'a WireBatch>) -> usize {
     batches
         .map(|batch| batch.prefix.len() + batch.body.len())
         .sum()

@@ -130,6 +130,13 @@ impl ClusterHandler for PeerRequestHandler {
                 ClusterRequest::ReportForBackup(request) => Ok(ClusterReply::BackupReport(
                     features.backups.report_encoded(&request)?,
                 )),
+                ClusterRequest::ShareProgress(shares) => Ok(ClusterReply::ShareProgress(
+                    features.queues.progress_here(&shares),
+                )),
+                ClusterRequest::DeadLetters { key, batch } => {
+                    Box::pin(features.queues.append_dead_letters(key, batch.0)).await?;
+                    Ok(ClusterReply::Done)
+                }
                 ClusterRequest::InitCluster => Ok(ClusterReply::Init(
                     Box::pin(init::init_here(&features.lifecycle)).await?,
                 )),

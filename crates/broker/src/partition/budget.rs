@@ -165,6 +165,8 @@ pub(crate) struct StateBudgets {
     aborts: Arc<Meter>,
     refused_batches: Arc<Meter>,
     replicas: Arc<Meter>,
+    /// Only measured here. The leaders of share partitions enforce its limit.
+    share_bytes: Arc<Meter>,
     is_enforced: AtomicBool,
     pressed_peers: Mutex<BTreeMap<NodeId, PartitionStateUsage>>,
     /// Spares produce requests the lock of `pressed_peers` while that map is empty.
@@ -189,6 +191,7 @@ impl StateBudgets {
             aborts: meter(aborted_bytes_max as u64 / ABORT_BYTES),
             refused_batches: meter(producers_max / 4),
             replicas: meter(u64::MAX),
+            share_bytes: meter(u64::MAX),
             is_enforced: AtomicBool::new(false),
             pressed_peers: Mutex::default(),
             has_pressed_peer: AtomicBool::new(false),
@@ -204,6 +207,11 @@ impl StateBudgets {
             aborts: self.aborts.used.load(Relaxed),
             aborts_max: self.aborts.limit,
         }
+    }
+
+    /// The estimated memory of the state of share groups in all replicas.
+    pub(crate) fn share_bytes(&self) -> u64 {
+        self.share_bytes.used.load(Relaxed)
     }
 
     /// How many refused batches the replicas remember, and the limit.
@@ -245,6 +253,7 @@ impl StateBudgets {
             budgets: Arc::clone(self),
             producers: Charge::of(&self.producers, 0),
             aborts: Charge::of(&self.aborts, 0),
+            share_bytes: Charge::of(&self.share_bytes, 0),
             _replica: Charge::of(&self.replicas, 1),
         })
     }
@@ -255,6 +264,7 @@ pub(crate) struct ReplicaAccount {
     budgets: Arc<StateBudgets>,
     pub(super) producers: Charge,
     aborts: Charge,
+    share_bytes: Charge,
     _replica: Charge,
 }
 
@@ -263,6 +273,7 @@ impl ReplicaAccount {
     pub(super) fn update(&self, state: &PartitionState) {
         self.producers.set(state.producers.len());
         self.aborts.set(state.transactions.aborted.len());
+        self.share_bytes.set(state.shares.size_bytes());
     }
 
     /// An empty charge for the refused batches that the replica remembers.

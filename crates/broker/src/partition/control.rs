@@ -5,11 +5,13 @@
 //! Kind 3 (eviction of producers, from feature level 10 on) has `log_time_ms` i64 and `next_offset` i64.
 //! From feature level 13 on, kind 4 (upload) has `ends_fold` u8 and an object, and kind 5 (local deletion) an offset i64.
 //! Kind 6 (replacing the manifest) has the log start offset i64 and a manifest.
+//! From feature level 14 on, kind 7 has the steps of share groups.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use floe_model::Offset;
+use floe_model::{Offset, SubscriptionId};
+use floe_queue::{Step, decode_steps, encode_steps};
 use floe_raft::OnFullDisk;
 use floe_record::{Entry, EntryBody};
 use floe_remote::{Manifest, RemoteObject};
@@ -21,6 +23,7 @@ const FORGET_PRODUCERS: u8 = 3;
 const UPLOADED: u8 = 4;
 const DROP_LOCAL_BEFORE: u8 = 5;
 const REPLACE_MANIFEST: u8 = 6;
+const SHARE: u8 = 7;
 
 /// A point in the history of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +79,8 @@ pub(crate) enum Control {
         log_start: Offset,
         manifest: Arc<Manifest>,
     },
+    /// Changes the state of share groups.
+    Share(Arc<[(SubscriptionId, Step)]>),
 }
 
 impl Control {
@@ -96,11 +101,15 @@ impl Control {
             | Self::Uploaded { .. }
             | Self::ReplaceManifest { .. }
             | Self::DropLocalBefore(_) => OnFullDisk::Accept,
+            Self::Share(_) => OnFullDisk::Refuse,
         }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
         match *self {
+            Self::Share(ref steps) => [&[VERSION, SHARE][..], &encode_steps(steps)]
+                .concat()
+                .into(),
             Self::ReplaceManifest {
                 log_start,
                 ref manifest,
@@ -141,6 +150,7 @@ impl Control {
     /// Returns `None` if this build does not know the command.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes {
+            [VERSION, SHARE, steps @ ..] => Some(Self::Share(decode_steps(steps)?.into())),
             [VERSION, TRIM_BEFORE, offset @ ..] => {
                 let offset = i64::from_le_bytes(offset.try_into().ok()?);
                 Some(Self::TrimBefore(Offset(offset)))

@@ -84,6 +84,8 @@ impl StateMachine for PartitionMachine {
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry> {
         let command = Control::of(entry);
         let is_command = command.is_some();
+        // These are as frequent as records, and no background work depends on them.
+        let is_silent = matches!(command, Some(Control::Share(_)));
         let is_skipped = !is_command && matches!(entry.body, EntryBody::Control(_));
         if is_skipped && !entry.is_gap() {
             skip_or_stop(&self.metadata, entry, "unknown control entry")?;
@@ -93,7 +95,9 @@ impl StateMachine for PartitionMachine {
         state.apply_decoded(entry, command);
         self.charge(&state);
         drop(state);
-        if is_command {
+        if is_silent {
+            return Ok(Bytes::new());
+        } else if is_command {
             self.publish(PartitionEvent::Command);
         } else if is_skipped {
             self.publish(PartitionEvent::CommandSkipped);
@@ -116,6 +120,7 @@ impl StateMachine for PartitionMachine {
             Control::CleanBefore(marks) => Some(marks.before),
             Control::DropLocalBefore(offset) => Some(offset),
             Control::TrimBefore(_)
+            | Control::Share(_)
             | Control::ForgetProducers(_)
             | Control::Uploaded { .. }
             | Control::ReplaceManifest { .. } => None,

@@ -29,6 +29,7 @@ mod nodes;
 mod offset_expiry;
 mod overload;
 mod producer_budget;
+mod queues;
 mod recreated_topics;
 mod released;
 mod restarts;

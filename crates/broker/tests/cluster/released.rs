@@ -29,6 +29,8 @@ const FORMAT_10: &[u8] = include_bytes!("format-10.tar.zst");
 const FORMAT_11: &[u8] = include_bytes!("format-11.tar.zst");
 /// Three stopped nodes of format 12: a topic with a local retention that had no effect, whose entries were written once.
 const FORMAT_12: &[u8] = include_bytes!("format-12.tar.zst");
+/// Three stopped nodes of format 13: a topic that allows dead letters, which had no effect, and a consumer group.
+const FORMAT_13: &[u8] = include_bytes!("format-13.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -109,6 +111,57 @@ fn table_key(cluster: &Cluster) -> PartitionKey {
         topic_id: topic.topic_id,
         partition: topic.partitions[0].index,
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_13_open_whole_and_have_queues_only_after_an_upgrade() {
+    let cluster = Cluster::start_on(unpacked(FORMAT_13), 3, with_small_journal).await;
+    let client = floe_client::Client::connect(&cluster.client_addr(floe_model::NodeId(1)))
+        .await
+        .unwrap();
+    let join = |name| client.queue(name).topics(["table"]).build();
+    assert!(
+        join("mailer")
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("feature level 14")
+    );
+    let upgrade = UpgradeCluster {
+        without: Vec::new(),
+        is_question: false,
+    };
+    eventually("the upgrade", async || {
+        client
+            .admin()
+            .upgrade_cluster(upgrade.clone())
+            .await
+            .is_ok()
+    })
+    .await;
+    cluster.at_newest_level().await;
+    assert!(
+        join("billing")
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("consumer group")
+    );
+    let mut jobs = join("mailer").await.unwrap();
+    for value in ["a", "b", "c"] {
+        let job = tokio::time::timeout(PATIENCE, jobs.try_next())
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap();
+        assert_eq!(job.message().value.as_deref(), Some(value.as_bytes()));
+        job.ack().await.unwrap();
+    }
+    assert_eq!(
+        client.admin().group_offsets("billing").await.unwrap()[0].offset,
+        Offset(3)
+    );
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -225,6 +225,9 @@ fn print(report: &Report, form: OutputForm) -> Result<(), CommandError> {
             );
             lines.push((*name, text));
         }
+        let floe_demo::QueueReport { messages, missing, figures } = report.queue;
+        let floe_demo::QueueFigures { sent, dead_letters, retries, duplicates, .. } = figures;
+        lines.push(("queue", format!("{messages} messages: {sent} sent, {dead_letters} dead letters, {missing} missing; {retries} retries, {duplicates} duplicates")));
         lines
     })
 }

@@ -3,7 +3,7 @@
 mod defaults;
 mod delete_records;
 mod row;
-mod settings;
+pub(super) mod settings;
 
 use std::cmp::Reverse;
 use std::time::Duration;

@@ -90,6 +90,8 @@ pub(crate) enum Cause {
         "the group reassigned the partition to another member, or this consumer is no longer a member"
     )]
     Lost,
+    #[error("the partition's leader has changed, so the record may be delivered again")]
+    LockLost,
     #[error("offset {offset} is outside {log_start_offset}..{high_watermark}")]
     OutOfRange {
         offset: Offset,

@@ -1,4 +1,4 @@
-//! The notifications group, which sends "100 m away" and "delivered" exactly once per order.
+//! The notifications group, which issues "100 m away" and "delivered" exactly once per order.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +11,8 @@ const NEAR_M: f64 = 100.0;
 #[derive(Debug, Default)]
 pub(crate) struct Notifications {
     sent: BTreeMap<(u64, Message), u64>,
+    /// The messages that have not been handed to the queue yet.
+    pub(super) outbox: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +35,10 @@ impl Notifications {
 
     fn send(&mut self, order: u64, message: Message) {
         *self.sent.entry((order, message)).or_default() += 1;
+        self.outbox.push(match message {
+            Message::Near => format!("order {order} is 100 m away"),
+            Message::Delivered => format!("order {order} is delivered"),
+        });
     }
 
     /// Messages sent.

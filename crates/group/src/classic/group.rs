@@ -165,6 +165,7 @@ impl ClassicGroup {
             | MemberRequest::ConsumerHeartbeat(_)
             | MemberRequest::NativeJoin(_)
             | MemberRequest::NativeHeartbeat(_)
+            | MemberRequest::ShareHeartbeat(_)
             | MemberRequest::NativeLeave(_) => Err(MemberRefusal::Invalid),
         };
         // If `answer` is `None`, the request is answered later, when the new generation or the assignment is

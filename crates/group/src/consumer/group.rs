@@ -142,7 +142,10 @@ impl ConsumerGroup {
             MemberRequest::NativeLeave(member_id) => {
                 return Some(self.native_leave(now_ms, &member_id, actions));
             }
-            MemberRequest::Join(_) | MemberRequest::Sync(_) | MemberRequest::Heartbeat(_) => {
+            MemberRequest::Join(_)
+            | MemberRequest::Sync(_)
+            | MemberRequest::Heartbeat(_)
+            | MemberRequest::ShareHeartbeat(_) => {
                 return Some(Err(MemberRefusal::Invalid));
             }
         };

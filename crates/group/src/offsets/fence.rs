@@ -34,6 +34,7 @@ impl Fence {
             self.members.get(member_id).copied().ok_or_else(unknown)
         };
         match (committer, self.kind) {
+            (_, kind @ MembershipKind::Share) => Err(OffsetsRefusal::WrongKind { kind }),
             (Committer::Standalone, _) if self.members.is_empty() => Ok(()),
             (Committer::Standalone, _) => Err(OffsetsRefusal::HasMembers),
             (

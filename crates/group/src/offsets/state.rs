@@ -217,7 +217,10 @@ impl OffsetsState {
     pub fn unused(&self) -> impl Iterator<Item = &GroupName> {
         let is_unused = |group: &GroupOffsets| {
             let fence = group.fence.as_ref();
-            fence.is_some_and(|fence| fence.members.is_empty()) && group.committed.is_empty()
+            // The progress of a share group is in its partitions.
+            fence.is_some_and(|it| {
+                it.members.is_empty() && it.kind != floe_model::MembershipKind::Share
+            }) && group.committed.is_empty()
         };
         let groups = self
             .groups

@@ -59,9 +59,9 @@ fn frames_of_another_client_encode_to_the_same_bytes() {
         assert_eq!(replay(frame).as_ref(), Ok(frame), "{name}");
         *apis.entry(frame[..2].to_vec()).or_insert(0) += 1;
     }
-    // kafka-python has no schema of ConsumerGroupHeartbeat, ConsumerGroupDescribe, UnregisterBroker and the four
-    // requests for delegation tokens.
-    assert_eq!(apis.len(), APIS.len() - 7);
+    // kafka-python has no schema of ConsumerGroupHeartbeat, ConsumerGroupDescribe, UnregisterBroker, the four
+    // requests for delegation tokens and the seven of share groups.
+    assert_eq!(apis.len(), APIS.len() - 14);
 }
 
 #[test]

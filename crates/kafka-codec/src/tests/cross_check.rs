@@ -58,6 +58,14 @@ fn agrees<Ours, Theirs>(
 /// Fields of versions that kafka-protocol has dropped.
 const FORMER_FIELDS: [&str; 2] = [".is_default", ".commit_timestamp"];
 
+/// Fields of versions that kafka-protocol does not have yet, with their values in earlier versions.
+const LATER_FIELDS: [&str; 4] = [
+    ".lag = -1",
+    ".is_renew_ack = false",
+    ".share_acquire_mode = 0",
+    ".acquisition_lock_timeout_ms = 0",
+];
+
 /// Fields that the debug output omits. Their bytes are still compared.
 const SECRET_FIELDS: [&str; 3] = [".auth_bytes", ".salt", ".salted_password"];
 
@@ -70,6 +78,7 @@ fn assert_same_fields(ours: &impl Debug, theirs: &impl Debug, context: &str) {
         .filter(|line| !line.contains(".records.slices"))
         .filter(|line| !SECRET_FIELDS.iter().any(|field| line.contains(field)))
         .filter(|line| !FORMER_FIELDS.iter().any(|field| line.contains(field)))
+        .filter(|line| !LATER_FIELDS.iter().any(|field| line.ends_with(field)))
         .collect();
     assert!(missing.is_empty(), "not read: {missing:?}, {context}");
 }
@@ -151,6 +160,9 @@ macro_rules! cross_checks {
                 ("DeleteAcls", 0),
                 ("DescribeConfigs", 0),
                 ("DescribeLogDirs", 0),
+                ("ShareFetch", 2),
+                ("ShareAcknowledge", 2),
+                ("DescribeShareGroupOffsets", 1),
             ];
             assert_eq!(others, in_golden);
         }

@@ -1,4 +1,4 @@
-//! AlterConfigs: replaces all settings of a topic, or the cluster's defaults. As in Kafka, settings that the
+//! AlterConfigs: replaces all settings of a topic or a share group, or the cluster's defaults. As in Kafka, settings that the
 //! request omits return to their defaults.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use floe_kafka_codec::messages::{
 };
 
 use crate::configs::resource::{ConfigResourceKind, audit_refusal, refuse_change};
-use crate::configs::{replication_throttle, topic_defaults};
+use crate::configs::{replication_throttle, share_groups, topic_defaults};
 use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, intent, repeated, topic_name};
 
@@ -72,6 +72,23 @@ async fn alter(
     }
     if kind == ConfigResourceKind::Broker && resource.configs.is_empty() {
         return replication_throttle::reset(cx, &resource.resource_name, validate_only).await;
+    }
+    if kind == ConfigResourceKind::Group {
+        let missing = || AdminError::invalid("a setting has no value");
+        let edits = resource.configs.iter().map(|it| {
+            (
+                &it.name,
+                it.value.clone().map(ConfigEdit::Set).ok_or_else(missing),
+            )
+        });
+        return Box::pin(share_groups::alter(
+            cx,
+            name,
+            true,
+            edits.collect(),
+            validate_only,
+        ))
+        .await;
     }
     refuse_change(cx, kind, name).inspect_err(refused)?;
     let mut edits = BTreeMap::new();

@@ -21,6 +21,8 @@ use crate::security::authorized_operations;
 /// The member type for the consumer protocol.
 const CONSUMER_MEMBER: i8 = 1;
 
+pub(super) type ErrorReply = (KafkaError, Option<String>);
+
 pub(crate) async fn handle(
     cx: &RequestContext,
     _version: i16,
@@ -34,7 +36,14 @@ pub(crate) async fn handle(
         if !seen.insert(group_id.clone()) {
             continue;
         }
-        let described = match describe(cx, &group_id).await {
+        let described = match describe(
+            cx,
+            ApiKey::ConsumerGroupDescribe,
+            MembershipKind::Consumer,
+            &group_id,
+        )
+        .await
+        {
             Ok(group) => hide_members(cx, group_of(cx, group)).await,
             Err((error_code, error_message)) => DescribedConsumerGroup {
                 error_code,
@@ -82,13 +91,13 @@ async fn hide_members(
 
 /// Describes a group. On failure, returns an error message along with the code, because Kafka's tools display
 /// it.
-async fn describe(
+pub(super) async fn describe(
     cx: &RequestContext,
+    api: ApiKey,
+    kind: MembershipKind,
     group_id: &str,
-) -> Result<Description, (KafkaError, Option<String>)> {
-    let may = cx
-        .may_use_group(ApiKey::ConsumerGroupDescribe, group_id)
-        .await;
+) -> Result<Description, ErrorReply> {
+    let may = cx.may_use_group(api, group_id).await;
     let group = may.and_then(|()| joined_group(group_id));
     let group = group.map_err(|error| (error, None))?;
     let not_found = |why| {
@@ -98,7 +107,8 @@ async fn describe(
         )
     };
     match cx.broker().group_description(group).await {
-        Ok(description) if description.kind == MembershipKind::Consumer => Ok(description),
+        Ok(description) if description.kind == kind => Ok(description),
+        Ok(_) if kind == MembershipKind::Share => Err(not_found("is not a share group")),
         Ok(_) => Err(not_found("is not a consumer group")),
         Err(failure) => match kafka_error(&failure, RequestFamily::Group) {
             KafkaError::GROUP_ID_NOT_FOUND => Err(not_found("not found")),
@@ -146,7 +156,10 @@ fn member_of(cx: &RequestContext, member: MemberDescription) -> DescribedConsume
 
 /// Converts a member's partitions to the form in the response. Omits the partitions of deleted topics, which
 /// the group is about to revoke.
-fn assignment(cx: &RequestContext, partitions: &BTreeSet<TopicIdPartition>) -> DescribedAssignment {
+pub(super) fn assignment(
+    cx: &RequestContext,
+    partitions: &BTreeSet<TopicIdPartition>,
+) -> DescribedAssignment {
     let mut topics: BTreeMap<_, Vec<i32>> = BTreeMap::new();
     for id in partitions {
         let index = i32::try_from(id.partition.0).unwrap_or(i32::MAX);

@@ -174,7 +174,7 @@ fn identities(topics: Vec<TopicIdPartitions>) -> Result<BTreeSet<TopicIdPartitio
     Ok(identities)
 }
 
-fn by_topic(partitions: &BTreeSet<TopicIdPartition>) -> Vec<TopicIdPartitions> {
+pub(super) fn by_topic(partitions: &BTreeSet<TopicIdPartition>) -> Vec<TopicIdPartitions> {
     let mut topics: BTreeMap<_, Vec<i32>> = BTreeMap::new();
     for id in partitions {
         let index = i32::try_from(id.partition.0).unwrap_or(i32::MAX);

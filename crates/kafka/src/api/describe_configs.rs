@@ -11,6 +11,7 @@ use crate::configs::entries::{
     ConfigEntry, all_nodes_entries, described, group_entries, node_entries, topic_entries,
 };
 use crate::configs::resource::{ConfigResourceKind, is_this_node};
+use crate::configs::share_groups;
 use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, topic_name};
 
@@ -64,7 +65,9 @@ async fn entries(
     match kind {
         ConfigResourceKind::Topic => Ok(topic_entries(cx, &topic_config(cx, name).await?)),
         ConfigResourceKind::Broker if is_this_node(cx, name)? => Ok(node_entries(cx)),
-        ConfigResourceKind::Group => Ok(group_entries(cx)),
+        ConfigResourceKind::Group => {
+            Ok([group_entries(cx), share_groups::entries(cx, name).await].concat())
+        }
         ConfigResourceKind::Broker => {
             // Tools read the defaults back right after a change. Without a controller, the local metadata must do.
             let _caught_up = cx.broker().topic_defaults().await;

@@ -75,7 +75,10 @@ async fn describe(cx: &RequestContext, group_id: &str) -> Result<DescribedGroup,
     cx.may_use_group(ApiKey::DescribeGroups, group_id).await?;
     let description = cx.broker().group_description(group_name(group_id)?).await;
     let description = description.map_err(|failure| kafka_error(&failure, RequestFamily::Group))?;
-    if description.kind == MembershipKind::Consumer {
+    if matches!(
+        description.kind,
+        MembershipKind::Consumer | MembershipKind::Share
+    ) {
         // Kafka also returns this error for a KIP-848 group, which clients must describe with
         // ConsumerGroupDescribe.
         return Err(KafkaError::GROUP_ID_NOT_FOUND);

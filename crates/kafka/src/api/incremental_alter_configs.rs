@@ -1,5 +1,6 @@
 //! IncrementalAlterConfigs: sets or resets individual topic settings, and adds or removes list
-//! items. The edits of one topic are atomic. The cluster's topic defaults can be edited too. For a single node, only
+//! items. The edits of one topic are atomic. The cluster's topic defaults and the settings of share groups can be edited too.
+//! For a single node, only
 //! the replication throttles can be changed.
 
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use floe_kafka_codec::messages::{
 
 use super::alter_configs::TIMEOUT_MS;
 use crate::configs::resource::{ConfigResourceKind, audit_refusal, refuse_change};
-use crate::configs::{replication_throttle, topic_defaults};
+use crate::configs::{replication_throttle, share_groups, topic_defaults};
 use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, intent, repeated, topic_name};
 
@@ -82,6 +83,17 @@ async fn alter(
     if kind == ConfigResourceKind::Broker && replication_throttle::are_all(&resource.configs) {
         let name = &resource.resource_name;
         return replication_throttle::alter(cx, name, &resource.configs, validate_only).await;
+    }
+    if kind == ConfigResourceKind::Group {
+        let edits = resource.configs.iter().map(|it| (&it.name, edit(it)));
+        return Box::pin(share_groups::alter(
+            cx,
+            name,
+            false,
+            edits.collect(),
+            validate_only,
+        ))
+        .await;
     }
     refuse_change(cx, kind, name).inspect_err(refused)?;
     let mut edits = BTreeMap::new();

@@ -62,7 +62,16 @@ fn names(cx: &RequestContext, kind: ConfigResourceKind) -> Vec<String> {
             let ids = nodes.iter().map(|&node| kafka_id(node).to_string());
             ids.collect()
         }
-        // These resource types have no settings of their own.
-        ConfigResourceKind::ClientMetrics | ConfigResourceKind::Group => Vec::new(),
+        ConfigResourceKind::Group => {
+            let state = cx.broker().metadata_state();
+            let has_settings = |name: &&_| !state.shares().settings(name).overrides().is_empty();
+            state
+                .shares()
+                .names()
+                .filter(has_settings)
+                .map(ToString::to_string)
+                .collect()
+        }
+        ConfigResourceKind::ClientMetrics => Vec::new(),
     }
 }

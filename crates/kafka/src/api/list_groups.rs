@@ -42,6 +42,7 @@ fn listed(group: floe_broker::api::ListedGroup) -> ListedGroup {
     let group_type = match group.kind {
         MembershipKind::Classic | MembershipKind::Native => "classic",
         MembershipKind::Consumer => "consumer",
+        MembershipKind::Share => "share",
     };
     ListedGroup {
         group_id: group.group.into(),

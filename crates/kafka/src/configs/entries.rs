@@ -20,6 +20,8 @@ pub(crate) enum ConfigSource {
     AllNodesWhileTheyRun,
     /// From the node's configuration.
     Node,
+    /// Set on the group.
+    Group,
     /// The built-in default.
     Default,
 }
@@ -32,6 +34,7 @@ impl ConfigSource {
             Self::AllNodesWhileTheyRun => 3,
             Self::Node => 4,
             Self::Default => 5,
+            Self::Group => 8,
         }
     }
 }

@@ -21,6 +21,8 @@ const TRANSACTION_VERSION: i16 = 2;
 const TRANSACTION_VERSION_MIN: i16 = 1;
 /// This `group.version` stands for the consumer protocol of KIP-848.
 const GROUP_VERSION: i16 = 1;
+/// This `share.version` stands for share groups with dead letters.
+const SHARE_VERSION: i16 = 2;
 
 /// Adds the features of a cluster at this feature level to an ApiVersions response.
 pub(crate) fn with_features(response: ApiVersionsResponse, level: Level) -> ApiVersionsResponse {
@@ -41,6 +43,9 @@ pub(crate) fn with_features(response: ApiVersionsResponse, level: Level) -> ApiV
     if level >= Level::TRANSACTIONS {
         finalized_features.push(finalized("transaction.version", TRANSACTION_VERSION));
     }
+    if level >= Level::QUEUES {
+        finalized_features.push(finalized("share.version", SHARE_VERSION));
+    }
     ApiVersionsResponse {
         supported_features: vec![
             supported("metadata.version", METADATA_VERSION_MIN, METADATA_VERSION),
@@ -50,6 +55,7 @@ pub(crate) fn with_features(response: ApiVersionsResponse, level: Level) -> ApiV
                 TRANSACTION_VERSION_MIN,
                 TRANSACTION_VERSION,
             ),
+            supported("share.version", 1, SHARE_VERSION),
         ],
         // Clients keep the features with the highest epoch, so a node with stale metadata cannot undo a feature.
         finalized_features_epoch: i64::from(level.0),

@@ -59,7 +59,7 @@ pub(crate) fn is_this_node(cx: &RequestContext, name: &str) -> Result<bool, Admi
     }
 }
 
-/// Rejects configuration changes to any resource other than a topic, because the settings of the other
+/// Rejects configuration changes to any resource other than a topic or a group, because the settings of the other
 /// resources are read only when a node starts.
 pub(crate) fn refuse_change(
     cx: &RequestContext,
@@ -67,7 +67,7 @@ pub(crate) fn refuse_change(
     name: &str,
 ) -> Result<(), AdminError> {
     match kind {
-        ConfigResourceKind::Topic => Ok(()),
+        ConfigResourceKind::Topic | ConfigResourceKind::Group => Ok(()),
         ConfigResourceKind::Broker => {
             is_this_node(cx, name)?;
             Err(AdminError::invalid(
@@ -83,9 +83,6 @@ pub(crate) fn refuse_change(
         ConfigResourceKind::ClientMetrics => {
             Err(AdminError::invalid("client metrics are not collected"))
         }
-        ConfigResourceKind::Group => Err(AdminError::invalid(
-            "settings cannot be changed per group; groups use the settings of their coordinator's node",
-        )),
     }
 }
 

@@ -165,21 +165,25 @@ fn of(api: ApiKey) -> ApiPermissions {
         },
         ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => ApiPermissions {
             group: Some(O::AlterConfigs),
-            notes: "AlterConfigs on the cluster, for node settings",
+            notes: "AlterConfigs on the cluster, for node settings; to name a dead-letter topic, Write on it and Read on the group's topics",
             ..on_topic(O::AlterConfigs, RequestFamily::Admin)
         },
         ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::Heartbeat | ApiKey::LeaveGroup => {
             on_group(O::Read)
         }
-        ApiKey::ConsumerGroupHeartbeat => ApiPermissions {
+        ApiKey::ConsumerGroupHeartbeat | ApiKey::ShareGroupHeartbeat => ApiPermissions {
             group: Some(O::Read),
             ..on_topic(O::Describe, RequestFamily::Group)
         },
-        ApiKey::OffsetCommit => ApiPermissions {
+        ApiKey::ShareFetch | ApiKey::ShareAcknowledge => ApiPermissions {
+            group: Some(O::Read),
+            ..on_topic(O::Read, RequestFamily::Read)
+        },
+        ApiKey::OffsetCommit | ApiKey::AlterShareGroupOffsets => ApiPermissions {
             group: Some(O::Read),
             ..on_topic(O::Read, RequestFamily::Group)
         },
-        ApiKey::OffsetFetch => ApiPermissions {
+        ApiKey::OffsetFetch | ApiKey::DescribeShareGroupOffsets => ApiPermissions {
             group: Some(O::Describe),
             ..on_topic(O::Describe, RequestFamily::Group)
         },
@@ -188,7 +192,7 @@ fn of(api: ApiKey) -> ApiPermissions {
             ..on_group(O::Describe)
         },
         ApiKey::DescribeGroups => on_group(O::Describe),
-        ApiKey::ConsumerGroupDescribe => ApiPermissions {
+        ApiKey::ConsumerGroupDescribe | ApiKey::ShareGroupDescribe => ApiPermissions {
             group: Some(O::Describe),
             ..on_topic(O::Describe, RequestFamily::Group)
         },
@@ -198,7 +202,7 @@ fn of(api: ApiKey) -> ApiPermissions {
             ..NOTHING
         },
         ApiKey::DeleteGroups => on_group(O::Delete),
-        ApiKey::OffsetDelete => ApiPermissions {
+        ApiKey::OffsetDelete | ApiKey::DeleteShareGroupOffsets => ApiPermissions {
             group: Some(O::Delete),
             ..on_topic(O::Read, RequestFamily::Group)
         },

@@ -18,6 +18,7 @@ mod reading;
 mod rules;
 mod server;
 mod sessions;
+mod share_groups;
 mod slow_readers;
 mod tls;
 mod tokens;

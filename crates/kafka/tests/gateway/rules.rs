@@ -377,6 +377,16 @@ async fn refusal(client: &mut Client, api: ApiKey, name: &str) -> (KafkaError, K
             };
             (ask(client, request).await.groups[0].error_code, GROUP)
         }
+        ApiKey::ShareGroupHeartbeat
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::ShareFetch
+        | ApiKey::ShareAcknowledge
+        | ApiKey::DescribeShareGroupOffsets
+        | ApiKey::AlterShareGroupOffsets
+        | ApiKey::DeleteShareGroupOffsets => (
+            crate::share_groups::try_api(client, api, &name()).await,
+            GROUP,
+        ),
         ApiKey::ListConfigResources => {
             let answer = ask(client, ListConfigResourcesRequest::default()).await;
             (answer.error_code, CLUSTER)

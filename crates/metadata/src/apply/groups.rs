@@ -83,7 +83,11 @@ pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Cha
             max: GROUP_MEMBERS_MAX as u32,
         });
     }
-    if rebalance.kind != MembershipKind::Native && !rebalance.owners.is_empty() {
+    let is_share = |kind| kind == MembershipKind::Share;
+    let recorded = state.group(&rebalance.group);
+    if recorded.is_some_and(|it| is_share(it.kind) != is_share(rebalance.kind))
+        || (rebalance.kind != MembershipKind::Native && !rebalance.owners.is_empty())
+    {
         return Err(MetadataRefusal::WrongKind);
     }
     let is_not_member = |owner: &&MemberId| !rebalance.members.contains_key(*owner);
@@ -113,6 +117,26 @@ pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Cha
         MetadataEffect::Rebalanced { generation, tokens },
         Reach::Facts,
     ))
+}
+
+/// The new generation makes a coordinator that is about to store another kind of group load this one instead.
+pub(super) fn create_share_group(
+    state: &mut State,
+    group: &GroupName,
+) -> Result<(), MetadataRefusal> {
+    let (owners, next_token) = assign_tokens(state, group, BTreeMap::new())?;
+    let record = GroupRecord {
+        generation: following(state.generation_of(group))?,
+        kind: MembershipKind::Share,
+        protocol: String::new(),
+        members: BTreeMap::new(),
+        assignments: BTreeMap::new(),
+        owners,
+        next_token,
+    };
+    state.retired_groups.remove_mut(group);
+    state.groups.insert_mut(group.clone(), Arc::new(record));
+    Ok(())
 }
 
 fn following(generation: Generation) -> Result<Generation, MetadataRefusal> {
@@ -264,6 +288,7 @@ pub(super) fn delete(
     };
     let generation = following(generation)?;
     state.groups.remove_mut(&group);
+    state.unsubscribe_group(&group);
     state.retired_groups.insert_mut(
         group,
         RetiredGroup {

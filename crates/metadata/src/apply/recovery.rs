@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use floe_model::{
-    ClusterId, FencingToken, Generation, GroupName, Incarnation, LeaderEpoch, LogIndex, NodeId,
-    NodeUuid, RaftGroupId, ReplicaId,
+    ClusterId, FencingToken, Generation, GroupName, Incarnation, LeaderEpoch, Level, LogIndex,
+    NodeId, NodeUuid, RaftGroupId, ReplicaId,
 };
 
 use super::damage;
@@ -34,6 +34,9 @@ impl State {
     /// Skips the producer ids, Raft group ids, replica ids and metadata versions that lost commands may have used.
     pub fn skip_lost_ids(&mut self) {
         self.next_producer.0 = self.next_producer.0.saturating_add(PRODUCER_IDS_AHEAD);
+        if self.level() >= Level::QUEUES {
+            Arc::make_mut(&mut self.shares).prepare_for_recovery(IDS_AHEAD);
+        }
         for counter in [
             &mut self.next_raft_group.0,
             &mut self.next_replica.0,

@@ -74,6 +74,7 @@ pub(super) fn create(
         None => grow(state, &mut topic, new.partitions)?,
     }
     state.assign_base_term(&topic);
+    state.resubscribe_new_topic(topic_id, &topic.name, new.at_ms);
     state.store_topic(topic);
     Ok((
         MetadataEffect::TopicCreated {
@@ -181,6 +182,7 @@ pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change
         .remove_topic(&topic_id)
         .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
     state.retire_terms(&topic);
+    state.unsubscribe_deleted_topic(topic_id, &topic.name);
     let sets = topic
         .partitions
         .iter()

@@ -17,7 +17,7 @@ use crate::state::base_terms::BaseTerms;
 use crate::state::bucket::BucketRecord;
 use crate::state::layout_log::LayoutLog;
 use crate::versioned::{self, DecodeError};
-use crate::{Operations, State};
+use crate::{Operations, ShareGroups, State};
 
 /// The first byte of a snapshot in the format that ends with the outcomes of recent requests. Older snapshots start
 /// with their format version.
@@ -49,6 +49,8 @@ const TOPIC_DEFAULTS: u16 = 8;
 const BASE_TERMS: u16 = 16;
 /// The marker and the backups in the bucket. It is present once there is a marker, which requires feature level 13.
 const BUCKET: u16 = 17;
+/// The settings and subscriptions of share groups. It is present once there were any, which requires feature level 14.
+const SHARE_GROUPS: u16 = 18;
 
 impl State {
     /// The whole state as bytes.
@@ -92,6 +94,9 @@ impl State {
         if *self.bucket != BucketRecord::default() {
             sections.push((BUCKET, versioned::encode(&*self.bucket)));
         }
+        if *self.shares != ShareGroups::default() {
+            sections.push((SHARE_GROUPS, versioned::encode(&*self.shares)));
+        }
         let lengths = sections
             .iter()
             .map(|(_, body)| SECTION_HEAD_BYTES + body.len());
@@ -131,7 +136,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut access, mut range_acls, mut compaction) = (None, None, None);
     let (mut listeners, mut token_keys, mut forgotten_groups) = (None, None, None);
     let (mut topic_defaults, mut bucket) = (None, None);
-    let mut base_terms = BaseTerms::default();
+    let (mut base_terms, mut shares) = (BaseTerms::default(), ShareGroups::default());
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
         let number = u16::from_le_bytes([n0, n1]);
@@ -154,6 +159,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             FORGOTTEN_GROUPS => forgotten_groups = Some(versioned::decode_any_size(body)?),
             BASE_TERMS => base_terms = versioned::decode_any_size(body)?,
             BUCKET => bucket = Some(versioned::decode_any_size(body)?),
+            SHARE_GROUPS => shares = versioned::decode_any_size(body)?,
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
@@ -184,6 +190,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             forgotten_groups,
             base_terms,
             bucket: Arc::new(bucket.unwrap_or_default()),
+            shares: Arc::new(shares.measured()),
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

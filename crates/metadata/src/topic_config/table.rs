@@ -12,6 +12,7 @@ use super::setting::{Effect, Setting, SettingKind};
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(super) const COMPACTION_OPT_IN: &str = "compaction.opt.in";
 pub(super) const COMPRESSION_TYPE: &str = "compression.type";
+pub(super) const DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 pub(super) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 pub(super) const KEY_INDEX: &str = "key.index.enable";
 pub(super) const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
@@ -160,12 +161,12 @@ pub const SETTINGS: &[Setting] = &[
     ),
     since(
         Level::THIRD,
-        topic_only(kept(
-            "errors.deadletterqueue.group.enable",
+        topic_only(honoured(
+            DEAD_LETTERS,
             "",
             SettingKind::Boolean,
             "false",
-            "No effect: Floe does not support share groups.",
+            "Whether share groups may write their dead letters to this topic.",
         )),
     ),
     kept(

@@ -12,6 +12,7 @@ mod cluster;
 mod groups;
 mod lifecycle;
 pub(crate) mod offset_deletion;
+mod queues;
 mod topics;
 mod transactions;
 

@@ -14,6 +14,7 @@ mod list_offsets;
 mod operations;
 mod produce;
 mod producer_ids;
+mod queues;
 mod replicas;
 mod retention;
 mod security;

@@ -31,6 +31,7 @@ use self::rounds::Progress;
 use crate::core::remote::store::{BackupError, BackupStore};
 use crate::core::{Core, Feature};
 use crate::error::Error;
+use crate::features::queues::Queues;
 use crate::features::remote::Remote;
 use crate::features::remote::uploads::UploadError;
 use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
@@ -64,6 +65,7 @@ enum Failure {
 pub(crate) struct Backups {
     core: Arc<Core>,
     remote: Arc<Remote>,
+    queues: Arc<Queues>,
     offsets: Mutex<BTreeMap<RaftGroupId, (Arc<OffsetsReplica>, OffsetsPartitionState)>>,
     copies: Copies,
     progress: Mutex<Progress>,
@@ -71,10 +73,11 @@ pub(crate) struct Backups {
 }
 
 impl Backups {
-    pub(crate) fn new(core: &Arc<Core>, remote: &Arc<Remote>) -> Arc<Self> {
+    pub(crate) fn new(core: &Arc<Core>, remote: &Arc<Remote>, queues: &Arc<Queues>) -> Arc<Self> {
         Arc::new(Self {
             core: Arc::clone(core),
             remote: Arc::clone(remote),
+            queues: Arc::clone(queues),
             offsets: Mutex::default(),
             copies: Copies::default(),
             progress: Mutex::default(),

@@ -129,7 +129,7 @@ async fn back_up(
     core.propose_once(&command, METADATA_TIMEOUT)
         .await
         .map_err(Error::from)?;
-    let state = core.metadata.state();
+    let state = Box::pin(backups.queues.with_start_offsets(core.metadata.state())).await;
     let mut entry = |group| {
         (
             group,

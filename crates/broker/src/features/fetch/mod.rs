@@ -11,6 +11,7 @@ mod budgets;
 mod follower;
 mod leases;
 mod metrics;
+mod range;
 mod read_leases;
 mod read_pass;
 pub(crate) mod redirect;

@@ -42,21 +42,26 @@ pub(super) struct ReadPass {
 }
 
 /// The range of offsets that a replica may currently return from one partition.
-struct ReadBounds {
+pub(super) struct ReadBounds {
     leader_epoch: LeaderEpoch,
     /// On a follower, the leader's high watermark at the last renewal of the read lease. `None` on the leader.
     leader_end: Option<Offset>,
     /// Records are returned up to this offset, exclusive. It is at most the high watermark.
-    end: Offset,
+    pub(super) end: Offset,
     isolation: Isolation,
     /// The state from before the read, when no concurrent trim can have removed an aborted transaction that it needs.
-    view: StableView,
+    pub(super) view: StableView,
 }
 
 impl ReadBounds {
     /// The manifest, if `offset` is to be read from the bucket. Records that were uploaded before a repair are intact
     /// there, while the log may have gaps in their place.
-    fn remote_at(&self, core: &Core, partition: &Partition, offset: Offset) -> Option<&Manifest> {
+    pub(super) fn remote_at(
+        &self,
+        core: &Core,
+        partition: &Partition,
+        offset: Offset,
+    ) -> Option<&Manifest> {
         let is_intact_there = |manifest: &&Manifest| {
             (self.view.log_start_offset..manifest.uploaded_offset()).contains(&offset)
                 && partition.recovered_at(self.leader_epoch) > Some(offset)
@@ -66,7 +71,7 @@ impl ReadBounds {
         self.view.remote_at(offset).or_else(uploaded)
     }
 
-    fn of(
+    pub(super) fn of(
         fetching: &Fetching,
         partition: &Partition,
         isolation: Isolation,

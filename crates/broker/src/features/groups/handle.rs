@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicU64;
 use floe_group::Description;
 use floe_group::offsets::{self, OffsetCommit, OffsetsState};
 use floe_metadata::{State, offsets_partition_of};
-use floe_model::{GroupName, LeaderEpoch, TopicId};
+use floe_model::{GroupName, LeaderEpoch, MembershipKind, TopicId};
 use floe_raft::ProposeError;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -86,6 +86,12 @@ impl Coordinator {
             reply,
         };
         self.ask(request).await
+    }
+
+    /// The kind of a group that the metadata or the offsets log has.
+    pub(super) fn stored_kind(&self, state: &State, group: &GroupName) -> Option<MembershipKind> {
+        let fenced = || self.state.lock().fenced(group).map(|fence| fence.kind);
+        state.group(group).map(|record| record.kind).or_else(fenced)
     }
 
     /// Topics that have committed or staged offsets but are missing from metadata.

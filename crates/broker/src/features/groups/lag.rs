@@ -37,7 +37,9 @@ impl Groups {
                 && is_shown(group)
         };
         let listed = self.listed_groups().await?;
-        let mut wanted = listed.into_iter().filter(|one| is_wanted(&one.group));
+        let mut wanted = listed
+            .into_iter()
+            .filter(|one| one.kind != floe_model::MembershipKind::Share && is_wanted(&one.group));
         let mut page = PositionsPage {
             groups: Vec::new(),
             has_more: false,

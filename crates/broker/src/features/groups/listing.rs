@@ -6,7 +6,8 @@ use floe_group::{Description, GroupState, MemberDescription};
 use floe_metadata::{Command, offsets_partition_of};
 use floe_model::ordering::OrderBy as _;
 use floe_model::{
-    Generation, GroupName, LeaderEpoch, NodeAddress, NodeId, PartitionIndex, TopicName,
+    Generation, GroupName, LeaderEpoch, MembershipKind, NodeAddress, NodeId, PartitionIndex,
+    TopicName,
 };
 use floe_rpc::{Assignor, GroupDescription, GroupListing, GroupMember, GroupPhase, PartitionKey};
 
@@ -115,7 +116,11 @@ impl Groups {
             members: u32::try_from(one.members).unwrap_or(u32::MAX),
         };
         let groups = self.listed_groups().await?;
-        Ok(groups.into_iter().map(listing).collect())
+        // The native protocol lists queues separately, because they have no committed offsets.
+        let groups = groups
+            .into_iter()
+            .filter(|one| one.kind != MembershipKind::Share);
+        Ok(groups.map(listing).collect())
     }
 
     /// Describes a group of any kind, with its members and their assignments.

@@ -1,4 +1,4 @@
-//! Serves the requests of group members: join, sync, heartbeat and leave, for all three kinds of groups.
+//! Serves the requests of group members: join, sync, heartbeat and leave, for all kinds of groups.
 //!
 //! Each method sends the request to the task of the group's coordinator and waits for the response.
 
@@ -9,7 +9,7 @@ use floe_group::consumer::{
     Heartbeat, HeartbeatReply, NativeHeartbeat, NativeHeartbeatReply, NativeJoin, NativeJoinReply,
 };
 use floe_group::{Answer, Claim, Client, Departure, MemberRefusal, MemberRequest};
-use floe_model::{FencingToken, GroupName, MemberId, TopicIdPartition};
+use floe_model::{FencingToken, GroupName, MemberId, MembershipKind, TopicIdPartition};
 use floe_rpc::{
     AssignedPartition, Assignor, GroupHeartbeat, GroupHeartbeatReply, JoinGroup, JoinGroupReply,
     LeaveGroup,
@@ -123,6 +123,36 @@ impl Groups {
         match self.ask_group(group, request).await? {
             Answer::ConsumerHeartbeat(reply) => Ok(reply),
             answer => Err(unexpected(&answer)),
+        }
+    }
+
+    /// Serves a heartbeat of a share group's member.
+    ///
+    /// # Errors
+    /// The group refuses the member or is of another kind, or this node is not its coordinator.
+    pub(crate) async fn share_heartbeat(
+        &self,
+        group: GroupName,
+        beat: floe_group::share::Heartbeat,
+    ) -> Result<HeartbeatReply, Error> {
+        match self
+            .ask_group(group, MemberRequest::ShareHeartbeat(beat))
+            .await?
+        {
+            Answer::ConsumerHeartbeat(reply) => Ok(reply),
+            answer => Err(unexpected(&answer)),
+        }
+    }
+
+    /// Checks that no other kind of group has this name.
+    ///
+    /// # Errors
+    /// One has, or this node is not its coordinator.
+    pub(crate) fn check_share_name(&self, group: &GroupName) -> Result<(), Error> {
+        let (coordinator, _) = self.coordinator_for(group)?;
+        match coordinator.stored_kind(&self.core.metadata.state(), group) {
+            Some(MembershipKind::Share) | None => Ok(()),
+            Some(_) => Err(Error::UnknownGroup),
         }
     }
 

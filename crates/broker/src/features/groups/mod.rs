@@ -1,7 +1,7 @@
 //! Consumer groups: their members and their committed offsets.
 //!
-//! Floe has three kinds of groups: classic, KIP-848 and native. All share the coordinator in `coordinator.rs`
-//! and the committed offsets in `offsets.rs`. A group's generation and members are stored in the metadata, and
+//! Floe has four kinds of groups: classic, KIP-848, native and share groups. All use the coordinator in `coordinator.rs`,
+//! and the first three the committed offsets in `offsets.rs`. A group's generation and members are stored in the metadata, and
 //! its committed offsets in the offsets partition that its name hashes to.
 
 mod beyond_end;

@@ -45,7 +45,7 @@ impl OldAssignment {
             // The offsets log learns of the next generation after the metadata does.
             MembershipKind::Classic => record.generation.0 - 1 <= self.generation.0,
             MembershipKind::Consumer => member.member_epoch <= self.generation.0,
-            MembershipKind::Native => false,
+            MembershipKind::Native | MembershipKind::Share => false,
         })
     }
 }
@@ -146,7 +146,9 @@ fn newest_generation(record: &GroupRecord) -> Generation {
     let epochs = record.members.values().map(|member| member.member_epoch);
     match record.kind {
         MembershipKind::Consumer => Generation(epochs.max().unwrap_or(0)),
-        MembershipKind::Classic | MembershipKind::Native => record.generation,
+        MembershipKind::Classic | MembershipKind::Native | MembershipKind::Share => {
+            record.generation
+        }
     }
 }
 

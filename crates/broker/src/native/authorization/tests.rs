@@ -1,5 +1,6 @@
 //! What a closed cluster answers to a user without rights, request by request.
 
+mod queues;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -36,12 +37,14 @@ enum Answer {
 }
 
 /// The match is exhaustive, so a new request needs an expected response for a user without permissions.
+#[expect(clippy::too_many_lines, reason = "a table")]
 fn expected(request: &Request) -> Answer {
     match request {
         Request::DescribeCluster { .. }
         | Request::InitCluster { .. }
         | Request::AcceptLargeFrames { .. } => Answer::Anything,
         Request::ListGroups { .. }
+        | Request::ListQueues { .. }
         | Request::GroupPositions { .. }
         | Request::ListTransactions { .. }
         | Request::ReplicaSizes { .. }
@@ -99,6 +102,12 @@ fn expected(request: &Request) -> Answer {
         | Request::UnreadRecords { .. }
         | Request::RemoteStatus { .. }
         | Request::TakeOverBucket { .. }
+        | Request::QueueHeartbeat { .. }
+        | Request::QueueFetch { .. }
+        | Request::QueueAcknowledge { .. }
+        | Request::QueueReopen { .. }
+        | Request::AlterQueue { .. }
+        | Request::DescribeQueue { .. }
         | Request::NodeTraffic { .. }
         | Request::TopicDefaults { .. }
         | Request::PreviewTopicDefaults { .. }
@@ -357,6 +366,7 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
         },
     ];
     requests.extend(transactions::requests(key));
+    requests.extend(queues::requests(key));
     requests
 }
 
@@ -387,6 +397,7 @@ fn answer_of(response: &Response) -> Answer {
         Response::ListOffsets(Ok(parts)) => parts[0].outcome.as_ref().err(),
         Response::RecordTimes(Ok(parts)) => parts[0].outcome.as_ref().err(),
         Response::Topics(Ok(found)) if found.topics.is_empty() => return Answer::Nothing,
+        Response::ListQueues(Ok(found)) if found.is_empty() => return Answer::Nothing,
         Response::ListGroups(Ok(found)) if found.is_empty() => return Answer::Nothing,
         Response::GroupPositions(Ok(page)) if page.groups.is_empty() => return Answer::Nothing,
         Response::ListTransactions(Ok(page)) if page.transactions.is_empty() => {

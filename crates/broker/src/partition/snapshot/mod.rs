@@ -6,8 +6,8 @@
 //!
 //! Version 2 appends numbered sections to these fields, each {number u16, length u32, body}. Section 1 holds the
 //! compaction marks, and section 2 the transactions. Section 3 holds an offset i64, below which the markers of aborted
-//! transactions are left to earlier state files. Section 4 holds the forgotten producers, and section 5 the remote
-//! manifest. A section is written only once its feature is in use,
+//! transactions are left to earlier state files. Section 4 holds the forgotten producers, section 5 the remote
+//! manifest, and section 6 the share groups. A section is written only once its feature is in use,
 //! and a state without sections is written as version 1. A partition that uses no newer feature
 //! therefore stays readable for older releases.
 //!
@@ -20,6 +20,7 @@ use std::collections::VecDeque;
 use bytes::{Buf, BufMut, Bytes};
 use floe_model::limits::PRODUCER_BATCHES_KEPT;
 use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
+use floe_queue::SharePartitions;
 use floe_remote::Manifest;
 
 use super::control::CompactionMarks;
@@ -39,6 +40,8 @@ const OMITTED_ABORTS: u16 = 3;
 const FORGOTTEN: u16 = 4;
 /// The number of the section with the remote manifest.
 const REMOTE: u16 = 5;
+/// The number of the section with the share groups.
+const SHARES: u16 = 6;
 
 /// Why an encoded partition state cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -84,6 +87,9 @@ fn encode_with(state: &PartitionState, mut sections: Vec<(u16, Vec<u8>)>) -> Byt
             .as_ref()
             .map(|manifest| (REMOTE, manifest.encode())),
     );
+    if !state.shares.is_empty() {
+        sections.push((SHARES, state.shares.encode()));
+    }
     let mut out = Vec::with_capacity(64 + state.epochs.len() * 12);
     out.put_u8(if sections.is_empty() {
         WITHOUT_SECTIONS
@@ -157,6 +163,7 @@ fn read_section(rest: &mut &[u8], state: &mut PartitionState) -> Result<(), Snap
             state.producers.forgotten = ForgottenProducers::decode(body).ok_or(unreadable)?;
         }
         REMOTE => state.remote = Some(Manifest::decode(body).ok_or(unreadable)?.into()),
+        SHARES => state.shares = SharePartitions::decode(body).ok_or(unreadable)?,
         // Skipping an unknown section would lose its data and make the replicas diverge.
         _ => return Err(unreadable),
     }

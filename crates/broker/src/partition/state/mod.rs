@@ -1,5 +1,5 @@
 //! The replicated state of a partition: its producers, transactions, leader epochs, log start offset, compaction
-//! marks and remote manifest.
+//! marks, remote manifest and share groups.
 //!
 //! Invariants:
 //! - The state is a pure function of the committed entries and reads no clock, so it is equal on all replicas
@@ -14,6 +14,7 @@ mod tiers;
 use std::sync::Arc;
 
 use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use floe_queue::SharePartitions;
 use floe_record::{Entry, EntryBody, StampedBatch, read_gap, read_marker};
 use floe_remote::Manifest;
 
@@ -40,6 +41,8 @@ pub(crate) struct PartitionState {
     pub(crate) transactions: Transactions,
     /// Its objects in the bucket. It is `None` until the first upload.
     pub(crate) remote: Option<Arc<Manifest>>,
+    /// Which records its share groups have finished.
+    pub(crate) shares: SharePartitions,
 }
 
 impl PartitionState {
@@ -72,6 +75,12 @@ impl PartitionState {
                     log_start,
                     manifest,
                 }) => self.replace_manifest(log_start, &manifest),
+                Some(Control::Share(steps)) => {
+                    for (id, step) in &*steps {
+                        self.shares
+                            .apply(*id, step, &(self.log_start_offset..entry.next_offset()));
+                    }
+                }
                 None => {}
             },
             EntryBody::Blank | EntryBody::Membership(_) => {}
@@ -190,6 +199,7 @@ impl PartitionState {
         let below = self.epochs.partition_point(|&(_, first)| first <= start);
         self.epochs.drain(..below.saturating_sub(1));
         self.transactions.aborted.forget_before(start);
+        self.shares.trim_before(start);
         if let Some(manifest) = &mut self.remote {
             Arc::make_mut(manifest).trim_before(start);
         }

@@ -30,7 +30,7 @@ pub(super) fn pairs(texts: &[String]) -> Result<Vec<(String, String)>, CommandEr
 }
 
 /// Like [`pairs`], for the keys that `check` accepts.
-pub(super) fn checked_pairs(
+pub(crate) fn checked_pairs(
     texts: &[String],
     check: KeyCheck,
 ) -> Result<Vec<(String, String)>, CommandError> {

@@ -15,6 +15,7 @@ use crate::commands::version;
 use crate::ui::failure::CommandError;
 
 /// The configuration of a node.
+#[expect(clippy::too_many_lines, reason = "one line for each field")]
 pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandError> {
     combinations::check(settings)?;
     let node_id = NodeId(small(settings, &keys::NODE_ID));
@@ -60,6 +61,8 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         socket_budget: None,
         produce_bytes_max: settings.number(&keys::PRODUCE_MEMORY) as usize,
         producer_state_bytes_max: settings.number(&keys::PRODUCER_STATE_MEMORY) as usize,
+        share_state_bytes_max: NodeConfig::SHARE_STATE_BYTES_MAX,
+        share_open_max: NodeConfig::SHARE_OPEN_MAX,
         producer_idle_min: NodeConfig::PRODUCER_IDLE_MIN,
         aborted_bytes_max: settings.number(&keys::ABORTED_MEMORY) as usize,
         answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,

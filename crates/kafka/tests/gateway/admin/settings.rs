@@ -209,12 +209,14 @@ async fn a_group_reports_the_times_that_its_node_sets() {
     let mut client = cluster.connect(1).await;
     let found = describe(&mut client, GROUP, "billing", None).await;
     let names: Vec<_> = found.configs.iter().map(|one| one.name.as_str()).collect();
+    let of_consumers = [
+        "consumer.heartbeat.interval.ms",
+        "consumer.session.timeout.ms",
+    ];
+    let of_queues = floe_broker::api::SHARE_SETTINGS.iter().map(|it| it.key);
     assert_eq!(
         names,
-        [
-            "consumer.heartbeat.interval.ms",
-            "consumer.session.timeout.ms"
-        ]
+        Vec::from_iter(of_consumers.into_iter().chain(of_queues))
     );
     let synonym = &found.configs[1].synonyms[0];
     assert_eq!(synonym.name, "group.consumer.session.timeout.ms");

@@ -2,10 +2,12 @@
 //!
 //! Invariants:
 //! - Only a join creates a group.
-//! - A group with members keeps its kind. An empty group takes the kind of the member that joins it.
+//! - A group with members keeps its kind. An empty group takes the kind of the member that joins it, but
+//!   never changes from or to a share group.
 
 use floe_group::classic::ClassicGroup;
 use floe_group::consumer::ConsumerGroup;
+use floe_group::share::ShareGroup;
 use floe_group::{Answer, Event, MemberRefusal, MemberRequest, Membership, Ticket};
 use floe_metadata::State;
 use floe_model::{GroupName, MembershipKind};
@@ -66,6 +68,13 @@ impl ActiveCoordinator {
                 true => MembershipKind::Consumer,
                 false => MembershipKind::Classic,
             });
+        let stored = self
+            .coordinator
+            .stored_kind(&self.core.metadata.state(), name);
+        if stored.is_some_and(|it| (it == MembershipKind::Share) != (kind == MembershipKind::Share))
+        {
+            return Err(request.wrong_kind_refusal(kind, true));
+        }
         if !request.is_join() {
             self.check_members(name, kind)?;
         }
@@ -138,6 +147,11 @@ impl ActiveCoordinator {
                 let limits = config.classic_groups;
                 Box::new(ClassicGroup::new(name.clone(), generation, limits))
             }
+            MembershipKind::Share => Box::new(ShareGroup::new(
+                name.clone(),
+                generation,
+                self.groups.topics().clone(),
+            )),
             MembershipKind::Consumer | MembershipKind::Native => {
                 let (topics, limits) = (self.groups.topics().clone(), config.consumer_groups);
                 let name = name.clone();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use floe_group::share::SHARE;
 use floe_group::{CONSUMER, Description, GroupState};
 use floe_metadata::offsets_partition_of;
 use floe_model::{GroupName, MembershipKind};
@@ -60,7 +61,12 @@ impl ActiveCoordinator {
         }
         for (name, record) in state.groups() {
             if offsets_partition_of(name) == self.coordinator.replica.index {
-                listed.insert(name.clone(), empty(name, record.kind, CONSUMER));
+                let protocol_type = if record.kind == MembershipKind::Share {
+                    SHARE
+                } else {
+                    CONSUMER
+                };
+                listed.insert(name.clone(), empty(name, record.kind, protocol_type));
             }
         }
         for (name, group) in self.groups.iter() {

@@ -165,7 +165,9 @@ impl ActiveCoordinator {
             };
             let session_ms = match kind {
                 MembershipKind::Consumer => self.core.config.consumer_groups.session_timeout_ms,
-                MembershipKind::Classic | MembershipKind::Native => member.session_timeout_ms,
+                MembershipKind::Classic | MembershipKind::Native | MembershipKind::Share => {
+                    member.session_timeout_ms
+                }
             };
             // The group itself expires a member for which only this coordinator has waited.
             if *earlier_ms > 0 && *earlier_ms + own_ms >= u64::from(session_ms) {
@@ -203,7 +205,7 @@ impl ActiveCoordinator {
 
 fn departure(kind: MembershipKind, member_id: MemberId) -> MemberRequest {
     match kind {
-        MembershipKind::Native => MemberRequest::NativeLeave(member_id),
+        MembershipKind::Native | MembershipKind::Share => MemberRequest::NativeLeave(member_id),
         MembershipKind::Classic | MembershipKind::Consumer => {
             MemberRequest::Leave(vec![Departure {
                 member_id: Some(member_id),

@@ -1,0 +1,138 @@
+//! Audited changes of share groups.
+
+use std::sync::Arc;
+
+use floe_access::{Operation, Phase, Resource, StoredPrincipal};
+use floe_metadata::{DEAD_LETTER_TOPIC, ShareEdit, ShareSetting};
+use floe_model::{GroupName, Offset};
+use floe_rpc::PartitionKey;
+
+use super::Admin;
+use crate::error::Error;
+use crate::features::topics::plan::Intent;
+
+impl Admin<'_> {
+    /// Changes a share group atomically. A request that creates the group must be sent to its coordinator.
+    pub async fn edit_share_group(
+        self,
+        group: GroupName,
+        mut edits: Vec<ShareEdit>,
+        intent: Intent,
+    ) -> Result<(), Error> {
+        if self.authorize_dead_letters(&group, &edits).await? {
+            let access = Arc::clone(self.broker.metadata_state().access());
+            let is_limited =
+                access.phase() == Phase::Closed && !access.is_superuser(self.principal);
+            edits.push(ShareEdit::SetDeadLetterOwner(
+                StoredPrincipal::of(self.principal).filter(|_| is_limited),
+            ));
+        }
+        let action = match edits.last() {
+            Some(ShareEdit::Reset(_)) => "reset_offsets",
+            Some(ShareEdit::Unsubscribe(_)) => "delete_offsets",
+            _ => "alter_queue",
+        };
+        let mut change = self
+            .audit(action, Resource::Group(group.as_str()))
+            .unless(intent == Intent::Check);
+        for edit in &edits {
+            change = match edit {
+                // The value of an unknown setting could be a password.
+                ShareEdit::Configure { values, .. } => {
+                    values.iter().fold(change, |change, (name, value)| {
+                        match ShareSetting::named(name) {
+                            Some(_) => change.with(name, value),
+                            None => change.with("unknown_setting", name),
+                        }
+                    })
+                }
+                ShareEdit::Reset(offsets) => {
+                    offsets.iter().fold(change, |change, (key, offset)| {
+                        change.with(
+                            &format!("{}/{}", self.topic_resource(key.topic_id), key.partition),
+                            offset.0,
+                        )
+                    })
+                }
+                ShareEdit::Subscribe { topic_id, .. } | ShareEdit::Unsubscribe(topic_id) => {
+                    change.with("topic", self.topic_resource(*topic_id))
+                }
+                ShareEdit::Create
+                | ShareEdit::RequireMembers
+                | ShareEdit::SetDeadLetterOwner(_) => change,
+            };
+        }
+        change.record(self.broker.features.queues.edit(group, edits, intent).await)
+    }
+
+    /// The cluster copies records into the dead-letter topic, so whoever arranges that must be allowed to do the same.
+    /// Returns whether the edits do that.
+    async fn authorize_dead_letters(
+        self,
+        group: &GroupName,
+        edits: &[ShareEdit],
+    ) -> Result<bool, Error> {
+        let (state, mut is_arranged) = (self.broker.metadata_state(), false);
+        let current = state
+            .shares()
+            .settings(group)
+            .overrides()
+            .get(DEAD_LETTER_TOPIC);
+        for edit in edits {
+            let ShareEdit::Configure { values, .. } = edit else {
+                continue;
+            };
+            let is_touched = values.iter().any(|(name, value)| {
+                name.starts_with("errors.deadletterqueue.") && value.is_some()
+            });
+            let target = values
+                .get(DEAD_LETTER_TOPIC)
+                .map_or(current, Option::as_ref);
+            let Some(target) = target
+                .map(|it| it.trim())
+                .filter(|it| is_touched && !it.is_empty())
+            else {
+                continue;
+            };
+            is_arranged = true;
+            self.broker
+                .authorize(self.principal, Operation::Write, Resource::Topic(target))
+                .await?;
+            for topic in state
+                .shares()
+                .topics_of(group)
+                .filter_map(|id| state.topic(&id))
+            {
+                self.broker
+                    .authorize(
+                        self.principal,
+                        Operation::Read,
+                        Resource::Topic(topic.name.as_str()),
+                    )
+                    .await?;
+            }
+        }
+        Ok(is_arranged)
+    }
+
+    /// Makes a share group receive finished records again. Returns the offsets whose records no longer exist.
+    pub async fn reopen_records(
+        self,
+        group: GroupName,
+        key: PartitionKey,
+        offsets: Vec<Offset>,
+    ) -> Result<Vec<Offset>, Error> {
+        let change = self.audit("redrive", Resource::Group(group.as_str()));
+        let change = change.with(
+            &format!("{}/{}", self.topic_resource(key.topic_id), key.partition),
+            offsets.len(),
+        );
+        change.record(
+            self.broker
+                .features
+                .queues
+                .reopen(&group, key, &offsets)
+                .await,
+        )
+    }
+}

@@ -1,0 +1,66 @@
+//! The methods of [`Broker`] that `features/queues/` implements.
+
+use floe_group::consumer::HeartbeatReply;
+use floe_group::share::Heartbeat;
+use floe_model::{GroupName, MemberId};
+use floe_queue::Acknowledgement;
+use floe_rpc::{PartitionKey, QueueDescription};
+
+use crate::broker::Broker;
+use crate::error::Error;
+use crate::features::queues::fetch::{ShareFetch, ShareReads};
+use crate::features::queues::sessions::ShareSession;
+
+impl Broker {
+    /// Lets a member join, stay in or leave a share group. Also returns the heartbeat interval in milliseconds.
+    pub fn share_heartbeat(
+        &self,
+        group: GroupName,
+        beat: Heartbeat,
+    ) -> impl Future<Output = Result<(HeartbeatReply, u32), Error>> {
+        self.features.queues.heartbeat(group, beat)
+    }
+
+    /// Opens the session in which a member locks records on this node.
+    pub fn open_share_session(
+        &self,
+        group: GroupName,
+        member: MemberId,
+    ) -> impl Future<Output = Result<ShareSession, Error>> {
+        self.features.queues.open_session(group, member)
+    }
+
+    /// Locks and returns records, waiting for the first one up to `wait_ms_max`.
+    pub fn share_fetch<'a>(
+        &'a self,
+        session: &'a ShareSession,
+        request: &'a ShareFetch,
+    ) -> impl Future<Output = ShareReads> {
+        self.features.queues.fetch(session, request)
+    }
+
+    /// Applies all acknowledgements of a partition or none. They must be ascending and must not overlap. The inner future
+    /// resolves when they are committed.
+    ///
+    /// # Errors
+    /// This node does not lead the partition or has a full disk, or the member lacks one of the locks.
+    pub async fn share_acknowledge(
+        &self,
+        session: &ShareSession,
+        key: PartitionKey,
+        acknowledgements: &[Acknowledgement],
+    ) -> Result<impl Future<Output = Result<(), Error>> + Send + use<>, Error> {
+        self.features
+            .queues
+            .acknowledge(session, key, acknowledgements)
+            .await
+    }
+
+    /// Describes a share group, with its progress in every partition.
+    pub fn describe_queue(
+        &self,
+        group: GroupName,
+    ) -> impl Future<Output = Result<QueueDescription, Error>> {
+        self.features.queues.describe(group)
+    }
+}

@@ -1,0 +1,199 @@
+//! Queues, which Kafka calls share groups: a leader locks records for one consumer at a time, and commits what becomes of
+//! them to the partition's own log (ADR 77). The members are in `groups/`, and the state machines in the `queue` crate.
+//!
+//! Invariants:
+//! - An acknowledgement is confirmed only after it is committed.
+//! - Locks exist only in the leader's memory, and last as long as its epoch.
+//! - A share partition without locks, backoffs and dead records has no task and no timer, and writes nothing.
+
+mod acknowledgements;
+mod administration;
+mod dead_letters;
+pub(crate) mod fetch;
+mod led;
+mod progress;
+mod reading;
+mod report;
+pub(crate) mod sessions;
+mod subscriptions;
+mod waiters;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::{ShareSettings, State};
+use floe_model::{Level, RaftGroupId};
+use floe_queue::{Now, Rules};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use self::led::Led;
+use self::report::Counters;
+use self::sessions::Sessions;
+use self::waiters::Waiters;
+use crate::core::{Core, Feature};
+use crate::error::{Error, ShareError};
+use crate::features::fetch::Fetching;
+use crate::features::groups::Groups;
+use crate::features::list_offsets::OffsetLookup;
+use crate::features::produce::Producing;
+use crate::partition::{Partition, PartitionEvent, Schedule};
+use crate::report::budget::BudgetUsage;
+use crate::report::findings::{Findings, Subject};
+use crate::report::gauges::Scrape;
+
+/// The limit on the open records of a share partition while the node's budget is exhausted.
+const OPEN_OVER_BUDGET_MAX: u64 = 100;
+const DEAD_MAX: u64 = 1_000;
+/// How many partitions write dead letters at a time. Each holds a few batches in memory.
+const DEAD_LETTER_WRITERS: usize = 4;
+
+/// The share partitions that this node leads, and the consumers that fetch from them.
+pub(crate) struct Queues {
+    core: Arc<Core>,
+    fetching: Arc<Fetching>,
+    offset_lookup: Arc<OffsetLookup>,
+    groups: Arc<Groups>,
+    producing: Arc<Producing>,
+    led: Mutex<BTreeMap<RaftGroupId, Arc<Led>>>,
+    /// The partitions whose state must be compared with the metadata.
+    changed: Schedule,
+    /// When a lock or a backoff ends, in milliseconds of the monotonic clock.
+    timers: Schedule,
+    sessions: Sessions,
+    waiters: Waiters,
+    dead_letter_writers: Semaphore,
+    counters: Counters,
+}
+
+impl Queues {
+    pub(crate) fn new(
+        core: &Arc<Core>,
+        fetching: &Arc<Fetching>,
+        offset_lookup: &Arc<OffsetLookup>,
+        groups: &Arc<Groups>,
+        producing: &Arc<Producing>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            fetching: Arc::clone(fetching),
+            offset_lookup: Arc::clone(offset_lookup),
+            groups: Arc::clone(groups),
+            producing: Arc::clone(producing),
+            led: Mutex::default(),
+            changed: Schedule::default(),
+            timers: Schedule::default(),
+            sessions: Sessions::default(),
+            waiters: Waiters::default(),
+            dead_letter_writers: Semaphore::new(DEAD_LETTER_WRITERS),
+            counters: Counters::default(),
+        })
+    }
+
+    /// Fails unless the cluster's feature level has share groups. A new cluster gets a moment to reach it.
+    async fn check_level(&self) -> Result<(), Error> {
+        let (core, config) = (&self.core, &self.core.config);
+        if config.level_newest >= Level::QUEUES && !config.is_upgrade_manual {
+            core.await_level(Level::QUEUES).await;
+        }
+        match core.metadata.state().level() >= Level::QUEUES {
+            true => Ok(()),
+            false => Err(ShareError::BelowLevel.into()),
+        }
+    }
+
+    fn now(&self) -> Now {
+        Now {
+            monotonic_ms: i64::try_from(self.core.env.clock.now().as_millis()).unwrap_or(i64::MAX),
+            wall_ms: self.core.clock.wall_ms(),
+        }
+    }
+
+    fn rules(&self, settings: &ShareSettings) -> Rules {
+        let config = &self.core.config;
+        let open_max =
+            match self.core.state_budgets.share_bytes() < config.share_state_bytes_max as u64 {
+                true => config.share_open_max,
+                false => config.share_open_max.min(OPEN_OVER_BUDGET_MAX),
+            };
+        Rules {
+            lock_ms: settings.lock_ms,
+            deliveries_max: settings.deliveries_max,
+            locks_max: settings.locks_max.into(),
+            open_max,
+            dead_max: DEAD_MAX,
+            backoff_ms: settings.backoff_ms,
+            backoff_max_ms: settings.backoff_max_ms,
+            has_dead_letters: settings.dead_letter_topic.is_some(),
+        }
+    }
+
+    /// The leader's state of a partition, which is created at its first use in an epoch.
+    fn led(&self, partition: &Arc<Partition>) -> Result<Arc<Led>, Error> {
+        let mut all = self.led.lock();
+        // The epoch is read under the lock, so that an older one never replaces a newer one.
+        let epoch = partition.serving_epoch()?;
+        let known = all.get(&partition.group());
+        if let Some(led) =
+            known.filter(|it| it.epoch == epoch && Arc::ptr_eq(&it.partition, partition))
+        {
+            return Ok(Arc::clone(led));
+        }
+        let led = Led::new(Arc::clone(partition), epoch);
+        all.insert(partition.group(), Arc::clone(&led));
+        Ok(led)
+    }
+
+    fn all_led(&self) -> Vec<Arc<Led>> {
+        self.led.lock().values().cloned().collect()
+    }
+}
+
+impl Feature for Queues {
+    fn on_joined(self: Arc<Self>) {
+        let core = &self.core;
+        core.spawn_until_stop(subscriptions::follow_metadata(Arc::clone(&self)));
+        core.spawn_until_stop(subscriptions::run(Arc::clone(&self)));
+        core.spawn_until_stop(run_timers(Arc::clone(&self)));
+    }
+
+    fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
+        use PartitionEvent as E;
+        let matters = matches!(
+            event,
+            E::Opened | E::Closed | E::LeadershipChanged | E::Command
+        );
+        if matters && !self.core.metadata.state().shares().is_unused() {
+            self.changed.now(group);
+        }
+    }
+
+    fn metrics(&self, scrape: &mut Scrape<'_>) {
+        report::add_metrics(self, scrape);
+    }
+
+    fn budgets(&self, _state: &State) -> Vec<BudgetUsage> {
+        report::budgets(self)
+    }
+
+    fn findings(&self, _state: &State, found: &mut Findings) {
+        found.add(Subject::ClientData, report::findings(self));
+    }
+
+    fn close(&self) {
+        self.led.lock().clear();
+    }
+}
+
+/// Ends locks and backoffs. Runs until the future is dropped.
+async fn run_timers(queues: Arc<Queues>) {
+    loop {
+        let now_ms = queues.now().monotonic_ms;
+        for group in queues.timers.take_due(now_ms) {
+            let led = queues.led.lock().get(&group).cloned();
+            led.inspect(|led| led.tick(&queues));
+        }
+        queues.timers.wait(now_ms, Duration::from_secs(3600)).await;
+    }
+}

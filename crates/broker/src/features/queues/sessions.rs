@@ -1,0 +1,181 @@
+//! The sessions in which members of share groups hold locks on this node.
+//!
+//! A session belongs to one connection. A member that opens another one keeps its locks, so they end with its last session.
+//!
+//! Invariant: a session is opened only after the controller has confirmed that this node knows of every reset.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+
+use floe_model::{GroupName, MemberId, RaftGroupId, TopicIdPartition};
+use floe_queue::Holder;
+use parking_lot::Mutex;
+
+use super::Queues;
+use crate::error::{Error, ShareError};
+use crate::metadata::METADATA_TIMEOUT;
+
+pub(super) const SESSIONS_MAX: usize = 10_000;
+/// The limit on the partitions of all sessions together.
+pub(super) const SESSION_PARTITIONS_MAX: usize = 500_000;
+
+#[derive(Default)]
+pub(super) struct Sessions {
+    members: Mutex<BTreeMap<(GroupName, MemberId), Weak<Member>>>,
+    pub(super) count: AtomicUsize,
+    pub(super) partitions: AtomicUsize,
+    last_holder: AtomicU64,
+}
+
+/// A member's identity as a holder of locks.
+pub(super) struct Member {
+    queues: Weak<Queues>,
+    pub(super) group: GroupName,
+    id: MemberId,
+    pub(super) holder: Holder,
+    /// The partitions in which it has taken locks.
+    pub(super) partitions: Mutex<BTreeSet<RaftGroupId>>,
+    /// Counts the fetches, each of which begins with another partition.
+    pub(super) turn: AtomicUsize,
+}
+
+impl Member {
+    fn release_all(&self, queues: &Arc<Queues>) {
+        let partitions = std::mem::take(&mut *self.partitions.lock());
+        // A node that stops has caused the disconnect, so the deliveries have not failed.
+        for group in partitions
+            .iter()
+            .filter(|_| !queues.core.draining.is_cancelled())
+        {
+            let Some(led) = queues.led.lock().get(group).cloned() else {
+                continue;
+            };
+            for (id, ..) in led.shares().into_iter().filter(|it| it.1 == self.group) {
+                drop(led.decide(queues, id, |it, rules, now| {
+                    ((), it.release_all(self.holder, rules, now))
+                }));
+            }
+        }
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        let Some(queues) = self.queues.upgrade() else {
+            return;
+        };
+        self.release_all(&queues);
+        let (mut members, key) = (
+            queues.sessions.members.lock(),
+            (self.group.clone(), self.id.clone()),
+        );
+        if members.get(&key).is_some_and(|it| it.strong_count() == 0) {
+            members.remove(&key);
+        }
+    }
+}
+
+/// One member's session on one connection. The member's locks end when its last session is dropped.
+pub struct ShareSession {
+    pub(super) member: Arc<Member>,
+    partitions: Mutex<BTreeSet<TopicIdPartition>>,
+}
+
+impl ShareSession {
+    /// The member's group.
+    #[must_use]
+    pub fn group(&self) -> &GroupName {
+        &self.member.group
+    }
+
+    /// Changes the partitions that the session remembers for its client, and returns all of them.
+    ///
+    /// # Errors
+    /// The node's sessions have too many partitions. The session should be dropped then.
+    pub fn update_partitions(
+        &self,
+        added: impl IntoIterator<Item = TopicIdPartition>,
+        removed: impl IntoIterator<Item = TopicIdPartition>,
+    ) -> Result<Vec<TopicIdPartition>, Error> {
+        let queues = self.member.queues.upgrade().ok_or(Error::ShuttingDown)?;
+        let mut partitions = self.partitions.lock();
+        let before = partitions.len();
+        partitions.extend(added);
+        for key in removed {
+            partitions.remove(&key);
+        }
+        let change = partitions.len().wrapping_sub(before);
+        let total = queues
+            .sessions
+            .partitions
+            .fetch_add(change, Ordering::Relaxed)
+            .wrapping_add(change);
+        match total > SESSION_PARTITIONS_MAX && partitions.len() > before {
+            true => Err(ShareError::TooManySessions.into()),
+            false => Ok(partitions.iter().copied().collect()),
+        }
+    }
+
+    /// Counts a failed delivery for each record that the member still holds, also in its other sessions.
+    pub fn release_all(&self) {
+        if let Some(queues) = self.member.queues.upgrade() {
+            self.member.release_all(&queues);
+        }
+    }
+}
+
+impl Drop for ShareSession {
+    fn drop(&mut self) {
+        if let Some(queues) = self.member.queues.upgrade() {
+            let (sessions, partitions) = (&queues.sessions, self.partitions.get_mut().len());
+            sessions.count.fetch_sub(1, Ordering::Relaxed);
+            sessions.partitions.fetch_sub(partitions, Ordering::Relaxed);
+        }
+    }
+}
+
+impl std::fmt::Debug for ShareSession {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("ShareSession")
+            .field(&self.member.id)
+            .finish()
+    }
+}
+
+impl Queues {
+    pub(crate) async fn open_session(
+        self: &Arc<Self>,
+        group: GroupName,
+        id: MemberId,
+    ) -> Result<ShareSession, Error> {
+        self.core.check_serving()?;
+        self.check_level().await?;
+        self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let (sessions, key) = (&self.sessions, (group, id));
+        let mut members = sessions.members.lock();
+        if sessions.count.load(Ordering::Relaxed) >= SESSIONS_MAX {
+            return Err(ShareError::TooManySessions.into());
+        }
+        sessions.count.fetch_add(1, Ordering::Relaxed);
+        let member = members
+            .get(&key)
+            .and_then(Weak::upgrade)
+            .unwrap_or_else(|| {
+                let number = sessions.last_holder.fetch_add(1, Ordering::Relaxed);
+                Arc::new(Member {
+                    queues: Arc::downgrade(self),
+                    group: key.0.clone(),
+                    id: key.1.clone(),
+                    holder: Holder(number),
+                    partitions: Mutex::default(),
+                    turn: AtomicUsize::new(number as usize),
+                })
+            });
+        members.insert(key, Arc::downgrade(&member));
+        Ok(ShareSession {
+            member,
+            partitions: Mutex::default(),
+        })
+    }
+}

@@ -1,0 +1,56 @@
+//! One of each request of queues.
+
+use floe_model::{GroupName, Offset};
+use floe_rpc::{
+    AlterQueue, ClientApiRequest as Request, JobOutcome, PartitionKey, QueueAcknowledge,
+    QueueFetch, QueueHeartbeat, QueueMember, QueueReopen,
+};
+
+pub(super) fn requests(key: PartitionKey) -> Vec<Request> {
+    let group = || GroupName::new("mailer").unwrap();
+    let member = || QueueMember {
+        group: group(),
+        member_id: "m".to_owned(),
+    };
+    vec![
+        Request::QueueHeartbeat {
+            request: QueueHeartbeat {
+                member: member(),
+                topics: Some(Vec::new()),
+            },
+        },
+        Request::QueueFetch {
+            request: QueueFetch {
+                member: member(),
+                partitions: vec![key],
+                records_max: 1,
+                bytes_max: 1000,
+                wait_ms_max: 0,
+            },
+        },
+        Request::QueueAcknowledge {
+            request: QueueAcknowledge {
+                member: member(),
+                outcomes: vec![(key, Offset(0), JobOutcome::Accept)],
+            },
+        },
+        Request::QueueReopen {
+            request: QueueReopen {
+                group: group(),
+                key,
+                offsets: vec![Offset(0)],
+            },
+        },
+        Request::AlterQueue {
+            request: AlterQueue {
+                group: group(),
+                creates: true,
+                settings: [].into(),
+                topics: Vec::new(),
+                is_dry_run: false,
+            },
+        },
+        Request::ListQueues {},
+        Request::DescribeQueue { group: group() },
+    ]
+}

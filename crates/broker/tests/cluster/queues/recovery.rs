@@ -1,0 +1,80 @@
+//! Queues after restarts, recoveries and restores.
+
+use super::*;
+use crate::survival::{back_up, recover, restore, start};
+use crate::tiered::backups::{backed_up, backup_with, restored};
+use crate::tiered::{ONLY_REMOTE, all_remote};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ten_thousand_holes_survive_a_crash_of_all_nodes() {
+    let mut cluster = Cluster::start(3).await;
+    let queue = Queue::create(&cluster, &[], &[]).await;
+    queue.fill(22_000).await;
+    let mut jobs = queue.consumer(1_000).await;
+    for _ in 0..22 {
+        let decide = async |job: Job| match job.message().offset.0 % 2 {
+            0 => job.retry_after(HOUR).await,
+            _ => job.ack().await,
+        };
+        futures::future::try_join_all(take(&mut jobs, 1_000).await.into_iter().map(decide))
+            .await
+            .unwrap();
+    }
+    for id in cluster.ids() {
+        cluster.kill_node(id).await;
+    }
+    for id in (1..=3).map(NodeId) {
+        cluster.start_node(id).await;
+    }
+    cluster.ready().await;
+    let queue = Queue::connect(&cluster, queue.key).await;
+    queue
+        .reaches("the same holes", |it| {
+            (it.lag, it.waiting) == (11_000, 11_000)
+        })
+        .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_survive_lost_acknowledgements_cause_redelivery_and_no_new_record_is_skipped() {
+    let mut cluster = Cluster::start(1).await;
+    let queue = Queue::create(&cluster, &[], &[]).await;
+    queue.fill(2).await;
+    // The group's coordinator has state only once it has had a member.
+    queue.consumer(1).await.close().await;
+    let backup = back_up(&mut cluster).await;
+    let queue = Queue::connect(&cluster, queue.key).await;
+    queue.fill(2).await;
+    assert_eq!(queue.drain().await.len(), 4);
+    restore(&mut cluster, backup.path()).await;
+    recover(&cluster, false).await;
+    start(&mut cluster).await;
+    let queue = Queue::connect(&cluster, queue.key).await;
+    queue.fill(1).await;
+    assert_eq!(queue.drain().await.len(), 3);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_queue_reads_from_the_bucket_and_a_restore_continues_at_its_first_unfinished_record() {
+    let cluster = Cluster::start_with(1, backed_up).await;
+    let queue = Queue::create(&cluster, &ONLY_REMOTE, &[]).await;
+    queue.fill(10).await;
+    all_remote(&cluster, queue.key).await;
+    let mut jobs = queue.consumer(10).await;
+    for job in take(&mut jobs, 10).await {
+        match job.message().offset {
+            Offset(6) => job.retry_after(HOUR).await.unwrap(),
+            _ => job.ack().await.unwrap(),
+        }
+    }
+    let backup = backup_with(&cluster, &[(TOPIC, 10)]).await;
+    let copy = restored(&cluster, backup, 1, crate::tiered::tiered).await;
+    assert_eq!(
+        Queue::connect(&copy, queue.key).await.drain().await,
+        (6..10).collect()
+    );
+    copy.stop().await;
+    cluster.stop().await;
+}

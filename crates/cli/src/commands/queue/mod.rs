@@ -1,0 +1,109 @@
+//! `floe queue`: manages queues, which Kafka calls share groups, and processes their records.
+
+mod dead_letters;
+mod describe;
+mod settings;
+mod work;
+
+use clap::{Args, Subcommand};
+use floe_client::{Error, ErrorKind};
+
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::connect::connection::Connection;
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::stderr::say;
+
+/// Subcommands of `floe queue`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum QueueCommand {
+    /// Create a queue with a backoff and a dead-letter topic
+    ///
+    /// The queue starts at the first record of its topics, and gets only committed records. Its dead-letter topic is
+    /// dlq.QUEUE, which is created if necessary. docs/queues.md lists the settings.
+    Create(settings::CreateArgs),
+    /// Change the settings of a queue, or add topics to it
+    Alter(settings::AlterArgs),
+    /// List queues with their unfinished records
+    #[command(visible_alias = "ls")]
+    List(describe::ListArgs),
+    /// Show a queue's settings, and its progress in each partition
+    Describe(QueueArgs),
+    /// Delete a queue that has no consumers; its dead-letter topic remains
+    Delete(DeleteArgs),
+    /// Run a command for each record of a queue
+    ///
+    /// The command is run without a shell, and gets the record's value on standard input. Its environment has
+    /// FLOE_RECORD_TOPIC, FLOE_RECORD_PARTITION, FLOE_RECORD_OFFSET, FLOE_RECORD_DELIVERY and, if the key is text,
+    /// FLOE_RECORD_KEY. Exit code 0 accepts the record, 65 rejects it, and any other outcome retries it. After SIGINT or
+    /// SIGTERM, running commands may finish; a second signal kills them.
+    Work(work::WorkArgs),
+    /// List the dead letters that have not been redriven, with their reasons
+    Dead(dead_letters::DeadArgs),
+    /// Deliver the records of the dead letters again, to this queue only
+    ///
+    /// The position in the dead-letter topic is stored as the consumer group QUEUE.redrive.
+    Redrive(dead_letters::RedriveArgs),
+}
+
+/// The arguments of a command that prints something about one queue.
+#[derive(Args, Debug)]
+pub(crate) struct QueueArgs {
+    /// The queue
+    queue: String,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe queue delete`.
+#[derive(Args, Debug)]
+pub(crate) struct DeleteArgs {
+    /// The queue
+    queue: String,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Runs `floe queue`.
+pub(crate) async fn run(command: QueueCommand) -> Result<(), CommandError> {
+    match command {
+        QueueCommand::Create(args) => Box::pin(settings::create(args)).await,
+        QueueCommand::Alter(args) => Box::pin(settings::alter(args)).await,
+        QueueCommand::List(args) => Box::pin(describe::list(args)).await,
+        QueueCommand::Describe(args) => Box::pin(describe::describe(args)).await,
+        QueueCommand::Delete(args) => Box::pin(delete(args)).await,
+        QueueCommand::Work(args) => Box::pin(work::run(args)).await,
+        QueueCommand::Dead(args) => Box::pin(dead_letters::list(args)).await,
+        QueueCommand::Redrive(args) => Box::pin(dead_letters::redrive(args)).await,
+    }
+}
+
+async fn delete(DeleteArgs { queue, connect }: DeleteArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&connect).await?;
+    let (admin, explain) = (connection.working_admin(), |error| {
+        explain(&connection, &error, &queue)
+    });
+    // The deletion would accept a consumer group too.
+    admin.describe_queue(&queue).await.map_err(explain)?;
+    admin.delete_group(&queue).await.map_err(explain)?;
+    say(format_args!("deleted queue '{queue}'"));
+    Ok(())
+}
+
+fn explain(connection: &Connection, error: &Error, queue: &str) -> CommandError {
+    let list = format!("list the queues:  floe queue list{}", connection.here());
+    match error.kind() {
+        ErrorKind::NotFound if error.code() == Some(floe_client::ErrorCode::UnknownGroup) => {
+            CommandError::new(ExitStatus::NotFound, format!("no such queue: '{queue}'")).next(list)
+        }
+        ErrorKind::GroupNotEmpty => {
+            CommandError::failed(format!("queue '{queue}' has consumers; stop them first"))
+        }
+        _ => connection.explain(error),
+    }
+}
+
+fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}

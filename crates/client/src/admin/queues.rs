@@ -1,0 +1,191 @@
+//! Administration of queues, which Kafka calls share groups. [`Admin::delete_group`] deletes one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use floe_model::{GroupName, Offset, PartitionIndex, TopicId};
+use floe_rpc::{AlterQueue, PartitionKey, QueueDescription, QueueReopen};
+
+use super::Admin;
+use crate::error::Cause;
+use crate::routing::{ATTEMPT_TIMEOUT, Call, Coordinator, group_name, topic_name};
+use crate::{Client, Error};
+
+/// A change of a queue, which is applied as a whole. Returned by [`Admin::alter_queue`].
+#[derive(Debug)]
+#[must_use]
+pub struct AlterQueueRequest {
+    admin: Admin,
+    group: String,
+    creates: bool,
+    settings: BTreeMap<String, Option<String>>,
+    topics: Vec<String>,
+    is_dry_run: bool,
+}
+
+impl AlterQueueRequest {
+    /// Creates the queue unless it exists.
+    pub fn create(mut self) -> Self {
+        self.creates = true;
+        self
+    }
+
+    /// Changes a setting, such as `share.delivery.count.limit`.
+    pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.settings.insert(name.into(), Some(value.into()));
+        self
+    }
+
+    /// Restores the default of a setting.
+    pub fn reset_config(mut self, name: impl Into<String>) -> Self {
+        self.settings.insert(name.into(), None);
+        self
+    }
+
+    /// Subscribes the queue to a topic. It starts at the first record, unless `share.auto.offset.reset` is set.
+    pub fn topic(mut self, topic: impl Into<String>) -> Self {
+        self.topics.push(topic.into());
+        self
+    }
+
+    /// Only validates the change.
+    pub fn validate_only(mut self) -> Self {
+        self.is_dry_run = true;
+        self
+    }
+
+    /// Sends the request.
+    ///
+    /// # Errors
+    /// `InvalidInput` for an invalid setting, `NotFound` for an unknown topic, `Incompatible`, `Unavailable`, `TimedOut`.
+    pub async fn send(self) -> Result<(), Error> {
+        let Self {
+            admin: Admin {
+                client, timeout, ..
+            },
+            group,
+            creates,
+            settings,
+            topics,
+            is_dry_run,
+        } = self;
+        let topics = topics
+            .into_iter()
+            .map(topic_name)
+            .collect::<Result<_, _>>()?;
+        let request = AlterQueue {
+            group: group_name(group)?,
+            creates,
+            settings,
+            topics,
+            is_dry_run,
+        };
+        client.check_queue_support(timeout).await?;
+        let ask = |call: Call| {
+            let request = request.clone();
+            async move { call.api.alter_queue(call.context, request).await }
+        };
+        client
+            .ask_coordinator(&Coordinator::new(request.group.clone()), timeout, ask)
+            .await
+    }
+}
+
+impl Admin {
+    /// Returns a request that creates or changes a queue.
+    pub fn alter_queue(&self, group: impl Into<String>) -> AlterQueueRequest {
+        AlterQueueRequest {
+            admin: self.clone(),
+            group: group.into(),
+            creates: false,
+            settings: BTreeMap::new(),
+            topics: Vec::new(),
+            is_dry_run: false,
+        }
+    }
+
+    /// Returns the names of the queues that the client may describe, in ascending order.
+    ///
+    /// # Errors
+    /// `Incompatible`, `Unavailable`, `TimedOut`.
+    pub async fn queues(&self) -> Result<Vec<GroupName>, Error> {
+        self.client.check_queue_support(self.timeout).await?;
+        self.client
+            .ask_any(self.timeout, |call: Call| async move {
+                call.api.list_queues(call.context).await
+            })
+            .await
+    }
+
+    /// Returns a queue's settings, and its progress in each partition.
+    ///
+    /// # Errors
+    /// `NotFound`, `Incompatible`, `Unavailable`, `TimedOut`.
+    pub async fn describe_queue(
+        &self,
+        group: impl Into<String>,
+    ) -> Result<QueueDescription, Error> {
+        let coordinator = Coordinator::new(group_name(group)?);
+        self.client.check_queue_support(self.timeout).await?;
+        let ask = |call: Call| {
+            let group = coordinator.group.clone();
+            async move { call.api.describe_queue(call.context, group).await }
+        };
+        self.client
+            .ask_coordinator(&coordinator, self.timeout, ask)
+            .await
+    }
+
+    /// Makes a queue deliver up to 1,000 finished records of one partition again. Other groups are not affected.
+    /// Returns the offsets whose records no longer exist, which is all of them if the topic does not have `topic_id`.
+    ///
+    /// # Errors
+    /// `NotFound`, `Incompatible`, `TimedOut`. `Unavailable` if the queue has too many unfinished records.
+    pub async fn reopen_records(
+        &self,
+        group: impl Into<String>,
+        (topic, topic_id): (&str, TopicId),
+        partition: PartitionIndex,
+        offsets: &[Offset],
+    ) -> Result<Vec<Offset>, Error> {
+        let (group, topic) = (group_name(group)?, topic_name(topic)?);
+        self.client.check_queue_support(self.timeout).await?;
+        let key: PartitionKey = self
+            .client
+            .fresh_layout_of(&topic, false, self.timeout)
+            .await?
+            .key(partition)?;
+        if key.topic_id != topic_id {
+            return Ok(offsets.to_vec());
+        }
+        let ask = |call: Call| {
+            let request = QueueReopen {
+                group: group.clone(),
+                key,
+                offsets: offsets.to_vec(),
+            };
+            async move { call.api.queue_reopen(call.context, request).await }
+        };
+        self.client.ask_leader(&topic, key, self.timeout, ask).await
+    }
+}
+
+impl Client {
+    /// Fails at once if the first node that responds runs a release without queues, which would close the connection.
+    pub(crate) async fn check_queue_support(&self, timeout: Duration) -> Result<(), Error> {
+        let probe = |call: Call| async move { call.api.list_queues(call.context).await };
+        for addr in self.addrs_to_ask(None) {
+            match self
+                .ask_newer(&addr, "list_queues", timeout.min(ATTEMPT_TIMEOUT), probe)
+                .await
+            {
+                Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {
+                    return Err(error);
+                }
+                Err(error) if error.code().is_none() => {}
+                Ok(_) | Err(_) => break,
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,127 @@
+//! [`Job`]: one delivery of a record.
+//!
+//! Invariant: every job sends exactly one outcome to its consumer's task.
+
+use std::time::Duration;
+
+use floe_rpc::JobOutcome;
+use tokio::sync::{mpsc, oneshot};
+
+use super::driver::Command;
+use crate::error::Cause;
+use crate::{Error, Message};
+
+const DELAY_MAX: Duration = Duration::from_secs(12 * 3600);
+
+/// A record that is locked for this consumer, which renews the lock for up to an hour. Dropping a job is like
+/// [`retry`](Self::retry).
+///
+/// The methods that finish a job return when the outcome is on the disks of a majority. After an error, the record may
+/// be delivered again. The error is `Fenced` if the lock was lost, for example in a leader change.
+#[derive(Debug)]
+pub struct Job {
+    message: Message,
+    deliveries: u16,
+    id: u64,
+    commands: mpsc::Sender<Command>,
+    /// The outcome if the job is dropped, or `None` once another has been sent.
+    when_dropped: Option<JobOutcome>,
+}
+
+impl Job {
+    pub(super) fn new(
+        id: u64,
+        message: Message,
+        deliveries: u16,
+        commands: mpsc::Sender<Command>,
+    ) -> Self {
+        Self {
+            message,
+            deliveries,
+            id,
+            commands,
+            when_dropped: Some(JobOutcome::Return),
+        }
+    }
+
+    pub(super) fn seen(mut self) -> Self {
+        self.when_dropped = Some(JobOutcome::Retry(None));
+        self
+    }
+
+    /// The record.
+    #[must_use]
+    pub fn message(&self) -> &Message {
+        &self.message
+    }
+
+    /// The number of this delivery, starting at 1. A delivery that a leader change has interrupted is not counted.
+    #[must_use]
+    pub fn deliveries(&self) -> u16 {
+        self.deliveries
+    }
+
+    /// Accepts the record, which the queue then never delivers again.
+    ///
+    /// # Errors
+    /// `Fenced`, `Unavailable`, `TimedOut`, `Closed`.
+    pub async fn ack(self) -> Result<(), Error> {
+        self.finish(JobOutcome::Accept).await
+    }
+
+    /// Lets the queue deliver the record again after its backoff. At the delivery limit, it becomes a dead letter.
+    ///
+    /// # Errors
+    /// The same as [`ack`](Self::ack).
+    pub async fn retry(self) -> Result<(), Error> {
+        self.finish(JobOutcome::Retry(None)).await
+    }
+
+    /// Like [`retry`](Self::retry), with `delay` instead of the backoff. A delay above 12 hours is reduced to that.
+    ///
+    /// # Errors
+    /// The same as [`ack`](Self::ack).
+    pub async fn retry_after(self, delay: Duration) -> Result<(), Error> {
+        let delay_ms = u32::try_from(delay.min(DELAY_MAX).as_millis()).ok();
+        self.finish(JobOutcome::Retry(delay_ms)).await
+    }
+
+    /// Makes the record a dead letter, which carries the first 200 bytes of `reason`.
+    ///
+    /// # Errors
+    /// The same as [`ack`](Self::ack).
+    pub async fn reject(self, reason: impl AsRef<str>) -> Result<(), Error> {
+        let reason = reason.as_ref().chars().take(200).collect();
+        self.finish(JobOutcome::Reject(reason)).await
+    }
+
+    /// Gives back a record on which no work was done. This delivery does not count, and there is no backoff.
+    ///
+    /// # Errors
+    /// The same as [`ack`](Self::ack).
+    pub async fn give_back(self) -> Result<(), Error> {
+        self.finish(JobOutcome::Return).await
+    }
+
+    async fn finish(mut self, outcome: JobOutcome) -> Result<(), Error> {
+        let (reply, done) = oneshot::channel();
+        self.when_dropped = None;
+        drop(
+            self.commands
+                .try_send(Command::Finish(self.id, outcome, Some(reply))),
+        );
+        let finished = done.await.unwrap_or_else(|_| Err(Cause::Closed.into()));
+        finished.map_err(|error| error.in_partition(&self.message.topic, self.message.partition))
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        if let Some(outcome) = self.when_dropped.take() {
+            drop(
+                self.commands
+                    .try_send(Command::Finish(self.id, outcome, None)),
+            );
+        }
+    }
+}

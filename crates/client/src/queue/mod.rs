@@ -1,0 +1,159 @@
+//! [`QueueConsumer`]: receives the records of a queue, which Kafka calls a share group, as jobs.
+
+mod driver;
+mod fetches;
+mod job;
+
+use std::time::Duration;
+
+use floe_rpc::QueueMember;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::AbortOnDropHandle;
+
+use self::driver::{Command, Driver};
+pub use self::job::Job;
+use crate::error::Cause;
+use crate::routing::{group_name, topic_name};
+use crate::{Client, Error};
+
+const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
+const IN_FLIGHT_MAX: usize = 10_000;
+
+/// Configures a [`QueueConsumer`]. Returned by [`Client::queue`].
+#[derive(Debug)]
+#[must_use]
+pub struct QueueBuilder {
+    client: Client,
+    group: String,
+    topics: Vec<String>,
+    in_flight: usize,
+}
+
+impl Client {
+    /// Returns a builder for a consumer of the queue `group`. Each record goes to one of the queue's consumers at a
+    /// time, until one accepts it. A queue that does not exist is created, and starts at the first record.
+    pub fn queue(&self, group: impl Into<String>) -> QueueBuilder {
+        QueueBuilder {
+            client: self.clone(),
+            group: group.into(),
+            topics: Vec::new(),
+            in_flight: 8,
+        }
+    }
+}
+
+impl QueueBuilder {
+    /// Sets the topics to read. The default is all topics to which the queue is already subscribed.
+    pub fn topics<T: Into<String>>(mut self, topics: impl IntoIterator<Item = T>) -> Self {
+        self.topics = topics.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Sets how many records the consumer holds at most, from 1 to 10,000. The default is 8. While the application
+    /// has that many unfinished jobs, [`QueueConsumer::try_next`] waits.
+    pub fn in_flight(mut self, records: usize) -> Self {
+        self.in_flight = records;
+        self
+    }
+
+    /// Joins the queue.
+    ///
+    /// # Errors
+    /// `NotFound` for an unknown topic. `InvalidInput` if there is no topic to read, access is denied, or the name
+    /// belongs to a consumer group. `Incompatible` if the cluster does not support queues yet. `Unavailable`.
+    pub async fn build(self) -> Result<QueueConsumer, Error> {
+        let Self {
+            client,
+            group,
+            topics,
+            in_flight,
+        } = self;
+        if !(1..=IN_FLIGHT_MAX).contains(&in_flight) {
+            return Err(Cause::Option {
+                option: "in_flight",
+                range: "from 1 to 10,000",
+            }
+            .into());
+        }
+        let group = group_name(group)?;
+        let mut topics = topics
+            .into_iter()
+            .map(topic_name)
+            .collect::<Result<Vec<_>, _>>()?;
+        client.check_queue_support(BUILD_TIMEOUT).await?;
+        if topics.is_empty() {
+            let queue = client.admin().describe_queue(group.as_str()).await?;
+            topics.extend(queue.topics.into_iter().map(|topic| topic.name));
+        }
+        if topics.is_empty() {
+            return Err(Cause::Option {
+                option: "topics",
+                range: "given, because the queue has none that this client may describe",
+            }
+            .into());
+        }
+        for topic in &topics {
+            client.fresh_layout_of(topic, false, BUILD_TIMEOUT).await?;
+        }
+        let rng = &client.core.env.rng;
+        let member = QueueMember {
+            group,
+            member_id: format!("{:016x}{:016x}", rng.below(u64::MAX), rng.below(u64::MAX)),
+        };
+        let spawn = client.core.env.spawn.clone();
+        // Each job sends one command, and the consumer a request for a job and one to close.
+        let (commands, received) = mpsc::channel(in_flight + 2);
+        let driver = Driver::join(
+            client,
+            member,
+            topics,
+            in_flight,
+            commands.clone(),
+            BUILD_TIMEOUT,
+        )
+        .await?;
+        let task = AbortOnDropHandle::new(spawn.task(driver.run(received)));
+        Ok(QueueConsumer {
+            commands,
+            requested: None,
+            task,
+        })
+    }
+}
+
+/// One of the consumers of a queue. Delivery is at least once and in no particular order.
+///
+/// Call [`close`](Self::close) when done. Dropping the consumer counts as a failed delivery of the records that it holds.
+#[derive(Debug)]
+pub struct QueueConsumer {
+    commands: mpsc::Sender<Command>,
+    /// The request of a call that was cancelled.
+    requested: Option<oneshot::Receiver<Result<Job, Error>>>,
+    task: AbortOnDropHandle<()>,
+}
+
+impl QueueConsumer {
+    /// Waits for the next job, also through leader changes and outages. It returns `None` only if the runtime is
+    /// shutting down. Cancelling the call loses no job.
+    ///
+    /// # Errors
+    /// `NotFound` if a topic was deleted, `InvalidInput` if access is denied, `Corrupt`. The consumer remains usable.
+    pub async fn try_next(&mut self) -> Result<Option<Job>, Error> {
+        let requested = self.requested.get_or_insert_with(|| {
+            let (reply, requested) = oneshot::channel();
+            drop(self.commands.try_send(Command::Next(reply)));
+            requested
+        });
+        let job = requested.await.ok();
+        self.requested = None;
+        job.map(|job| job.map(Job::seen)).transpose()
+    }
+
+    /// Returns the records that the application has not seen, waits for the acknowledgements in progress, and leaves
+    /// the queue. Unfinished jobs count as failed deliveries.
+    pub async fn close(mut self) {
+        self.requested = None;
+        drop(self.commands.try_send(Command::Close));
+        drop(self.task.await);
+    }
+}

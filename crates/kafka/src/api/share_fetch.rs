@@ -1,0 +1,306 @@
+//! ShareFetch: applies a share consumer's acknowledgements, and locks its next records.
+//!
+//! The response is sent when the acknowledgements are committed and there are records, or the wait has ended. `MinBytes`
+//! and `BatchSize` are ignored. Within a session, it omits the partitions that have nothing to report.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use floe_access::QuotaKey;
+use floe_broker::api::{
+    Acknowledgement, Error, LockedRecords, Outcome, PartitionKey, ShareFetch, ShareSession,
+};
+use floe_kafka_codec::messages::{
+    AcquiredRecords, ShareFetchPartitionResponse, ShareFetchRequest, ShareFetchResponse,
+    ShareFetchTopicResponse,
+};
+use floe_kafka_codec::{ApiKey, KafkaError};
+
+use crate::context::RequestContext;
+use crate::errors::admin::AdminError;
+use crate::lookup::leader_hints::LeaderHints;
+use crate::share::sessions::{self, CLOSE_EPOCH, OPEN_EPOCH};
+use crate::share::{Fault, acknowledgements, by_topic, denied_topics, index_of, key_of};
+
+const API: ApiKey = ApiKey::ShareFetch;
+/// The acquire mode in which `MaxRecords` is a strict limit (KIP-1206).
+const RECORD_LIMIT: i8 = 1;
+/// The longest delay of a refusal that the client would repeat at once.
+const REFUSAL_DELAY_MAX_MS: i32 = 500;
+
+type Reads = Vec<(PartitionKey, Result<LockedRecords, Fault>)>;
+
+pub(crate) async fn handle(
+    cx: &RequestContext,
+    _version: i16,
+    request: ShareFetchRequest,
+) -> ShareFetchResponse {
+    let error = match serve(cx, &request).await {
+        Ok(response) => return response,
+        Err(error) => error,
+    };
+    if request.share_session_epoch == OPEN_EPOCH
+        || error.code == KafkaError::SHARE_SESSION_LIMIT_REACHED
+    {
+        let delay_ms = request
+            .max_wait_ms
+            .clamp(0, REFUSAL_DELAY_MAX_MS)
+            .unsigned_abs();
+        tokio::time::sleep(Duration::from_millis(delay_ms.into())).await;
+    }
+    ShareFetchResponse {
+        error_code: error.code,
+        error_message: Some(error.message),
+        ..ShareFetchResponse::default()
+    }
+}
+
+fn validate(request: &ShareFetchRequest) -> Result<(), AdminError> {
+    let limits = [
+        request.max_wait_ms,
+        request.min_bytes,
+        request.max_bytes,
+        request.max_records,
+    ];
+    let reason = match () {
+        () if request.share_session_epoch == OPEN_EPOCH
+            && acknowledgements::has_any(&request.topics) =>
+        {
+            "a request that opens a session cannot acknowledge records"
+        }
+        () if request.is_renew_ack && limits != [0; 4] => "a renewal cannot also fetch",
+        () if !(0..=RECORD_LIMIT).contains(&request.share_acquire_mode) => {
+            "the acquire mode is unknown"
+        }
+        () => return Ok(()),
+    };
+    Err(AdminError::invalid(reason))
+}
+
+async fn serve(
+    cx: &RequestContext,
+    request: &ShareFetchRequest,
+) -> Result<ShareFetchResponse, AdminError> {
+    let epoch = request.share_session_epoch;
+    let member = sessions::member(
+        cx,
+        API,
+        request.group_id.as_deref(),
+        request.member_id.as_deref(),
+    )
+    .await?;
+    validate(request)?;
+    let session = sessions::advance(cx, &member, epoch).await?;
+    let (named, forgotten) = named_and_forgotten(request);
+    let keys = session.update_partitions(named.iter().copied(), forgotten);
+    let keys = keys.inspect_err(|_| cx.connection.share_sessions.remove(&member))?;
+    let denied = denied_topics(
+        cx,
+        API,
+        keys.iter()
+            .chain(&named)
+            .map(|it| it.topic_id)
+            .collect::<Vec<_>>()
+            .into_iter(),
+    )
+    .await;
+    let commits =
+        acknowledgements::apply(cx, &session, &request.topics, &denied, request.is_renew_ack).await;
+    let mut throttle_time_ms = cx.charge(QuotaKey::ConsumerByteRate, 0.0);
+    let mut reads = Reads::new();
+    if epoch == CLOSE_EPOCH {
+        session.release_all();
+    } else if throttle_time_ms == 0 && request.max_records > 0 && request.max_bytes > 0 {
+        let (refused, allowed): (Vec<_>, Vec<_>) = keys
+            .iter()
+            .partition(|it| denied.contains_key(&it.topic_id));
+        reads = read_while_allowed(cx, &session, request, allowed, refused.is_empty()).await;
+        reads.extend(
+            refused
+                .into_iter()
+                .filter_map(|key| Some((key, Err(denied.get(&key.topic_id)?.clone())))),
+        );
+    }
+    let mut response = Response {
+        hints: LeaderHints::new(cx),
+        partitions: BTreeMap::new(),
+    };
+    let commits = commits.await;
+    named.into_iter().for_each(|key| _ = response.of(key));
+    response.add_commits(commits);
+    if let bytes @ 1.. = response.add_reads(reads) {
+        throttle_time_ms = cx.charge(QuotaKey::ConsumerByteRate, bytes as f64);
+    }
+    Ok(ShareFetchResponse {
+        throttle_time_ms,
+        acquisition_lock_timeout_ms: cx
+            .broker()
+            .metadata_state()
+            .shares()
+            .settings(&member.0)
+            .lock_ms
+            .cast_signed(),
+        responses: by_topic(response.partitions, |topic_id, partitions| {
+            ShareFetchTopicResponse {
+                topic_id,
+                partitions,
+            }
+        }),
+        node_endpoints: response.hints.into_endpoints(),
+        ..ShareFetchResponse::default()
+    })
+}
+
+fn named_and_forgotten(request: &ShareFetchRequest) -> (Vec<PartitionKey>, Vec<PartitionKey>) {
+    let named = request.topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|it| key_of(topic.topic_id, it.partition_index))
+    });
+    let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|&it| key_of(topic.topic_id, it))
+    });
+    (named.collect(), forgotten.collect())
+}
+
+/// Locks records. Those that the client may no longer read after the wait are given back.
+async fn read_while_allowed(
+    cx: &RequestContext,
+    session: &ShareSession,
+    request: &ShareFetchRequest,
+    partitions: Vec<PartitionKey>,
+    may_wait: bool,
+) -> Reads {
+    let (broker, connection, version) =
+        (cx.broker(), &cx.connection, cx.broker().access().version());
+    let client_id = cx.client_id.as_deref().unwrap_or_default();
+    let fetch = ShareFetch {
+        partitions,
+        records_max: request.max_records.unsigned_abs(),
+        is_strict: request.share_acquire_mode == RECORD_LIMIT,
+        bytes_max: broker.fetch_bytes_max(
+            cx.principal.name(),
+            client_id,
+            request.max_bytes.unsigned_abs(),
+        ),
+        wait_ms_max: u32::try_from(request.max_wait_ms)
+            .ok()
+            .filter(|_| may_wait)
+            .unwrap_or(0),
+        is_native: false,
+    };
+    let reads = tokio::select! {
+        biased;
+        () = connection.reading_ended.cancelled() => Vec::new(),
+        reads = broker.share_fetch(session, &fetch) => reads,
+    };
+    let mut denied = BTreeMap::new();
+    if cx.principal.has_session_ended() {
+        denied.extend(
+            reads
+                .iter()
+                .map(|it| (it.0.topic_id, Fault::Broker(Error::NotLeader(None)))),
+        );
+    } else if broker.access().version() != version {
+        let ids: Vec<_> = reads.iter().map(|it| it.0.topic_id).collect();
+        let may_use_group = cx
+            .may_use_group(API, session.group().as_str())
+            .await
+            .is_ok();
+        denied = denied_topics(cx, API, ids.iter().copied()).await;
+        denied.extend(
+            ids.into_iter()
+                .filter(|_| !may_use_group)
+                .map(|id| (id, Fault::Broker(Error::NotLeader(None)))),
+        );
+    }
+    let mut allowed = Reads::with_capacity(reads.len());
+    for (key, read) in reads {
+        allowed.push((
+            key,
+            match (read, denied.get(&key.topic_id)) {
+                (Ok(locked), Some(fault)) => {
+                    let unseen = locked.acquired.into_iter().map(|it| Acknowledgement {
+                        offsets: it.offsets,
+                        outcome: Outcome::Return,
+                    });
+                    // If this fails, the locks have ended already.
+                    drop(
+                        broker
+                            .share_acknowledge(session, key, &unseen.collect::<Vec<_>>())
+                            .await,
+                    );
+                    Err(fault.clone())
+                }
+                (read, _) => read.map_err(Fault::Broker),
+            },
+        ));
+    }
+    allowed
+}
+
+struct Response<'a> {
+    hints: LeaderHints<'a>,
+    partitions: BTreeMap<PartitionKey, ShareFetchPartitionResponse>,
+}
+
+impl Response<'_> {
+    fn of(&mut self, key: PartitionKey) -> &mut ShareFetchPartitionResponse {
+        let empty = || ShareFetchPartitionResponse {
+            partition_index: index_of(key),
+            ..ShareFetchPartitionResponse::default()
+        };
+        self.partitions.entry(key).or_insert_with(empty)
+    }
+
+    /// Returns the size of the records.
+    fn add_commits(
+        &mut self,
+        commits: impl IntoIterator<Item = (PartitionKey, Result<(), crate::share::Fault>)>,
+    ) {
+        for (key, fault) in commits
+            .into_iter()
+            .filter_map(|(key, it)| Some((key, it.err()?)))
+        {
+            let described = fault.describe(&mut self.hints);
+            let partition = self.of(key);
+            (
+                partition.acknowledge_error_code,
+                partition.acknowledge_error_message,
+                partition.current_leader,
+            ) = described;
+        }
+    }
+
+    fn add_reads(&mut self, reads: Reads) -> usize {
+        let mut bytes = 0;
+        for (key, read) in reads {
+            let read = read.map_err(|fault| fault.describe(&mut self.hints));
+            let partition = self.of(key);
+            match read {
+                Ok(LockedRecords { batches, acquired }) => {
+                    partition.records = batches.into_iter().collect();
+                    bytes += partition.records.size_bytes();
+                    let acquired = acquired.into_iter().map(|it| AcquiredRecords {
+                        first_offset: it.offsets.start.0,
+                        last_offset: it.offsets.end.0 - 1,
+                        delivery_count: it.delivery.cast_signed(),
+                    });
+                    partition.acquired_records = acquired.collect();
+                }
+                Err(described) => {
+                    (
+                        partition.error_code,
+                        partition.error_message,
+                        partition.current_leader,
+                    ) = described
+                }
+            }
+        }
+        bytes
+    }
+}

@@ -1,0 +1,102 @@
+//! Describes and changes the settings of share groups, which are the only settings that a group resource can change.
+
+use std::collections::BTreeMap;
+
+use floe_broker::api::{
+    ConfigEdit, Error, SHARE_SETTINGS, ShareEdit, ShareSetting, ShareSettingKind,
+};
+use floe_kafka_codec::KafkaError;
+use floe_model::GroupName;
+
+use crate::api::alter_configs::TIMEOUT_MS;
+use crate::configs::entries::{ConfigEntry, ConfigSource, ConfigType};
+use crate::configs::resource::{ConfigResourceKind, audit_refusal};
+use crate::context::RequestContext;
+use crate::errors::admin::{AdminError, intent};
+
+pub(crate) async fn entries(cx: &RequestContext, name: &str) -> Vec<ConfigEntry> {
+    // Tools read settings back right after a change. Without a controller, the local metadata must do.
+    let _caught_up = cx.broker().topic_defaults().await;
+    let (state, group) = (cx.broker().metadata_state(), GroupName::new(name).ok());
+    let entry = |setting: &ShareSetting| {
+        let own = group
+            .as_ref()
+            .and_then(|it| state.shares().settings(it).overrides().get(setting.key));
+        let own = own.map(|value| (setting.key, value.clone(), ConfigSource::Group));
+        let synonyms: Vec<_> = own
+            .into_iter()
+            .chain([(
+                setting.key,
+                setting.default.to_owned(),
+                ConfigSource::Default,
+            )])
+            .collect();
+        ConfigEntry {
+            name: setting.key,
+            value: Some(synonyms[0].1.clone()),
+            kind: match setting.kind {
+                ShareSettingKind::Int(..) => ConfigType::Int,
+                ShareSettingKind::Boolean => ConfigType::Boolean,
+                ShareSettingKind::Text => ConfigType::String,
+            },
+            source: synonyms[0].2,
+            read_only: false,
+            doc: setting.doc,
+            synonyms,
+        }
+    };
+    SHARE_SETTINGS.iter().map(entry).collect()
+}
+
+fn values(
+    edits: Vec<(&String, Result<ConfigEdit, AdminError>)>,
+) -> Result<BTreeMap<String, Option<String>>, AdminError> {
+    let mut values = BTreeMap::new();
+    for (name, edit) in edits {
+        let value = match edit? {
+            ConfigEdit::Reset => None,
+            _ if name.starts_with("consumer.") || name.starts_with("streams.") => {
+                return Err(AdminError::invalid(
+                    "only the settings of share groups can be changed per group; other groups use the settings of their coordinator's node",
+                ));
+            }
+            ConfigEdit::Set(value) => Some(value),
+            ConfigEdit::Append(_) | ConfigEdit::Subtract(_) => {
+                return Err(AdminError::new(
+                    KafkaError::INVALID_CONFIG,
+                    "no setting of a group is a list",
+                ));
+            }
+        };
+        if values.insert(name.clone(), value).is_some() {
+            return Err(AdminError::duplicate("a setting"));
+        }
+    }
+    Ok(values)
+}
+
+/// Applies the edits. With `replace`, the other settings return to their defaults.
+pub(crate) async fn alter(
+    cx: &RequestContext,
+    name: &str,
+    replace: bool,
+    edits: Vec<(&String, Result<ConfigEdit, AdminError>)>,
+    validate_only: bool,
+) -> Result<(), AdminError> {
+    let group = GroupName::new(name).ok().filter(|_| !name.is_empty());
+    let group =
+        group.ok_or_else(|| AdminError::invalid("the name of the group is empty or invalid"));
+    let checked = group.and_then(|group| Ok((group, values(edits)?)));
+    let (group, values) = checked.inspect_err(|error| {
+        audit_refusal(cx, (ConfigResourceKind::Group, name), validate_only, error)
+    })?;
+    let edits = vec![ShareEdit::Configure { replace, values }];
+    let edited = cx
+        .admin()
+        .edit_share_group(group, edits, intent(validate_only, TIMEOUT_MS))
+        .await;
+    edited.map_err(|failure| match failure {
+        Error::Denied(reason) => AdminError::new(KafkaError::TOPIC_AUTHORIZATION_FAILED, reason),
+        failure => failure.into(),
+    })
+}

@@ -1,0 +1,166 @@
+//! Ends locks, because a consumer has acknowledged its records or has gone.
+//!
+//! Invariant: a list of acknowledgements takes effect completely or not at all.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use floe_model::Offset;
+
+use super::{Delivery, Holder, Lock, Now, Rules};
+use crate::ranges::length;
+use crate::{Backoff, Step};
+
+const REASON_BYTES_MAX: usize = 200;
+const DELAY_MAX_MS: u32 = 12 * 3_600_000;
+const REJECTED: &str = "The consumer rejected the record.";
+const EXHAUSTED: &str = "The record reached the delivery limit.";
+
+/// What a consumer has decided about records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// They are processed.
+    Accept,
+    /// They should be delivered again.
+    Release {
+        /// Replaces the group's backoff. It is limited to 12 hours.
+        delay_ms: Option<u32>,
+    },
+    /// They can never be processed.
+    Reject {
+        /// The text of their dead letters, of which 200 bytes are kept.
+        reason: Option<String>,
+    },
+    /// The consumer needs another lock duration.
+    Renew,
+    /// The application never saw them, so the delivery does not count.
+    Return,
+}
+
+/// The outcome of consecutive records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acknowledgement {
+    /// The records.
+    pub offsets: Range<Offset>,
+    /// Their outcome.
+    pub outcome: Outcome,
+}
+
+/// The consumer does not hold the lock of a record that it has acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotLocked;
+
+fn shortened(reason: &str) -> Arc<str> {
+    let ends = (0..=REASON_BYTES_MAX.min(reason.len())).rev();
+    let mut beginnings = ends.filter_map(|end| reason.get(..end));
+    beginnings.next().unwrap_or_default().into()
+}
+
+impl Delivery {
+    /// Applies acknowledgements, whose ranges must not overlap. Records that a trim has removed are ignored.
+    ///
+    /// # Errors
+    /// The holder lacks one of the locks. Nothing is changed then.
+    pub fn acknowledge(
+        &mut self,
+        holder: Holder,
+        acknowledgements: &[Acknowledgement],
+        rules: &Rules,
+        now: Now,
+    ) -> Result<Vec<Step>, NotLocked> {
+        for one in acknowledgements {
+            let offsets = one.offsets.start.max(self.log_start)..one.offsets.end;
+            let own = self
+                .locked
+                .within(offsets.clone())
+                .filter(|(_, it)| it.holder == holder);
+            if own.map(|(it, _)| length(&it)).sum::<u64>() != length(&offsets) {
+                return Err(NotLocked);
+            }
+        }
+        let mut steps = Vec::new();
+        for one in acknowledgements {
+            for (offsets, lock) in self.locked.take(one.offsets.clone()) {
+                steps.extend(self.unlock(offsets, lock, &one.outcome, rules, now));
+            }
+        }
+        Ok(steps)
+    }
+
+    /// Counts a failed delivery for every record that a consumer still holds.
+    pub fn release_all(&mut self, holder: Holder, rules: &Rules, now: Now) -> Vec<Step> {
+        let held = self.locked.take_if(|lock| lock.holder == holder);
+        self.fail_all(held, rules, now)
+    }
+
+    pub(super) fn fail_all(
+        &mut self,
+        locks: Vec<(Range<Offset>, Lock)>,
+        rules: &Rules,
+        now: Now,
+    ) -> Vec<Step> {
+        let release = Outcome::Release { delay_ms: None };
+        let fail = |(offsets, lock)| self.unlock(offsets, lock, &release, rules, now);
+        locks.into_iter().filter_map(fail).collect()
+    }
+
+    fn unlock(
+        &mut self,
+        offsets: Range<Offset>,
+        lock: Lock,
+        outcome: &Outcome,
+        rules: &Rules,
+        now: Now,
+    ) -> Option<Step> {
+        let failures = lock.failures.saturating_add(1);
+        let reason = match outcome {
+            Outcome::Accept => return Some(self.finish(offsets)),
+            Outcome::Renew => {
+                let until_ms = now.monotonic_ms + i64::from(rules.lock_ms);
+                self.locked.insert(offsets, Lock { until_ms, ..lock });
+                self.note_deadline(until_ms);
+                return None;
+            }
+            Outcome::Return => {
+                self.available.insert(offsets, lock.failures);
+                return None;
+            }
+            Outcome::Release { delay_ms } if failures < rules.deliveries_max => {
+                let doubled_ms = u64::from(rules.backoff_ms) << lock.failures.min(32);
+                let own_ms = u32::try_from(doubled_ms)
+                    .unwrap_or(u32::MAX)
+                    .min(rules.backoff_max_ms);
+                let backoff = match delay_ms.map_or(own_ms, |it| it.min(DELAY_MAX_MS)) {
+                    0 => Backoff::default(),
+                    length_ms => Backoff {
+                        until_ms: now.wall_ms + i64::from(length_ms),
+                        length_ms,
+                    },
+                };
+                self.committing.insert(offsets.clone(), ());
+                return Some(Step::Fail {
+                    offsets,
+                    failures,
+                    backoff,
+                });
+            }
+            Outcome::Release { .. } => EXHAUSTED,
+            Outcome::Reject { reason } => reason.as_deref().unwrap_or(REJECTED),
+        };
+        if !rules.has_dead_letters {
+            self.discarded += length(&offsets);
+            return Some(self.finish(offsets));
+        }
+        self.committing.insert(offsets.clone(), ());
+        Some(Step::Dead {
+            offsets,
+            failures,
+            reason: shortened(reason),
+        })
+    }
+
+    /// The number of records that were given up without a dead letter since the last call.
+    pub fn take_discarded(&mut self) -> u64 {
+        std::mem::take(&mut self.discarded)
+    }
+}

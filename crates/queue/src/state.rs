@@ -1,0 +1,265 @@
+//! The replicated state of a partition's share groups, and the steps that change it.
+//!
+//! Invariants:
+//! - Every offset below `next` is finished unless it is open, and no offset from `next` on is finished.
+//! - A step carries absolute values, so a leader may repeat an entry whose outcome it does not know.
+//! - Steps and states are stored, so their variants and fields never change.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use floe_model::{Offset, SubscriptionId, versioned};
+use serde::{Deserialize, Serialize};
+
+use crate::ranges::{Ranges, common};
+
+/// The estimated memory of a share partition, and of one of its ranges, including the leader's copy.
+const PARTITION_BYTES: usize = 1024;
+const RANGE_BYTES: usize = 192;
+
+/// The pause before a record's next delivery.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backoff {
+    /// When it ends, in milliseconds since the Unix epoch.
+    pub until_ms: i64,
+    /// Its length, which limits the wait of a leader whose clock is behind.
+    pub length_ms: u32,
+}
+
+/// What is known about an open record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Open {
+    pub(crate) failures: u16,
+    pub(crate) backoff: Backoff,
+    /// The reason, if the record waits for its dead letter.
+    pub(crate) dead: Option<Arc<str>>,
+}
+
+/// One change of a share partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step {
+    /// The group starts, or starts again, at an offset.
+    Begin {
+        /// The number of the subscription or of its reset.
+        number: u64,
+        /// The first offset to deliver.
+        at: Offset,
+    },
+    /// The records are finished.
+    Finish(Range<Offset>),
+    /// A delivery of the records has failed.
+    Fail {
+        /// The records.
+        offsets: Range<Offset>,
+        /// The number of their failed deliveries, including this one.
+        failures: u16,
+        /// The pause before the next one.
+        backoff: Backoff,
+    },
+    /// The records are not delivered again, and wait for their dead letters.
+    Dead {
+        /// The records.
+        offsets: Range<Offset>,
+        /// The number of their deliveries.
+        failures: u16,
+        /// Why they were given up.
+        reason: Arc<str>,
+    },
+    /// Finished records are open again, without any failed delivery.
+    Reopen(Range<Offset>),
+    /// The subscription is gone.
+    Drop,
+}
+
+/// Encodes the steps of one log entry.
+#[must_use]
+pub fn encode_steps(steps: &[(SubscriptionId, Step)]) -> Vec<u8> {
+    versioned::encode(&steps)
+}
+
+/// Decodes the output of [`encode_steps`].
+#[must_use]
+pub fn decode_steps(bytes: &[u8]) -> Option<Vec<(SubscriptionId, Step)>> {
+    versioned::decode::<_, { 8 * floe_model::limits::ENTRY_BYTES_MAX }>(bytes).ok()
+}
+
+/// The replicated state of one group in one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharePartition {
+    number: u64,
+    pub(crate) next: Offset,
+    pub(crate) open: Ranges<Open>,
+}
+
+impl SharePartition {
+    /// The number of the last [`Step::Begin`].
+    #[must_use]
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// The first offset that is not finished.
+    #[must_use]
+    pub fn start_offset(&self) -> Offset {
+        let first = self.open.iter().next();
+        first.map_or(self.next, |(offsets, _)| offsets.start)
+    }
+
+    /// The number of offsets below `end` that are not finished.
+    #[must_use]
+    pub fn lag(&self, end: Offset) -> u64 {
+        self.open.offset_count() + crate::ranges::length(&(self.next..end))
+    }
+
+    /// Opens the offsets that no step has named, up to `end`.
+    fn open_before(&mut self, end: Offset) {
+        self.open.insert(self.next..end, Open::default());
+        self.next = self.next.max(end);
+    }
+
+    fn mark(&mut self, offsets: Range<Offset>, open: &Open) {
+        self.open_before(offsets.end);
+        for (offsets, _) in self.open.take(offsets) {
+            self.open.insert(offsets, open.clone());
+        }
+    }
+
+    fn finish(&mut self, offsets: Range<Offset>) {
+        self.open_before(offsets.start);
+        self.next = self.next.max(offsets.end);
+        self.open.take(offsets);
+    }
+
+    fn reopen(&mut self, offsets: Range<Offset>) {
+        let offsets = offsets.start..offsets.end.min(self.next);
+        let kept = self.open.take(offsets.clone());
+        self.open.insert(offsets, Open::default());
+        for (offsets, open) in kept {
+            self.open.insert(offsets, open);
+        }
+    }
+}
+
+/// The share partitions of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SharePartitions(BTreeMap<SubscriptionId, SharePartition>);
+
+type Encoded = Vec<(SubscriptionId, u64, Offset, Vec<(Range<Offset>, Open)>)>;
+
+impl SharePartitions {
+    /// Whether no group has state in the partition.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The state of one subscription.
+    #[must_use]
+    pub fn get(&self, id: SubscriptionId) -> Option<&SharePartition> {
+        self.0.get(&id)
+    }
+
+    /// The subscriptions that have state.
+    pub fn ids(&self) -> impl Iterator<Item = SubscriptionId> {
+        self.0.keys().copied()
+    }
+
+    /// The estimated memory.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        let of_one = |it: &SharePartition| PARTITION_BYTES + RANGE_BYTES * it.open.range_count();
+        self.0.values().map(of_one).sum()
+    }
+
+    /// Applies a step to a partition whose records have the offsets `log`. Other offsets are ignored.
+    pub fn apply(&mut self, id: SubscriptionId, step: &Step, log: &Range<Offset>) {
+        let (offsets, open) = match step {
+            Step::Begin { number, at } => {
+                let begun = SharePartition {
+                    number: *number,
+                    next: (*at).min(log.end).max(log.start),
+                    open: Ranges::default(),
+                };
+                return drop(self.0.insert(id, begun));
+            }
+            Step::Drop => return drop(self.0.remove(&id)),
+            Step::Finish(offsets) | Step::Reopen(offsets) => (offsets, Open::default()),
+            Step::Fail {
+                offsets,
+                failures,
+                backoff,
+            } => {
+                let (failures, backoff, dead) = (*failures, *backoff, None);
+                (
+                    offsets,
+                    Open {
+                        failures,
+                        backoff,
+                        dead,
+                    },
+                )
+            }
+            Step::Dead {
+                offsets,
+                failures,
+                reason,
+            } => {
+                let (failures, backoff, dead) =
+                    (*failures, Backoff::default(), Some(Arc::clone(reason)));
+                (
+                    offsets,
+                    Open {
+                        failures,
+                        backoff,
+                        dead,
+                    },
+                )
+            }
+        };
+        let offsets = common(offsets, log);
+        let Some(share) = self.0.get_mut(&id).filter(|_| !offsets.is_empty()) else {
+            return;
+        };
+        match step {
+            Step::Finish(_) => share.finish(offsets),
+            Step::Reopen(_) => share.reopen(offsets),
+            _ => share.mark(offsets, &open),
+        }
+    }
+
+    /// Finishes everything below the new log start offset.
+    pub fn trim_before(&mut self, start: Offset) {
+        for share in self.0.values_mut() {
+            share.open.trim(start);
+            share.next = share.next.max(start);
+        }
+    }
+
+    /// The bytes of the section in a partition's state.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let of_one = |(&id, it): (_, &SharePartition)| {
+            let open = it
+                .open
+                .iter()
+                .map(|(offsets, open)| (offsets, open.clone()));
+            (id, it.number, it.next, open.collect())
+        };
+        versioned::encode(&self.0.iter().map(of_one).collect::<Encoded>())
+    }
+
+    /// Decodes the output of [`Self::encode`].
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut all = BTreeMap::new();
+        for (id, number, next, ranges) in versioned::decode_any_size::<Encoded>(bytes).ok()? {
+            let mut open = Ranges::default();
+            ranges
+                .into_iter()
+                .for_each(|(offsets, it)| open.insert(offsets, it));
+            all.insert(id, SharePartition { number, next, open });
+        }
+        Some(Self(all))
+    }
+}

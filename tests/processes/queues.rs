@@ -1,0 +1,84 @@
+//! `floe queue`, with a node down.
+
+use serde_json::Value;
+
+use crate::cluster::Cluster;
+use crate::process::{floe, refused, stdout};
+
+/// Prints its input, rejects "bad", and fails at the first delivery of "flaky".
+const WORKER: &str = r#"value=$(cat); case "$value:$FLOE_RECORD_DELIVERY" in bad:*) exit 65;; flaky:1) exit 1;; esac; echo "$value""#;
+
+#[test]
+fn a_command_processes_retries_and_rejects_records_and_a_redrive_delivers_them_again() {
+    let cluster = Cluster::up(3);
+    let run = |line: &str, last: &[&str]| {
+        cluster.floe(&[&line.split(' ').collect::<Vec<_>>(), last].concat())
+    };
+    let json =
+        |line: &str| serde_json::from_str::<Value>(&stdout(&run(line, &["-o", "json"]))).unwrap();
+    stdout(&run("topic create emails -p 1", &[]));
+    refused(
+        &run(
+            "queue create mailer -t emails --config share.delivery.count.limit=1",
+            &[],
+        ),
+        2,
+        &["share.delivery.count.limit"],
+    );
+    refused(&run("queue describe mailer", &[]), 3, &["no such queue"]);
+    stdout(&run(
+        "queue create mailer -t emails --config share.retry.backoff.ms=10ms",
+        &[],
+    ));
+    cluster.kill(cluster.busiest());
+    stdout(&floe(
+        &cluster.servers(),
+        &["produce", "emails"],
+        b"$(echo no); `x`\nbad\nflaky\n",
+    ));
+    refused(
+        &run("queue work mailer -- /nonexistent", &[]),
+        1,
+        &["cannot run"],
+    );
+    assert_eq!(
+        stdout(&run("queue work mailer -n 4 -- sh -c", &[WORKER])),
+        "$(echo no); `x`\nflaky\n"
+    );
+    floe_testkit::eventually_blocking("the dead letter", || {
+        json("queue describe mailer")["lag"] == 0
+    });
+    let letter = json("queue dead mailer");
+    assert_eq!(
+        (
+            &letter["offset"],
+            &letter["deliveries"],
+            &letter["letter"]["value"]
+        ),
+        (&1.into(), &1.into(), &"bad".into())
+    );
+    assert_eq!(json("queue redrive mailer")["reopened"], 1);
+    assert_eq!(json("queue redrive mailer")["reopened"], 0);
+    stdout(&run("queue work mailer -n 1 -- sh -c", &[WORKER]));
+    floe_testkit::eventually_blocking("the second one", || {
+        json("queue list")[0]["dead_letters"] == 2
+    });
+    stdout(&run("topic trim emails --before 3", &[]));
+    refused(
+        &run("queue redrive mailer", &[]),
+        1,
+        &["no longer exists", "--republish"],
+    );
+    assert_eq!(json("queue redrive mailer --republish")["republished"], 1);
+    assert_eq!(stdout(&run("queue work mailer -n 1 -- cat", &[])), "bad");
+    // The output ends only when the command's child has ended too.
+    stdout(&floe(&cluster.servers(), &["produce", "emails"], b"slow\n"));
+    assert_eq!(
+        stdout(&run(
+            "queue work mailer -n 1 --time-limit 200ms -- sh -c",
+            &["(sleep 5; echo survived) & wait"]
+        )),
+        ""
+    );
+    stdout(&run("queue delete mailer", &[]));
+}
