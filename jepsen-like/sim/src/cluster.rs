@@ -451,6 +451,7 @@ impl Server {
         let mut config = NodeConfig::single(self.node_id(), data_dir.clone());
         config.client_listen = format!("0.0.0.0:{CLIENT_PORT}");
         config.client_advertised = Some(format!("{}:{CLIENT_PORT}", self.name()));
+        config.share_open_max = 24;
         config.peer_listen = format!("0.0.0.0:{PEER_PORT}");
         config.peer_advertised = Some(format!("{}:{PEER_PORT}", self.name()));
         config.kafka_advertised = Some(kafka_addr(self.node_id));

@@ -39,7 +39,7 @@ use crate::workload::transactions::{
 use crate::workload::{
     GROUP, GroupProtocol, KAFKA_GROUP, TOPIC, Topic, Workload, churn, client_host,
     compare_replicas, connect, contend, hoard, look_up, make_topics, probe, run_zombies, storm,
-    trim, use_table, witness, write_backlog,
+    trim, use_queues, use_table, witness, write_backlog,
 };
 
 const CLIENTS: u32 = 3;
@@ -195,6 +195,12 @@ impl std::fmt::Display for FirstTrouble {
 
 impl std::error::Error for FirstTrouble {}
 
+fn has_skew(plan: &NemesisPlan) -> bool {
+    plan.faults
+        .iter()
+        .any(|timed| matches!(timed.fault, Fault::Skew { .. }))
+}
+
 /// The nodes, on hosts that outlive them.
 fn start_servers(
     sim: &mut Sim<'_>,
@@ -204,14 +210,10 @@ fn start_servers(
     book: &Book,
     signals: &Signals,
 ) -> Vec<Server> {
-    let has_skew = plan
-        .faults
-        .iter()
-        .any(|timed| matches!(timed.fault, Fault::Skew { .. }));
     let bucket = plan
         .limits
         .is_tiered
-        .then(|| SimBucket::new(rng.fork(), book, signals, has_skew));
+        .then(|| SimBucket::new(rng.fork(), book, signals, has_skew(plan)));
     let servers: Vec<Server> = (1..=plan.nodes)
         .map(|node| {
             Server::new(node, plan, &rng.fork(), links, book, signals).with_bucket(bucket.clone())
@@ -256,12 +258,13 @@ fn start_other_clients(
         let env = || client_env("others", &rng, &links);
         let (director, prober, trimmer, zombie, asker) = (env(), env(), env(), env(), env());
         let (rivals, writer, newcomer, table_user) = (env(), env(), env(), env());
-        let (committed_reader, rack_reader, hoarder) = (env(), env(), env());
+        let (committed_reader, rack_reader, hoarder, queue_user) = (env(), env(), env(), env());
         tokio::join!(
             direct(&workload, &director, &servers),
             workload.restarting(|| probe(&workload, &prober)),
             workload.after_recovery(trim(&workload, &trimmer)),
             use_table(&workload, &table_user),
+            workload.after_recovery(Box::pin(use_queues(&workload, &queue_user))),
             workload.restarting(|| run_zombies(&workload, &zombie)),
             workload.restarting(|| look_up(&workload, &asker)),
             workload.after_recovery(contend(&workload, &rivals)),
@@ -322,6 +325,7 @@ impl Stage {
             },
             has_small_budgets: plan.limits.budgets.is_some(),
             is_tiered: plan.limits.is_tiered,
+            has_skew: has_skew(plan),
             backlog_leader: plan.liveness.and_then(|liveness| liveness.backlog?.leader),
         };
         start_clients(sim, rng, &links, &workload);

@@ -17,6 +17,7 @@ mod names;
 mod operator;
 mod probe;
 mod produce;
+mod queue;
 mod setup;
 mod storm;
 mod table;
@@ -35,6 +36,7 @@ pub use migrate::migrate;
 pub use names::contend;
 pub use operator::resume_service;
 pub use probe::probe;
+pub use queue::use_queues;
 pub use setup::make_topics;
 pub use storm::storm;
 pub use table::{TOPIC as TABLE_TOPIC, use_table};
@@ -93,6 +95,8 @@ pub struct Workload {
     pub has_small_budgets: bool,
     /// Whether the cluster has a bucket.
     pub is_tiered: bool,
+    /// Whether the clocks of nodes are changed.
+    pub has_skew: bool,
     /// The node that is to lead the partition of the backlog.
     pub backlog_leader: Option<u32>,
 }

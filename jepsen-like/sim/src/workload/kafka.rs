@@ -10,7 +10,7 @@ mod member;
 mod produce;
 mod tally;
 pub mod transactions;
-mod wire;
+pub(super) mod wire;
 
 pub use member::GROUP as KAFKA_GROUP;
 pub use member::run as consume;

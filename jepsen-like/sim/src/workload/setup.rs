@@ -3,7 +3,8 @@
 use floe_client::{Client, ErrorKind, TopicDefaultEdits};
 use floe_env::Env;
 
-use super::{BACKLOG_TOPIC, RETRY, TOPIC, Workload, connect, table, transactions};
+use super::{BACKLOG_TOPIC, RETRY, TOPIC, Workload, connect, queue, table, transactions};
+use crate::signals::Recovery;
 
 /// Creates the topics, however long it takes, and signals that they are ready.
 pub async fn make_topics(workload: &Workload, env: &Env, replication: u32) {
@@ -16,6 +17,10 @@ pub async fn make_topics(workload: &Workload, env: &Env, replication: u32) {
     table::create(&client, replication, &env.rng).await;
     for topic in transactions::TOPICS {
         create(&client, topic, transactions::PARTITIONS, replication).await;
+    }
+    // A recovery can lose the queues, so they are created after it.
+    if workload.signals.recovery() == Recovery::Over {
+        queue::create(&client, replication, &env.rng).await;
     }
     workload.signals.topic_is_ready();
 }

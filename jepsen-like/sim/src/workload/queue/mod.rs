@@ -1,0 +1,378 @@
+//! Two queues read a topic that is trimmed or compacted, and that also gets transactions. One queue is created during the
+//! faults. Like the table, the topic is not part of the history. The rules are in [`model`].
+//!
+//! Invariant: a run is valid only if both queues have run empty, and a waiting fetch was woken by a new record.
+
+mod consumers;
+mod model;
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use floe_client::{
+    Client, Error, Message, Offset, PartitionIndex, Producer, Record, TopicId, TopicPartition,
+};
+use floe_env::{Env, Rng};
+use futures::future::join_all;
+
+use self::consumers::Session;
+use self::model::{DELIVERIES_MAX, Item, Model};
+use super::{RETRY, Workload, connect};
+use crate::book::now;
+use crate::signals::Phase;
+
+const TOPIC: &str = "jobs";
+const DEAD_LETTERS: &str = "jobs-dead";
+const PARTITIONS: u32 = 2;
+const GROUPS: [&str; 2] = ["early", "late"];
+const LOCK: Duration = Duration::from_secs(1);
+const BACKOFF: Duration = Duration::from_millis(200);
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// A trim leaves this many offsets.
+const KEPT: i64 = 15;
+const FINISH_LIMIT: Duration = Duration::from_secs(60);
+
+struct QueueRun<'a> {
+    workload: &'a Workload,
+    topic_id: TopicId,
+    is_compacted: bool,
+    model: RefCell<Model>,
+}
+
+async fn retrying<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> T {
+    loop {
+        match Box::pin(attempt()).await {
+            Ok(done) => return done,
+            Err(error) => tracing::debug!(%error, "a request for the queues has failed"),
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// Creates the topics and the first queue unless they exist. Returns the topic's id, and whether it is compacted.
+pub(super) async fn create(client: &Client, replication: u32, rng: &Rng) -> (TopicId, bool) {
+    let (admin, policy) = (
+        client.admin().timeout(TIMEOUT),
+        crate::plan::pick(rng, &["delete", "compact"]),
+    );
+    let topic = |name, partitions| {
+        admin
+            .create_topic(name)
+            .partitions(partitions)
+            .replication(replication)
+            .if_not_exists()
+    };
+    retrying(|| {
+        topic(DEAD_LETTERS, 1)
+            .config("errors.deadletterqueue.group.enable", "true")
+            .send()
+    })
+    .await;
+    let jobs = || {
+        topic(TOPIC, PARTITIONS)
+            .config("cleanup.policy", policy)
+            .config("segment.ms", "1000")
+    };
+    let jobs = retrying(|| jobs().config("min.cleanable.dirty.ratio", "0.1").send()).await;
+    create_queue(client, GROUPS[0]).await;
+    (
+        jobs.topic_id,
+        jobs.configs
+            .get("cleanup.policy")
+            .is_some_and(|it| it == "compact"),
+    )
+}
+
+async fn create_queue(client: &Client, group: &str) {
+    let settings = [
+        (
+            "share.record.lock.duration.ms",
+            LOCK.as_millis().to_string(),
+        ),
+        ("share.retry.backoff.ms", BACKOFF.as_millis().to_string()),
+        ("share.delivery.count.limit", DELIVERIES_MAX.to_string()),
+        ("share.isolation.level", "read_committed".to_owned()),
+        ("errors.deadletterqueue.topic.name", DEAD_LETTERS.to_owned()),
+    ];
+    let request = || {
+        client
+            .admin()
+            .timeout(TIMEOUT)
+            .alter_queue(group)
+            .create()
+            .topic(TOPIC)
+    };
+    retrying(|| {
+        settings
+            .iter()
+            .fold(request(), |it, (name, value)| it.config(*name, value))
+            .send()
+    })
+    .await;
+}
+
+/// Works until everything was healed, lets the queues run empty, and accounts for every record.
+pub async fn use_queues(workload: &Workload, env: &Env) {
+    workload.signals.until(Phase::Faults).await;
+    let client = &connect(&workload.seeds, env).await;
+    let (topic_id, is_compacted) = create(client, workload.nodes, &env.rng).await;
+    let run = &QueueRun {
+        workload,
+        topic_id,
+        is_compacted,
+        model: RefCell::default(),
+    };
+    let consume = async |group| {
+        if group != GROUPS[0] {
+            tokio::time::sleep(env.rng.jitter(Duration::ZERO, TIMEOUT)).await;
+            create_queue(client, group).await;
+        }
+        let kafka = (0..=PARTITIONS).map(|nth| run.consume_as_kafka(env, group, nth % PARTITIONS));
+        tokio::join!(
+            join_all(kafka),
+            run.consume_natively(client, &env.rng, group),
+            run.hang(env, group)
+        );
+    };
+    let write_and_drain = async {
+        tokio::join!(
+            run.write(client, &env.rng),
+            run.transact(client, &env.rng),
+            run.redrive(client)
+        );
+        tokio::time::timeout(FINISH_LIMIT, run.drained(client))
+            .await
+            .is_ok()
+    };
+    let is_drained = tokio::select! {
+        biased;
+        is_drained = Box::pin(write_and_drain) => is_drained,
+        _ = join_all(GROUPS.map(consume)) => false,
+    };
+    match is_drained {
+        true => Box::pin(run.account(client, env)).await,
+        false => workload
+            .book
+            .trouble("never-finished: the queues did not run empty after everything was healed"),
+    }
+    run.report();
+}
+
+impl QueueRun<'_> {
+    fn report(&self) {
+        for violation in self.model.borrow_mut().violations.drain(..) {
+            self.workload.book.trouble(violation);
+        }
+    }
+
+    fn delivered(&self, item: Item, count: u16, fetched_at: Option<Duration>) {
+        self.model
+            .borrow_mut()
+            .delivered(item, count, fetched_at, now());
+        self.workload.signals.count_effect(
+            if count > 1 {
+                "queue-redeliveries"
+            } else {
+                "queue-deliveries"
+            },
+            1,
+        );
+        self.report();
+    }
+
+    async fn producer(client: &Client) -> Producer {
+        retrying(|| {
+            client
+                .producer(TOPIC)
+                .delivery_timeout(TIMEOUT)
+                .linger(Duration::ZERO)
+                .build()
+        })
+        .await
+    }
+
+    async fn write(&self, client: &Client, rng: &Rng) {
+        let mut producer = Self::producer(client).await;
+        while !self.workload.is_over() {
+            let is_replaced = self.is_compacted && rng.chance(0.5);
+            let key = || if is_replaced { 0 } else { rng.below(u64::MAX) }.to_string();
+            let partition = rng.below(PARTITIONS.into()) as u32;
+            let sends = (0..=rng.below(3))
+                .map(|_| producer.send(Record::new("job").key(key()).partition(partition)));
+            let acks: Vec<_> = join_all(sends).await.into_iter().flatten().collect();
+            self.model.borrow_mut().committed.extend(
+                acks.iter()
+                    .filter(|_| !is_replaced)
+                    .map(|it| (partition, it.offset.0)),
+            );
+            match acks.first() {
+                None => producer = Self::producer(client).await,
+                Some(ack) if !self.is_compacted && ack.offset.0 > KEPT && rng.chance(0.2) => {
+                    self.model
+                        .borrow_mut()
+                        .trimmed
+                        .insert(partition, ack.offset.0 - KEPT);
+                    drop(
+                        client
+                            .admin()
+                            .timeout(TIMEOUT)
+                            .trim(TOPIC, ack.partition, Offset(ack.offset.0 - KEPT))
+                            .await,
+                    );
+                }
+                Some(_) => {}
+            }
+            tokio::time::sleep(rng.jitter(Duration::ZERO, RETRY * 3)).await;
+        }
+    }
+
+    async fn transact(&self, client: &Client, rng: &Rng) {
+        let open = || retrying(|| client.transactional_producer("job-writer").build());
+        let mut producer = open().await;
+        while !self.workload.is_over() {
+            let attempt = async {
+                let mut transaction = producer.begin().await?;
+                let ack = transaction
+                    .enqueue(TOPIC, Record::new("job").key("0"))
+                    .await?
+                    .await?;
+                let place = (ack.partition.0, ack.offset.0);
+                self.model.borrow_mut().hide(place);
+                tokio::time::sleep(rng.jitter(Duration::ZERO, RETRY * 3)).await;
+                if rng.chance(0.5) {
+                    return transaction.abort().await;
+                }
+                self.model.borrow_mut().unhide(place);
+                transaction.commit().await
+            };
+            // The next instance aborts what this one has left open.
+            if !matches!(
+                tokio::time::timeout(TIMEOUT, Box::pin(attempt)).await,
+                Ok(Ok(()))
+            ) {
+                producer = open().await;
+            }
+            tokio::time::sleep(rng.jitter(LOCK / 2, LOCK)).await;
+        }
+    }
+
+    async fn redrive(&self, client: &Client) {
+        while !self.workload.is_over() {
+            tokio::time::sleep(LOCK).await;
+            let Some((item @ (group, (partition, offset)), deliveries)) =
+                self.model.borrow_mut().begin_redrive()
+            else {
+                continue;
+            };
+            let (admin, offsets) = (client.admin().timeout(TIMEOUT), [Offset(offset)]);
+            if admin
+                .reopen_records(
+                    group,
+                    (TOPIC, self.topic_id),
+                    PartitionIndex(partition),
+                    &offsets,
+                )
+                .await
+                .is_ok()
+            {
+                self.model.borrow_mut().redriven(item, deliveries);
+            }
+        }
+    }
+
+    async fn drained(&self, client: &Client) {
+        let admin = client.admin().timeout(TIMEOUT);
+        for group in GROUPS {
+            let is_empty = |it: &floe_client::QueueTopic| {
+                it.partitions
+                    .iter()
+                    .all(|it| it.is_some_and(|it| it.lag == 0))
+            };
+            while !retrying(|| admin.describe_queue(group))
+                .await
+                .topics
+                .first()
+                .is_some_and(is_empty)
+            {
+                tokio::time::sleep(RETRY * 2).await;
+            }
+        }
+    }
+
+    async fn account(&self, client: &Client, env: &Env) {
+        let (admin, reader) = (client.admin(), client.pieces());
+        let topic = retrying(|| admin.describe_topic(DEAD_LETTERS)).await.name;
+        let ends = retrying(|| admin.offsets(DEAD_LETTERS, floe_client::Start::End)).await;
+        let (target, mut next) = (
+            TopicPartition {
+                topic,
+                partition: PartitionIndex(0),
+            },
+            Offset::ZERO,
+        );
+        while ends.values().any(|end| Some(next) < *end) {
+            let piece = retrying(|| reader.read(&target, next, 1 << 20, TIMEOUT)).await;
+            for (item, count) in piece.messages.iter().filter_map(origin_of) {
+                self.model.borrow_mut().dead_letter(item, count);
+                self.workload.signals.count_effect("dead-letters", 1);
+            }
+            next = piece.next_offset;
+        }
+        GROUPS
+            .iter()
+            .for_each(|group| self.model.borrow_mut().check_finished(group));
+        // The final power cut may spoil an attempt.
+        for _ in 0..4 {
+            if Box::pin(self.is_woken(client, env)).await {
+                return;
+            }
+        }
+        self.workload
+            .book
+            .trouble("a new record does not wake a waiting share fetch");
+    }
+
+    async fn is_woken(&self, client: &Client, env: &Env) -> bool {
+        let (producer, mut session) = (
+            Self::producer(client).await,
+            Session::new(self, env, GROUPS[0], 0),
+        );
+        while session
+            .fetch(self, Duration::ZERO)
+            .await
+            .is_none_or(|locked| !locked.is_empty())
+        {}
+        let write = async {
+            tokio::time::sleep(RETRY).await;
+            producer
+                .send(Record::new("job").key("0").partition(0))
+                .await
+                .ok()
+                .map(|_| now())
+        };
+        let fetch = async {
+            session
+                .fetch(self, TIMEOUT)
+                .await
+                .filter(|it| !it.is_empty())
+                .map(|_| now())
+        };
+        matches!(tokio::join!(write, fetch), (Some(written), Some(fetched)) if fetched < written + LOCK / 2)
+    }
+}
+
+fn origin_of(letter: &Message) -> Option<(Item, u16)> {
+    let header = |name: &str| {
+        let header = letter
+            .headers
+            .iter()
+            .find(|it| it.key == format!("__dlq.errors.{name}"))?;
+        std::str::from_utf8(header.value.as_deref()?).ok()
+    };
+    let group = GROUPS.into_iter().find(|it| header("group") == Some(it))?;
+    let place = (
+        header("partition")?.parse().ok()?,
+        header("offset")?.parse().ok()?,
+    );
+    Some(((group, place), header("delivery.count")?.parse().ok()?))
+}

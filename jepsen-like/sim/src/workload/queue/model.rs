@@ -1,0 +1,221 @@
+//! What the consumers of the queues have seen and done, and the rules that follow from it.
+//!
+//! | Rule | Violation |
+//! |---|---|
+//! | `delivered-after-finish` | a fetch that began after a confirmed accept or reject returns the record |
+//! | `wrong-count` | the count does not increase after a confirmed release, or exceeds the limit |
+//! | `two-holders` | an acknowledgement succeeds, although the record was delivered to another consumer in between |
+//! | `early-retry` | a record is delivered during its backoff |
+//! | `aborted-delivered` | an aborted or undecided record is delivered |
+//! | `never-finished` | a committed record was neither accepted, dead-lettered nor removed, or a redrive had no effect |
+//! | `false-dead-letter` | the record was neither rejected nor at its limit |
+//!
+//! A redrive excuses the first four for its record.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+pub const DELIVERIES_MAX: u16 = 3;
+
+/// A partition and an offset.
+pub type Place = (u32, i64);
+/// A record of a group.
+pub type Item = (&'static str, Place);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    Accept,
+    Reject,
+    /// With the least backoff that follows.
+    Release(Duration),
+}
+
+#[derive(Default)]
+struct Row {
+    deliveries: u32,
+    /// The start of the latest fetch that has returned the record.
+    fetched_at: Duration,
+    was_accepted: bool,
+    was_rejected: bool,
+    has_dead_letter: bool,
+    finished_at: Option<Duration>,
+    /// When a release was confirmed, its delivery, and the earliest end of its backoff.
+    released: Option<(Duration, u16, Duration)>,
+    is_redriven: bool,
+    /// The deliveries that a confirmed redrive requires.
+    deliveries_min: u32,
+}
+
+#[derive(Default)]
+pub struct Model {
+    rows: BTreeMap<Item, Row>,
+    /// The acknowledged records that compaction does not remove.
+    pub committed: BTreeSet<Place>,
+    hidden: BTreeSet<Place>,
+    /// In each partition, records below this offset may be gone.
+    pub trimmed: BTreeMap<u32, i64>,
+    pub violations: Vec<String>,
+}
+
+impl Model {
+    fn violate(&mut self, rule: &str, (group, (partition, offset)): Item) {
+        self.violations.push(format!(
+            "{rule}: record {partition}@{offset} of the queue {group}"
+        ));
+    }
+
+    fn is_kept(&self, (partition, offset): Place) -> bool {
+        self.trimmed
+            .get(&partition)
+            .is_none_or(|start| offset >= *start)
+    }
+
+    /// Notes that the record belongs to an open transaction.
+    pub fn hide(&mut self, place: Place) {
+        if let Some(&item) = self.rows.keys().find(|item| item.1 == place) {
+            self.violate("aborted-delivered", item);
+        }
+        self.hidden.insert(place);
+    }
+
+    pub fn unhide(&mut self, place: Place) {
+        self.hidden.remove(&place);
+    }
+
+    /// `fetched_at` is the start of the fetch, if that is known.
+    pub fn delivered(
+        &mut self,
+        item: Item,
+        count: u16,
+        fetched_at: Option<Duration>,
+        now: Duration,
+    ) {
+        let row = self.rows.entry(item).or_default();
+        row.deliveries += 1;
+        row.fetched_at = row.fetched_at.max(fetched_at.unwrap_or_default());
+        let is_after = |at: Duration| !row.is_redriven && Some(at) < fetched_at;
+        let rule = match row.released.filter(|it| is_after(it.0)) {
+            _ if self.hidden.contains(&item.1) => "aborted-delivered",
+            _ if row.finished_at.is_some_and(is_after) => "delivered-after-finish",
+            _ if count > DELIVERIES_MAX => "wrong-count",
+            Some((_, released, _)) if count <= released => "wrong-count",
+            Some((_, _, due_at)) if now < due_at => "early-retry",
+            Some(_) | None => return,
+        };
+        self.violate(rule, item);
+    }
+
+    /// Notes a decision before it is sent. Returns whether another consumer has fetched the record since `received_at`.
+    pub fn decided(&mut self, item: Item, decision: Decision, received_at: Duration) -> bool {
+        let row = self.rows.entry(item).or_default();
+        row.was_accepted |= decision == Decision::Accept;
+        row.was_rejected |= decision == Decision::Reject;
+        row.fetched_at > received_at
+    }
+
+    pub fn confirmed(
+        &mut self,
+        item: Item,
+        (decision, count): (Decision, u16),
+        was_taken: bool,
+        sent_at: Duration,
+        now: Duration,
+    ) {
+        // The leader ignores the acknowledgement of a record that is gone.
+        if !self.is_kept(item.1) {
+            return;
+        }
+        let row = self.rows.entry(item).or_default();
+        match decision {
+            Decision::Accept | Decision::Reject => row.finished_at = row.finished_at.or(Some(now)),
+            Decision::Release(backoff) => row.released = Some((now, count, sent_at + backoff)),
+        }
+        if was_taken && !row.is_redriven {
+            self.violate("two-holders", item);
+        }
+    }
+
+    /// Chooses a finished record for a redrive, and returns it with its deliveries so far.
+    pub fn begin_redrive(&mut self) -> Option<(Item, u32)> {
+        let is_suitable = |(item, row): &(&Item, &mut Row)| {
+            row.finished_at.is_some() && !row.is_redriven && self.committed.contains(&item.1)
+        };
+        let (item, row) = self.rows.iter_mut().rfind(is_suitable)?;
+        row.is_redriven = true;
+        Some((*item, row.deliveries))
+    }
+
+    pub fn redriven(&mut self, item: Item, deliveries_before: u32) {
+        self.rows.entry(item).or_default().deliveries_min = deliveries_before + 1;
+    }
+
+    pub fn dead_letter(&mut self, item: Item, count: u16) {
+        let row = self.rows.entry(item).or_default();
+        row.has_dead_letter = true;
+        if !row.was_rejected && count < DELIVERIES_MAX {
+            self.violate("false-dead-letter", item);
+        }
+    }
+
+    /// Checks a group whose lag is zero, after its dead letters have been read.
+    pub fn check_finished(&mut self, group: &'static str) {
+        let is_finished = |row: &Row| {
+            row.has_dead_letter || (row.was_accepted && row.deliveries >= row.deliveries_min)
+        };
+        let mut kept = self.committed.iter().filter(|place| self.is_kept(**place));
+        if let Some(&place) =
+            kept.find(|place| !self.rows.get(&(group, **place)).is_some_and(is_finished))
+        {
+            self.violate("never-finished", (group, place));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ITEM: Item = ("g", (0, 7));
+
+    fn rules(history: impl FnOnce(&mut Model)) -> Vec<String> {
+        let mut model = Model {
+            committed: [ITEM.1].into(),
+            ..Model::default()
+        };
+        history(&mut model);
+        model
+            .violations
+            .iter()
+            .filter_map(|it| Some(it.split_once(':')?.0.to_owned()))
+            .collect()
+    }
+
+    #[test]
+    fn each_rule_has_a_history_that_violates_it() {
+        let at = Duration::from_secs;
+        let after = |decision, count, fetched_at| {
+            rules(|it| {
+                it.confirmed(ITEM, (decision, 1), false, at(1), at(2));
+                it.delivered(ITEM, count, Some(at(fetched_at)), at(4));
+            })
+        };
+        assert_eq!(after(Decision::Accept, 1, 3), ["delivered-after-finish"]);
+        assert_eq!(after(Decision::Release(at(1)), 1, 3), ["wrong-count"]);
+        assert_eq!(after(Decision::Release(at(9)), 2, 3), ["early-retry"]);
+        assert!(
+            after(Decision::Accept, 1, 1).is_empty()
+                && after(Decision::Release(at(1)), 2, 3).is_empty()
+        );
+        assert_eq!(
+            rules(|it| it.confirmed(ITEM, (Decision::Accept, 1), true, at(1), at(2))),
+            ["two-holders"]
+        );
+        assert_eq!(rules(|it| it.dead_letter(ITEM, 1)), ["false-dead-letter"]);
+        assert_eq!(rules(|it| it.check_finished("g")), ["never-finished"]);
+        let hidden = |it: &mut Model| {
+            it.hide(ITEM.1);
+            it.delivered(ITEM, 1, None, at(1));
+        };
+        assert_eq!(rules(hidden), ["aborted-delivered"]);
+    }
+}
