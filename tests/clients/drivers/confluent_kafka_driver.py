@@ -13,7 +13,7 @@ from confluent_kafka.admin import (
     NewPartitions,
     NewTopic,
 )
-from protocol import CA, PASSWORD, RACK, TOKEN_URL, USER, Record, Refused, event, row, seen, serve
+from protocol import CA, PASSWORD, RACK, TOKEN_URL, USER, Lacks, Record, Refused, event, row, seen, serve
 
 ADMIN_LIMIT_S = 30
 TRANSACTION_LIMIT_S = 60
@@ -238,6 +238,48 @@ class Driver:
                 deadline = min(deadline, time.monotonic() + linger_ms / 1000)
         consumer.close()
         return {"values": values}
+
+    # --- share groups; older versions lack the classes, so they are not imported by name
+
+    def share_join(self, group: str, topic: str, count: int, record_limit: bool) -> None:
+        if record_limit:
+            raise Lacks("has no record limit for share consumers")
+        settings = {"group.id": group, "share.acknowledgement.mode": "explicit", "max.poll.records": count}
+        self.sharer = confluent_kafka.ShareConsumer(self.where | settings)
+        self.sharer.subscribe([topic])
+
+    def share_poll(self, timeout_ms: int) -> dict[str, object]:
+        self.held = {}
+        for message in self.sharer.poll(timeout_ms / 1000):
+            if message.error():
+                raise refused(message.error())
+            self.held[message.partition(), message.offset()] = message
+        return {"records": [
+            {"partition": partition, "offset": offset, "deliveries": message.delivery_count(), "value": message.value().decode()}
+            for (partition, offset), message in self.held.items()
+        ]}
+
+    def share_acknowledge(self, acknowledgements: list[dict]) -> dict[str, object]:
+        for one in acknowledgements:
+            if one["type"] == "renew":
+                raise Lacks("cannot renew the locks of share consumers")
+            self.sharer.acknowledge(self.held[one["partition"], one["offset"]], confluent_kafka.AcknowledgeType[one["type"].upper()])
+        errors = {place.partition: refused(error) for place, error in self.sharer.commit_sync().items() if error is not None}
+        return {"errors": [{"partition": partition, "code": error.code, "message": str(error)} for partition, error in errors.items()]}
+
+    def share_close(self) -> None:
+        self.sharer.close()
+
+    def share_configure(self, group: str, configs: dict[str, str | None]) -> None:
+        entries = [
+            ConfigEntry(name, value, incremental_operation=AlterConfigOpType.DELETE if value is None else AlterConfigOpType.SET)
+            for name, value in configs.items()
+        ]
+        self._result(self.admin.incremental_alter_configs([ConfigResource("group", group, incremental_configs=entries)]))
+
+    def share_configs(self, group: str) -> dict[str, object]:
+        entries = self._result(self.admin.describe_configs([ConfigResource("group", group)]))[0]
+        return {"configs": {name: entry.value for name, entry in entries.items()}}
 
     # --- administration
 

@@ -20,8 +20,10 @@ import (
 )
 
 type driver struct {
-	seeds []string
-	admin *kadm.Client
+	seeds  []string
+	admin  *kadm.Client
+	plain  *kgo.Client
+	sharer *shareConsumer
 }
 
 func main() {
@@ -49,6 +51,9 @@ func (d *driver) answer(r *request, lines <-chan *request) (fields, error) {
 		return d.copy(r, lines)
 	case "read_isolated":
 		return d.readIsolated(r)
+	}
+	if strings.HasPrefix(r.Op, "share_") {
+		return d.share(r)
 	}
 	return d.administer(r)
 }

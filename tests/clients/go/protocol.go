@@ -59,6 +59,12 @@ type request struct {
 	Output          string        `json:"output"`
 	Isolation       string        `json:"isolation"`
 	LingerMs        int           `json:"linger_ms"`
+
+	RecordLimit      bool              `json:"record_limit"`
+	Acknowledgements []acknowledgement `json:"acknowledgements"`
+	API              int16             `json:"api"`
+	Node             int               `json:"node"`
+	Body             json.RawMessage   `json:"body"`
 }
 
 type fields map[string]any

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 # kafka-python cannot log in users whose names have a comma or an equals sign.
 USER, PASSWORD, ADMIN = "app", "s3cret,=", "admin"
-CONFIGS, ACLS = "kafka.admin.ConfigCommand", "org.apache.kafka.tools.AclCommand"
+CONFIGS, ACLS = "org.apache.kafka.tools.ConfigCommand", "org.apache.kafka.tools.AclCommand"
 TOPIC_DENIED, LOGIN_FAILED = 29, 58
 
 

@@ -69,7 +69,8 @@ def _client(layout, one, base):
         places = os.path.join(one.home(layout), "node_modules"), layout.cached("javascript", "node_modules")
         environment["NODE_PATH"] = ":".join(places)
     else:
-        classpath = ":".join([layout.cached("java", "classes"), os.path.join(one.home(layout), "*")])
+        # The jars come first, because the classes include a substitute for one of theirs.
+        classpath = ":".join([os.path.join(one.home(layout), "*"), layout.cached("java", "classes")])
         command = tuple(classpath if word == layout.classpath() else word for word in command)
     return replace(
         base, name=one.name, title=f"{base.title} {one.version}", command=command, environment=environment, skip=one.skip, flaws=one.flaws, older=one,

@@ -31,6 +31,9 @@ share.coordinator.state.topic.num.partitions=2
 share.coordinator.state.topic.replication.factor=3
 min.insync.replicas=2
 group.initial.rebalance.delay.ms=0
+group.share.min.record.lock.duration.ms=1000
+group.share.min.heartbeat.interval.ms=100
+group.share.assignment.interval.ms=0
 broker.session.timeout.ms=3000
 broker.heartbeat.interval.ms=500
 """
@@ -75,7 +78,7 @@ class KafkaCluster:
         )
         if len(self.processes) < len(self.ports):
             return
-        wire, deadline = Wire(self.bootstrap), time.monotonic() + 60
+        wire, deadline = Wire(f"127.0.0.1:{self.ports[node]}"), time.monotonic() + 60
         while True:
             try:
                 wire.metadata("absent")

@@ -15,7 +15,7 @@ from launcher import floe_binary, free_base_port
 from . import access, delivery, failover, install, matrix, older, pairwise, snippets, sso, tables, transactions
 from .clients import Layout, all_clients
 from .driver import Driver, Failed, Lacks, Silent
-from .fetching import followers, tiered
+from .fetching import followers, queues, tiered
 from .floe import FloeCluster
 from .reference import KafkaCluster
 from .results import FAIL, GAP, GAPS, LACKS, PASS, Results
@@ -201,6 +201,7 @@ def one_pass(options, layout, binary, clients, native, results):
             delivery.run(run, lambda cell: wanted(options.only, cell))
             # It comes before the checks that kill nodes, after which leaders keep moving for a while.
             tiered.run(run, lambda cell: wanted(options.only, cell))
+            queues.run(run, lambda cell: wanted(options.only, cell))
             tables.run(run, lambda cell: wanted(options.only, cell))
             transactions.run(run, lambda cell: wanted(options.only, cell))
             followers.run(run, lambda cell: wanted(options.only, cell))

@@ -13,7 +13,7 @@ from .scenarios import check
 
 PRINTED = "courier-42 51.50,-0.12"
 BLOCK = re.compile(r"^```(\w+) ([\w-]+)\n(.*?)^```$", re.M | re.S)
-TOOLS = {"kafka-topics.sh": "org.apache.kafka.tools.TopicCommand", "kafka-configs.sh": "kafka.admin.ConfigCommand"}
+TOOLS = {"kafka-topics.sh": "org.apache.kafka.tools.TopicCommand", "kafka-configs.sh": "org.apache.kafka.tools.ConfigCommand"}
 LIMIT_S = 120
 # Name of the block -> the client whose cell it is.
 OWNERS = {"Locations": "java", "kafka-tools": "console"}

@@ -21,12 +21,12 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
-import org.apache.kafka.common.utils.AppInfoParser;
 
 public final class Driver {
   private final String bootstrap;
   private final Protocol protocol = new Protocol();
   private Admin admin;
+  private Shares shares;
 
   private Driver(String bootstrap) {
     this.bootstrap = bootstrap;
@@ -38,8 +38,12 @@ public final class Driver {
   }
 
   private Map<String, Object> answer(String operation, JsonNode fields) throws Exception {
+    if (operation.startsWith("share_")) {
+      shares = shares == null ? new Shares(bootstrap) : shares;
+      return shares.answer(operation, fields);
+    }
     switch (operation) {
-      case "about": return Map.of("version", AppInfoParser.getVersion());
+      case "about": return Map.of("version", Protocol.kafkaVersion());
       case "produce": return produce(fields);
       case "stream": return stream(fields);
       case "consume": return consume(fields);
@@ -274,7 +278,7 @@ public final class Driver {
 
   // --- administration
 
-  private static <T> T got(KafkaFuture<T> future) throws Exception {
+  static <T> T got(KafkaFuture<T> future) throws Exception {
     try {
       return future.get(30, TimeUnit.SECONDS);
     } catch (ExecutionException error) {

@@ -3,12 +3,15 @@
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStream;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.util.Base64;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.Properties;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import org.apache.kafka.common.errors.ApiException;
@@ -78,6 +81,15 @@ final class Protocol {
     Map<String, String> texts = new LinkedHashMap<>();
     object.fieldNames().forEachRemaining(name -> texts.put(name, object.get(name).asText()));
     return texts;
+  }
+
+  /** Reads the client's own resource, because the class that parses it has moved between versions. */
+  static String kafkaVersion() throws IOException {
+    Properties properties = new Properties();
+    try (InputStream in = Errors.class.getResourceAsStream("/kafka/kafka-version.properties")) {
+      properties.load(in);
+    }
+    return properties.getProperty("version");
   }
 
   static Integer code(Throwable error) {

@@ -5,7 +5,6 @@ import com.fasterxml.jackson.databind.JsonNode;
 import java.util.Arrays;
 import java.util.Map;
 import java.util.Properties;
-import org.apache.kafka.common.utils.AppInfoParser;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.StreamsConfig;
@@ -16,7 +15,7 @@ public final class WordCount {
     Protocol protocol = new Protocol();
     protocol.serve((operation, fields) -> {
       switch (operation) {
-        case "about": return Map.of("version", AppInfoParser.getVersion());
+        case "about": return Map.of("version", Protocol.kafkaVersion());
         case "count": return count(protocol, arguments[0], fields);
         default: throw new Protocol.Lacks("has no " + operation);
       }

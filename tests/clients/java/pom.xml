@@ -6,7 +6,7 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
-    <kafka.version>4.3.1</kafka.version>
+    <kafka.version>4.4.0</kafka.version>
   </properties>
   <dependencies>
     <dependency>
@@ -37,7 +37,8 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-file</artifactId>
-      <version>${kafka.version}</version>
+      <!-- Version 4.4.0 could not be resolved. AppInfoParser.java adapts this one to the newer runtime. -->
+      <version>4.3.1</version>
     </dependency>
   </dependencies>
 </project>
