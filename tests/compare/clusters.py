@@ -49,11 +49,11 @@ def wait_until(condition: Callable[[], bool], what: str, limit_s: float = SCRIPT
 
 
 def running_nodes(cluster: Cluster, stopped: int = 0) -> list[int]:
-    """The process ids of all nodes, of which only `stopped` may be missing."""
+    """The process ids of all nodes in their order, of which only `stopped` may be missing."""
     running = cluster.processes()
     if len(running) < len(NODES) - stopped:
         raise RuntimeError(f"only nodes {sorted(running)} are running; see their logs")
-    return list(running.values())
+    return [running[node] for node in sorted(running)]
 
 
 class Floe:
@@ -200,6 +200,8 @@ controller.listener.names=CONTROLLER
 log.dirs={home}/data
 default.replication.factor=3
 min.insync.replicas=2
+# It lets the workloads of share groups shorten their wait for the first assignment.
+group.share.min.heartbeat.interval.ms=1000
 """
     CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 

@@ -13,8 +13,9 @@ from .install import Unavailable, floe_version
 from .load_workloads import LOAD_WORKLOADS, LoadWorkload
 from .report import Report, markdown
 from .systems import FLOES, LABELS
+from .turn import QUEUE_SECONDS
 from .volumes import MB_PER_S
-from .workloads import ON_REQUEST, QUICK, WORKLOADS, Workload
+from .workloads import ON_REQUEST, QUEUE_WORKLOADS, QUICK, WORKLOADS, Workload
 
 NAME = "scripts/compare"
 LOAD_ROUNDS, JAVA_ROUNDS, DISK_ROUNDS = 3, 2, 1
@@ -65,8 +66,8 @@ def saved_report(path: str) -> Report:
 
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
     load_keys, java_keys = [one.key for one in LOAD_WORKLOADS], [one.key for one in WORKLOADS]
-    disk_keys = [one.key for one in DISK_WORKLOADS]
-    keys = load_keys + java_keys + disk_keys
+    disk_keys, queue_keys = [one.key for one in DISK_WORKLOADS], [one.key for one in QUEUE_WORKLOADS]
+    keys = load_keys + java_keys + disk_keys + queue_keys
     parser = Parser(
         prog=NAME,
         allow_abbrev=False,
@@ -74,9 +75,10 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         description="Measures Floe and other systems in turns, each with three nodes on loopback and replication factor 3.\n"
         "The table 'load' uses a cheap load generator and compares Floe with Apache Kafka, NATS JetStream and\n"
         "the floor, a minimal replicated log. The table 'java' uses Kafka's Java client. The table 'disk' gives\n"
-        f"each node of Floe and Kafka its own volume of {MB_PER_S} MB/s, and needs root.",
+        f"each node of Floe and Kafka its own volume of {MB_PER_S} MB/s, and needs root. The table 'queues'\n"
+        "measures share groups with the Java client.",
         epilog=f"{_listed('workloads of the table load', load_keys)}\n{_listed('workloads of the table java', java_keys)}\n"
-        f"{_listed('workloads of the table disk', disk_keys)}\n\n"
+        f"{_listed('workloads of the table disk', disk_keys)}\n{_listed('workloads of the table queues', queue_keys)}\n\n"
         "The tables 'load' and 'disk' take about 25 minutes each.\n"
         "docs/benchmarks.md lists the required tools and disk space.\n"
         "The other systems are downloaded or built into target/compare, which also keeps the last results\n"
@@ -87,7 +89,9 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     what.add_argument(
         "--quick", action="store_true", help=f"measure only {', '.join(QUICK)}, without synced Kafka"
     )
-    what.add_argument("--table", choices=("load", "java", "disk"), help="measure only this (default: load and java)")
+    what.add_argument(
+        "--table", choices=("load", "java", "disk", "queues"), help="measure only this (default: load and java)"
+    )
     what.add_argument("--only", nargs="+", metavar="WORKLOAD", choices=keys, help="measure only these workloads")
     what.add_argument(
         "--from",
@@ -104,14 +108,15 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         "--rounds",
         type=positive,
         metavar="N",
-        help=f"rounds per system (default: {LOAD_ROUNDS} for load, {JAVA_ROUNDS} for java, {DISK_ROUNDS} for disk, "
-        "1 with --quick)",
+        help=f"rounds per system (default: {LOAD_ROUNDS} for load, {JAVA_ROUNDS} for java and queues, "
+        f"{DISK_ROUNDS} for disk, 1 with --quick)",
     )
     parser.add_argument(
         "--seconds",
         type=positive,
         metavar="N",
-        help=f"the length of a measurement (default: {SECONDS} for load, {DISK_SECONDS} for disk)",
+        help=f"the length of a measurement (default: {SECONDS} for load, {DISK_SECONDS} for disk, "
+        f"{QUEUE_SECONDS} for queues, where it also scales the backlogs and the slow records)",
     )
     parser.add_argument(
         "--warm-up",
@@ -167,17 +172,18 @@ def chosen(options: argparse.Namespace) -> list[Workload]:
     """The workloads of the Java client."""
     if options.table in ("load", "disk") or not java_systems(options):
         return []
-    usual = [workload.key for workload in WORKLOADS if workload.key not in ON_REQUEST]
+    table = QUEUE_WORKLOADS if options.table == "queues" else WORKLOADS
+    usual = [workload.key for workload in table if workload.key not in ON_REQUEST]
     keys = set(QUICK if options.quick else options.only or usual) - set(options.skip)
     if "latency-half" in keys:
         # It needs to know Kafka's maximum.
         keys.add("produce-12")
-    return [workload for workload in WORKLOADS if workload.key in keys]
+    return [workload for workload in (*WORKLOADS, *QUEUE_WORKLOADS) if workload.key in keys]
 
 
 def chosen_load(options: argparse.Namespace) -> list[LoadWorkload]:
     """The workloads of the load generator."""
-    if options.table in ("java", "disk") or options.quick:
+    if options.table in ("java", "disk", "queues") or options.quick:
         return []
     return _among(LOAD_WORKLOADS, options)
 

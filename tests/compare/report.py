@@ -13,7 +13,7 @@ from .load_report import LoadReport
 
 PRODUCTS = {"floe": "Floe", "baseline": "baseline Floe", "kafka": "Apache Kafka", "nats": "NATS", "nats_synced": "NATS"}
 # Of all other units less is better.
-MORE_IS_BETTER = ("records/s", "transactions/s")
+MORE_IS_BETTER = ("records/s", "transactions/s", "% of their rate")
 # The tables that the load generator measures, and what their nodes run on.
 LoadTable = Literal["load", "disk"]
 HARDWARE: dict[LoadTable, str] = {

@@ -29,8 +29,8 @@ from .report import Report, Sample, rows
 from .systems import in_turns
 from .testbed import FAILURES, Testbed, say
 from .tools import Tools
-from .turn import WARM_RECORDS, Findings, Turn
-from .workloads import Workload
+from .turn import QUEUE_SECONDS, WARM_RECORDS, Findings, Turn
+from .workloads import QUEUE_WORKLOADS, Workload
 
 # For one turn with all workloads: three replicas of each record, and Floe's journals.
 JAVA_DISK_GB, LOAD_DISK_GB = 20, 40
@@ -77,7 +77,8 @@ def measure_once(turn: Turn, workload: Workload, title: str) -> tuple[list[Sampl
 def measure(turn: Turn, todo: Sequence[tuple[Workload, bool]], title: str) -> None:
     say(f"{title}: start and warm-up")
     turn.start()
-    turn.warm_up(WARM_RECORDS)
+    if any(workload not in QUEUE_WORKLOADS for workload, _ in todo):
+        turn.warm_up(WARM_RECORDS)
     for workload, turn.is_synced in todo:
         began, once = time.monotonic(), partial(measure_once, turn, workload, title)
         for sample in turn.findings.discards.undisturbed(once, lambda text: say(f"{title}: {text}")) or []:
@@ -128,7 +129,7 @@ class Comparison:
                 try:
                     with self.testbed.cluster(name) as cluster:
                         tools = Tools(self.testbed.classpath, cluster.bootstrap)
-                        measure(Turn(cluster, tools, self.findings), todo, title)
+                        measure(Turn(cluster, tools, self.findings, self.options.seconds or QUEUE_SECONDS), todo, title)
                 finally:
                     self.save()
 

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from . import install, interruption, plot, threads
+from . import install, interruption, plot, queues, threads
 from .options import NAME, parse
 from .report import Report, java_markdown, load_markdown, markdown
 from .rounds import PLOT, RESULTS, Comparison, alone
@@ -15,6 +15,7 @@ from .testbed import FAILURES, say
 JAVA_MARKS = ("<!-- scripts/compare --write fills this in -->", "<!-- end of scripts/compare -->")
 LOAD_MARKS = ("<!-- scripts/compare --table load --write fills this in -->", "<!-- end of the load generator's table -->")
 DISK_MARKS = ("<!-- scripts/compare --table disk --write fills this in -->", "<!-- end of the slow volumes' table -->")
+QUEUE_MARKS = ("<!-- scripts/compare --table queues --write fills this in -->", "<!-- end of the queues' table -->")
 
 
 def _replace(text: str, marks: tuple[str, str], content: str) -> str:
@@ -34,9 +35,14 @@ def write_docs(root: Path, report: Report) -> None:
         text = _replace(text, LOAD_MARKS, load_markdown(report, "load"))
     if "disk" in report and report["disk"]["rows"]:
         text = _replace(text, DISK_MARKS, load_markdown(report, "disk"))
-    if report["rows"]:
-        text = _replace(text, JAVA_MARKS, f"{java_markdown(report)}\n![The ratios as bars]({PLOT})\n")
-        (root / "docs" / PLOT).write_text(plot.svg(report["rows"]))
+    java, shared = report.copy(), report.copy()
+    shared["rows"] = [row for row in report["rows"] if row["workload"].startswith(queues.ROW)]
+    java["rows"] = [row for row in report["rows"] if row not in shared["rows"]]
+    if shared["rows"]:
+        text = _replace(text, QUEUE_MARKS, java_markdown(shared))
+    if java["rows"]:
+        text = _replace(text, JAVA_MARKS, f"{java_markdown(java)}\n![The ratios as bars]({PLOT})\n")
+        (root / "docs" / PLOT).write_text(plot.svg(java["rows"]))
     page.write_text(text)
 
 

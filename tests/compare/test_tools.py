@@ -4,9 +4,10 @@ import contextlib
 import io
 import unittest
 
-from .options import chosen, parse
+from .options import chosen, chosen_load, parse
 from .rounds import steps
 from .tools import ToolFailed, parse_leader, parse_offsets, parse_transacted
+from .workloads import QUEUE_WORKLOADS
 
 
 class Parsing(unittest.TestCase):
@@ -43,6 +44,12 @@ class Choice(unittest.TestCase):
         keys = [(one.key, is_synced) for one, is_synced in steps(chosen(parse([])), True, True)]
         self.assertLess(keys.index(("idle", False)), keys.index(("produce-1000", True)))
         self.assertEqual(keys[-1], ("failover", False))
+
+    def test_queues_are_a_table_of_their_own(self) -> None:
+        options = parse(["--table", "queues"])
+        self.assertEqual((chosen(options), chosen_load(options)), (list(QUEUE_WORKLOADS), []))
+        self.assertFalse(set(chosen(parse([]))) & set(QUEUE_WORKLOADS))
+        self.assertEqual([one.key for one in chosen(parse(["--only", "queue-slow"]))], ["queue-slow"])
 
     def test_misuse_is_answered_with_what_to_type(self) -> None:
         for words in (

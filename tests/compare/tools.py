@@ -164,8 +164,11 @@ class Tools:
     def transact(self, topic: str, producers: int, warm_up_s: int, seconds: int) -> Transacted:
         """Kafka's tools report no latency of transactions, so this runs a program of its own, which needs a JDK."""
         source = Path(__file__).with_name("TransactionLoad.java")
-        arguments = [source, self.bootstrap, topic, producers, warm_up_s, seconds]
-        return parse_transacted(self._run(["java", QUIET, "-cp", self.classpath, *map(str, arguments)]))
+        return parse_transacted(self.program(source, topic, producers, warm_up_s, seconds))
+
+    def program(self, source: Path, *arguments: object) -> str:
+        """Runs a Java source file, whose first argument is the cluster's address, and returns its output."""
+        return self._run(["java", QUIET, "-cp", self.classpath, str(source), self.bootstrap, *map(str, arguments)])
 
     def consume(self, topic: str, records: int) -> tuple[int, float]:
         arguments = ["--bootstrap-server", self.bootstrap, "--topic", topic, "--num-records", records, "--hide-header"]

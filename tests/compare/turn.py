@@ -22,6 +22,8 @@ READY_LIMIT_S = 60
 REPLICAS_LIMIT_S = 60
 # Followers may still write what is acknowledged.
 FOLLOWERS_S = 1
+# It scales the workloads of share groups.
+QUEUE_SECONDS = 10
 
 
 @dataclass
@@ -58,8 +60,8 @@ class Written:
 
 
 class Turn:
-    def __init__(self, cluster: Cluster, tools: Tools, findings: Findings) -> None:
-        self.cluster, self.tools, self.findings = cluster, tools, findings
+    def __init__(self, cluster: Cluster, tools: Tools, findings: Findings, queue_seconds: int = QUEUE_SECONDS) -> None:
+        self.cluster, self.tools, self.findings, self.queue_seconds = cluster, tools, findings, queue_seconds
         self.sent: Counter[str] = Counter()
         # Kafka syncs before it acknowledges only if told so.
         self.is_synced = False

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from . import queues
 from .machine import cpu_s, memory_mb, settle
 from .tools import ToolFailed, Transacted, parse_produced
 from .turn import KIB, WARM_TOPIC, Turn
@@ -157,6 +158,13 @@ WORKLOADS = (
     Workload("transaction-latency", transaction_latency),
     Workload("transaction-rate", transaction_rate),
     Workload("failover", failover, ends_nodes=True),
+)
+QUEUE_WORKLOADS = (
+    Workload("queue-drain", queues.drain),
+    Workload("queue-single", queues.single),
+    Workload("queue-latency", queues.latency),
+    Workload("queue-slow", queues.slow),
+    Workload("queue-failover", queues.failover, ends_nodes=True),
 )
 # Kafka is overloaded at this rate on a small machine, so the ratio would mislead. It runs only with --only.
 ON_REQUEST = ("latency-half",)

@@ -1,0 +1,65 @@
+"""The workloads of share groups. QueueLoad.java describes and runs them; each one warms up by itself."""
+
+import json
+from pathlib import Path
+
+from ..machine import settle
+from ..tools import ToolFailed
+from ..turn import Turn
+
+SOURCE = Path(__file__).with_name("QueueLoad.java")
+PARTITIONS = 12
+# It begins the name of each row, and separates them from the rows of the table 'java'.
+ROW = "queue: "
+
+
+def parse_figures(text: str) -> dict[str, float]:
+    try:
+        return {name: float(value) for name, value in json.loads(text.strip().splitlines()[-1]).items()}
+    except (AttributeError, IndexError, TypeError, ValueError) as error:
+        raise ToolFailed(f"QueueLoad ended with: {text.strip()[-600:]}") from error
+
+
+def _run(turn: Turn, workload: str) -> dict[str, float]:
+    # A measurement that is repeated needs a new topic.
+    topic = turn.create_topic(f"queue-{workload}-{len(turn.sent)}", PARTITIONS)
+    settle(turn.cluster.directory)
+    figures = parse_figures(turn.tools.program(SOURCE, topic, workload, turn.queue_seconds, *turn.nodes()))
+    turn.sent[topic] += int(figures["written"])
+    turn.findings.records_missing_or_double[turn.cluster.name] += int(figures["missing"] + figures["doubled"])
+    return figures
+
+
+def _rate(turn: Turn, workload: str, name: str) -> None:
+    figures = _run(turn, workload)
+    turn.record(ROW + name, "records/s", figures["records_per_s"], cpu_s_per_gb=figures["cpu_s_per_gb"])
+
+
+def drain(turn: Turn) -> None:
+    _rate(turn, "drain", "4 consumers drain a backlog")
+
+
+def single(turn: Turn) -> None:
+    _rate(turn, "single", "32 consumers accept single records")
+
+
+def latency(turn: Turn) -> None:
+    for workload, group in (("latency", "share group"), ("group-latency", "consumer group")):
+        figures = _run(turn, workload)
+        for percentile in ("p50", "p99"):
+            turn.record(f"{ROW}delivery at 1,000 records/s, {group}, {percentile}", "ms", figures[f"{percentile}_ms"])
+
+
+def slow(turn: Turn) -> None:
+    figures = _run(turn, "slow")
+    name = f"{ROW}the others, if one record in 1,000 takes {2 * turn.queue_seconds} s"
+    # A machine that cannot sustain the offered rate shows here, and makes the percentage meaningless.
+    turn.record(f"{ROW}96 consumers at 3,000 records/s, none slow", "records/s", figures["undisturbed_per_s"])
+    turn.record(name, "records/s", figures["records_per_s"])
+    turn.record(name, "% of their rate", 100 * figures["records_per_s"] / max(figures["undisturbed_per_s"], 1))
+
+
+def failover(turn: Turn) -> None:
+    turn.record(f"{ROW}kill -9 of a leader to the next delivery", "ms", _run(turn, "failover")["resumed_ms"])
+    turn.cluster.start()
+    turn.await_replicas()
