@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use floe_access::{Credential, Mechanism, Principal, Protocol, UserName, VerifiedToken};
@@ -112,6 +113,7 @@ pub(crate) struct ConnectionMemory {
     pub(crate) share_sessions: ShareSessions,
     pub(crate) standalone_commits: StandaloneCommits,
     pub(crate) early_commits: EarlyCommits,
+    pub(crate) is_java: AtomicBool,
     pub(crate) producer: Arc<ProducerAccount>,
 }
 
@@ -131,6 +133,11 @@ impl RequestContext {
             connection: Arc::default(),
             session: None,
         }
+    }
+
+    /// Whether the client has identified itself as Kafka's Java client.
+    pub(crate) fn is_java(&self) -> bool {
+        self.connection.is_java.load(Ordering::Relaxed)
     }
 
     /// Makes an authenticated user the principal of the connection; see [`Broker::open_session`].

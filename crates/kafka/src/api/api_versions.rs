@@ -1,6 +1,8 @@
 //! ApiVersions: reports the supported APIs and the features of the cluster. Nearly every
 //! connection starts with this request.
 
+use std::sync::atomic::Ordering;
+
 use floe_kafka_codec::messages::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use floe_kafka_codec::{ApiKey, KafkaError};
 
@@ -11,6 +13,8 @@ use crate::dispatch::SERVED;
 
 /// From this version on, the request contains the name and version of the client software.
 const NAMED_FROM: i16 = 3;
+/// The software name of the Java client.
+const JAVA_CLIENT: &str = "apache-kafka-java";
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -28,7 +32,9 @@ pub(crate) async fn handle(
                 ..ApiVersionsResponse::default()
             };
         }
-        cx.connection.early_commits.note_software(name);
+        cx.connection
+            .is_java
+            .store(name == JAVA_CLIENT, Ordering::Relaxed);
         cx.connection
             .producer
             .set_resends_in_order(resends_in_order(name));

@@ -57,7 +57,7 @@ async fn end(
     let may_be_early = bumps_epoch && request.committed;
     match ended.await.map_err(|failure| coordinator_error(&failure)) {
         Err(KafkaError::INVALID_TXN_STATE)
-            if may_be_early && cx.connection.early_commits.take_retry(identity) =>
+            if may_be_early && cx.is_java() && cx.connection.early_commits.take_retry(identity) =>
         {
             Err(KafkaError::CONCURRENT_TRANSACTIONS)
         }

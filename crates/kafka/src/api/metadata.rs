@@ -55,7 +55,10 @@ pub(crate) async fn handle(
     }
     let cluster_operations = request.include_cluster_authorized_operations;
     MetadataResponse {
-        brokers: brokers(&endpoints, !wants_all && !topics.is_empty()),
+        brokers: brokers(
+            &endpoints,
+            !wants_all && !topics.is_empty() && !cx.is_java(),
+        ),
         cluster_id: cx.broker().cluster_id().map(|id| id.to_string()),
         controller_id: controller(cx, &endpoints),
         topics,
@@ -67,8 +70,9 @@ pub(crate) async fn handle(
 /// Lists the live nodes, and for producers and consumers also the recently failed ones. If a group's coordinator
 /// disappears from this list before librdkafka has found the next one, its `send_offsets_to_transaction` blocks
 /// indefinitely. Admin clients name no topic when they ask for the nodes, and they send requests to every listed node.
-fn brokers(endpoints: &Endpoints, names_topics: bool) -> Vec<MetadataResponseBroker> {
-    let failed = endpoints.recently_failed().iter().filter(|_| names_topics);
+/// Java's share consumer ignores a partition's new leader for as long as the unreachable old one is listed.
+fn brokers(endpoints: &Endpoints, with_failed: bool) -> Vec<MetadataResponseBroker> {
+    let failed = endpoints.recently_failed().iter().filter(|_| with_failed);
     let brokers = endpoints.all().iter().chain(failed);
     let broker = |node: &floe_kafka_codec::messages::NodeEndpoint| MetadataResponseBroker {
         node_id: node.node_id,

@@ -7,29 +7,18 @@
 //!
 //! Invariant: only the first such commit of a producer epoch is retried, so a commit that is really invalid still fails.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use floe_broker::api::ProducerIdentity;
 use parking_lot::Mutex;
-
-/// The name that the Java client reports in ApiVersions.
-const JAVA_CLIENT: &str = "apache-kafka-java";
 
 /// The state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct EarlyCommits {
-    is_java: AtomicBool,
     retried: Mutex<Option<ProducerIdentity>>,
 }
 
 impl EarlyCommits {
-    pub(crate) fn note_software(&self, name: &str) {
-        self.is_java.store(name == JAVA_CLIENT, Ordering::Relaxed);
-    }
-
-    /// Whether the client should retry a commit for which `producer` has no open transaction.
+    /// Whether a Java client should retry a commit for which `producer` has no open transaction.
     pub(super) fn take_retry(&self, producer: ProducerIdentity) -> bool {
-        self.is_java.load(Ordering::Relaxed)
-            && self.retried.lock().replace(producer) != Some(producer)
+        self.retried.lock().replace(producer) != Some(producer)
     }
 }

@@ -3,12 +3,13 @@
 use floe_broker::Broker;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
-    AlterPartitionReassignmentsRequest, DescribableLogDirTopic, DescribeClusterRequest,
-    DescribeLogDirsRequest, DescribeQuorumPartition, DescribeQuorumRequest, DescribeQuorumTopic,
-    DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsTopic,
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopic, MetadataRequest,
-    MetadataRequestTopic, OngoingPartitionReassignment, OngoingTopicReassignment,
-    QuorumReplicaState, ReassignablePartition, ReassignableTopic,
+    AlterPartitionReassignmentsRequest, ApiVersionsRequest, DescribableLogDirTopic,
+    DescribeClusterRequest, DescribeLogDirsRequest, DescribeQuorumPartition, DescribeQuorumRequest,
+    DescribeQuorumTopic, DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsTopic, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsTopic, MetadataRequest, MetadataRequestTopic,
+    OngoingPartitionReassignment, OngoingTopicReassignment, QuorumReplicaState,
+    ReassignablePartition, ReassignableTopic,
 };
 use floe_model::TopicName;
 
@@ -71,7 +72,7 @@ async fn a_dead_node_is_shown_as_fenced_to_those_who_ask_for_such() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_just_failed_is_listed_only_together_with_named_topics() {
+async fn a_node_that_has_just_failed_is_listed_only_with_named_topics_and_not_for_java() {
     let mut cluster = Cluster::start(3).await;
     cluster.stop_node(3).await;
     let client = tokio::sync::Mutex::new(cluster.connect(1).await);
@@ -89,7 +90,13 @@ async fn a_node_that_has_just_failed_is_listed_only_together_with_named_topics()
         name: Some("orders".to_owned()),
         ..MetadataRequestTopic::default()
     };
-    assert_eq!(listed(vec![named]).await, [1, 2, 3]);
+    assert_eq!(listed(vec![named.clone()]).await, [1, 2, 3]);
+    let java = ApiVersionsRequest {
+        client_software_name: "apache-kafka-java".to_owned(),
+        client_software_version: "4.4.0".to_owned(),
+    };
+    client.lock().await.call(4, &java).await;
+    assert_eq!(listed(vec![named]).await, [1, 2]);
     cluster.stop().await;
 }
 
