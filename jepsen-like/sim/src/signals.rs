@@ -62,6 +62,8 @@ pub enum Progress {
     Transaction(&'static str),
     /// The last stable offset of this partition reached the high watermark that it had early in the phase.
     StableOffset(&'static str, u32),
+    /// A consumer of this queue received a record of this partition, and its decision was confirmed.
+    Acknowledgement(&'static str, u32),
 }
 
 impl fmt::Display for Progress {
@@ -77,6 +79,9 @@ impl fmt::Display for Progress {
             Self::Transaction(id) => write!(f, "transactions of {id}"),
             Self::StableOffset(topic, partition) => {
                 write!(f, "the last stable offset of {topic}/{partition}")
+            }
+            Self::Acknowledgement(queue, partition) => {
+                write!(f, "acknowledgements of the queue {queue} in {partition}")
             }
         }
     }

@@ -17,7 +17,7 @@ mod names;
 mod operator;
 mod probe;
 mod produce;
-mod queue;
+pub mod queue;
 mod setup;
 mod storm;
 mod table;

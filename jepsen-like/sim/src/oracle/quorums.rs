@@ -13,7 +13,7 @@ use floe_model::{GroupName, NodeId, RaftGroupId, ReplicaId, TopicName, Transacti
 use crate::cluster::Server;
 use crate::signals::Progress;
 use crate::workload::{
-    BACKLOG_TOPIC, GROUP, KAFKA_GROUP, TABLE_TOPIC, TOPIC, TRIMMED_TOPIC, ZOMBIE_GROUP,
+    BACKLOG_TOPIC, GROUP, KAFKA_GROUP, TABLE_TOPIC, TOPIC, TRIMMED_TOPIC, ZOMBIE_GROUP, queue,
     transactions,
 };
 
@@ -65,8 +65,27 @@ pub fn required_progress(servers: &[Server], minority: u32) -> Vec<Progress> {
     if has_coordinator(&ZOMBIE_GROUP) {
         required.push(Progress::Assignment(ZOMBIE_GROUP));
     }
+    if has_coordinator(&queue::FIRST_GROUP) {
+        required.extend(of_queue(&state, &available));
+    }
     required.extend(of_transactions(&state, &available));
     required
+}
+
+/// The progress that the first queue must make. Its topic has one writer, and an open transaction holds back its
+/// consumers, so it needs all partitions and the transaction's coordinator.
+fn of_queue(state: &State, available: &BTreeSet<RaftGroupId>) -> Vec<Progress> {
+    let partitions = partitions(state, queue::TOPIC);
+    let coordinator = TransactionalId::new(queue::TRANSACTIONAL_ID)
+        .map(|id| RaftGroupId::offsets(transaction_partition_of(&id)));
+    let mut needed = partitions.iter().map(|it| it.1).chain(coordinator);
+    match needed.all(|group| available.contains(&group)) {
+        true => partitions
+            .iter()
+            .map(|it| Progress::Acknowledgement(queue::FIRST_GROUP, it.0))
+            .collect(),
+        false => Vec::new(),
+    }
 }
 
 /// The progress that transactions must make. Each transaction can write to every partition, and holds back the last

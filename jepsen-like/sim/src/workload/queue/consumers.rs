@@ -14,7 +14,7 @@ use floe_kafka_codec::messages::{
 use super::model::Decision;
 use super::{BACKOFF, LOCK, PARTITIONS, QueueRun, TOPIC};
 use crate::book::now;
-use crate::signals::Phase;
+use crate::signals::{Phase, Progress};
 use crate::workload::RETRY;
 use crate::workload::kafka::wire::{TIMEOUT, Wire};
 
@@ -158,6 +158,8 @@ impl<'a> Session<'a> {
                 .eq([KafkaError::NONE])
         {
             self.epoch += 1;
+            let progress = Progress::Acknowledgement(self.group, self.key.1);
+            run.workload.signals.made(progress);
             for (item, decision, was_taken) in sent {
                 run.model
                     .borrow_mut()

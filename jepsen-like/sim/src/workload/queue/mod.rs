@@ -1,12 +1,13 @@
 //! Two queues read a topic that is trimmed or compacted, and that also gets transactions. One queue is created during the
-//! faults. Like the table, the topic is not part of the history. The rules are in [`model`].
+//! faults, and may be reset. Like the table, the topic is not part of the history. The rules are in [`model`].
 //!
 //! Invariant: a run is valid only if both queues have run empty, and a waiting fetch was woken by a new record.
 
 mod consumers;
 mod model;
+mod reset;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use floe_client::{
@@ -21,10 +22,15 @@ use super::{RETRY, Workload, connect};
 use crate::book::now;
 use crate::signals::Phase;
 
-const TOPIC: &str = "jobs";
+/// The topic that both queues read.
+pub const TOPIC: &str = "jobs";
+/// The queue that exists before the faults begin.
+pub const FIRST_GROUP: &str = "early";
+/// The id of the topic's transactions.
+pub const TRANSACTIONAL_ID: &str = "job-writer";
 const DEAD_LETTERS: &str = "jobs-dead";
 const PARTITIONS: u32 = 2;
-const GROUPS: [&str; 2] = ["early", "late"];
+const GROUPS: [&str; 2] = [FIRST_GROUP, "late"];
 const LOCK: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -37,6 +43,7 @@ struct QueueRun<'a> {
     topic_id: TopicId,
     is_compacted: bool,
     model: RefCell<Model>,
+    is_resetting: Cell<bool>,
 }
 
 async fn retrying<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> T {
@@ -91,6 +98,8 @@ async fn create_queue(client: &Client, group: &str) {
         ),
         ("share.retry.backoff.ms", BACKOFF.as_millis().to_string()),
         ("share.delivery.count.limit", DELIVERIES_MAX.to_string()),
+        ("share.heartbeat.interval.ms", "1000".to_owned()),
+        ("share.session.timeout.ms", "3000".to_owned()),
         ("share.isolation.level", "read_committed".to_owned()),
         ("errors.deadletterqueue.topic.name", DEAD_LETTERS.to_owned()),
     ];
@@ -121,18 +130,27 @@ pub async fn use_queues(workload: &Workload, env: &Env) {
         topic_id,
         is_compacted,
         model: RefCell::default(),
+        is_resetting: Cell::default(),
     };
-    let consume = async |group| {
-        if group != GROUPS[0] {
-            tokio::time::sleep(env.rng.jitter(Duration::ZERO, TIMEOUT)).await;
-            create_queue(client, group).await;
-        }
+    let consumers = async |group| {
         let kafka = (0..=PARTITIONS).map(|nth| run.consume_as_kafka(env, group, nth % PARTITIONS));
         tokio::join!(
             join_all(kafka),
             run.consume_natively(client, &env.rng, group),
             run.hang(env, group)
         );
+    };
+    let consume = async |group| {
+        let pause = || env.rng.jitter(Duration::ZERO, TIMEOUT);
+        if group != FIRST_GROUP {
+            tokio::time::sleep(pause()).await;
+            create_queue(client, group).await;
+            if env.rng.chance(0.5) {
+                drop(tokio::time::timeout(pause(), Box::pin(consumers(group))).await);
+                run.reset(env, group).await;
+            }
+        }
+        Box::pin(consumers(group)).await;
     };
     let write_and_drain = async {
         tokio::join!(
@@ -227,7 +245,7 @@ impl QueueRun<'_> {
     }
 
     async fn transact(&self, client: &Client, rng: &Rng) {
-        let open = || retrying(|| client.transactional_producer("job-writer").build());
+        let open = || retrying(|| client.transactional_producer(TRANSACTIONAL_ID).build());
         let mut producer = open().await;
         while !self.workload.is_over() {
             let attempt = async {
@@ -282,6 +300,9 @@ impl QueueRun<'_> {
 
     async fn drained(&self, client: &Client) {
         let admin = client.admin().timeout(TIMEOUT);
+        while self.is_resetting.get() {
+            tokio::time::sleep(RETRY).await;
+        }
         for group in GROUPS {
             let is_empty = |it: &floe_client::QueueTopic| {
                 it.partitions
@@ -337,11 +358,14 @@ impl QueueRun<'_> {
             Self::producer(client).await,
             Session::new(self, env, GROUPS[0], 0),
         );
-        while session
-            .fetch(self, Duration::ZERO)
-            .await
-            .is_none_or(|locked| !locked.is_empty())
-        {}
+        // A lock or a backoff that an earlier attempt has left would wake the fetch too.
+        loop {
+            match session.fetch(self, LOCK).await {
+                Some(locked) if locked.is_empty() => break,
+                Some(locked) => session.acknowledge(self, &locked, now()).await,
+                None => {}
+            }
+        }
         let write = async {
             tokio::time::sleep(RETRY).await;
             producer

@@ -10,7 +10,8 @@
 //! | `never-finished` | a committed record was neither accepted, dead-lettered nor removed, or a redrive had no effect |
 //! | `false-dead-letter` | the record was neither rejected nor at its limit |
 //!
-//! A redrive excuses the first four for its record.
+//! A redrive excuses the first four for its record, and a reset with an unknown outcome for its partition. After a confirmed
+//! reset, the partition's records must be finished again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -52,6 +53,8 @@ pub struct Model {
     /// The acknowledged records that compaction does not remove.
     pub committed: BTreeSet<Place>,
     hidden: BTreeSet<Place>,
+    /// The groups and partitions in which a reset may take effect at any time.
+    doubtful: BTreeSet<(&'static str, u32)>,
     /// In each partition, records below this offset may be gone.
     pub trimmed: BTreeMap<u32, i64>,
     pub violations: Vec<String>,
@@ -92,6 +95,7 @@ impl Model {
     ) {
         let row = self.rows.entry(item).or_default();
         row.deliveries += 1;
+        row.is_redriven |= self.doubtful.contains(&(item.0, item.1.0));
         row.fetched_at = row.fetched_at.max(fetched_at.unwrap_or_default());
         let is_after = |at: Duration| !row.is_redriven && Some(at) < fetched_at;
         let rule = match row.released.filter(|it| is_after(it.0)) {
@@ -147,6 +151,17 @@ impl Model {
 
     pub fn redriven(&mut self, item: Item, deliveries_before: u32) {
         self.rows.entry(item).or_default().deliveries_min = deliveries_before + 1;
+    }
+
+    pub fn may_be_reset(&mut self, group: &'static str, partition: u32) {
+        self.doubtful.insert((group, partition));
+    }
+
+    pub fn reset(&mut self, group: &'static str, partition: u32) {
+        let items = (group, (partition, 0))..=(group, (partition, i64::MAX));
+        for (_, row) in self.rows.range_mut(items) {
+            (row.was_accepted, row.finished_at, row.released) = (false, None, None);
+        }
     }
 
     pub fn dead_letter(&mut self, item: Item, count: u16) {
@@ -212,6 +227,13 @@ mod tests {
         );
         assert_eq!(rules(|it| it.dead_letter(ITEM, 1)), ["false-dead-letter"]);
         assert_eq!(rules(|it| it.check_finished("g")), ["never-finished"]);
+        let reset = |it: &mut Model| {
+            it.decided(ITEM, Decision::Accept, at(1));
+            it.check_finished("g");
+            it.reset("g", 0);
+            it.check_finished("g");
+        };
+        assert_eq!(rules(reset), ["never-finished"]);
         let hidden = |it: &mut Model| {
             it.hide(ITEM.1);
             it.delivered(ITEM, 1, None, at(1));
