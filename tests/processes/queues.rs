@@ -30,6 +30,16 @@ fn a_command_processes_retries_and_rejects_records_and_a_redrive_delivers_them_a
         "queue create mailer -t emails --config share.retry.backoff.ms=10ms",
         &[],
     ));
+    refused(
+        &run("consume emails -g mailer", &[]),
+        2,
+        &["belongs to a queue"],
+    );
+    refused(
+        &run("group describe mailer", &[]),
+        3,
+        &["floe queue describe mailer"],
+    );
     cluster.kill(cluster.busiest());
     stdout(&floe(
         &cluster.servers(),

@@ -61,6 +61,8 @@ pub struct Survival {
     pub reset_offsets: Vec<ResetOffset>,
     /// Open transactions that are aborted, because a commit of their producer may be that of a later transaction.
     pub hidden: Vec<(TopicName, PartitionIndex, HiddenTransaction)>,
+    /// Each queue that the disk knows, with each of its topics. It is `None` if the cluster cannot have had queues.
+    pub subscriptions: Option<Vec<(GroupName, TopicName)>>,
 }
 
 /// A committed offset that referred to lost records.
@@ -274,6 +276,7 @@ fn inventory(journal: &Journal, state: &State, backup: &BackupParts<'_>) -> Surv
         node_id: journal.identity().node_id,
         only_in_backup: backup.unknown_topics.clone(),
         has_bucket: state.bucket_marker().is_some(),
+        subscriptions: (state.level() >= floe_model::Level::QUEUES).then(|| subscriptions(state)),
         ..Survival::default()
     };
     for set in state.replica_sets() {
@@ -308,6 +311,15 @@ fn inventory(journal: &Journal, state: &State, backup: &BackupParts<'_>) -> Surv
         }
     }
     survival
+}
+
+fn subscriptions(state: &State) -> Vec<(GroupName, TopicName)> {
+    let shares = state.shares();
+    let of_group = |group: &GroupName| {
+        let topics = shares.topics_of(group).filter_map(|id| state.topic(&id));
+        Vec::from_iter(topics.map(|topic| (group.clone(), topic.name.clone())))
+    };
+    shares.names().flat_map(of_group).collect()
 }
 
 /// Makes the replica on this disk the only member of the Raft group of a partition or an offsets partition. If the disk

@@ -312,6 +312,13 @@ impl Connection {
     pub(crate) async fn explain_group(&self, error: &Error, group: &str) -> CommandError {
         let here = self.here();
         match error.kind() {
+            ErrorKind::NotFound | ErrorKind::InvalidInput if self.is_queue(group).await => {
+                CommandError::new(
+                    self.explain(error).status(),
+                    format!("'{group}' is a queue, not a consumer group"),
+                )
+                .next(format!("describe it:  floe queue describe {group}{here}"))
+            }
             ErrorKind::NotFound if error.topic().is_none() => {
                 let meant = self.similar_group(group).await;
                 self.not_found("group", group, meant.as_deref())
@@ -330,6 +337,11 @@ impl Connection {
                 .or_next(&format!("list the groups:  floe group list{here}")),
             _ => self.explain(error),
         }
+    }
+
+    async fn is_queue(&self, name: &str) -> bool {
+        let queues = self.client.admin().timeout(HINT_TIMEOUT).queues().await;
+        queues.is_ok_and(|all| all.iter().any(|it| it.as_str() == name))
     }
 
     /// The existing group whose name is closest to `group`, to suggest after a typo.

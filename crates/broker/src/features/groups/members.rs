@@ -177,6 +177,11 @@ impl Groups {
                 Assignor::Members => return Err(Error::InvalidRequest(None)),
             },
         };
+        if self.core.metadata.state().is_share_group(&request.group) {
+            return Err(Error::invalid_request(
+                "the name belongs to a queue; use a queue consumer, or another name for the consumer group",
+            ));
+        }
         let native = MemberRequest::NativeJoin(join);
         match self.ask_group(request.group, native).await? {
             Answer::NativeJoin(NativeJoinReply {

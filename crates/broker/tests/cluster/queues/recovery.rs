@@ -4,6 +4,7 @@ use super::*;
 use crate::survival::{back_up, recover, restore, start};
 use crate::tiered::backups::{backed_up, backup_with, restored};
 use crate::tiered::{ONLY_REMOTE, all_remote};
+use crate::transactions::repair::{ALL, PARTITION, damage, repaired, start_all, started, stop_all};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_holes_survive_a_crash_of_all_nodes() {
@@ -48,12 +49,50 @@ async fn after_survive_lost_acknowledgements_cause_redelivery_and_no_new_record_
     queue.fill(2).await;
     assert_eq!(queue.drain().await.len(), 4);
     restore(&mut cluster, backup.path()).await;
-    recover(&cluster, false).await;
+    let known = recover(&cluster, false).await.subscriptions.unwrap();
+    let names = known.iter().map(|it| (it.0.as_str(), it.1.as_str()));
+    assert_eq!(Vec::from_iter(names), [(QUEUE, TOPIC)]);
     start(&mut cluster).await;
     let queue = Queue::connect(&cluster, queue.key).await;
     queue.fill(1).await;
     assert_eq!(queue.drain().await.len(), 3);
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_repair_a_queue_skips_only_the_unreadable_records() {
+    for loses_state_files in [false, true] {
+        let mut cluster = started(1).await;
+        let queue = Queue::create(&cluster, &[], &[]).await;
+        let large = "x".repeat(70 << 10);
+        for value in [&large, "accepted", "rotten", "released", &large, &large] {
+            queue.send([Record::new(value.to_owned())]).await;
+        }
+        let mut jobs = queue.consumer(4).await;
+        for job in take(&mut jobs, 4).await {
+            match job.message().offset.0 {
+                0 | 1 => job.ack().await.unwrap(),
+                _ => job.retry().await.unwrap(),
+            }
+        }
+        jobs.close().await;
+        queue.send([Record::new(large.clone())]).await;
+        queue.send([Record::new(large)]).await;
+        stop_all(&mut cluster).await;
+        damage(&cluster, ALL[0], PARTITION, b"rotten");
+        let segments = cluster.segments(ALL[0], PARTITION);
+        for segment in segments.iter().skip(1).filter(|_| loses_state_files) {
+            std::fs::write(segment.with_extension("state"), b"garbage").unwrap();
+        }
+        assert_eq!(repaired(&cluster, ALL[0]).await.groups[0].gaps.len(), 1);
+        start_all(&mut cluster, &ALL[..1]).await;
+        let queue = Queue::connect(&cluster, queue.key).await;
+        queue.fill(1).await;
+        let mut delivered = queue.drain().await;
+        delivered.retain(|offset| *offset > 1 || !loses_state_files);
+        assert_eq!(delivered, (3..9).collect());
+        cluster.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

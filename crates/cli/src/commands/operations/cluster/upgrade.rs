@@ -77,6 +77,12 @@ impl LevelDocument {
     fn cells(&self) -> Vec<(&'static str, String)> {
         let level = match self.level < self.newest {
             true => format!("{}; feature level {} is available", self.level, self.newest),
+            false if self.nodes.iter().any(|it| it.newest > Some(self.level)) => {
+                format!(
+                    "{}; a newer one requires that all nodes are upgraded",
+                    self.level
+                )
+            }
             false => format!("{}, the newest", self.level),
         };
         let nodes = self.nodes.iter().map(|node| match node.newest {

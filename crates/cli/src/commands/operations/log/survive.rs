@@ -186,6 +186,18 @@ fn report_losses(survival: &Survival) {
         report_hidden(&format!("{topic}/{partition}"), hidden);
     }
     report_resets(&survival.reset_offsets);
+    if let Some(subscriptions) = &survival.subscriptions {
+        for (queue, topic) in subscriptions {
+            say(format_args!(
+                "the queue {:?} continues to read {topic}",
+                queue.as_str()
+            ));
+        }
+        say(
+            "a queue that is not listed here with its topics is lost; create it before its consumers start, or Kafka \
+             clients skip the existing records:  floe queue create",
+        );
+    }
 }
 
 pub(super) fn report_hidden(partition: &str, hidden: &HiddenTransaction) {
