@@ -75,6 +75,8 @@ struct Life {
     damages: u32,
     /// How often the disk was replaced or restored.
     wipes: u32,
+    /// Whether the disk was restored, so that its logs may lack acknowledged entries.
+    was_restored: bool,
     /// How often it was asked to stop.
     stops: u32,
     /// Whether the process is stopping.

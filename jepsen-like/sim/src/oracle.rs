@@ -238,7 +238,7 @@ impl Oracle {
         for raft in &replicas {
             let seen = ObservedReplica::of(server, raft);
             let group = raft.id();
-            if seen.progress.is_damaged && !server.was_damaged() {
+            if seen.progress.is_damaged && !server.was_damaged() && !server.was_restored() {
                 let name = server.name();
                 book.trouble(format!("{group} is damaged on {name}, whose disk is sound"));
             }

@@ -83,9 +83,8 @@ impl Broker {
         let partitions = partitions.iter().filter_map(|partition| {
             let first_offset = partition.log().first_offset();
             let state = partition.state().lock();
-            // A new tiered replica lacks the aborted transactions before its log, until it has caught up and forgets them.
-            if state.remote.is_some() && state.transactions.aborted.lacks_some_before(first_offset)
-            {
+            // A new replica lacks the aborted transactions before its log, until it applies the deletion of their records.
+            if state.transactions.aborted.lacks_some_before(first_offset) {
                 return None;
             }
             let bytes = snapshot::encode_replicated(&state);

@@ -69,7 +69,14 @@ impl Server {
     /// Puts the volume back to a snapshot. Like an empty disk, it has forgotten votes and entries.
     pub fn restore_disk(&self, snapshot: &SimVfs) {
         self.vfs.restore(snapshot);
-        self.life.lock().wipes += 1;
+        let mut life = self.life.lock();
+        life.wipes += 1;
+        life.was_restored = true;
+    }
+
+    /// Whether the volume was put back to a snapshot.
+    pub fn was_restored(&self) -> bool {
+        self.life.lock().was_restored
     }
 
     /// The settings with which a tool creates the data directory.
