@@ -224,7 +224,7 @@ async fn let_mallory_choose_the_dead_letters(server: &Server) {
         resource_name: GROUP.to_owned(),
         configs,
     }];
-    let request = IncrementalAlterConfigsRequest {
+    let mut request = IncrementalAlterConfigsRequest {
         resources,
         validate_only: false,
     };
@@ -232,6 +232,10 @@ async fn let_mallory_choose_the_dead_letters(server: &Server) {
         mallory.call(1, &request).await.responses[0].error_code == KafkaError::NONE
     })
     .await;
+    // A superuser who only turns the copies on has not approved their destination.
+    request.resources[0].configs.remove(0);
+    let response = server.connect_as(ADMIN).await.call(1, &request).await;
+    assert_eq!(response.responses[0].error_code, KafkaError::NONE);
 }
 
 #[tokio::test]

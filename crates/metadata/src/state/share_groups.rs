@@ -77,7 +77,7 @@ pub(crate) struct ShareGroup {
     topics: BTreeSet<TopicId>,
     /// The topics that were deleted while it read them, oldest first. It reads them again when they are re-created.
     deleted_topics: Vec<TopicName>,
-    /// Who has last changed its settings of dead letters, unless that client had every permission.
+    /// Who has chosen its dead-letter topic, unless that client had every permission.
     dead_letter_owner: Option<StoredPrincipal>,
 }
 
@@ -107,6 +107,14 @@ impl ShareGroups {
     pub fn settings(&self, group: &GroupName) -> &ShareSettings {
         static DEFAULT: LazyLock<ShareSettings> = LazyLock::new(ShareSettings::default);
         self.groups.get(group).map_or(&DEFAULT, |it| &it.settings)
+    }
+
+    /// Whether the copies in a group's dead letters depend on the permissions of a user.
+    #[must_use]
+    pub fn has_dead_letter_owner(&self, group: &GroupName) -> bool {
+        self.groups
+            .get(group)
+            .is_some_and(|it| it.dead_letter_owner.is_some())
     }
 
     /// The names that have settings or subscriptions.

@@ -1,7 +1,5 @@
 //! Audited changes of share groups.
 
-use std::sync::Arc;
-
 use floe_access::{Operation, Phase, Resource, StoredPrincipal};
 use floe_metadata::{DEAD_LETTER_TOPIC, ShareEdit, ShareSetting};
 use floe_model::{GroupName, Offset};
@@ -20,12 +18,16 @@ impl Admin<'_> {
         intent: Intent,
     ) -> Result<(), Error> {
         if self.authorize_dead_letters(&group, &edits).await? {
-            let access = Arc::clone(self.broker.metadata_state().access());
-            let is_limited =
-                access.phase() == Phase::Closed && !access.is_superuser(self.principal);
-            edits.push(ShareEdit::SetDeadLetterOwner(
-                StoredPrincipal::of(self.principal).filter(|_| is_limited),
-            ));
+            let state = self.broker.core().confirmed_metadata().await?;
+            let is_limited = state.access().phase() == Phase::Closed
+                && !state.access().is_superuser(self.principal);
+            let names_topic = |edit: &ShareEdit| matches!(edit, ShareEdit::Configure { values, .. } if values.contains_key(DEAD_LETTER_TOPIC));
+            // Changing another setting does not approve a topic that someone else has chosen.
+            if edits.iter().any(names_topic) || !state.shares().has_dead_letter_owner(&group) {
+                edits.push(ShareEdit::SetDeadLetterOwner(
+                    StoredPrincipal::of(self.principal).filter(|_| is_limited),
+                ));
+            }
         }
         let action = match edits.last() {
             Some(ShareEdit::Reset(_)) => "reset_offsets",
