@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::{ErrorCode, Offset, TopicName};
+use floe_model::{ErrorCode, GroupName, Offset, TopicName};
 use floe_rpc::{
     ClientConnection, Failure, JobOutcome, PartitionKey, QueueAcknowledge, QueueFetch,
     QueueHeartbeat, QueueMember, QueuePart, QueueRecords,
 };
 use futures::StreamExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 
@@ -25,7 +25,7 @@ use crate::connection::Connections;
 use crate::consumer::records_of;
 use crate::error::Cause;
 use crate::routing::{ATTEMPT_TIMEOUT, Call, Coordinator, is_final};
-use crate::{Client, Error, Message};
+use crate::{Client, Error, ErrorKind, Message};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const FETCH_BYTES_MAX: u32 = 4 << 20;
@@ -35,6 +35,8 @@ const UNSEEN_FOR_MAX: Duration = Duration::from_secs(1);
 const RENEWED_FOR_MAX: Duration = Duration::from_secs(3600);
 /// Added partitions are noticed at this interval.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// Topics that were added to the queue are noticed at this interval.
+const TOPICS_INTERVAL: Duration = Duration::from_secs(30);
 
 type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
@@ -53,7 +55,8 @@ enum Event {
     ),
     Acknowledged,
     Beaten(Result<u32, Error>),
-    Refreshed(Result<(), Error>),
+    /// With the queue's topics, if they were asked for.
+    Refreshed(Result<(), Error>, Option<Vec<TopicName>>),
 }
 
 struct Lock {
@@ -75,6 +78,8 @@ pub(super) struct Driver {
     coordinator: Arc<Coordinator>,
     member: QueueMember,
     topics: Vec<TopicName>,
+    /// When to ask for the queue's topics again, if the application has named none.
+    pub(super) topics_due_at: Option<Duration>,
     in_flight: usize,
     commands: mpsc::Sender<Command>,
     calls: FuturesUnordered<BoxFuture<'static, Event>>,
@@ -110,6 +115,7 @@ impl Driver {
             client,
             member,
             topics,
+            topics_due_at: None,
             in_flight,
             commands,
             calls: FuturesUnordered::new(),
@@ -262,8 +268,14 @@ impl Driver {
             if is_suspect {
                 client.core.want_second_opinion();
             }
+            let is_due = self.topics_due_at.is_some_and(|at| now >= at);
+            let queue = is_due.then(|| self.member.group.clone());
+            self.topics_due_at = is_due.then(|| now + TOPICS_INTERVAL).or(self.topics_due_at);
             self.calls.push(Box::pin(async move {
-                Event::Refreshed(refresh(&client, &topics).await)
+                let described = OptionFuture::from(queue.map(|it| topics_of(&client, it))).await;
+                let described = described.and_then(Result::ok).filter(|it| !it.is_empty());
+                let outcome = refresh(&client, described.as_ref().unwrap_or(&topics)).await;
+                Event::Refreshed(outcome, described)
             }));
         }
     }
@@ -357,7 +369,10 @@ impl Driver {
                 );
                 outcome.err().into_iter().for_each(|error| self.note(error));
             }
-            Event::Refreshed(outcome) => {
+            Event::Refreshed(outcome, topics) => {
+                if let Some(topics) = topics {
+                    self.topics = topics;
+                }
                 self.refreshed_at = Some(now);
                 self.failure = self.failure.take().or(outcome.err().filter(is_final));
             }
@@ -482,13 +497,23 @@ fn refused_outcome(failure: &Failure) -> Error {
     }
 }
 
+/// The topics of a queue that the client may describe.
+pub(super) async fn topics_of(client: &Client, queue: GroupName) -> Result<Vec<TopicName>, Error> {
+    let queue = client.admin().describe_queue(queue.as_str()).await?;
+    Ok(queue.topics.into_iter().map(|topic| topic.name).collect())
+}
+
 async fn refresh(client: &Client, topics: &[TopicName]) -> Result<(), Error> {
     let answer = client.refresh(topics, false, ATTEMPT_TIMEOUT).await?;
     for topic in topics
         .iter()
         .filter(|topic| answer.topics.iter().all(|it| it.name != **topic))
     {
-        client.fresh_layout_of(topic, false, CALL_TIMEOUT).await?;
+        match client.fresh_layout_of(topic, false, CALL_TIMEOUT).await {
+            // The queue reads a deleted topic again once it is re-created.
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
     }
     Ok(())
 }

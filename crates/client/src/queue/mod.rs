@@ -81,9 +81,9 @@ impl QueueBuilder {
             .map(topic_name)
             .collect::<Result<Vec<_>, _>>()?;
         client.check_queue_support(BUILD_TIMEOUT).await?;
+        let topics_due_at = topics.is_empty().then(|| client.core.env.clock.now());
         if topics.is_empty() {
-            let queue = client.admin().describe_queue(group.as_str()).await?;
-            topics.extend(queue.topics.into_iter().map(|topic| topic.name));
+            topics = driver::topics_of(&client, group.clone()).await?;
         }
         if topics.is_empty() {
             return Err(Cause::Option {
@@ -103,7 +103,7 @@ impl QueueBuilder {
         let spawn = client.core.env.spawn.clone();
         // Each job sends one command, and the consumer a request for a job and one to close.
         let (commands, received) = mpsc::channel(in_flight + 2);
-        let driver = Driver::join(
+        let mut driver = Driver::join(
             client,
             member,
             topics,
@@ -112,6 +112,7 @@ impl QueueBuilder {
             BUILD_TIMEOUT,
         )
         .await?;
+        driver.topics_due_at = topics_due_at;
         let task = AbortOnDropHandle::new(spawn.task(driver.run(received)));
         Ok(QueueConsumer {
             commands,

@@ -325,6 +325,34 @@ async fn a_queue_reads_a_recreated_topic_from_its_first_record_until_the_queue_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_notices_an_added_topic_and_outlives_a_deleted_one() {
+    let cluster = Cluster::start(1).await;
+    let queue = Queue::create(&cluster, &[], &[]).await;
+    let (admin, mut jobs) = (queue.client.admin(), queue.consumer(1).await);
+    let producing = async {
+        create(&cluster.broker(1), "texts", &[]).await;
+        admin
+            .alter_queue(QUEUE)
+            .topic("texts")
+            .send()
+            .await
+            .unwrap();
+        admin.delete_topic(TOPIC).await.unwrap();
+        let producer = queue.client.producer("texts").build().await.unwrap();
+        producer.send(Record::new("hello")).await.unwrap();
+    };
+    let (job, ()) = tokio::join!(
+        tokio::time::timeout(2 * PATIENCE, jobs.try_next()),
+        producing
+    );
+    assert_eq!(
+        job.unwrap().unwrap().unwrap().message().topic.as_str(),
+        "texts"
+    );
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_change_is_refused_as_a_whole() {
     let cluster = Cluster::start(1).await;
     let admin = Queue::create(&cluster, &[], &[]).await.client.admin();
