@@ -86,9 +86,15 @@ fn a_command_processes_retries_and_rejects_records_and_a_redrive_delivers_them_a
     assert_eq!(
         stdout(&run(
             "queue work mailer -n 1 --time-limit 200ms -- sh -c",
-            &["(sleep 5; echo survived) & wait"]
+            &["(sleep 5; echo survived) & setsid sh -c 'sleep 5; echo detached' & wait"]
         )),
         ""
+    );
+    refused(&run("group describe mailer", &[]), 3, &["is a queue"]);
+    refused(
+        &run("group delete mailer", &[]),
+        3,
+        &["floe queue delete mailer"],
     );
     stdout(&run("queue delete mailer", &[]));
 }

@@ -129,6 +129,14 @@ pub(crate) async fn find_offsets(
 
 async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
+    let (name, here) = (&args.group, connection.here());
+    if connection.is_queue(name.as_str()).await {
+        return Err(CommandError::new(
+            ExitStatus::NotFound,
+            format!("'{name}' is a queue, not a consumer group"),
+        )
+        .next(format!("to delete it:  floe queue delete {name}{here}")));
+    }
     if let Err(error) = connection
         .working_admin()
         .delete_group(args.group.as_str())

@@ -339,7 +339,7 @@ impl Connection {
         }
     }
 
-    async fn is_queue(&self, name: &str) -> bool {
+    pub(crate) async fn is_queue(&self, name: &str) -> bool {
         let queues = self.client.admin().timeout(HINT_TIMEOUT).queues().await;
         queues.is_ok_and(|all| all.iter().any(|it| it.as_str() == name))
     }

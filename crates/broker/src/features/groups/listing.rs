@@ -140,6 +140,12 @@ impl Groups {
     pub(crate) async fn describe_group(&self, group: GroupName) -> Result<GroupDescription, Error> {
         let description = self.group_description(group.clone()).await?;
         let (coordinator, _) = self.coordinator_for(&group)?;
+        // A queue would look like a group without lag.
+        if coordinator.stored_kind(&self.core.metadata.state(), &group)
+            == Some(MembershipKind::Share)
+        {
+            return Err(Error::UnknownGroup);
+        }
         let members = description.members.into_iter();
         Ok(GroupDescription {
             phase: wire_phase(description.state),

@@ -269,6 +269,13 @@ pub(super) async fn redrive(args: RedriveArgs) -> Result<(), CommandError> {
         Connection::open(&args.common.connect).await?,
         &args.common.queue,
     );
+    if connection.is_queue(&position_group(queue)).await {
+        let what = format!(
+            "the queue '{}' has the name under which a redrive stores its position",
+            position_group(queue)
+        );
+        return Err(CommandError::failed(what).next("give that queue another name"));
+    }
     let mut letters = Letters::open(&connection, queue, false).await?;
     let (admin, mut topics) = (connection.working_admin(), BTreeMap::new());
     for topic in &letters.queue.topics {

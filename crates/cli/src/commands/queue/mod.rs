@@ -100,6 +100,12 @@ fn explain(connection: &Connection, error: &Error, queue: &str) -> CommandError 
         ErrorKind::GroupNotEmpty => {
             CommandError::failed(format!("queue '{queue}' has consumers; stop them first"))
         }
+        _ if error.code() == Some(floe_client::ErrorCode::InvalidConfig) => {
+            let what = error
+                .to_string()
+                .replace("topic configuration", "configuration");
+            connection.explain(error).replace(ExitStatus::Usage, what)
+        }
         _ => connection.explain(error),
     }
 }

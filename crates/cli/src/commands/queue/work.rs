@@ -12,7 +12,7 @@ use clap::Args;
 use floe_client::Job;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 
@@ -44,7 +44,7 @@ pub(crate) struct WorkArgs {
     /// Exit after this many deliveries
     #[arg(long, short = 'n', value_name = "COUNT")]
     count: Option<u64>,
-    /// Kill a command that runs longer, and retry its record
+    /// Kill a command that runs longer, with its children, and retry its record
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
     time_limit: Duration,
     #[command(flatten)]
@@ -55,6 +55,9 @@ pub(crate) struct WorkArgs {
 }
 
 pub(super) async fn run(args: WorkArgs) -> Result<(), CommandError> {
+    if args.time_limit.is_zero() {
+        return Err(CommandError::usage("--time-limit must be above 0"));
+    }
     let connection = Connection::open(&args.connect).await?;
     let named = if args.topics.is_empty() {
         &["TOPIC".to_owned()][..]
@@ -86,7 +89,7 @@ pub(super) async fn run(args: WorkArgs) -> Result<(), CommandError> {
                 Ok(Some(job)) => match start(&args.command, &job) {
                     Ok(child) => {
                         left -= 1;
-                        running.push(supervise(job, Running(child), args.time_limit));
+                        running.push(supervise(job, Running::new(child), args.time_limit));
                     }
                     Err(error) => {
                         drop(job.give_back().await);
@@ -131,18 +134,59 @@ fn start(words: &[OsString], job: &Job) -> std::io::Result<Child> {
         .spawn()
 }
 
-/// Kills a command with its children when it is dropped, unless the command has exited.
-struct Running(Child);
+/// Kills a command with its children when it is dropped, unless the command has succeeded.
+struct Running {
+    child: Child,
+    group: Option<Pid>,
+}
+
+impl Running {
+    fn new(child: Child) -> Self {
+        let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        Self { child, group }
+    }
+}
 
 impl Drop for Running {
     fn drop(&mut self) {
-        if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
-            let _already_gone = kill_process_group(group, Signal::KILL);
+        let Some(group) = self.group else { return };
+        // Programs such as timeout leave the process group. They can be found only while their parents live.
+        let descendants = self.child.id().map(descendants_of).unwrap_or_default();
+        let _already_gone = kill_process_group(group, Signal::KILL);
+        for process in descendants
+            .into_iter()
+            .filter_map(|id| Pid::from_raw(id.cast_signed()))
+        {
+            let _already_gone = kill_process(process, Signal::KILL);
         }
     }
 }
 
-async fn supervise(job: Job, mut child: Running, time_limit: Duration) {
+/// A process and its descendants.
+fn descendants_of(root: u32) -> Vec<u32> {
+    let with_parent = |entry: std::fs::DirEntry| {
+        let id: u32 = entry.file_name().to_str()?.parse().ok()?;
+        let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
+        // The name in parentheses can contain anything. The state and the parent follow it.
+        let parent: u32 = stat
+            .rsplit_once(')')?
+            .1
+            .split_whitespace()
+            .nth(1)?
+            .parse()
+            .ok()?;
+        Some((id, parent))
+    };
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let (mut others, mut found): (Vec<_>, _) =
+        (entries.filter_map(with_parent).collect(), vec![root]);
+    while let Some(place) = others.iter().position(|(_, parent)| found.contains(parent)) {
+        found.push(others.swap_remove(place).0);
+    }
+    found
+}
+
+async fn supervise(job: Job, mut running: Running, time_limit: Duration) {
     let record = job.message();
     let name = format!(
         "{}/{}@{}, delivery {}",
@@ -152,7 +196,7 @@ async fn supervise(job: Job, mut child: Running, time_limit: Duration) {
         job.deliveries()
     );
     let (input, value) = (
-        child.0.stdin.take(),
+        running.child.stdin.take(),
         record.value.clone().unwrap_or_default(),
     );
     let feed = async move {
@@ -163,11 +207,14 @@ async fn supervise(job: Job, mut child: Running, time_limit: Duration) {
         std::future::pending::<()>().await;
     };
     let status = tokio::select! {
-        status = child.0.wait() => status.map_err(|error| error.to_string()),
+        status = running.child.wait() => status.map_err(|error| error.to_string()),
         () = feed => Err(String::new()),
         () = tokio::time::sleep(time_limit) => Err("the time limit was exceeded".to_owned()),
     };
-    drop(child);
+    running
+        .group
+        .take_if(|_| status.as_ref().is_ok_and(std::process::ExitStatus::success));
+    drop(running);
     let finished = match status {
         Ok(status) if status.success() => job.ack().await,
         Ok(status) if status.code() == Some(REJECT_CODE) => {
