@@ -106,7 +106,7 @@ impl Limits {
             Scenario::Survive => limits.throttle_bytes_per_s = None,
             Scenario::Budgets => {
                 limits.budgets = Some(Budgets {
-                    topics_bytes: 40 * KIB,
+                    topics_bytes: 56 * KIB,
                     groups_bytes: 768 * KIB,
                     // The groups fill the smaller of their two budgets.
                     offsets_bytes: pick(rng, &[128 * KIB, MIB]),
