@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use floe_client::{ElectLeaders, NodeId, TopicName};
+use floe_client::{Client, ElectLeaders, NodeId, TopicName};
 use floe_env::Env;
 
-use super::{RETRY, TOPIC, Workload};
+use super::{RETRY, TOPIC, Workload, queue};
 use crate::signals::Phase;
 
 /// Between two moves.
@@ -23,16 +23,23 @@ pub async fn storm(workload: &Workload, env: &Env) {
             continue;
         }
         let node = u32::try_from(1 + env.rng.below(3)).unwrap_or(1);
-        let request = ElectLeaders {
-            topic: TopicName::new(TOPIC).ok(),
-            partition: None,
-            to: Some(NodeId(node)),
-        };
-        let admin = client.admin();
-        let moved = tokio::time::timeout(Duration::from_secs(1), admin.elect_leaders(request));
-        if let Ok(Err(error)) = moved.await {
-            tracing::debug!(%error, "leaders not moved");
-        }
+        tokio::join!(
+            move_leaders(&client, TOPIC, NodeId(node)),
+            move_leaders(&client, queue::TOPIC, NodeId(node))
+        );
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn move_leaders(client: &Client, topic: &str, to: NodeId) {
+    let request = ElectLeaders {
+        topic: TopicName::new(topic).ok(),
+        partition: None,
+        to: Some(to),
+    };
+    let admin = client.admin();
+    let moved = tokio::time::timeout(Duration::from_secs(1), admin.elect_leaders(request));
+    if let Ok(Err(error)) = moved.await {
+        tracing::debug!(%error, "leaders not moved");
     }
 }
