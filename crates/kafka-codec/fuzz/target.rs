@@ -147,4 +147,11 @@ targets! {
     ConsumerGroupDescribe ConsumerGroupDescribeRequest,
     ListConfigResources ListConfigResourcesRequest,
     DescribeTopicPartitions DescribeTopicPartitionsRequest,
+    ShareGroupHeartbeat ShareGroupHeartbeatRequest,
+    ShareGroupDescribe ShareGroupDescribeRequest,
+    ShareFetch ShareFetchRequest,
+    ShareAcknowledge ShareAcknowledgeRequest,
+    DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest,
+    AlterShareGroupOffsets AlterShareGroupOffsetsRequest,
+    DeleteShareGroupOffsets DeleteShareGroupOffsetsRequest,
 }
