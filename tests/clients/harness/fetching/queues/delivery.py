@@ -161,12 +161,15 @@ def record_limit(group: Group) -> None:
     held = first.receive()
     check([one.value for one in held] == values[:3], f"the first poll returned {held}")
     second, rest = group.join(count=3, record_limit=True), list[Delivery]()
-    while len(rest) < len(values) - len(held):
+    while not rest or rest[-1].value != values[-1]:
         records = second.take(1)
         check(len(records) <= 3, f"a poll returned {len(records)} records")
         rest += records
-    check([(one.value, one.deliveries) for one in rest] == [(value, 1) for value in values[3:]], f"the second consumer received {rest}")
     first.acknowledge(held, "accept")
+    # If a poll of the Java client begins just as a response arrives, the client fetches once more.
+    if rest[0].value == values[6]:
+        rest = first.take(3) + rest
+    check([(one.value, one.deliveries) for one in rest] == [(value, 1) for value in values[3:]], f"after the first poll came {rest}")
 
 
 def read_committed(group: Group) -> None:
