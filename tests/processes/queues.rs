@@ -1,5 +1,7 @@
 //! `floe queue`, with a node down.
 
+use std::process::Output;
+
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -8,38 +10,37 @@ use crate::process::{floe, refused, stdout};
 /// Prints its input, rejects "bad", and fails at the first delivery of "flaky".
 const WORKER: &str = r#"value=$(cat); case "$value:$FLOE_RECORD_DELIVERY" in bad:*) exit 65;; flaky:1) exit 1;; esac; echo "$value""#;
 
-#[test]
-fn a_command_processes_retries_and_rejects_records_and_a_redrive_delivers_them_again() {
-    let cluster = Cluster::up(3);
-    let run = |line: &str, last: &[&str]| {
-        cluster.floe(&[&line.split(' ').collect::<Vec<_>>(), last].concat())
-    };
-    let json =
-        |line: &str| serde_json::from_str::<Value>(&stdout(&run(line, &["-o", "json"]))).unwrap();
-    stdout(&run("topic create emails -p 1", &[]));
+fn run_at(cluster: &Cluster, line: &str, last: &[&str]) -> Output {
+    cluster.floe(&[&line.split(' ').collect::<Vec<_>>(), last].concat())
+}
+
+fn create_queue_between_wrong_commands(cluster: &Cluster) {
+    let run = |line: &str| run_at(cluster, line, &[]);
+    stdout(&run("topic create emails -p 1"));
     refused(
-        &run(
-            "queue create mailer -t emails --config share.delivery.count.limit=1",
-            &[],
-        ),
+        &run("queue create mailer -t emails --config share.delivery.count.limit=1"),
         2,
         &["share.delivery.count.limit"],
     );
-    refused(&run("queue describe mailer", &[]), 3, &["no such queue"]);
+    refused(&run("queue describe mailer"), 3, &["no such queue"]);
     stdout(&run(
         "queue create mailer -t emails --config share.retry.backoff.ms=10ms",
-        &[],
     ));
+    refused(&run("consume emails -g mailer"), 2, &["belongs to a queue"]);
     refused(
-        &run("consume emails -g mailer", &[]),
-        2,
-        &["belongs to a queue"],
-    );
-    refused(
-        &run("group describe mailer", &[]),
+        &run("group describe mailer"),
         3,
         &["floe queue describe mailer"],
     );
+}
+
+#[test]
+fn a_command_processes_retries_and_rejects_records_and_a_redrive_delivers_them_again() {
+    let cluster = Cluster::up(3);
+    let run = |line: &str, last: &[&str]| run_at(&cluster, line, last);
+    let json =
+        |line: &str| serde_json::from_str::<Value>(&stdout(&run(line, &["-o", "json"]))).unwrap();
+    create_queue_between_wrong_commands(&cluster);
     cluster.kill(cluster.busiest());
     stdout(&floe(
         &cluster.servers(),
