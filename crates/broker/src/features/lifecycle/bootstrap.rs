@@ -228,7 +228,9 @@ async fn register(lifecycle: &Lifecycle) -> Result<(), NodeFailure> {
         };
         // The registration overwrites the start that the controller knows, so the controller must check that first.
         let controller = core.controller.leader();
-        let proposed = match controller.is_some_and(|node| core.raft.must_check_start(node)) {
+        let must_wait = controller.is_some_and(|node| core.raft.must_check_start(node))
+            || Box::pin(restore::is_evident_from_metadata(core)).await;
+        let proposed = match must_wait {
             true => Err(Error::NotController(None).into()),
             false => core.controller.propose(&command, limit).await,
         };

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use floe_journal::StartHistory;
 
+pub(super) use self::detection::is_evident_from_metadata;
 use self::state::Evidence;
 use super::Lifecycle;
 use crate::core::Core;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use floe_model::{Level, NodeId};
+use floe_metadata::State;
+use floe_model::{Incarnation, Level, NodeId};
 use floe_rpc::{ClusterReply, ClusterRequest};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use crate::core::Core;
 use crate::features::lifecycle::Lifecycle;
 use crate::features::lifecycle::restore::state::Evidence;
-use crate::metadata::MetadataView;
 
 /// The timeout of a peer's check.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -46,20 +46,43 @@ async fn metadata_lost(core: &Core) {
     }
 }
 
+/// The start that the metadata has for this disk.
+fn registered_start(core: &Core, state: &State) -> Option<Incarnation> {
+    let known = &state.node(core.config.node_id)?.registration;
+    (known.node_uuid == core.process.identity.node_uuid).then_some(known.incarnation)
+}
+
+fn forgotten_start(core: &Core, state: &State) -> Option<Incarnation> {
+    registered_start(core, state).filter(|&start| !core.journal.starts().remembers(start))
+}
+
 /// Finds a forgotten start in this node's own copy of the metadata. This also works if the peers run an older release.
 async fn follow_metadata(core: &Core) -> Evidence {
-    let forgotten = |view: &MetadataView| {
-        let known = &view.state.node(core.config.node_id)?.registration;
-        let is_this_disk = known.node_uuid == core.process.identity.node_uuid;
-        Some(known.incarnation)
-            .filter(|&start| is_this_disk && !core.journal.starts().remembers(start))
-    };
     loop {
-        let view = core.metadata.wait_for(|view| forgotten(view).is_some());
-        if let Some(start) = forgotten(&view.await) {
+        let view = core
+            .metadata
+            .wait_for(|view| forgotten_start(core, &view.state).is_some());
+        if let Some(start) = forgotten_start(core, &view.await.state) {
             return Evidence::Registration(start);
         }
     }
+}
+
+/// Whether the current metadata has a forgotten start, if the controller is too old to check that. A registration would
+/// overwrite this evidence, and a node that applies both entries at once would never see it.
+pub(in crate::features::lifecycle) async fn is_evident_from_metadata(core: &Core) -> bool {
+    let controller = core
+        .controller
+        .leader()
+        .filter(|it| *it != core.config.node_id);
+    let is_older = controller
+        .and_then(|it| core.raft.process_at(it))
+        .is_some_and(|it| it.levels.newest < Level::SAFETY);
+    if !is_older || registered_start(core, &core.metadata.state()).is_none() {
+        return false;
+    }
+    let confirmed = core.confirmer.confirm(ANSWER).await;
+    confirmed.is_ok_and(|state| forgotten_start(core, &state).is_some())
 }
 
 /// Has every peer check this start, including the peers that appear later.
