@@ -125,9 +125,12 @@ async fn a_full_disk_under_a_leader_is_an_error() {
     let broker = cluster.broker(1);
     let topic = create_topic(&broker, "orders", 1).await;
     let key = key_of(&topic, 0);
+    // On a full disk, the partition might not get a leader, and an admitted record may wait for space.
+    produce(&broker, key, batch(&["a"], None)).await.unwrap();
     cluster.fill_disk(NodeId(1));
     eventually("the node is not ready", || async {
-        drop(produce(&broker, key, batch(&["a"], None)).await);
+        let produced = produce(&broker, key, batch(&["a"], None));
+        drop(tokio::time::timeout(Duration::from_millis(100), produced).await);
         broker.readiness().contains(&NotReadyReason::DiskFull)
     })
     .await;
