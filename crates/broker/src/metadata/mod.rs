@@ -19,7 +19,7 @@ pub(crate) use self::confirmer::Confirmer;
 pub(crate) use self::controller_client::{ControllerClient, ProposalError};
 pub(crate) use self::machine::{MetadataMachine, skip_or_stop};
 pub(crate) use self::sessions::TrackedSession;
-pub(crate) use self::view::{MetadataPublisher, MetadataView, MetadataWatch, publisher};
+pub(crate) use self::view::{MetadataPublisher, MetadataWatch, publisher};
 
 /// The timeout of a metadata change that the node proposes on its own behalf.
 pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
