@@ -34,7 +34,14 @@ async fn a_connection_beyond_the_limit_is_closed_and_a_free_place_is_used_again(
     let addr = cluster.client_addr(NodeId(1));
     let env = Env::real().unwrap();
     let first = connect_client(&env, &addr, None).await.unwrap();
-    let _second = connect_client(&env, &addr, None).await.unwrap();
+    let second = connect_client(&env, &addr, None).await.unwrap();
+    // A node may displace a connection until it has finished its own side of the handshake, which a response proves.
+    for connection in [&first, &second] {
+        let described = connection.call(PATIENCE, async |calls, context| {
+            calls.describe_cluster(context).await
+        });
+        described.await.unwrap().unwrap();
+    }
     assert!(connect_client(&env, &addr, None).await.is_err());
     let text = cluster.broker(1).metrics_text();
     assert!(text.contains("floe_connections_refused_total 1"), "{text}");

@@ -65,7 +65,8 @@ async fn a_record_that_crashes_its_consumers_becomes_the_only_dead_letter() {
         let mut job = next(&mut jobs).await;
         while job.message().offset != Offset(7) {
             accepted.insert(job.message().offset.0);
-            job.ack().await.unwrap();
+            // If the leader has moved, the record is delivered again.
+            drop(job.ack().await);
             job = next(&mut jobs).await;
         }
         // The consumer goes first, so the job's outcome is never sent.
