@@ -27,6 +27,7 @@ use crate::errors::admin::AdminError;
 use crate::lookup::endpoints::Endpoints;
 use crate::lookup::missing_topics::MissingTopics;
 use crate::security::pattern_subscription::PatternSubscription;
+use crate::share::hung_nodes::{AssignmentPrompt, DisconnectedConsumers};
 use crate::share::sessions::ShareSessions;
 
 /// What all connections of a gateway share.
@@ -42,6 +43,7 @@ pub(crate) struct GatewayCore {
     pub(crate) warnings: WarningLimit,
     pub(crate) unauthenticated: UnauthenticatedConnections,
     pub(crate) addresses: Addresses,
+    pub(crate) disconnected_consumers: DisconnectedConsumers,
 }
 
 impl GatewayCore {
@@ -111,9 +113,11 @@ pub(crate) struct ConnectionMemory {
     /// Cancelled when the client can send no more requests, so that a waiting fetch locks no records for it.
     pub(crate) reading_ended: CancellationToken,
     pub(crate) share_sessions: ShareSessions,
+    pub(crate) assignment_prompt: parking_lot::Mutex<AssignmentPrompt>,
     pub(crate) standalone_commits: StandaloneCommits,
     pub(crate) early_commits: EarlyCommits,
     pub(crate) is_java: AtomicBool,
+    pub(crate) is_librdkafka: AtomicBool,
     pub(crate) producer: Arc<ProducerAccount>,
 }
 
@@ -138,6 +142,11 @@ impl RequestContext {
     /// Whether the client has identified itself as Kafka's Java client.
     pub(crate) fn is_java(&self) -> bool {
         self.connection.is_java.load(Ordering::Relaxed)
+    }
+
+    /// Whether the client has identified itself as librdkafka, or as one of Confluent's bindings of it.
+    pub(crate) fn is_librdkafka(&self) -> bool {
+        self.connection.is_librdkafka.load(Ordering::Relaxed)
     }
 
     /// Makes an authenticated user the principal of the connection; see [`Broker::open_session`].

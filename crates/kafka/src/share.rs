@@ -1,6 +1,8 @@
-//! What ShareFetch and ShareAcknowledge have in common: sessions, acknowledgements and error codes.
+//! What the APIs of share groups have in common: sessions, acknowledgements and error codes.
 
 pub(crate) mod acknowledgements;
+pub(crate) mod hung_nodes;
+pub(crate) mod offsets;
 pub(crate) mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,11 +9,9 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{Offset, TopicId};
 
-use super::alter_configs::TIMEOUT_MS;
 use crate::context::RequestContext;
-use crate::errors::admin::intent;
-use crate::errors::group::{group_error, joined_group};
-use crate::lookup::topic_lookup::{by_name, partition_key};
+use crate::lookup::topic_lookup::partition_key;
+use crate::share::offsets::{ErrorReply, edit, resolve};
 
 const API: ApiKey = ApiKey::AlterShareGroupOffsets;
 
@@ -51,23 +49,11 @@ fn target(
 async fn alter(
     cx: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
-) -> Result<Vec<AlterShareOffsetsTopicResponse>, (KafkaError, Option<String>)> {
-    let may = cx.may_use_group(API, &request.group_id).await;
-    let group = may
-        .and_then(|()| joined_group(&request.group_id))
-        .map_err(|code| (code, None))?;
-    let names: Vec<_> = request
-        .topics
-        .iter()
-        .map(|it| it.topic_name.as_str())
-        .collect();
-    let (allowed, mut responses, mut offsets) =
-        (cx.may_use_topics(API, names).await, Vec::new(), Vec::new());
-    for topic in request.topics {
-        let found = match allowed.check(&topic.topic_name) {
-            Ok(()) => by_name(cx, &topic.topic_name).await,
-            Err(code) => Err(code),
-        };
+) -> Result<Vec<AlterShareOffsetsTopicResponse>, ErrorReply> {
+    let names = request.topics.iter().map(|it| it.topic_name.as_str());
+    let (group, ids) = resolve(cx, API, &request.group_id, names.collect()).await?;
+    let (mut responses, mut offsets) = (Vec::new(), Vec::new());
+    for (topic, found) in request.topics.into_iter().zip(ids) {
         let partitions = topic
             .partitions
             .iter()
@@ -90,11 +76,7 @@ async fn alter(
         // Sorting keeps the partitions of a topic together, which makes the command cheap to apply.
         offsets.sort_by_key(|it| it.0);
         let edits = vec![ShareEdit::Create, ShareEdit::Reset(offsets)];
-        let edited = cx
-            .admin()
-            .edit_share_group(group, edits, intent(false, TIMEOUT_MS))
-            .await;
-        edited.map_err(|failure| (group_error(&failure), Some(failure.to_string())))?;
+        edit(cx, group, edits).await?;
     }
     Ok(responses)
 }

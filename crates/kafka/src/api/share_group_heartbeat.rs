@@ -12,6 +12,7 @@ use floe_model::TopicName;
 use super::consumer_group_heartbeat::by_topic;
 use crate::context::RequestContext;
 use crate::errors::group::{group_error, joined_group, member_id};
+use crate::share::hung_nodes;
 
 type ErrorReply = (KafkaError, Option<String>);
 
@@ -94,13 +95,15 @@ async fn beat(
                 };
                 (group_error(&failure), Some(why))
             })?;
+    let mut topics = reply.assignment.as_ref().map(by_topic);
+    if reply.member_epoch != LEAVE_EPOCH {
+        topics = hung_nodes::assignment(cx, topics);
+    }
     Ok(ShareGroupHeartbeatResponse {
         member_id: Some(request.member_id),
         member_epoch: reply.member_epoch,
         heartbeat_interval_ms: interval_ms.cast_signed(),
-        assignment: reply.assignment.map(|it| MemberAssignment {
-            topic_partitions: by_topic(&it),
-        }),
+        assignment: topics.map(|topic_partitions| MemberAssignment { topic_partitions }),
         ..ShareGroupHeartbeatResponse::default()
     })
 }

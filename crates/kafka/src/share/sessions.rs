@@ -27,6 +27,11 @@ impl ShareSessions {
         let removed = self.0.lock().remove(member);
         drop(removed);
     }
+
+    /// Whether a member with a session on this connection holds a lock on this node.
+    pub(crate) fn holds_locks(&self) -> bool {
+        self.0.lock().values().any(|it| it.0.holds_locks())
+    }
 }
 
 /// Authorizes and validates the sender of a request.

@@ -7,6 +7,7 @@ mod audit;
 mod cluster;
 mod compatibility_page;
 mod hostile;
+mod hung_nodes;
 mod listeners;
 mod login;
 mod metadata;

@@ -12,9 +12,9 @@ use crate::server::{Client, Server, batch, fetch_request};
 const GROUP: &str = "mailer";
 
 /// The first offset, the last offset and the types of an acknowledgement.
-type Range<'a> = (i64, i64, &'a [i8]);
+pub(crate) type Range<'a> = (i64, i64, &'a [i8]);
 
-fn fetch(group: &str, epoch: i32, topics: Vec<ShareTopic>) -> ShareFetchRequest {
+pub(crate) fn fetch(group: &str, epoch: i32, topics: Vec<ShareTopic>) -> ShareFetchRequest {
     ShareFetchRequest {
         group_id: Some(group.to_owned()),
         member_id: Some("m".to_owned()),
@@ -36,7 +36,7 @@ fn acknowledge(group: &str, epoch: i32, topics: Vec<ShareTopic>) -> ShareAcknowl
     }
 }
 
-fn join(group: &str, topic: &str) -> ShareGroupHeartbeatRequest {
+pub(crate) fn join(group: &str, topic: &str) -> ShareGroupHeartbeatRequest {
     ShareGroupHeartbeatRequest {
         group_id: group.to_owned(),
         member_id: "m".to_owned(),
@@ -45,7 +45,7 @@ fn join(group: &str, topic: &str) -> ShareGroupHeartbeatRequest {
     }
 }
 
-fn ranges(topic_id: TopicId, batches: &[Range<'_>]) -> Vec<ShareTopic> {
+pub(crate) fn ranges(topic_id: TopicId, batches: &[Range<'_>]) -> Vec<ShareTopic> {
     let batch = |&(first_offset, last_offset, types): &(_, _, &[i8])| AcknowledgementBatch {
         first_offset,
         last_offset,
@@ -232,7 +232,7 @@ async fn let_mallory_choose_the_dead_letters(server: &Server) {
         mallory.call(1, &request).await.responses[0].error_code == KafkaError::NONE
     })
     .await;
-    // A superuser who only turns the copies on has not approved their destination.
+    // A superuser who only makes dead letters include the records has not approved their destination.
     request.resources[0].configs.remove(0);
     let response = server.connect_as(ADMIN).await.call(1, &request).await;
     assert_eq!(response.responses[0].error_code, KafkaError::NONE);

@@ -109,7 +109,7 @@ impl ShareGroups {
         self.groups.get(group).map_or(&DEFAULT, |it| &it.settings)
     }
 
-    /// Whether the copies in a group's dead letters depend on the permissions of a user.
+    /// Whether the keys and values in a group's dead letters depend on the permissions of a user.
     #[must_use]
     pub fn has_dead_letter_owner(&self, group: &GroupName) -> bool {
         self.groups

@@ -93,6 +93,12 @@ impl Delivery {
         self.fail_all(held, rules, now)
     }
 
+    /// Whether `holder` has a lock on any record.
+    #[must_use]
+    pub fn has_locks_of(&self, holder: Holder) -> bool {
+        self.locked.iter().any(|(_, lock)| lock.holder == holder)
+    }
+
     pub(super) fn fail_all(
         &mut self,
         locks: Vec<(Range<Offset>, Lock)>,

@@ -117,6 +117,20 @@ impl ShareSession {
         }
     }
 
+    /// Whether the member holds a lock on this node.
+    #[must_use]
+    pub fn holds_locks(&self) -> bool {
+        let Some(queues) = self.member.queues.upgrade() else {
+            return false;
+        };
+        let partitions = self.member.partitions.lock().clone();
+        let led = |group| queues.led.lock().get(group).cloned();
+        partitions
+            .iter()
+            .filter_map(led)
+            .any(|it| it.has_locks_of(self.member.holder))
+    }
+
     /// Counts a failed delivery for each record that the member still holds, also in its other sessions.
     pub fn release_all(&self) {
         if let Some(queues) = self.member.queues.upgrade() {

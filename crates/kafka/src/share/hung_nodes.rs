@@ -1,0 +1,147 @@
+//! Frees librdkafka's share consumer from a node that hangs without closing its connections.
+//!
+//! That consumer fetches from one node at a time. It abandons a fetch before its socket timeout only when a Metadata response
+//! no longer lists the node, and it does not ask for one while it waits. The other nodes therefore prompt the request:
+//! - The coordinator adds an unknown topic id to one assignment, which the client looks up on the same connection.
+//! - Because the coordinator may be the node that hangs, the others also close the consumer's idle connections. The client then
+//!   asks any node, possibly the hung one, so its new connections are closed too until it uses them.
+//!
+//! Invariant: a connection is closed only if it has no request in progress, holds no lock and has served nothing but a queue.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use floe_kafka_codec::ApiKey;
+use floe_kafka_codec::messages::TopicIdPartitions;
+use floe_model::TopicId;
+use parking_lot::Mutex;
+
+use crate::context::RequestContext;
+use crate::lookup::endpoints::RECENT_FAILURE;
+
+/// The id that prompts a Metadata request. Topics have random ids.
+pub(crate) const UNKNOWN_TOPIC: TopicId = TopicId(*b"floe-refresh-ids");
+/// librdkafka's default, after which it abandons the fetch by itself.
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(60);
+/// A consumer that is not stuck fetches from each node more often than this.
+const IDLE_MIN: Duration = Duration::from_millis(1500);
+const ADDRESSES_MAX: usize = 10_000;
+
+/// How long each node has been down that a client may still be waiting for.
+fn failure_ages(cx: &RequestContext) -> impl Iterator<Item = Duration> {
+    let failed = cx.nodes().into_iter().filter(|node| !node.is_alive);
+    failed
+        .map(|node| node.unreachable_for)
+        .filter(|age| *age < SOCKET_TIMEOUT)
+}
+
+/// What the coordinator remembers about the member on one connection.
+#[derive(Debug, Default)]
+pub(crate) struct AssignmentPrompt {
+    /// The topics of the last assignment, each with its number of partitions.
+    topics: Vec<(TopicId, usize)>,
+    prompted_at: Option<Duration>,
+    has_unknown_topic: bool,
+}
+
+/// Returns the assignment for a heartbeat response. `changed` is the group's, if the member does not have it yet.
+pub(crate) fn assignment(
+    cx: &RequestContext,
+    changed: Option<Vec<TopicIdPartitions>>,
+) -> Option<Vec<TopicIdPartitions>> {
+    if !cx.is_librdkafka() {
+        return changed;
+    }
+    let (now, newest_age) = (cx.env().clock.now(), failure_ages(cx).min());
+    let mut prompt = cx.connection.assignment_prompt.lock();
+    if let Some(topics) = &changed {
+        let shape = |it: &TopicIdPartitions| (it.topic_id, it.partitions.len());
+        prompt.topics = topics.iter().map(shape).collect();
+    }
+    let is_news = |age| prompt.prompted_at.is_none_or(|at| at + age < now);
+    let is_due = !prompt.topics.is_empty() && newest_age.is_some_and(is_news);
+    let had_unknown_topic = std::mem::replace(&mut prompt.has_unknown_topic, is_due);
+    if is_due {
+        prompt.prompted_at = Some(now);
+    } else if !had_unknown_topic {
+        return changed;
+    }
+    let unknown = is_due.then_some((UNKNOWN_TOPIC, 1));
+    let topics = prompt.topics.iter().copied().chain(unknown);
+    let whole = |(topic_id, count)| TopicIdPartitions {
+        topic_id,
+        partitions: (0..).take(count).collect(),
+    };
+    Some(topics.map(whole).collect())
+}
+
+/// The addresses of the consumers that this node has disconnected, each with the last time that it did so.
+#[derive(Debug, Default)]
+pub(crate) struct DisconnectedConsumers(Mutex<BTreeMap<IpAddr, Duration>>);
+
+impl DisconnectedConsumers {
+    fn insert(&self, address: IpAddr, now: Duration) {
+        let mut all = self.0.lock();
+        if all.len() >= ADDRESSES_MAX {
+            all.pop_first();
+        }
+        all.insert(address, now);
+    }
+
+    fn contains(&self, address: IpAddr, now: Duration) -> bool {
+        let at = self.0.lock().get(&address).copied();
+        at.is_some_and(|at| now < at + SOCKET_TIMEOUT)
+    }
+}
+
+/// What a connection has been used for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ConnectionUse {
+    #[default]
+    Handshake,
+    /// Nothing but the handshake, by what may be a disconnected consumer.
+    Reconnection,
+    Queue,
+    Other,
+}
+
+impl ConnectionUse {
+    /// Takes a request into account.
+    pub(crate) fn note(&mut self, cx: &RequestContext, api_key: i16) {
+        use ApiKey::{ApiVersions, FindCoordinator, Metadata, ShareAcknowledge, ShareFetch};
+        if *self == Self::Other {
+            return;
+        }
+        let is_any_of = |apis: &[ApiKey]| apis.iter().any(|api| *api as i16 == api_key);
+        let disconnected = &cx.shared.disconnected_consumers;
+        *self = (*self).max(match () {
+            () if is_any_of(&[ShareFetch, ShareAcknowledge]) => Self::Queue,
+            () if !is_any_of(&[ApiVersions, Metadata, FindCoordinator]) => Self::Other,
+            () if disconnected.contains(cx.peer_addr.ip(), cx.env().clock.now()) => {
+                Self::Reconnection
+            }
+            () => Self::Handshake,
+        });
+    }
+
+    /// The idle time after which [`Self::should_close`] is to be asked, if ever. It varies, so that the client still has
+    /// a connection to one live node when it loses another.
+    pub(crate) fn idle_check(self, cx: &RequestContext) -> Option<Duration> {
+        // A new connection's ApiVersions request, which names the client, may still be in progress.
+        (self == Self::Reconnection || self == Self::Queue && cx.is_librdkafka())
+            .then(|| cx.env().rng.jitter(IDLE_MIN, IDLE_MIN))
+    }
+
+    /// Decides whether an idle connection is closed now. That is of no use while Metadata still lists the failed node.
+    pub(crate) fn should_close(self, cx: &RequestContext) -> bool {
+        let is_stuck = cx.is_librdkafka()
+            && failure_ages(cx).any(|age| age >= RECENT_FAILURE)
+            && !cx.connection.share_sessions.holds_locks();
+        if is_stuck && self == Self::Queue {
+            let disconnected = &cx.shared.disconnected_consumers;
+            disconnected.insert(cx.peer_addr.ip(), cx.env().clock.now());
+        }
+        is_stuck
+    }
+}
