@@ -8,7 +8,7 @@ use floe_model::{GroupName, Level, NodeId};
 use floe_rpc::{NodeOrder, SetReplication};
 use futures::FutureExt as _;
 
-use crate::harness::{Cluster, PATIENCE, batch, create_topic, eventually, key_of};
+use crate::harness::{Cluster, batch, create_topic, eventually, key_of};
 use crate::members::commit_to;
 use crate::moves::Writer;
 use crate::nodes::{ordered, state_of};
@@ -86,13 +86,19 @@ async fn a_founder_on_an_empty_disk_founds_no_second_cluster_where_nobody_waits_
         cluster.join_node().await;
     }
     cluster.ready().await;
-    let founder = NodeId(1);
+    eventually("three voters", || async { voters(&cluster, 2).len() == 3 }).await;
+    let (founder, cluster_id) = (NodeId(1), cluster.broker(2).cluster_id());
     cluster.kill_node(founder).await;
     cluster.wipe(founder);
     cluster.start_node(founder).await;
-    let failed = tokio::time::timeout(PATIENCE, cluster.failed(1)).await;
-    let is_second = matches!(failed, Ok(NodeFailure::SecondCluster { .. }));
-    assert!(is_second, "{failed:?}");
+    // If a member calls before the node has founded anything, the node returns to its cluster instead.
+    let returned = eventually("a failure or a return", || async {
+        cluster.broker(1).cluster_id() == cluster_id
+    });
+    tokio::select! {
+        failure = cluster.failed(1) => assert!(matches!(failure, NodeFailure::SecondCluster { .. }), "{failure:?}"),
+        () = returned => {}
+    }
     cluster.stop().await;
 }
 
