@@ -14,7 +14,6 @@ async fn connect(cluster: &Cluster, node: u32, software: &str) -> Client {
     let request = ApiVersionsRequest {
         client_software_name: software.to_owned(),
         client_software_version: "1".to_owned(),
-        ..ApiVersionsRequest::default()
     };
     let mut client = cluster.connect(node).await;
     client.call(3, &request).await;
