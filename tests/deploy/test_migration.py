@@ -1,4 +1,4 @@
-"""The procedure of docs/deploy/migration.md, from three Kafka brokers to a secured Floe cluster and back.
+"""The procedure of docs/deploy/mirrormaker.md, from three Kafka brokers to a secured Floe cluster and back.
 
 One test runs every command of the page, and the other injects faults. MirrorMaker uses the files in packaging/migration, with the page's additions."""
 
@@ -121,7 +121,7 @@ class Migration(DeployTest):
         """Creates the files that the page's commands read."""
         addresses = {"kafka1:9092": KAFKA_BOOTSTRAP, "db1:9092": self.floe.settings["bootstrap.servers"]}
         environment = {"KAFKA_HOME": str(self.kafka_home()), "JAVA_TOOL_OPTIONS": JAVA_OPTIONS}
-        self.page = Page("migration.md", self.cluster, {"kafka1:9092": KAFKA_BOOTSTRAP, 'password="..."': f'password="{PASSWORD}"'}, environment)
+        self.page = Page("mirrormaker.md", self.cluster, {"kafka1:9092": KAFKA_BOOTSTRAP, 'password="..."': f'password="{PASSWORD}"'}, environment)
         login, producer = self.page.blocks("properties")
         for program in (PACKAGING / "migration").glob("*.java"):
             shutil.copy(program, self.directory)

@@ -40,12 +40,17 @@ const ARROWS: &[(&str, &[&str])] = &[
             "group",
             "transaction",
             "queue",
+            "kafka-client",
             "access",
             "env",
             "model",
         ],
     ),
-    ("kafka-codec", &["record", "model"]),
+    ("kafka-codec", &["record", "access", "model"]),
+    (
+        "kafka-client",
+        &["kafka-codec", "record", "access", "env", "model"],
+    ),
     (
         "kafka",
         &["broker", "kafka-codec", "record", "access", "env", "model"],

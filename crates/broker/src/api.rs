@@ -8,10 +8,11 @@ pub use floe_group::{
     Assignor, Claim, Client, Departure, Description, GroupState, MemberDescription, MemberRefusal,
     classic, consumer, share,
 };
+pub use floe_kafka_client::{Endpoint, Login, Sources};
 pub use floe_metadata::{
-    ClientListener, ConfigEdit, Effect, MoveRate, SETTINGS, SHARE_SETTINGS, Setting, SettingKind,
-    ShareEdit, ShareSetting, ShareSettingKind, StoredCompression, TopicConfig, TopicDefaults,
-    setting, setting_at, settings_table,
+    ClientListener, ConfigEdit, Effect, MetadataRefusal, MoveRate, Origin, SETTINGS,
+    SHARE_SETTINGS, Setting, SettingKind, ShareEdit, ShareSetting, ShareSettingKind,
+    StoredCompression, TopicConfig, TopicDefaults, setting, setting_at, settings_table,
 };
 pub use floe_queue::{Acknowledgement, Acquired, Outcome};
 pub use floe_rpc::{

@@ -122,6 +122,9 @@ pub(crate) enum Command {
     /// Inspect and repair the data directory of a stopped node
     #[command(subcommand)]
     Log(log::LogCommand),
+    /// Copy topics from a Kafka or Floe cluster with identical offsets, and move applications here
+    #[command(subcommand)]
+    Mirror(operations::mirror::MirrorCommand),
     /// Inspect the backups in the bucket of a running cluster
     #[command(subcommand)]
     Remote(operations::remote::RemoteCommand),

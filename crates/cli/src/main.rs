@@ -103,6 +103,7 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Bench(command) => bench::run(command).await,
         Command::Chaos(args) => chaos::run(args).await,
         Command::Log(command) => log::run(command).await,
+        Command::Mirror(command) => Box::pin(commands::operations::mirror::run(command)).await,
         Command::Remote(command) => commands::operations::remote::run(command).await,
         Command::Restore(args) => commands::operations::restore::run(args).await,
         Command::Cert(_)

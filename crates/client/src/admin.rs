@@ -11,6 +11,7 @@ mod compaction;
 mod findings;
 mod groups;
 mod init;
+mod mirrors;
 mod node_details;
 mod nodes;
 mod positions;

@@ -71,6 +71,11 @@ pub use consumer::{
     Consumer, ConsumerBuilder, OutOfRange, ReaderBuilder, RebalanceEvent, RebalanceEvents, Start,
 };
 pub use error::{AccessFault, Error, ErrorKind};
+pub use floe_model::{InvalidMirrorName, MirrorName};
+pub use floe_rpc::{
+    MirrorAction, MirrorOutcome, MirrorPhase, MirrorProgress, MirrorStatus, MirrorTopic,
+    MirrorVerification, SourceProblem, SourceReport,
+};
 pub use message::Message;
 pub use partitioner::{murmur2, partition_for_key};
 pub use piece::{Piece, PieceReader};

@@ -49,6 +49,8 @@ enum SupportedBy {
     /// Only releases after Floe's first release support the request. A node of the first release closes the
     /// connection when it receives the request.
     NewerReleases,
+    /// Like `NewerReleases`, for the releases with mirrors.
+    ReleasesWithMirrors,
 }
 
 /// One attempt at a request.
@@ -346,9 +348,10 @@ impl Client {
                 Err(error) if !is_final(&error) => error,
                 outcome => return outcome,
             };
-            if supported_by == SupportedBy::NewerReleases
+            if supported_by != SupportedBy::AllReleases
                 && matches!(error.cause(), Cause::ConnectionLost { .. })
-                && let Some(older) = Box::pin(self.only_older_builds(retry.left())).await
+                && let Some(older) =
+                    Box::pin(self.only_older_builds(supported_by, retry.left())).await
             {
                 return Err(older);
             }

@@ -100,7 +100,7 @@ export const cluster = {
     return html`
       <${Findings} findings=${cluster.diagnosis.findings} />
       <section>
-        <div class="title"><h1>Nodes</h1>${!isRestricted && html`<a href=${url("/backups")}>Backups</a>`}${isUneven && html`<button class="plain" onClick=${() => open("leaders")}>Elect preferred leaders …</button>`}</div>
+        <div class="title"><h1>Nodes</h1>${!isRestricted && html`<a href=${url("/backups")}>Backups</a><a href=${url("/mirrors")}>Mirrors</a>`}${isUneven && html`<button class="plain" onClick=${() => open("leaders")}>Elect preferred leaders …</button>`}</div>
         <ul class="nodes">${cluster.nodes.map((node) => html`<${NodeCard} key=${node.id} cluster=${cluster} node=${node} />`)}</ul>
       </section>
       <div class="halves">

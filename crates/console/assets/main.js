@@ -11,6 +11,7 @@ import { group, groups } from "./groups.js";
 import { acls, quotas, users } from "./security.js";
 import { transactions } from "./transactions.js";
 import { backups } from "./backups.js";
+import { mirrors } from "./mirrors.js";
 import { queue, queues } from "./queues.js";
 
 const missing = {
@@ -30,6 +31,7 @@ const PAGES = [
   [/^\/queues$/, queues],
   [/^\/queue$/, queue],
   [/^\/backups$/, backups],
+  [/^\/mirrors$/, mirrors],
   [/^\/users$/, users],
   [/^\/acls$/, acls],
   [/^\/quotas$/, quotas],
@@ -44,7 +46,7 @@ function find(path) {
 }
 
 const NAVIGATION = [
-  ["/", "Cluster", [cluster, node, backups]],
+  ["/", "Cluster", [cluster, node, backups, mirrors]],
   ["/topics", "Topics", [topics, topic, topicDefaults]],
   ["/groups", "Groups", [groups, group]],
   ["/queues", "Queues", [queues, queue]],

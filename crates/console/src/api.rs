@@ -7,6 +7,7 @@ mod cluster;
 mod estimated_rates;
 mod groups;
 mod list;
+mod mirrors;
 mod nodes;
 mod queues;
 pub(crate) mod topic_defaults;
@@ -37,7 +38,7 @@ use crate::{ConsoleOptions, search};
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
-const PATHS: [&str; 37] = [
+const PATHS: [&str; 38] = [
     "GET /api/v1/cluster",
     "GET /api/v1/traffic",
     "GET /api/v1/nodes/N",
@@ -55,6 +56,7 @@ const PATHS: [&str; 37] = [
     "GET /api/v1/queues",
     "GET /api/v1/queue?name=Q",
     "GET /api/v1/backups",
+    "GET /api/v1/mirrors",
     "GET /api/v1/users",
     "GET /api/v1/acls",
     "GET /api/v1/quotas",
@@ -190,6 +192,7 @@ impl Api {
             ["transactions"] => self.transactions().await?,
             ["queues"] => Box::pin(self.queues(request)).await?,
             ["queue"] => Box::pin(self.queue(&parameter(request, "name")?)).await?,
+            ["mirrors"] => Box::pin(self.mirrors()).await?,
             ["backups"] => Box::pin(self.backups(request)).await?,
             ["users"] => self.users(request).await?,
             ["acls"] => Box::pin(self.acls(request)).await?,

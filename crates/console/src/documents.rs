@@ -11,6 +11,7 @@ mod cluster;
 mod diagnosis;
 mod duplicate_keys;
 mod group;
+mod mirror;
 mod queue;
 mod record;
 mod remote;
@@ -27,6 +28,7 @@ pub use diagnosis::{Diagnosis, FindingRow, Reason, UncheckedNode};
 pub use group::{
     GroupDocument, GroupRow, MemberRow, PartitionLag, SeekRow, oldest_unread, phase_name,
 };
+pub use mirror::{MirrorDocument, MirrorPartitionRow, MirrorTopicRow};
 pub use queue::{QueueCounts, QueueDocument, QueuePartitionRow, QueueSettingRow};
 pub use record::{HeaderRow, RecordRow};
 pub use remote::{RemoteDocument, TopicBackupRow};

@@ -66,6 +66,7 @@ impl Console {
             "groups.js",
             "transactions.js",
             "backups.js",
+            "mirrors.js",
             "queues.js",
             "changes.js",
             "chart.js",
@@ -155,7 +156,7 @@ impl Pages {
             // These routes serve index.html, which then calls the API. Authenticating here makes the browser
             // prompt for credentials.
             ["" | "topics" | "groups" | "group" | "transactions" | "users" | "acls" | "quotas"]
-            | ["topic-defaults" | "backups" | "queues" | "queue"]
+            | ["topic-defaults" | "backups" | "mirrors" | "queues" | "queue"]
             | ["nodes" | "topics", _]
                 if request.is_read_only() =>
             {

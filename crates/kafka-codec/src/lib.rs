@@ -11,6 +11,7 @@
 //! - Record batches are never copied. They are slices of the input when decoded, and shared slices
 //!   of the output when encoded.
 
+pub mod acl;
 mod api;
 mod consumer_protocol;
 mod describe;

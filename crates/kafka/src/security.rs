@@ -1,6 +1,5 @@
 //! Authentication (SASL), authorization (ACLs) and quota entities in the Kafka protocol.
 
-pub(crate) mod acl;
 pub(crate) mod authentication;
 pub(crate) mod authorized_operations;
 pub(crate) mod pattern_subscription;

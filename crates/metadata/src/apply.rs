@@ -11,6 +11,7 @@ mod access;
 mod damage;
 mod desired_state;
 mod groups;
+mod mirrors;
 mod moves;
 mod nodes;
 mod operations;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 
 use floe_model::RequestId;
 
+pub use self::mirrors::MirrorEdit;
 pub use self::share_groups::ShareEdit;
 pub use self::topics::place_on_live_nodes;
 use crate::{Command, MetadataEffect, MetadataRefusal, Outcome, State};
@@ -142,6 +144,7 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
             edits,
             at_ms,
         } => share_groups::edit(state, &group, edits, at_ms),
+        Command::EditMirror { name, edits, at_ms } => mirrors::edit(state, &name, edits, at_ms),
         Command::RecordBucket { marker } => {
             state.record_bucket(marker);
             Ok((MetadataEffect::Done, Reach::Facts))

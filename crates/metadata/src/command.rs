@@ -351,6 +351,15 @@ pub enum Command {
         /// Time of the proposal.
         at_ms: i64,
     },
+    /// Changes a mirror and its topics atomically.
+    EditMirror {
+        /// The mirror.
+        name: floe_model::MirrorName,
+        /// The changes, one after the other.
+        edits: Vec<crate::MirrorEdit>,
+        /// Time of the proposal.
+        at_ms: i64,
+    },
 }
 
 impl Command {
@@ -358,6 +367,7 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
+            Self::EditMirror { .. } => Level::MIRRORS,
             Self::EditShareGroup { .. }
             | Self::CompleteRebalance(Rebalance {
                 kind: MembershipKind::Share,

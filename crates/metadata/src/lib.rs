@@ -19,7 +19,7 @@ mod state;
 mod topic_config;
 pub mod voters;
 
-pub use apply::{ShareEdit, apply, apply_request, place_on_live_nodes};
+pub use apply::{MirrorEdit, ShareEdit, apply, apply_request, place_on_live_nodes};
 pub use command::{Command, NewTopic, Rebalance, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
 pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
@@ -33,6 +33,9 @@ pub use state::group_record::GroupRecord;
 pub use state::indexes::NodeLoad;
 pub use state::layout_log::{LayoutChanges, LayoutCursor};
 pub use state::listeners::{ListenerAddresses, NodeListeners};
+pub use state::mirrors::{
+    MIRRORED_SETTINGS, Mirror, MirroredTopic, Mirrors, Origin, Promotion, TopicPhase,
+};
 pub use state::operations::{DesiredNodeState, MoveRate, Operations};
 pub use state::replica_move::ReplicaMove;
 pub use state::replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};

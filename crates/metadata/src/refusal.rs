@@ -263,6 +263,15 @@ pub enum MetadataRefusal {
         /// The topic.
         topic: TopicName,
     },
+    /// A change of a mirror is not possible.
+    #[error("{reason}")]
+    Mirror {
+        /// What is wrong.
+        reason: String,
+    },
+    /// The change concerns something that the topic takes from its source.
+    #[error("the topic follows a mirror; change it at the source, or promote it first")]
+    TopicMirrored,
 }
 
 /// The reason why a replica assignment is invalid.
@@ -337,6 +346,8 @@ impl MetadataRefusal {
             | Self::TooManyMembers { .. }
             | Self::WrongKind
             | Self::TooManyShareGroups { .. }
+            | Self::Mirror { .. }
+            | Self::TopicMirrored
             | Self::InvalidCount { .. }
             | Self::BelowLevel { .. }
             | Self::NodeInUse { .. }

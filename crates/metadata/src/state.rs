@@ -17,6 +17,7 @@ pub(crate) mod group_record;
 pub(crate) mod indexes;
 pub(crate) mod layout_log;
 pub(crate) mod listeners;
+pub(crate) mod mirrors;
 mod node_use;
 pub(crate) mod operations;
 pub(crate) mod replica_move;
@@ -107,6 +108,9 @@ pub struct State {
     /// The settings and subscriptions of share groups. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) shares: Arc<share_groups::ShareGroups>,
+    /// The mirrors and their topics. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) mirrors: Arc<mirrors::Mirrors>,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -175,6 +179,7 @@ impl Default for State {
             base_terms: BaseTerms::default(),
             bucket: Arc::default(),
             shares: Arc::default(),
+            mirrors: Arc::default(),
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }

@@ -40,8 +40,10 @@ impl Level {
     pub const TIERED: Self = Self(13);
     /// Adds share groups.
     pub const QUEUES: Self = Self(14);
+    /// Adds mirrors.
+    pub const MIRRORS: Self = Self(15);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::QUEUES;
+    pub const NEWEST: Self = Self::MIRRORS;
 }
 
 impl Default for Level {

@@ -14,6 +14,7 @@ mod level;
 pub mod limits;
 mod log_clock;
 mod member;
+mod mirror;
 mod name;
 mod offset;
 pub mod ordering;
@@ -32,6 +33,7 @@ pub use id::{
 pub use level::Level;
 pub use log_clock::LogClock;
 pub use member::{MemberRecord, PartitionOwner};
+pub use mirror::{InvalidMirrorName, MirrorName, matches_any};
 pub use name::{GroupName, InvalidName, MemberId, TopicName, TransactionalId};
 pub use offset::{LeaderEpoch, LogId, LogIndex, Offset, Term};
 pub use transaction::{

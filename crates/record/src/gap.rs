@@ -155,7 +155,12 @@ fn encode(markers: &LostMarkers) -> Vec<u8> {
     }
 }
 
-fn header(base_offset: Offset, count: i32, epoch: LeaderEpoch, attributes: i16) -> BatchHeader {
+pub(crate) fn header(
+    base_offset: Offset,
+    count: i32,
+    epoch: LeaderEpoch,
+    attributes: i16,
+) -> BatchHeader {
     BatchHeader {
         base_offset,
         batch_length: 0,

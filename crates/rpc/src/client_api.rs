@@ -15,6 +15,7 @@ mod findings;
 mod group;
 mod init;
 mod latest;
+mod mirrors;
 mod node_details;
 mod nodes;
 mod positions;
@@ -50,6 +51,10 @@ pub use init::InitOutcome;
 pub use latest::{
     CompactionBounds, KeySelection, Latest, LatestPage, LatestRecord, LocateKeys, OversizedRecord,
 };
+pub use mirrors::{
+    MirrorAction, MirrorCall, MirrorNotes, MirrorOutcome, MirrorPhase, MirrorProgress, MirrorReply,
+    MirrorStatus, MirrorTopic, MirrorVerification, SourceProblem, SourceReport,
+};
 pub use node_details::{NodeSetting, TrafficSample};
 pub use nodes::{
     CopyOf, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
@@ -78,7 +83,7 @@ use std::fmt;
 
 use floe_access::{AclEdit, UserName};
 use floe_model::{
-    ErrorCode, GroupName, LeaderEpoch, NodeAddress, NodeId, Offset, TopicId, TopicName,
+    ErrorCode, GroupName, LeaderEpoch, MirrorName, NodeAddress, NodeId, Offset, TopicId, TopicName,
 };
 use serde::{Deserialize, Serialize};
 
@@ -335,4 +340,17 @@ pub trait ClientApi {
     async fn list_queues() -> Result<Vec<GroupName>, Failure>;
     /// Describes a queue.
     async fn describe_queue(group: GroupName) -> Result<QueueDescription, Failure>;
+    /// Describes all mirrors.
+    async fn mirrors() -> Result<Vec<MirrorStatus>, Failure>;
+    /// Reports what mirroring the topics and groups with these patterns would break. It changes nothing.
+    async fn check_source(
+        name: MirrorName,
+        topics: Vec<String>,
+        groups: Vec<String>,
+    ) -> Result<SourceReport, Failure>;
+    /// Creates, changes or deletes a mirror.
+    async fn change_mirror(
+        name: MirrorName,
+        action: MirrorAction,
+    ) -> Result<MirrorOutcome, Failure>;
 }

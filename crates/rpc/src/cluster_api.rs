@@ -117,6 +117,8 @@ pub enum ClusterRequest {
         /// One record batch.
         batch: Payload,
     },
+    /// A request about mirrors. The receiver must support feature level 15.
+    Mirror(crate::MirrorCall),
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -179,6 +181,8 @@ pub enum ClusterReply {
     BackupReport(Payload),
     /// To `ShareProgress`, in the same order: the number that each share partition has begun with, and its progress.
     ShareProgress(Vec<Option<(u64, QueueProgress)>>),
+    /// To `Mirror`.
+    Mirror(crate::MirrorReply),
 }
 
 /// A leader's confirmation that a follower is in sync and may serve consumers.

@@ -358,6 +358,16 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::DescribeQueue {
             group: queue_member().group,
         },
+        R::Mirrors {},
+        R::CheckSource {
+            name: "old".parse().unwrap(),
+            topics: vec!["*".to_owned()],
+            groups: Vec::new(),
+        },
+        R::ChangeMirror {
+            name: "old".parse().unwrap(),
+            action: crate::MirrorAction::Delete,
+        },
     ]
 }
 

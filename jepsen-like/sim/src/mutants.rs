@@ -82,6 +82,9 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "prepared-outcome-flipped" "epoch-kept-at-end" "old-instance-accepted"
         "leaderless-counts-as-deleted" "open-producer-expires" "begun-before-all-ended"
         "follower-ignores-lease" "follower-reads-unstable"
+        "gap-miscounted" "empty-response-is-gap" "aborted-copied" "mirror-resumes-early" "source-epoch-unchecked"
+        "recreated-topic-followed" "source-producers-tracked" "offsets-before-records" "local-commit-overwritten"
+        "promoted-with-lag" "produce-while-mirroring" "verify-blind"
         "scrub-idle" "repair-not-reconciled" "restore-unnoticed" "slow-disk-leads"
         "nemesis-idle" "drain-skipped" "clock-not-monotone" "checker-skips" "oracle-blind"
     }

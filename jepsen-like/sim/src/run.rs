@@ -38,8 +38,8 @@ use crate::workload::transactions::{
 };
 use crate::workload::{
     GROUP, GroupProtocol, KAFKA_GROUP, TOPIC, Topic, Workload, churn, client_host,
-    compare_replicas, connect, contend, hoard, look_up, make_topics, probe, run_zombies, storm,
-    trim, use_queues, use_table, witness, write_backlog,
+    compare_replicas, connect, contend, hoard, look_up, make_topics, mirror, probe, run_zombies,
+    storm, trim, use_queues, use_table, witness, write_backlog,
 };
 
 const CLIENTS: u32 = 3;
@@ -259,12 +259,14 @@ fn start_other_clients(
         let (director, prober, trimmer, zombie, asker) = (env(), env(), env(), env(), env());
         let (rivals, writer, newcomer, table_user) = (env(), env(), env(), env());
         let (committed_reader, rack_reader, hoarder, queue_user) = (env(), env(), env(), env());
+        let importer = env();
         tokio::join!(
             direct(&workload, &director, &servers),
             workload.restarting(|| probe(&workload, &prober)),
             workload.after_recovery(trim(&workload, &trimmer)),
             use_table(&workload, &table_user),
             workload.after_recovery(Box::pin(use_queues(&workload, &queue_user))),
+            workload.after_recovery(Box::pin(mirror(&workload, &importer))),
             workload.restarting(|| run_zombies(&workload, &zombie)),
             workload.restarting(|| look_up(&workload, &asker)),
             workload.after_recovery(contend(&workload, &rivals)),

@@ -91,6 +91,7 @@ impl NodeConfig {
         lower(&mut self.produce_bytes_max, 16);
         lower(&mut self.producer_state_bytes_max, 16);
         lower(&mut self.aborted_bytes_max, 32);
+        lower(&mut self.mirror.bytes_max, 32);
         lower(&mut self.share_state_bytes_max, 32);
         lower(&mut self.answer_bytes_max, 16);
         lower(&mut self.key_map_bytes_max, 32);

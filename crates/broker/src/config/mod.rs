@@ -5,6 +5,7 @@
 pub(crate) mod limits;
 pub(crate) mod listeners;
 pub(crate) mod memory;
+pub(crate) mod mirror;
 pub(crate) mod remote;
 
 use std::net::SocketAddr;
@@ -21,6 +22,7 @@ use floe_rpc::{NodeSetting, PeerGuard};
 use self::limits::StateLimits;
 use self::listeners::{AuthenticationMethods, NamedListener};
 use self::memory::MemoryBound;
+use self::mirror::MirrorConfig;
 use self::remote::RemoteConfig;
 
 /// Configuration of one node.
@@ -68,6 +70,8 @@ pub struct NodeConfig {
     pub journal: JournalConfig,
     /// The settings of tiered storage.
     pub remote: RemoteConfig,
+    /// Mirrors.
+    pub mirror: MirrorConfig,
     /// The settings of failure detection.
     pub raft: RaftTimings,
     /// The limits on classic consumer groups.
@@ -266,6 +270,7 @@ impl NodeConfig {
             default_partitions: 1,
             journal: JournalConfig::default(),
             remote: RemoteConfig::default(),
+            mirror: MirrorConfig::default(),
             raft: RaftTimings::default(),
             classic_groups: floe_group::classic::Limits::default(),
             consumer_groups: floe_group::consumer::Limits::default(),

@@ -107,6 +107,8 @@ pub enum Error {
     InvalidRequest(Option<String>),
     /// Records cannot be deleted, because `compact` is the topic's only cleanup policy.
     CompactedTopic,
+    /// The topic follows a mirror, so only that may change its records.
+    Mirrored,
     /// The principal is not authorized. The text names the missing permission.
     Denied(String),
     /// The client has exceeded its quota and must retry later.

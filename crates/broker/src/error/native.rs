@@ -43,6 +43,7 @@ impl Error {
             Self::Metadata(refusal) => refusal.code(),
             Self::InvalidRequest(_)
             | Self::CompactedTopic
+            | Self::Mirrored
             | Self::Denied(_)
             | Self::OverBudget(_) => ErrorCode::InvalidRequest,
             Self::AboveQuota | Self::ProduceBudgetExhausted { .. } | Self::Busy => ErrorCode::Busy,
@@ -66,6 +67,10 @@ impl From<Error> for Failure {
             Error::Denied(text) => return Self::denied(text),
             Error::InvalidTopicName(text) => Some(reason(text)),
             Error::InvalidRequest(text) => text.map(reason),
+            Error::Mirrored => Some(reason(
+                "the topic follows a mirror and is read-only; use its source, or promote it"
+                    .to_owned(),
+            )),
             Error::CompactedTopic => Some(reason(
                 "records cannot be deleted from a topic with cleanup.policy=compact",
             )),

@@ -14,9 +14,9 @@ pub(crate) mod health;
 mod leadership;
 pub(crate) mod lifecycle;
 pub(crate) mod list_offsets;
+pub(crate) mod mirror;
 pub(crate) mod operations;
 pub(crate) mod produce;
-mod producer_ids;
 pub(crate) mod queues;
 mod remote;
 pub(crate) mod replicas;
@@ -41,9 +41,9 @@ use self::health::Health;
 use self::leadership::Leadership;
 use self::lifecycle::Lifecycle;
 use self::list_offsets::OffsetLookup;
+use self::mirror::Mirroring;
 use self::operations::Operations;
 use self::produce::Producing;
-use self::producer_ids::ProducerIds;
 use self::queues::Queues;
 use self::remote::Remote;
 use self::replicas::Replicas;
@@ -53,6 +53,7 @@ use self::security::Security;
 use self::tables::Tables;
 use self::topics::TopicCatalog;
 use self::transactions::Transactions;
+use self::transactions::producer_ids::ProducerIds;
 use crate::core::{Core, Feature};
 
 /// All features of a node. Only those that serve requests need a field.
@@ -71,6 +72,7 @@ pub(crate) struct Features {
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) producing: Arc<Producing>,
     pub(crate) queues: Arc<Queues>,
+    pub(crate) mirroring: Arc<Mirroring>,
     pub(crate) tables: Arc<Tables>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) leadership: Arc<Leadership>,
@@ -100,6 +102,7 @@ impl Features {
         let transactions = Transactions::new(&core, &groups, &producer_ids);
         let producing = Producing::new(&core, &transactions);
         let queues = Queues::new(&core, &fetching, &offset_lookup, &groups, &producing);
+        let mirroring = Mirroring::new(&core, &topics, &groups, &fetching);
         let backups = Backups::new(&core, &remote, &queues);
         let tables = Tables::new(&core, &transactions);
         let healing = Healing::new(&core, &tables);
@@ -120,6 +123,7 @@ impl Features {
             tables.clone(),
             groups.clone(),
             queues.clone(),
+            mirroring.clone(),
             transactions.clone(),
             cluster.clone(),
             fetching.clone(),
@@ -150,6 +154,7 @@ impl Features {
             transactions,
             producing,
             queues,
+            mirroring,
             tables,
             replicas,
             leadership,

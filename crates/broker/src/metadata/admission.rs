@@ -133,6 +133,16 @@ fn only_denies(command: &Command) -> bool {
 }
 
 fn can_grow(command: &Command) -> bool {
+    // A failover must not wait for a budget.
+    if let Command::EditMirror { edits, .. } = command {
+        use floe_metadata::MirrorEdit as E;
+        return edits.iter().any(|it| {
+            matches!(
+                it,
+                E::Define(_) | E::CreateTopic { .. } | E::Resume { .. } | E::Follow { .. }
+            )
+        });
+    }
     matches!(
         command,
         Command::CreateTopic(_)

@@ -169,6 +169,7 @@ fn answer(
 }
 
 /// The error of a response, if the request failed as a whole.
+#[expect(clippy::too_many_lines, reason = "one line for each response")]
 pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
     use ClientApiResponse as R;
     match response {
@@ -194,6 +195,9 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::Chaos(answer) => answer.as_ref().err(),
         R::UpgradeCluster(answer) => answer.as_ref().err(),
         R::Findings(answer) => answer.as_ref().err(),
+        R::Mirrors(answer) => answer.as_ref().err(),
+        R::CheckSource(answer) => answer.as_ref().err(),
+        R::ChangeMirror(answer) => answer.as_ref().err(),
         R::NodeStates(answer) => answer.as_ref().err(),
         R::OrderMoves(answer) => answer.as_ref().err(),
         R::GroupPositions(answer) => answer.as_ref().err(),

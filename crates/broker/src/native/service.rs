@@ -484,6 +484,47 @@ impl ClientApi for ClientService {
         Ok(Box::pin(self.visible_queue(group)).await?)
     }
 
+    async fn mirrors(self, _: Context) -> Result<Vec<floe_rpc::MirrorStatus>, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        let mut mirrors = Box::pin(broker.mirrors()).await?;
+        for mirror in &mut mirrors {
+            let count = mirror.topics.len();
+            mirror.topics.retain(|topic| self.sees_topic(&topic.name));
+            // These can name any topic.
+            if mirror.topics.len() < count {
+                (mirror.problems, mirror.topic_patterns) = Default::default();
+            }
+        }
+        Ok(mirrors)
+    }
+
+    async fn check_source(
+        self,
+        _: Context,
+        name: floe_model::MirrorName,
+        topics: Vec<String>,
+        groups: Vec<String>,
+    ) -> Result<floe_rpc::SourceReport, Failure> {
+        Ok(Box::pin(
+            self.as_superuser("check_source")?
+                .check_source(name, topics, groups),
+        )
+        .await?)
+    }
+
+    async fn change_mirror(
+        self,
+        _: Context,
+        name: floe_model::MirrorName,
+        action: floe_rpc::MirrorAction,
+    ) -> Result<floe_rpc::MirrorOutcome, Failure> {
+        Ok(Box::pin(
+            self.admin(self.as_superuser("change_mirror")?)
+                .change_mirror(name, action),
+        )
+        .await?)
+    }
+
     async fn unread_records(
         self,
         _: Context,

@@ -137,6 +137,9 @@ impl ClusterHandler for PeerRequestHandler {
                     Box::pin(features.queues.append_dead_letters(key, batch.0)).await?;
                     Ok(ClusterReply::Done)
                 }
+                ClusterRequest::Mirror(call) => Ok(ClusterReply::Mirror(
+                    Box::pin(features.mirroring.serve(call)).await?,
+                )),
                 ClusterRequest::InitCluster => Ok(ClusterReply::Init(
                     Box::pin(init::init_here(&features.lifecycle)).await?,
                 )),

@@ -1,6 +1,6 @@
 //! The replicated state of an offsets partition, and its encoding in snapshots.
 //!
-//! A state without transactions and silent members is encoded as the snapshot of its consumer groups, which begins with
+//! A state without transactions, silent members and copied offsets is encoded as the snapshot of its consumer groups, which begins with
 //! the byte 1 and which older releases can read. Any other state begins with the byte 2, followed by numbered sections,
 //! each {number u16, length u32, body} in little-endian order.
 
@@ -25,6 +25,8 @@ const STAGED_OFFSETS: u16 = 2;
 const TRANSACTIONS: u16 = 3;
 /// The section with the silent members.
 const SILENT_MEMBERS: u16 = 4;
+/// The section that says which offsets a mirror has copied.
+const COPIED_OFFSETS: u16 = 5;
 
 /// The members that have sent no request since a failover, with the milliseconds that coordinators have waited for each.
 pub(crate) type SilentMembers = BTreeMap<(GroupName, MemberId), u64>;
@@ -56,10 +58,10 @@ impl OffsetsPartitionState {
         let is_used = *transactions != Transactions::default();
         let encoded = is_used.then(|| transactions.snapshot());
         drop(transactions);
-        let staged = groups.staged_snapshot();
+        let (staged, copies) = (groups.staged_snapshot(), groups.copies_snapshot());
         let silent = Some(self.silent.lock()).filter(|silent| !silent.is_empty());
         let silent = silent.map(|silent| versioned::encode(&*silent));
-        if staged.is_none() && encoded.is_none() && silent.is_none() {
+        if staged.is_none() && encoded.is_none() && silent.is_none() && copies.is_none() {
             return groups.snapshot();
         }
         let sections = [
@@ -67,6 +69,7 @@ impl OffsetsPartitionState {
             (STAGED_OFFSETS, staged),
             (TRANSACTIONS, encoded),
             (SILENT_MEMBERS, silent),
+            (COPIED_OFFSETS, copies),
         ];
         let mut out = vec![WITH_SECTIONS];
         for (number, body) in sections {
@@ -98,11 +101,12 @@ fn decode_sections(
     mut rest: &[u8],
 ) -> Result<(OffsetsState, Transactions, SilentMembers), SnapshotError> {
     let (mut groups, mut staged, mut transactions) = (None, None, Transactions::default());
-    let mut silent = SilentMembers::new();
+    let (mut silent, mut copies) = (SilentMembers::new(), None);
     while !rest.is_empty() {
         let (number, body) = sections::read(&mut rest).ok_or(SnapshotError::Short)?;
         match number {
             GROUPS => groups = Some(OffsetsState::from_snapshot(body)?),
+            COPIED_OFFSETS => copies = Some(body),
             STAGED_OFFSETS => staged = Some(body),
             TRANSACTIONS => transactions = Transactions::from_snapshot(body)?,
             SILENT_MEMBERS => silent = versioned::decode_any_size(body)?,
@@ -113,6 +117,9 @@ fn decode_sections(
     let mut groups = groups.ok_or(SnapshotError::WithoutGroups)?;
     if let Some(staged) = staged {
         groups.restore_staged(staged)?;
+    }
+    if let Some(copies) = copies {
+        groups.restore_copies(copies)?;
     }
     Ok((groups, transactions, silent))
 }

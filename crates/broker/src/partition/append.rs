@@ -202,6 +202,11 @@ impl Partition {
                 .enter(epoch, now)
                 .map(|()| self.skip_lost_end(sequencer, epoch))
         });
+        // The request was admitted before a mirror began.
+        let entered = entered.and_then(|()| match self.state.lock().is_mirroring() {
+            true => Err(Error::Busy),
+            false => Ok(()),
+        });
         if let Err(error) = entered {
             for identity in batches.iter().filter_map(|batch| batch.identity) {
                 sequencer.remember_refused(identity, now);

@@ -5,16 +5,18 @@
 //! Kind 3 (eviction of producers, from feature level 10 on) has `log_time_ms` i64 and `next_offset` i64.
 //! From feature level 13 on, kind 4 (upload) has `ends_fold` u8 and an object, and kind 5 (local deletion) an offset i64.
 //! Kind 6 (replacing the manifest) has the log start offset i64 and a manifest.
-//! From feature level 14 on, kind 7 has the steps of share groups.
+//! From feature level 14 on, kind 7 has the steps of share groups, and from level 15 on, kind 8 a step of a mirror.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use floe_model::{Offset, SubscriptionId};
+use floe_model::{Offset, SubscriptionId, versioned};
 use floe_queue::{Step, decode_steps, encode_steps};
 use floe_raft::OnFullDisk;
 use floe_record::{Entry, EntryBody};
 use floe_remote::{Manifest, RemoteObject};
+
+use super::MirrorStep;
 
 const VERSION: u8 = 1;
 const TRIM_BEFORE: u8 = 1;
@@ -24,6 +26,7 @@ const UPLOADED: u8 = 4;
 const DROP_LOCAL_BEFORE: u8 = 5;
 const REPLACE_MANIFEST: u8 = 6;
 const SHARE: u8 = 7;
+const MIRROR: u8 = 8;
 
 /// A point in the history of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +84,8 @@ pub(crate) enum Control {
     },
     /// Changes the state of share groups.
     Share(Arc<[(SubscriptionId, Step)]>),
+    /// Changes the state of a generation of mirroring.
+    Mirror(u64, MirrorStep),
 }
 
 impl Control {
@@ -92,7 +97,7 @@ impl Control {
         }
     }
 
-    /// Only a command that frees disk space or memory may use the journal's last space.
+    /// Only a command that frees disk space or memory, or lets retention resume, may use the journal's last space.
     pub(super) fn on_full_disk(&self) -> OnFullDisk {
         match self {
             Self::TrimBefore(_)
@@ -100,13 +105,20 @@ impl Control {
             | Self::ForgetProducers(_)
             | Self::Uploaded { .. }
             | Self::ReplaceManifest { .. }
+            | Self::Mirror(_, MirrorStep::End)
             | Self::DropLocalBefore(_) => OnFullDisk::Accept,
-            Self::Share(_) => OnFullDisk::Refuse,
+            Self::Share(_) | Self::Mirror(..) => OnFullDisk::Refuse,
         }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
         match *self {
+            Self::Mirror(generation, ref step) => [
+                vec![VERSION, MIRROR],
+                versioned::encode(&(generation, step)),
+            ]
+            .concat()
+            .into(),
             Self::Share(ref steps) => [&[VERSION, SHARE][..], &encode_steps(steps)]
                 .concat()
                 .into(),
@@ -150,6 +162,9 @@ impl Control {
     /// Returns `None` if this build does not know the command.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes {
+            [VERSION, MIRROR, step @ ..] => versioned::decode::<_, 64>(step)
+                .ok()
+                .map(|(generation, step)| Self::Mirror(generation, step)),
             [VERSION, SHARE, steps @ ..] => Some(Self::Share(decode_steps(steps)?.into())),
             [VERSION, TRIM_BEFORE, offset @ ..] => {
                 let offset = i64::from_le_bytes(offset.try_into().ok()?);

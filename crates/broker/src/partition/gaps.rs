@@ -37,9 +37,16 @@ const GAP_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Prepares batches for a client that may read up to `end`. `is_native` selects the stand-in that all released native
 /// clients skip.
 pub(crate) fn replace_gaps(batches: &mut Vec<StampedBatch>, end: Offset, is_native: bool) {
-    if !batches.iter().any(StampedBatch::is_gap) {
-        return;
+    if batches.iter().any(StampedBatch::is_gap) {
+        replace_losses(batches, end, is_native);
     }
+    // This comes last, because its stand-in looks like a gap batch.
+    if batches.iter().any(StampedBatch::is_skip) {
+        replace_skips(batches, is_native);
+    }
+}
+
+fn replace_losses(batches: &mut Vec<StampedBatch>, end: Offset, is_native: bool) {
     let mut has_transactions = false;
     for batch in std::mem::take(batches) {
         if !batch.is_gap() {
@@ -59,6 +66,16 @@ pub(crate) fn replace_gaps(batches: &mut Vec<StampedBatch>, end: Offset, is_nati
     {
         *last = marker_at_end(last);
     }
+}
+
+/// Removes the skip batches of a mirror. If one ends the response, a stand-in moves the client's position past it.
+fn replace_skips(batches: &mut Vec<StampedBatch>, is_native: bool) {
+    let last = batches.pop_if(|it| it.is_skip());
+    batches.retain(|it| !it.is_skip());
+    batches.extend(last.map(|it| match is_native {
+        true => hidden(&gap_for_client(&it)),
+        false => marker_at_end(&it),
+    }));
 }
 
 /// A marker that ends no transaction, at the last offset of the batch `empty`.
@@ -85,7 +102,10 @@ impl Partition {
     /// Whether the leader of `epoch` has yet to apply the gap after a lost end of the log.
     pub(crate) fn is_gap_due(&self, epoch: LeaderEpoch) -> bool {
         let base = self.raft.base_term();
-        if !is_after_loss(base, epoch.term()) || self.log().level() < Level::SAFETY {
+        if !is_after_loss(base, epoch.term())
+            || self.log().level() < Level::SAFETY
+            || self.is_mirrored()
+        {
             return false;
         }
         let state = self.state.lock();
@@ -187,6 +207,10 @@ impl Partition {
         let base = self.raft.base_term();
         // This is all that a partition pays which has never lost anything.
         if !is_after_loss(base, epoch.term()) || sequencer.has_pending_gap() {
+            return;
+        }
+        // A mirror copies the lost records again, to the same offsets.
+        if self.is_mirrored() {
             return;
         }
         let written = self.state.lock().last_epoch_with_records();

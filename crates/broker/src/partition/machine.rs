@@ -121,6 +121,7 @@ impl StateMachine for PartitionMachine {
             Control::DropLocalBefore(offset) => Some(offset),
             Control::TrimBefore(_)
             | Control::Share(_)
+            | Control::Mirror(..)
             | Control::ForgetProducers(_)
             | Control::Uploaded { .. }
             | Control::ReplaceManifest { .. } => None,

@@ -23,6 +23,10 @@ impl Partition {
         marker: TransactionMarker,
         timestamp_ms: i64,
     ) -> Result<(), Error> {
+        // The partition has refused the transaction's records, and a marker would take the offset of a copied one.
+        if self.is_mirrored() && self.state.lock().open_epoch(marker.producer_id).is_none() {
+            return self.serving_epoch().map(drop);
+        }
         let queued = self
             .queue_marker(|sequencer, state| sequencer.append_marker(&marker, timestamp_ms, state));
         applied(self, queued?).await.map(drop)

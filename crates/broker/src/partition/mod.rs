@@ -16,6 +16,7 @@ mod eviction;
 mod gaps;
 mod machine;
 mod markers;
+mod mirrored;
 mod missing;
 mod parking;
 mod produce_memory;
@@ -67,10 +68,11 @@ use self::sequencer::Sequencer;
 pub(crate) use self::sequencer::{NewBatch, Verification};
 pub(crate) use self::stable::StableView;
 pub use self::stable::{OpenTransaction, PartitionTransactions};
-pub(crate) use self::state::PartitionState;
+pub(crate) use self::state::{MirrorState, MirrorStep, PartitionState};
 pub(crate) use self::transactions::AbortedList;
 pub use self::transactions::AbortedTransaction;
 use crate::error::{Error, not_leader};
+use crate::metadata::MetadataWatch;
 
 /// How long to wait until a control entry is applied.
 const CONTROL_LIMIT: Duration = Duration::from_secs(10);
@@ -112,6 +114,7 @@ pub(crate) struct Partition {
     /// A cache of the topic settings that produced batches must satisfy. The number is the metadata's layout version
     /// when the cache was filled. That version changes with every change of topic settings.
     policy: Mutex<Option<(u64, Arc<ProducePolicy>)>>,
+    metadata: MetadataWatch,
     env: Env,
     tasks: TaskTracker,
     append_seconds: Histogram,
@@ -128,6 +131,7 @@ impl Partition {
         raft: RaftGroup,
         state: Arc<Mutex<PartitionState>>,
         account: Arc<ReplicaAccount>,
+        metadata: MetadataWatch,
         env: Env,
         tasks: TaskTracker,
         append_seconds: Histogram,
@@ -142,6 +146,7 @@ impl Partition {
             sequencer,
             queued: Notify::new(),
             policy: Mutex::default(),
+            metadata,
             env,
             tasks,
             append_seconds,

@@ -232,6 +232,11 @@ impl Sequencer {
         self.gap = Some(self.enqueue(batch, None, Acks::Quorum, None).0);
     }
 
+    /// Queues a batch of a mirror. Call [`Sequencer::enter`] first.
+    pub(super) fn append_copy(&mut self, batch: StampedBatch) -> Answer {
+        self.enqueue(batch, None, Acks::Quorum, None).1
+    }
+
     /// Whether a gap batch is queued or being replicated.
     pub(super) fn has_pending_gap(&self) -> bool {
         self.gap.is_some_and(|id| self.accepted.contains_key(&id))

@@ -31,6 +31,8 @@ const FORMAT_11: &[u8] = include_bytes!("format-11.tar.zst");
 const FORMAT_12: &[u8] = include_bytes!("format-12.tar.zst");
 /// Three stopped nodes of format 13: a topic that allows dead letters, which had no effect, and a consumer group.
 const FORMAT_13: &[u8] = include_bytes!("format-13.tar.zst");
+/// Three stopped nodes of format 14: a queue that has accepted two records, and has given one up.
+const FORMAT_14: &[u8] = include_bytes!("format-14.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -111,6 +113,36 @@ fn table_key(cluster: &Cluster) -> PartitionKey {
         topic_id: topic.topic_id,
         partition: topic.partitions[0].index,
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_14_open_whole_and_have_no_mirrors_before_an_upgrade() {
+    let cluster = Cluster::start_on(unpacked(FORMAT_14), 3, as_they_were).await;
+    let client = floe_client::Client::connect(&cluster.client_addr(floe_model::NodeId(1)))
+        .await
+        .unwrap();
+    assert_eq!(
+        (
+            digest(&cluster, "table").await.0,
+            digest(&cluster, "dlq.mailer").await.0
+        ),
+        (3, 1)
+    );
+    eventually("the empty queue", async || {
+        let queue = client.admin().describe_queue("mailer").await;
+        queue.is_ok_and(|it| it.topics[0].partitions[0].is_some_and(|it| it.lag == 0))
+    })
+    .await;
+    let refusal = client
+        .admin()
+        .change_mirror(&"old".parse().unwrap(), floe_client::MirrorAction::Delete)
+        .await
+        .unwrap_err();
+    assert!(
+        refusal.to_string().contains("feature level 15"),
+        "{refusal}"
+    );
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,6 +3,7 @@
 pub(crate) mod cluster;
 pub(crate) mod doctor;
 pub(crate) mod log;
+pub(crate) mod mirror;
 pub(crate) mod moves;
 pub(crate) mod node;
 pub(crate) mod remote;

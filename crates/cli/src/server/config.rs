@@ -14,6 +14,7 @@ pub(crate) mod keys;
 mod layers;
 pub(crate) mod listeners;
 pub(crate) mod memory;
+pub(crate) mod mirror;
 mod misspelt;
 pub(crate) mod node;
 pub(crate) mod oauth;

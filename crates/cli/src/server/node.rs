@@ -43,6 +43,7 @@ pub(crate) struct FrontendConfig {
     tls: Option<ConfiguredTls>,
     tokens: Option<Arc<Verifier>>,
     bucket: Option<Arc<dyn floe_env::Bucket>>,
+    sources: Option<Arc<dyn floe_broker::api::Sources>>,
     first_user: Vec<AccessEdit>,
     console: ConsoleOptions,
 }
@@ -62,6 +63,7 @@ impl FrontendConfig {
             tls: node_tls(settings, env)?,
             tokens: oauth::verifier(settings, env)?,
             bucket: super::config::remote::bucket(settings, env)?,
+            sources: super::config::mirror::sources(settings, env),
             first_user: first_user(settings, env)?,
         })
     }
@@ -160,6 +162,7 @@ impl RunningNode {
             .map(|tls| ClosedPorts::recall(tls, &home.dir, config.starts_closed));
         config.first_user = frontends.first_user;
         config.remote.bucket = frontends.bucket;
+        config.mirror.sources = frontends.sources;
         if let Some(verifier) = frontends.tokens {
             config.tokens = Some(verifier.clone());
             tasks.push(AbortOnDropHandle::new(env.spawn.task(verifier.follow())));

@@ -11,6 +11,7 @@ use std::time::Duration;
 use floe_rpc::ClientConnection;
 use parking_lot::Mutex;
 
+use super::SupportedBy;
 use super::{ATTEMPT_TIMEOUT, Answer, Call, Request, is_unreachable};
 use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
@@ -44,13 +45,28 @@ impl NewerRequests {
 }
 
 impl Client {
-    /// Returns an `OlderBuild` error if no reachable node supports the `node_states` request.
-    pub(super) async fn only_older_builds(&self, timeout: Duration) -> Option<Error> {
-        let probe = |call: Call| async move { call.api.node_states(call.context).await };
+    /// Returns an `OlderBuild` error if no reachable node supports a read-only request of these releases.
+    pub(super) async fn only_older_builds(
+        &self,
+        supported_by: SupportedBy,
+        timeout: Duration,
+    ) -> Option<Error> {
+        let has_mirrors = supported_by == SupportedBy::ReleasesWithMirrors;
+        let method = if has_mirrors {
+            "mirrors"
+        } else {
+            "node_states"
+        };
+        let probe = |Call { api, context, .. }| async move {
+            Ok(match has_mirrors {
+                true => api.mirrors(context).await?.map(drop),
+                false => api.node_states(context).await?.map(drop),
+            })
+        };
         let timeout = timeout.min(ATTEMPT_TIMEOUT);
         let mut older = None;
         for addr in self.addrs_to_ask(None) {
-            match self.ask_newer(&addr, "node_states", timeout, probe).await {
+            match self.ask_newer(&addr, method, timeout, probe).await {
                 Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {
                     older = Some(error);
                 }

@@ -124,6 +124,22 @@ impl Client {
         sending.await.map(Answer::into_inner)
     }
 
+    /// Like `ask_any_newer`, for a request about mirrors.
+    pub(crate) async fn ask_any_with_mirrors<T, F>(
+        &self,
+        timeout: Duration,
+        attempt_timeout: Duration,
+        ask: impl FnMut(Call) -> F + Send,
+    ) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: Future<Output = Reply<T>> + Send,
+    {
+        let route = Route::Any(attempt_timeout, SupportedBy::ReleasesWithMirrors);
+        let sending = self.route(route, timeout, Request::new(ask));
+        sending.await.map(Answer::into_inner)
+    }
+
     /// Asks the node at `addr`.
     pub(crate) async fn ask_addr<T, F>(
         &self,

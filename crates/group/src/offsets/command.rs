@@ -93,6 +93,15 @@ pub enum Command {
     ExpireProducers,
     /// Forgets the generations of all deleted groups. It requires feature level 10.
     ForgetDeleted,
+    /// Stores offsets that a mirror has read from its source, unless the group has members. It requires feature level 15.
+    CopyOffsets {
+        /// The group.
+        group: GroupName,
+        /// When the mirror began to read them. They do not replace offsets that it has read later.
+        read_at_ms: i64,
+        /// Each offset, and when its topic began to follow the source. It does not replace a later local commit.
+        offsets: Vec<(OffsetCommit, i64)>,
+    },
 }
 
 /// The offsets that a transaction commits for one group.

@@ -4,6 +4,7 @@
 //! `apply`.
 
 mod changes;
+mod copies;
 mod size;
 mod transactions;
 
@@ -62,6 +63,9 @@ struct StoredOffset {
     /// The start of the offset's retention period: the commit time, or the time at which the group
     /// became empty if that is later.
     aging_since_ms: i64,
+    /// When a mirror read the offset, unless it was committed here. This field has its own snapshot.
+    #[serde(skip)]
+    copied_at_ms: Option<i64>,
     /// The latest commit, and when a commit last moved the offset.
     #[serde(skip)]
     recency: Local<Recency>,
@@ -126,6 +130,11 @@ pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome 
             state.end_transaction(at_ms, producer_id, number, outcome);
             Ok(OffsetsEffect::Done)
         }
+        Command::CopyOffsets {
+            group,
+            read_at_ms,
+            offsets,
+        } => state.copy(&group, at_ms, read_at_ms, offsets),
         Command::ExpireProducers => {
             state.staged.expire(at_ms);
             Ok(OffsetsEffect::Done)

@@ -8,8 +8,8 @@ use floe_kafka_codec::messages::{AclCreationResult, CreateAclsRequest, CreateAcl
 use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text};
 use crate::errors::{NO_ACLS, NO_ACLS_TEXT};
-use crate::security::acl;
 use crate::security::permissions::denied;
+use floe_kafka_codec::acl;
 
 pub(crate) async fn handle(
     cx: &RequestContext,

@@ -11,7 +11,7 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use super::create_acls::may_change_acls;
 use crate::context::RequestContext;
 use crate::errors::admin::AdminError;
-use crate::security::acl::{AclFilter, WireAcl};
+use floe_kafka_codec::acl::{AclFilter, WireAcl};
 
 pub(crate) async fn handle(
     cx: &RequestContext,

@@ -11,8 +11,8 @@ use floe_kafka_codec::messages::{
 use crate::context::RequestContext;
 use crate::errors::admin::AdminError;
 use crate::errors::{NO_ACLS, NO_ACLS_TEXT};
-use crate::security::acl::{AclFilter, WireAcl};
 use crate::security::permissions::denied;
+use floe_kafka_codec::acl::{AclFilter, WireAcl};
 
 pub(crate) async fn handle(
     cx: &RequestContext,

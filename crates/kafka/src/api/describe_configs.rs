@@ -8,7 +8,8 @@ use floe_kafka_codec::messages::{
 use futures::future::join_all;
 
 use crate::configs::entries::{
-    ConfigEntry, all_nodes_entries, described, group_entries, node_entries, topic_entries,
+    ConfigEntry, all_nodes_entries, described, group_entries, node_entries, origin_entry,
+    topic_entries,
 };
 use crate::configs::resource::{ConfigResourceKind, is_this_node};
 use crate::configs::share_groups;
@@ -63,7 +64,11 @@ async fn entries(
     cx.may_configure(ApiKey::DescribeConfigs, kind, name)
         .await?;
     match kind {
-        ConfigResourceKind::Topic => Ok(topic_entries(cx, &topic_config(cx, name).await?)),
+        ConfigResourceKind::Topic => {
+            let mut entries = topic_entries(cx, &topic_config(cx, name).await?);
+            entries.extend(origin_entry(cx, name));
+            Ok(entries)
+        }
         ConfigResourceKind::Broker if is_this_node(cx, name)? => Ok(node_entries(cx)),
         ConfigResourceKind::Group => {
             Ok([group_entries(cx), share_groups::entries(cx, name).await].concat())

@@ -94,6 +94,22 @@ pub(crate) struct ConfigEntry {
     pub(crate) synonyms: Vec<(&'static str, String, ConfigSource)>,
 }
 
+/// The setting that only a promoted topic has, through which its former source can mirror it in place.
+pub(crate) fn origin_entry(cx: &RequestContext, topic: &str) -> Option<ConfigEntry> {
+    let state = cx.broker().metadata_state();
+    let topic = state.topic_named(&floe_model::TopicName::new(topic).ok()?)?;
+    Some(ConfigEntry {
+        name: floe_broker::api::Origin::SETTING,
+        value: Some(state.mirrors().topic(&topic.topic_id)?.origin()?.to_text()),
+        kind: ConfigType::String,
+        // Tools that copy the settings of a topic leave out defaults.
+        source: ConfigSource::Default,
+        read_only: true,
+        doc: "The topic that this one has mirrored, and the offsets at which that has ended.",
+        synonyms: Vec::new(),
+    })
+}
+
 /// Every setting of a topic, by name.
 pub(crate) fn topic_entries(cx: &RequestContext, config: &TopicConfig) -> Vec<ConfigEntry> {
     let node = node_settings(cx);

@@ -34,6 +34,12 @@ impl AdminError {
     }
 }
 
+impl From<floe_kafka_codec::acl::InvalidAcl> for AdminError {
+    fn from(error: floe_kafka_codec::acl::InvalidAcl) -> Self {
+        Self::invalid(error.to_string())
+    }
+}
+
 impl From<Error> for AdminError {
     fn from(failure: Error) -> Self {
         let error = kafka_error(&failure, RequestFamily::Admin);

@@ -3,7 +3,7 @@
 use floe_access::{Operation, Resource};
 
 use crate::context::RequestContext;
-use crate::security::acl::operation_bit;
+use floe_kafka_codec::acl::operation_bit;
 
 /// The value for a client that did not request its authorized operations.
 const UNKNOWN: i32 = i32::MIN;

@@ -11,6 +11,7 @@ mod hung_nodes;
 mod listeners;
 mod login;
 mod metadata;
+mod mirrors;
 mod offsets_topic;
 mod pipeline;
 mod producers;

@@ -37,6 +37,9 @@ impl State {
         if self.level() >= Level::QUEUES {
             Arc::make_mut(&mut self.shares).prepare_for_recovery(IDS_AHEAD);
         }
+        if self.level() >= Level::MIRRORS {
+            Arc::make_mut(&mut self.mirrors).prepare_for_recovery(IDS_AHEAD);
+        }
         for counter in [
             &mut self.next_raft_group.0,
             &mut self.next_replica.0,

@@ -10,6 +10,7 @@ mod golden;
 mod groups;
 mod histories;
 mod listeners;
+mod mirrors;
 mod moves;
 mod nodes;
 mod operations;

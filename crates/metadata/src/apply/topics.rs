@@ -101,6 +101,23 @@ pub(super) fn alter(
     partitions: Option<u32>,
     nodes: Option<&[Vec<NodeId>]>,
 ) -> Change {
+    if let Some(known) = state.topic(&topic_id) {
+        let config = known
+            .config
+            .altered(configs.clone(), known.replicas_min(), state.level())?;
+        state.check_mirrored_change(known, &config, partitions.is_some())?;
+    }
+    alter_unchecked(state, topic_id, configs, partitions, nodes)
+}
+
+/// Like [`alter`], but also for a mirrored topic.
+pub(super) fn alter_unchecked(
+    state: &mut State,
+    topic_id: TopicId,
+    configs: BTreeMap<String, Option<String>>,
+    partitions: Option<u32>,
+    nodes: Option<&[Vec<NodeId>]>,
+) -> Change {
     let known = state
         .topics
         .get(&topic_id)
@@ -136,6 +153,7 @@ pub(super) fn edit_config(
     };
     let config = former.edited(edits, known.replicas_min(), state.level())?;
     config.check_tiering(&known.config)?;
+    state.check_mirrored_change(known, &config, false)?;
     if config == known.config {
         return Ok((MetadataEffect::Done, Reach::Nothing));
     }
@@ -182,6 +200,7 @@ pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change
         .remove_topic(&topic_id)
         .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
     state.retire_terms(&topic);
+    state.forget_mirrored_topic(&topic);
     state.unsubscribe_deleted_topic(topic_id, &topic.name);
     let sets = topic
         .partitions

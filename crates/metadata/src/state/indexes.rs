@@ -108,7 +108,7 @@ impl State {
     /// The estimated memory of the metadata of all topics, including deleted ones that some node still has to remove.
     #[must_use]
     pub fn topics_bytes(&self) -> usize {
-        self.indexes.topics_bytes + self.shares.size_bytes()
+        self.indexes.topics_bytes + self.shares.size_bytes() + self.mirrors.size_bytes()
     }
 
     /// Whether every partition of every topic has reported a leader at least once.

@@ -51,6 +51,8 @@ const BASE_TERMS: u16 = 16;
 const BUCKET: u16 = 17;
 /// The settings and subscriptions of share groups. It is present once there were any, which requires feature level 14.
 const SHARE_GROUPS: u16 = 18;
+/// The mirrors and their topics. It is present once there were any, which requires feature level 15.
+const MIRRORS: u16 = 19;
 
 impl State {
     /// The whole state as bytes.
@@ -97,6 +99,9 @@ impl State {
         if *self.shares != ShareGroups::default() {
             sections.push((SHARE_GROUPS, versioned::encode(&*self.shares)));
         }
+        if *self.mirrors != crate::Mirrors::default() {
+            sections.push((MIRRORS, versioned::encode(&*self.mirrors)));
+        }
         let lengths = sections
             .iter()
             .map(|(_, body)| SECTION_HEAD_BYTES + body.len());
@@ -135,7 +140,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut state, mut answered, mut operations) = (None, None, None);
     let (mut access, mut range_acls, mut compaction) = (None, None, None);
     let (mut listeners, mut token_keys, mut forgotten_groups) = (None, None, None);
-    let (mut topic_defaults, mut bucket) = (None, None);
+    let (mut topic_defaults, mut bucket, mut mirrors) = (None, None, None);
     let (mut base_terms, mut shares) = (BaseTerms::default(), ShareGroups::default());
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
@@ -159,6 +164,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             FORGOTTEN_GROUPS => forgotten_groups = Some(versioned::decode_any_size(body)?),
             BASE_TERMS => base_terms = versioned::decode_any_size(body)?,
             BUCKET => bucket = Some(versioned::decode_any_size(body)?),
+            MIRRORS => mirrors = Some(versioned::decode_any_size(body)?),
             SHARE_GROUPS => shares = versioned::decode_any_size(body)?,
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
@@ -191,6 +197,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             base_terms,
             bucket: Arc::new(bucket.unwrap_or_default()),
             shares: Arc::new(shares.measured()),
+            mirrors: Arc::new(mirrors.unwrap_or_default()),
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

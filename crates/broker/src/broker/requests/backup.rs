@@ -1,4 +1,4 @@
-//! The methods of [`Broker`] that `features/backup/` implements.
+//! The requests about copies of records in other places: backups and mirrors.
 
 use floe_rpc::RemoteStatus;
 
@@ -6,6 +6,27 @@ use crate::broker::Broker;
 use crate::error::Error;
 
 impl Broker {
+    /// Describes all mirrors.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn mirrors(&self) -> Result<Vec<floe_rpc::MirrorStatus>, crate::error::Error> {
+        self.features.mirroring.status().await
+    }
+
+    /// Reports what mirroring the topics and groups with these patterns would break.
+    ///
+    /// # Errors
+    /// The source cannot be read.
+    pub async fn check_source(
+        &self,
+        name: floe_model::MirrorName,
+        topics: Vec<String>,
+        groups: Vec<String>,
+    ) -> Result<floe_rpc::SourceReport, crate::error::Error> {
+        self.features.mirroring.check(name, topics, groups).await
+    }
+
     /// What a restore from the newest backup would bring back.
     pub fn remote_status(&self) -> impl Future<Output = RemoteStatus> {
         self.features.backups.status()

@@ -1,4 +1,4 @@
-//! The methods of [`Broker`] that `features/producer_ids/` implements.
+//! The methods of [`Broker`] that `features/transactions/producer_ids.rs` implements.
 
 use floe_rpc::ProducerIdentity;
 

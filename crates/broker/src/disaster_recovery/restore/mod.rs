@@ -317,6 +317,7 @@ impl<'a> Restore<'a> {
                 log,
                 known: newest_term(&self.state, group),
                 now_ms,
+                is_mirrored: partitions::is_mirrored(&self.state, group),
             };
             let _turn = match saved.file.is_empty() {
                 true => None,

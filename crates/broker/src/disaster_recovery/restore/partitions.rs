@@ -6,8 +6,10 @@ use std::io;
 use std::sync::Arc;
 
 use floe_journal::{Journal, RaftGroupLog, SegmentChunk};
+use floe_metadata::State;
 use floe_model::{
-    LeaderEpoch, Offset, Term, TransactionMarker, TransactionNumber, TransactionOutcome,
+    LeaderEpoch, Offset, RaftGroupId, Term, TransactionMarker, TransactionNumber,
+    TransactionOutcome,
 };
 use floe_raft::survivor::NewLog;
 use floe_record::{StampedBatch, marker_batch};
@@ -30,6 +32,15 @@ pub(super) struct Target<'a> {
     /// The newest term that the partition is known to have had.
     pub(super) known: Term,
     pub(super) now_ms: i64,
+    pub(super) is_mirrored: bool,
+}
+
+/// Whether a mirror still copies the partition.
+pub(super) fn is_mirrored(state: &State, group: RaftGroupId) -> bool {
+    let topic = state.partition_of(group).map(|it| &it.0.topic_id);
+    topic
+        .and_then(|id| state.mirrors().topic(id))
+        .is_some_and(|it| !it.is_promoted())
 }
 
 pub(super) async fn restore(
@@ -37,7 +48,11 @@ pub(super) async fn restore(
     target: Target<'_>,
     saved: &GroupBackup,
 ) -> Result<(), RestoreError> {
-    let (group, offsets) = (target.log.id(), saved.restored_offsets());
+    let (group, mut offsets) = (target.log.id(), saved.restored_offsets());
+    // A mirror continues at the end of the log, and the source still has the records.
+    if target.is_mirrored && !saved.has_content() {
+        offsets = Offset::ZERO..Offset::ZERO;
+    }
     let mut state = PartitionState {
         log_start_offset: offsets.start,
         next_offset: offsets.end,

@@ -129,6 +129,7 @@ impl<'a> BackupParts<'a> {
             log: survivor::create_empty(journal, group, LogKind::Data, replica).await?,
             known: newest_term(state, group).max(stored_term),
             now_ms,
+            is_mirrored: partitions::is_mirrored(state, group),
         };
         Box::pin(partitions::restore(store, target, saved)).await?;
         Ok(true)

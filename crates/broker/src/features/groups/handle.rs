@@ -132,7 +132,12 @@ impl Coordinator {
 
     /// Reserves the memory for the offsets that a command would add.
     fn admit(&self, command: &offsets::Command) -> Result<Option<Reservation<'_>>, Error> {
+        let copied: Vec<_>;
         let (group, offsets) = match command {
+            offsets::Command::CopyOffsets { group, offsets, .. } => {
+                copied = offsets.iter().map(|it| it.0.clone()).collect();
+                (group, &copied)
+            }
             offsets::Command::Commit { group, offsets, .. } => (group, offsets),
             offsets::Command::Stage(stage) => (&stage.group, &stage.offsets),
             _ => return Ok(None),
@@ -144,7 +149,7 @@ impl Coordinator {
             Some(_) => Grower::Existing,
             None => Grower::New,
         };
-        if matches!(command, offsets::Command::Commit { .. }) {
+        if !matches!(command, offsets::Command::Stage(_)) {
             return budget.reserve(used, growth, grower).map(Some);
         }
         // Staged offsets take memory beside the committed ones at first, and then replace them.

@@ -133,6 +133,37 @@ impl Groups {
         }
     }
 
+    /// Stores offsets that a mirror has read from its source. Returns whether the group now has all of them.
+    ///
+    /// # Errors
+    /// The group has members, this node is not its coordinator, or the request timed out.
+    pub(crate) async fn copy_offsets(
+        &self,
+        group: GroupName,
+        read_at_ms: i64,
+        offsets: Vec<(OffsetCommit, i64)>,
+    ) -> Result<bool, Error> {
+        self.core.check_serving()?;
+        let (coordinator, epoch) = self.coordinator_for(&group)?;
+        coordinator.standalone(group.clone()).await?;
+        let wanted: Vec<_> = offsets
+            .iter()
+            .map(|(it, _)| (it.partition, it.committed.offset))
+            .collect();
+        let command = offsets::Command::CopyOffsets {
+            group: group.clone(),
+            read_at_ms,
+            offsets,
+        };
+        coordinator.command(epoch, &command).await?;
+        let state = coordinator.state.lock();
+        Ok(wanted.iter().all(|(key, offset)| {
+            state
+                .committed(&group, key)
+                .is_some_and(|it| it.offset == *offset)
+        }))
+    }
+
     /// Reads committed offsets for a client of Floe's own protocol. The read is linearizable.
     ///
     /// # Errors

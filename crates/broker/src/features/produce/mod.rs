@@ -145,6 +145,8 @@ enum PendingPart {
     },
     /// This node does not lead the partition.
     Refused(Error),
+    /// A mirror owns the partition, according to this node's metadata.
+    Mirrored(Arc<Partition>),
     /// The partition is missing from this node's metadata, which may be stale.
     Unknown,
 }
@@ -285,7 +287,12 @@ impl Producing {
             partition.remember_refused(identities(&batches));
             return PendingPart::Refused(error);
         }
-        let policy = partition.produce_policy(&self.core.metadata.state());
+        let state = self.core.metadata.state();
+        if partition.check_not_mirrored(&state).is_err() {
+            partition.remember_refused(identities(&batches));
+            return PendingPart::Mirrored(Arc::clone(partition));
+        }
+        let policy = partition.produce_policy(&state);
         let validator =
             BatchValidator::new(policy, self.core.clock.wall_ms(), shared.request_bytes)
                 .within(self.core.config.memory);
@@ -387,6 +394,13 @@ impl Producing {
                 })
             }
             PendingPart::Refused(error) => Err(error),
+            // The refusal is final, so it must not rest on metadata that lacks the beginning of a promotion.
+            PendingPart::Mirrored(partition) => {
+                let state = Box::pin(self.core.confirmed_metadata())
+                    .await
+                    .map_err(|_| Error::Busy)?;
+                partition.check_not_mirrored(&state).and(Err(Error::Busy))
+            }
             PendingPart::Unknown => {
                 Box::pin(self.core.resolve(key)).await?;
                 // The partition was missing from the stale local metadata, but does exist. The request's batches for it

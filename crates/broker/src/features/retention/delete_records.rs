@@ -28,6 +28,7 @@ impl Retention {
         self.core.check_serving()?;
         let (partition, _) = self.core.led(key).await?;
         Box::pin(self.check_deletable(key.topic_id)).await?;
+        partition.check_not_mirrored(&self.core.metadata.state())?;
         let end = partition.log().high_watermark();
         let before = before.unwrap_or(end);
         if before < Offset(0) || before > end {

@@ -104,7 +104,8 @@ async fn enforce(core: &Core, partition: &Partition, moment: Moment) -> Option<i
     let state = core.metadata.state();
     let config = &state.topic(&partition.key.topic_id)?.config;
     // A follower has no limits to enforce. An event reports the leader's trim, or its own election.
-    let is_leader = partition.serving_epoch().is_ok();
+    // A mirrored partition follows the retention of its source.
+    let is_leader = partition.serving_epoch().is_ok() && !partition.is_mirrored();
     let age_ms = config.retention_ms().filter(|_| is_leader);
     let keep = RetentionBounds {
         moment,

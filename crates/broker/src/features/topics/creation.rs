@@ -110,7 +110,7 @@ impl TopicCatalog {
     }
 
     /// Validates a creation, and returns its metadata command.
-    async fn creation(
+    pub(crate) async fn creation(
         &self,
         topic_id: TopicId,
         mut plan: TopicPlan,

@@ -102,6 +102,9 @@ fn expected(request: &Request) -> Answer {
         | Request::UnreadRecords { .. }
         | Request::RemoteStatus { .. }
         | Request::TakeOverBucket { .. }
+        | Request::Mirrors { .. }
+        | Request::CheckSource { .. }
+        | Request::ChangeMirror { .. }
         | Request::QueueHeartbeat { .. }
         | Request::QueueFetch { .. }
         | Request::QueueAcknowledge { .. }

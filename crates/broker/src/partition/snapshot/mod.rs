@@ -7,7 +7,7 @@
 //! Version 2 appends numbered sections to these fields, each {number u16, length u32, body}. Section 1 holds the
 //! compaction marks, and section 2 the transactions. Section 3 holds an offset i64, below which the markers of aborted
 //! transactions are left to earlier state files. Section 4 holds the forgotten producers, section 5 the remote
-//! manifest, and section 6 the share groups. A section is written only once its feature is in use,
+//! manifest, section 6 the share groups, and section 7 the mirror. A section is written only once its feature is in use,
 //! and a state without sections is written as version 1. A partition that uses no newer feature
 //! therefore stays readable for older releases.
 //!
@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes};
 use floe_model::limits::PRODUCER_BATCHES_KEPT;
-use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
+use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, versioned};
 use floe_queue::SharePartitions;
 use floe_remote::Manifest;
 
@@ -42,6 +42,8 @@ const FORGOTTEN: u16 = 4;
 const REMOTE: u16 = 5;
 /// The number of the section with the share groups.
 const SHARES: u16 = 6;
+/// The number of the section with the mirror.
+const MIRROR: u16 = 7;
 
 /// Why an encoded partition state cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -90,6 +92,12 @@ fn encode_with(state: &PartitionState, mut sections: Vec<(u16, Vec<u8>)>) -> Byt
     if !state.shares.is_empty() {
         sections.push((SHARES, state.shares.encode()));
     }
+    sections.extend(
+        state
+            .mirror
+            .as_ref()
+            .map(|it| (MIRROR, versioned::encode(it))),
+    );
     let mut out = Vec::with_capacity(64 + state.epochs.len() * 12);
     out.put_u8(if sections.is_empty() {
         WITHOUT_SECTIONS
@@ -164,6 +172,7 @@ fn read_section(rest: &mut &[u8], state: &mut PartitionState) -> Result<(), Snap
         }
         REMOTE => state.remote = Some(Manifest::decode(body).ok_or(unreadable)?.into()),
         SHARES => state.shares = SharePartitions::decode(body).ok_or(unreadable)?,
+        MIRROR => state.mirror = Some(versioned::decode_any_size(body).map_err(|_| unreadable)?),
         // Skipping an unknown section would lose its data and make the replicas diverge.
         _ => return Err(unreadable),
     }

@@ -1,5 +1,5 @@
 //! The replicated state of a partition: its producers, transactions, leader epochs, log start offset, compaction
-//! marks, remote manifest and share groups.
+//! marks, remote manifest, share groups and mirror.
 //!
 //! Invariants:
 //! - The state is a pure function of the committed entries and reads no clock, so it is equal on all replicas
@@ -9,6 +9,7 @@
 //! - The log start offset never decreases and never passes the high watermark.
 //! - Log time, the latest timestamp of an applied entry, never decreases.
 
+mod mirror;
 mod tiers;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use floe_queue::SharePartitions;
 use floe_record::{Entry, EntryBody, StampedBatch, read_gap, read_marker};
 use floe_remote::Manifest;
 
+pub(crate) use self::mirror::{MirrorState, MirrorStep};
 use super::control::{CompactionMarks, Control, LogPoint};
 use super::producer::{BatchIdentity, IDLE_STEP_MAX_MS, Producers};
 use super::transactions::{Opening, Transactions};
@@ -43,6 +45,8 @@ pub(crate) struct PartitionState {
     pub(crate) remote: Option<Arc<Manifest>>,
     /// Which records its share groups have finished.
     pub(crate) shares: SharePartitions,
+    /// Whether it follows a mirror. Few partitions do, so the state is boxed.
+    pub(crate) mirror: Option<Box<MirrorState>>,
 }
 
 impl PartitionState {
@@ -81,6 +85,10 @@ impl PartitionState {
                             .apply(*id, step, &(self.log_start_offset..entry.next_offset()));
                     }
                 }
+                Some(Control::Mirror(generation, step)) => self
+                    .mirror
+                    .get_or_insert_default()
+                    .apply(generation, step, entry.next_offset()),
                 None => {}
             },
             EntryBody::Blank | EntryBody::Membership(_) => {}
@@ -131,6 +139,11 @@ impl PartitionState {
     pub(crate) fn forget_compacted_aborts(&mut self, purged_before: Offset) {
         let before = purged_before.min(self.compaction.before);
         self.transactions.aborted.forget_before(before);
+    }
+
+    /// Whether a mirror has begun and not ended.
+    pub(crate) fn is_mirroring(&self) -> bool {
+        self.mirror.as_ref().is_some_and(|it| it.is_active())
     }
 
     /// Whether there is no record to read.

@@ -380,6 +380,14 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
             "no ACLs found; to add one:  floe acl add --help"
         ));
     }
+    print_acls(args.output.output, &rows)
+}
+
+/// Prints ACLs as a table or as JSON.
+pub(crate) fn print_acls(
+    form: crate::arguments::OutputForm,
+    rows: &[AclRow],
+) -> Result<(), CommandError> {
     let header = [
         "USER",
         "PERMISSION",
@@ -388,7 +396,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
         "NAME",
         "HOST",
     ];
-    Stdout::new().rows(args.output.output, &rows, &header, |row| {
+    Stdout::new().rows(form, rows, &header, |row| {
         let name = match row.pattern {
             "prefixed" => format!("{}...", row.name),
             _ => row.name.clone(),

@@ -253,6 +253,9 @@ keys! {
     REMOTE_DELETE_DELAY = "remote.delete_delay", Kind::Time(10 * SECOND, 365 * DAY), "1d",
         "How far back a cluster can be restored. Backups and deleted records stay in the bucket \
          for at least this long. It must be at least four times remote.backup_interval.";
+    MIRROR_SOURCES = "mirror.sources", Kind::OptionalText, "",
+        "A directory with one file `NAME.toml` for each cluster that [mirrors](mirroring.md) may copy from. \
+         All nodes need the same files. If empty, this node mirrors nothing.";
     MEMORY = "limits.memory", Kind::Bytes(0, TIB), "0",
         "The memory that the node may use in total, at least 256 MiB. The other memory limits \
          are derived from it unless they are set. 0 means the memory limit of the process's \

@@ -43,6 +43,8 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         default_partitions: small(settings, &keys::DEFAULT_PARTITIONS),
         journal: journal_config(settings),
         remote: super::remote::config(settings),
+        // The sources are filled in at startup, because they read their files through the environment.
+        mirror: floe_broker::MirrorConfig::default(),
         raft: raft_timings(settings),
         classic_groups: classic_group_limits(settings),
         consumer_groups: ConsumerGroupLimits {

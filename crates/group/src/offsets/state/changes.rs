@@ -88,6 +88,7 @@ impl ChangeLog {
         StoredOffset {
             committed,
             aging_since_ms: at_ms,
+            copied_at_ms: None,
             recency: Local(Recency {
                 number: self.last,
                 since_ms: same.map_or(at_ms, |same| same.recency.0.since_ms),

@@ -46,7 +46,9 @@ struct QueueRun<'a> {
     is_resetting: Cell<bool>,
 }
 
-async fn retrying<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> T {
+pub(super) async fn retrying<T, F: Future<Output = Result<T, Error>>>(
+    attempt: impl Fn() -> F,
+) -> T {
     loop {
         match Box::pin(attempt()).await {
             Ok(done) => return done,

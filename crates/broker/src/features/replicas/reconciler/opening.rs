@@ -70,6 +70,7 @@ pub(super) async fn open(
                 raft,
                 applied,
                 account,
+                core.metadata.clone(),
                 env,
                 tasks,
                 append_seconds,

@@ -51,6 +51,16 @@ pub(super) fn requests(key: PartitionKey) -> Vec<Request> {
             },
         },
         Request::ListQueues {},
+        Request::Mirrors {},
+        Request::CheckSource {
+            name: "old".parse().unwrap(),
+            topics: Vec::new(),
+            groups: Vec::new(),
+        },
+        Request::ChangeMirror {
+            name: "old".parse().unwrap(),
+            action: floe_rpc::MirrorAction::Delete,
+        },
         Request::DescribeQueue { group: group() },
     ]
 }

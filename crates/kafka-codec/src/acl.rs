@@ -3,9 +3,19 @@
 use floe_access::{
     Acl, AclHost, InvalidHost, NamePattern, Operation, Permission, Resource, ResourceKind, UserName,
 };
-use floe_kafka_codec::messages::{AclCreation, DeleteAclsFilter, DescribeAclsRequest};
 
-use crate::errors::admin::AdminError;
+use crate::messages::{AclCreation, DeleteAclsFilter, DescribeAclsRequest};
+
+/// Why an ACL or a filter is not valid in Floe.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidAcl(String);
+
+impl InvalidAcl {
+    fn new(reason: impl Into<String>) -> Self {
+        Self(reason.into())
+    }
+}
 
 /// Matches any value. It is valid only in filters.
 const ANY: i8 = 1;
@@ -46,20 +56,28 @@ fn operation_code(operation: Operation) -> i8 {
 }
 
 /// Returns the bit of an operation in `authorized_operations`.
-pub(crate) fn operation_bit(operation: Operation) -> i32 {
+#[must_use]
+pub fn operation_bit(operation: Operation) -> i32 {
     1 << operation_code(operation)
 }
 
 /// An ACL with the fields of Kafka's messages.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct WireAcl {
-    pub(crate) resource_type: i8,
-    pub(crate) resource_name: String,
-    pub(crate) pattern_type: i8,
-    pub(crate) principal: String,
-    pub(crate) host: String,
-    pub(crate) operation: i8,
-    pub(crate) permission_type: i8,
+pub struct WireAcl {
+    /// The code of the kind of resource.
+    pub resource_type: i8,
+    /// The name or prefix of the resource.
+    pub resource_name: String,
+    /// Whether the name is literal or a prefix.
+    pub pattern_type: i8,
+    /// The user, with its type.
+    pub principal: String,
+    /// The client address.
+    pub host: String,
+    /// The code of the operation.
+    pub operation: i8,
+    /// Whether the ACL allows or denies.
+    pub permission_type: i8,
 }
 
 impl From<&Acl> for WireAcl {
@@ -91,7 +109,10 @@ impl From<&Acl> for WireAcl {
 }
 
 /// Validates and converts an ACL from a CreateAcls request.
-pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
+///
+/// # Errors
+/// Floe does not support the ACL, or it could never apply.
+pub fn rule(wanted: &AclCreation) -> Result<Acl, InvalidAcl> {
     let mut kinds = KINDS.iter();
     let kind = kinds.find(|(code, _)| *code == wanted.resource_type);
     let (_, kind) = kind.ok_or_else(|| {
@@ -99,7 +120,7 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
             "ACLs are not supported for resource type {}",
             wanted.resource_type
         );
-        AdminError::invalid(text)
+        InvalidAcl::new(text)
     })?;
     let name = wanted.resource_name.as_str();
     if *kind == ResourceKind::Cluster && name != Resource::CLUSTER_NAME {
@@ -107,7 +128,7 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
             "the cluster resource must be named {}",
             Resource::CLUSTER_NAME
         );
-        return Err(AdminError::invalid(text));
+        return Err(InvalidAcl::new(text));
     }
     let name = match wanted.resource_pattern_type {
         LITERAL if name == EVERY => NamePattern::Any,
@@ -116,7 +137,7 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
         other => {
             let text =
                 format!("pattern type {other} is not valid in an ACL; use literal or prefixed");
-            return Err(AdminError::invalid(text));
+            return Err(InvalidAcl::new(text));
         }
     };
     let rule = Acl {
@@ -129,57 +150,57 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
             other => {
                 let text =
                     format!("invalid permission type {other}; an ACL either allows or denies");
-                return Err(AdminError::invalid(text));
+                return Err(InvalidAcl::new(text));
             }
         },
         operation: operation(wanted.operation)?,
         host: wanted
             .host
             .parse()
-            .map_err(|error: InvalidHost| AdminError::invalid(error.to_string()))?,
+            .map_err(|error: InvalidHost| InvalidAcl::new(error.to_string()))?,
     };
     let checked = rule.check_effective();
-    checked.map_err(|error| AdminError::invalid(error.to_string()))?;
+    checked.map_err(|error| InvalidAcl::new(error.to_string()))?;
     Ok(rule)
 }
 
-fn operation(code: i8) -> Result<Option<Operation>, AdminError> {
+fn operation(code: i8) -> Result<Option<Operation>, InvalidAcl> {
     if code == ALL_OPERATIONS {
         return Ok(None);
     }
     let mut operations = Operation::ALL.into_iter();
     let known = operations.find(|&one| operation_code(one) == code);
-    let unknown = || AdminError::invalid(format!("unknown operation {code}"));
+    let unknown = || InvalidAcl::new(format!("unknown operation {code}"));
     known.ok_or_else(unknown).map(Some)
 }
 
-fn user(principal: &str) -> Result<Option<UserName>, AdminError> {
+fn user(principal: &str) -> Result<Option<UserName>, InvalidAcl> {
     if let Some(name) = principal.strip_prefix(GROUP) {
         if name == EVERY {
             let text =
                 format!("{GROUP}{EVERY} is not a wildcard; use {USER}{EVERY} for every user");
-            return Err(AdminError::invalid(text));
+            return Err(InvalidAcl::new(text));
         }
         let group = UserName::group(name).map(Some);
-        return group.map_err(|error| AdminError::invalid(error.to_string()));
+        return group.map_err(|error| InvalidAcl::new(error.to_string()));
     }
     let user_name = principal.strip_prefix(USER);
     let Some(name) = user_name.filter(|name| !name.starts_with(GROUP)) else {
         let text = format!(
             "the principal must have the form {USER}NAME or {GROUP}NAME, not '{principal}'"
         );
-        return Err(AdminError::invalid(text));
+        return Err(InvalidAcl::new(text));
     };
     if name == EVERY {
         return Ok(None);
     }
     if name == UserName::ANONYMOUS {
         let text = "an ACL for the anonymous user has no effect: a cluster that enforces ACLs requires authentication";
-        return Err(AdminError::invalid(text));
+        return Err(InvalidAcl::new(text));
     }
     let user = UserName::new(name);
     Ok(Some(
-        user.map_err(|error| AdminError::invalid(error.to_string()))?,
+        user.map_err(|error| InvalidAcl::new(error.to_string()))?,
     ))
 }
 
@@ -192,7 +213,7 @@ fn canonical_host(host: String) -> String {
 
 /// An ACL filter. A field that is absent matches everything.
 #[derive(Clone, Debug)]
-pub(crate) struct AclFilter {
+pub struct AclFilter {
     resource_type: i8,
     resource_name: Option<String>,
     pattern_type: i8,
@@ -232,7 +253,10 @@ impl From<DeleteAclsFilter> for AclFilter {
 
 impl AclFilter {
     /// Rejects a filter with unknown codes, which could never match anything.
-    pub(crate) fn check(&self) -> Result<(), AdminError> {
+    ///
+    /// # Errors
+    /// A code is unknown.
+    pub fn check(&self) -> Result<(), InvalidAcl> {
         let is_known = [
             self.resource_type,
             self.pattern_type,
@@ -243,11 +267,13 @@ impl AclFilter {
         .all(|&code| code >= ANY);
         match is_known {
             true => Ok(()),
-            false => Err(AdminError::invalid("the filter has an unknown type")),
+            false => Err(InvalidAcl::new("the filter has an unknown type")),
         }
     }
 
-    pub(crate) fn fits(&self, rule: &WireAcl) -> bool {
+    /// Whether the filter selects an ACL.
+    #[must_use]
+    pub fn fits(&self, rule: &WireAcl) -> bool {
         let is = |wanted: i8, found: i8| wanted == ANY || wanted == found;
         let is_named = |wanted: &Option<String>, found: &str| {
             wanted.as_deref().is_none_or(|wanted| wanted == found)
@@ -327,14 +353,14 @@ mod tests {
             ("User:alice", "10.0.0.1/8", "network address"),
         ] {
             let refused = rule(&wanted("orders", LITERAL, principal, host)).unwrap_err();
-            assert!(refused.message.contains(reason), "{}", refused.message);
+            assert!(refused.0.contains(reason), "{}", refused.0);
         }
         for (name, pattern) in [("*", PREFIXED), ("orders*", LITERAL)] {
             let refused = rule(&wanted(name, pattern, "User:alice", "*")).unwrap_err();
-            assert!(refused.message.contains("wildcard"), "{}", refused.message);
+            assert!(refused.0.contains("wildcard"), "{}", refused.0);
         }
         let refused = rule(&wanted("a,b", LITERAL, "User:alice", "*")).unwrap_err();
-        assert!(refused.message.contains("no topic can match 'a,b'"));
+        assert!(refused.0.contains("no topic can match 'a,b'"));
         assert!(rule(&wanted("orders", MATCH, "User:alice", "*")).is_err());
     }
 

@@ -1,0 +1,74 @@
+//! Runs the controller's tasks for each mirror, for as long as this node is the controller.
+//!
+//! Invariant: the tasks keep nothing that a new controller needs, and none of them waits for another.
+
+pub(super) mod offsets;
+mod promotion;
+pub(super) mod topics;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_model::MirrorName;
+use floe_rpc::MirrorNotes;
+use futures::FutureExt as _;
+use tokio_util::sync::CancellationToken;
+
+use super::Mirroring;
+
+const ROLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs until the future is dropped.
+pub(super) async fn run(mirroring: Arc<Mirroring>) {
+    let (core, mut running) = (&mirroring.core, BTreeMap::new());
+    loop {
+        let state = core.metadata.state();
+        let is_wanted =
+            |name: &MirrorName| core.controller.is_here() && state.mirrors().get(name).is_some();
+        running.retain(|name, _| is_wanted(name));
+        mirroring
+            .notes
+            .lock()
+            .retain(|name, _| running.contains_key(name));
+        for name in state.mirrors().names().filter(|it| is_wanted(it)) {
+            running.entry(name.clone()).or_insert_with(|| {
+                let token = CancellationToken::new();
+                mirroring
+                    .notes
+                    .lock()
+                    .insert(name.clone(), MirrorNotes::default());
+                core.spawn_until_stop(
+                    token
+                        .clone()
+                        .run_until_cancelled_owned(control(Arc::clone(&mirroring), name.clone()))
+                        .map(drop),
+                );
+                token.drop_guard()
+            });
+        }
+        drop(state);
+        if running.is_empty() {
+            core.metadata
+                .wait_for(|it| it.state.mirrors().names().next().is_some())
+                .await;
+        }
+        tokio::time::sleep(ROLE_CHECK_INTERVAL).await;
+    }
+}
+
+async fn control(mirroring: Arc<Mirroring>, name: MirrorName) {
+    let (mirroring, name) = (&*mirroring, &name);
+    tokio::join!(
+        Box::pin(topics::follow(mirroring, name)),
+        Box::pin(offsets::run(mirroring, name)),
+        Box::pin(promotion::run(mirroring, name)),
+        Box::pin(promotion::record_cutovers(mirroring, name)),
+    );
+}
+
+impl Mirroring {
+    fn note(&self, name: &MirrorName, change: impl FnOnce(&mut MirrorNotes)) {
+        self.notes.lock().get_mut(name).map(change);
+    }
+}

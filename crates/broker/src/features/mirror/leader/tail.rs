@@ -1,0 +1,106 @@
+//! Compares the end of a copy with the source before copying resumes.
+//!
+//! A source that runs on a copy of its disks uses its leader epochs again, so only the records reveal what it has lost.
+
+use floe_kafka_client::PartitionError;
+use floe_model::Offset;
+use floe_record::StampedBatch;
+
+use super::comparison::{Comparison, ONLY_THERE};
+use super::fault::Fault;
+use super::verification::is_compacted;
+use super::{Mirrored, copy};
+use crate::features::fetch::Isolation;
+use crate::features::mirror::Mirroring;
+use crate::features::mirror::link::Seat;
+
+/// These limit the work if the copy ends with many offsets without records.
+const BATCHES_SEARCHED_MAX: usize = 16;
+const FETCHES_MAX: usize = 8;
+
+fn has_records(batch: &StampedBatch) -> bool {
+    batch.header().record_count > 0 && !batch.header().is_control()
+}
+
+/// Returns an offset at which the source differs, in the last batch with records or between that and `end`.
+pub(super) async fn difference(
+    mirroring: &Mirroring,
+    mirrored: &Mirrored,
+    seat: &Seat,
+    end: Offset,
+) -> Result<Option<Offset>, Fault> {
+    let (start, mut last) = last_batch(mirroring, mirrored, end).await;
+    let mut comparison = Comparison {
+        is_compacted: is_compacted(mirroring, mirrored),
+        ..Comparison::default()
+    };
+    let (mut from, records_end) = (
+        start,
+        last.as_ref().map_or(start, StampedBatch::next_offset),
+    );
+    for _ in 0..FETCHES_MAX {
+        if from >= end {
+            break;
+        }
+        let (fetched, _memory) = match seat.fetch(from).await {
+            // The source has deleted these offsets, or the next fetch finds that its log is too short.
+            Err(PartitionError::OutOfRange) => return Ok(None),
+            Ok((fetched, _)) if fetched.end < end => return Ok(None),
+            Ok((fetched, _)) if fetched.stable < end => return Err(PartitionError::Unstable.into()),
+            outcome => outcome?,
+        };
+        let copied = copy::convert(mirroring, fetched, Offset::ZERO, from).await?;
+        if copied.end <= from {
+            continue;
+        }
+        let there = copied
+            .runs
+            .into_iter()
+            .flat_map(|it| it.1)
+            .filter(has_records);
+        let (there, offsets) = (
+            there.filter(|it| it.base_offset() < end).collect(),
+            from.max(mirrored.partition.log_start_offset())..end,
+        );
+        if let Err((offset, _)) = comparison.add(Vec::from_iter(last.take()), there, &offsets) {
+            return Ok(Some(offset));
+        }
+        from = copied.end;
+    }
+    // Compaction here cannot have removed a record that no later one replaces.
+    let missing = comparison
+        .pending
+        .into_values()
+        .filter(|it| it.1 == ONLY_THERE && it.0 >= records_end);
+    Ok(missing.map(|it| it.0).min().filter(|_| from >= end))
+}
+
+/// Searches backwards on this node's disk. Returns the offset that it has reached, and the batch there if that has records.
+async fn last_batch(
+    mirroring: &Mirroring,
+    mirrored: &Mirrored,
+    mut end: Offset,
+) -> (Offset, Option<StampedBatch>) {
+    let partition = &mirrored.partition;
+    for _ in 0..BATCHES_SEARCHED_MAX {
+        if end <= partition.log_start_offset() {
+            return (partition.log_start_offset(), None);
+        }
+        let last = Offset(end.0 - 1)..end;
+        let read = mirroring
+            .fetching
+            .read_range(partition, last, 1, Isolation::HideAborted)
+            .await;
+        let batch = read
+            .ok()
+            .and_then(Result::ok)
+            .and_then(|it| it.into_iter().next());
+        // A gap stands for records that this cluster has lost.
+        match batch.filter(|it| it.base_offset() < end && !it.is_gap()) {
+            Some(it) if has_records(&it) => return (it.base_offset(), Some(it)),
+            Some(it) => end = it.base_offset(),
+            None => break,
+        }
+    }
+    (end.max(partition.log_start_offset()), None)
+}

@@ -1,0 +1,160 @@
+//! Mirrors, which copy topics and group offsets from another cluster and keep every offset (ADR 78).
+//!
+//! The leader of each partition copies its records (`leader/`). The controller follows the source's topics, copies group
+//! offsets and completes promotions (`controller/`). Any node serves the operator's requests.
+//!
+//! Invariants:
+//! - A mirrored partition is a prefix of what a `read_committed` consumer sees at the source, at the same offsets.
+//! - A node without mirrors has no timer for them.
+
+mod addition;
+mod check;
+mod controller;
+mod leader;
+mod link;
+mod peers;
+mod plan;
+mod report;
+mod requests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use floe_metadata::{Command, MirrorEdit, State};
+use floe_model::{MirrorName, RaftGroupId};
+use floe_rpc::MirrorNotes;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use tokio::sync::Semaphore;
+
+use self::leader::Job;
+use self::link::Link;
+use crate::core::byte_budget::ByteBudget;
+use crate::core::{Core, Feature};
+use crate::error::Error;
+use crate::features::fetch::Fetching;
+use crate::features::groups::Groups;
+use crate::features::topics::TopicCatalog;
+use crate::metadata::METADATA_TIMEOUT;
+use crate::partition::{PartitionEvent, Schedule};
+use crate::report::findings::{Findings, Subject};
+use crate::report::gauges::Scrape;
+
+/// How many partitions a node verifies at a time. Each holds a few megabytes.
+const VERIFICATIONS_MAX: usize = 2;
+
+/// This node's part in all mirrors.
+pub(crate) struct Mirroring {
+    core: Arc<Core>,
+    topics: Arc<TopicCatalog>,
+    groups: Arc<Groups>,
+    fetching: Arc<Fetching>,
+    memory: ByteBudget,
+    links: Mutex<BTreeMap<MirrorName, Arc<Link>>>,
+    /// The mirrored partitions that this node leads.
+    jobs: Mutex<BTreeMap<RaftGroupId, Job>>,
+    /// The partitions whose job must be compared with the metadata.
+    changed: Schedule,
+    /// What this node knows of the sources while it is the controller.
+    notes: Mutex<BTreeMap<MirrorName, MirrorNotes>>,
+    /// Why this node cannot use the configuration of a source.
+    misconfigured: Mutex<BTreeMap<MirrorName, String>>,
+    verifications: Semaphore,
+    copied_bytes: Counter,
+}
+
+impl Mirroring {
+    pub(crate) fn new(
+        core: &Arc<Core>,
+        topics: &Arc<TopicCatalog>,
+        groups: &Arc<Groups>,
+        fetching: &Arc<Fetching>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            core: Arc::clone(core),
+            topics: Arc::clone(topics),
+            groups: Arc::clone(groups),
+            fetching: Arc::clone(fetching),
+            memory: ByteBudget::new(core.config.mirror.bytes_max),
+            links: Mutex::default(),
+            jobs: Mutex::default(),
+            changed: Schedule::default(),
+            notes: Mutex::default(),
+            misconfigured: Mutex::default(),
+            verifications: Semaphore::new(VERIFICATIONS_MAX),
+            copied_bytes: Counter::default(),
+        })
+    }
+
+    /// The connections to a source. They are kept only for a mirror that exists.
+    fn link(&self, name: &MirrorName) -> Result<Arc<Link>, floe_kafka_client::Error> {
+        let Some(sources) = &self.core.config.mirror.sources else {
+            let reason = format!(
+                "node {} lacks the setting mirror.sources",
+                self.core.config.node_id
+            );
+            return Err(floe_kafka_client::Error::Configuration(reason));
+        };
+        let create = || Link::new(name, sources, &self.core.env);
+        Ok(match self.core.metadata.state().mirrors().get(name) {
+            Some(_) => Arc::clone(self.links.lock().entry(name.clone()).or_insert_with(create)),
+            None => create(),
+        })
+    }
+
+    fn command(&self, name: &MirrorName, edits: Vec<MirrorEdit>) -> Command {
+        Command::EditMirror {
+            name: name.clone(),
+            edits,
+            at_ms: self.core.clock.wall_ms(),
+        }
+    }
+
+    async fn edit(&self, name: &MirrorName, edits: Vec<MirrorEdit>) -> Result<(), Error> {
+        if !edits.is_empty() {
+            self.core
+                .propose_once(&self.command(name, edits), METADATA_TIMEOUT)
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+impl From<floe_kafka_client::Error> for Error {
+    fn from(error: floe_kafka_client::Error) -> Self {
+        Self::invalid_request(error.to_string())
+    }
+}
+
+impl Feature for Mirroring {
+    fn on_joined(self: Arc<Self>) {
+        let core = &self.core;
+        core.spawn_until_stop(leader::follow_metadata(Arc::clone(&self)));
+        core.spawn_until_stop(leader::run(Arc::clone(&self)));
+        core.spawn_until_stop(controller::run(Arc::clone(&self)));
+        core.spawn_until_stop(report::check_configuration(Arc::clone(&self)));
+    }
+
+    fn on_partition(&self, group: RaftGroupId, event: PartitionEvent) {
+        use PartitionEvent as E;
+        let matters = matches!(
+            event,
+            E::Opened | E::Closed | E::LeadershipChanged | E::Command
+        );
+        if matters && self.core.metadata.state().mirrors().last_generation() > 0 {
+            self.changed.now(group);
+        }
+    }
+
+    fn metrics(&self, scrape: &mut Scrape<'_>) {
+        report::add_metrics(self, scrape);
+    }
+
+    fn findings(&self, state: &State, found: &mut Findings) {
+        found.add(Subject::ClientData, report::findings(self, state));
+    }
+
+    fn close(&self) {
+        self.jobs.lock().clear();
+    }
+}

@@ -1,0 +1,236 @@
+//! The requests between nodes: the progress of leaders, the controller's notes, and offsets for coordinators.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_group::offsets::{CommittedOffset, OffsetCommit};
+use floe_metadata::{State, Topic, offsets_partition_of};
+use floe_model::{ErrorCode, GroupName, MirrorName, NodeId, Offset, RaftGroupId};
+use floe_rpc::{
+    ClusterReply, ClusterRequest, MirrorCall, MirrorNotes, MirrorProgress, MirrorReply,
+    PartitionKey,
+};
+use futures::future::join_all;
+
+use super::Mirroring;
+use crate::error::Error;
+
+/// With these limits, a request and its response fit into a control message.
+const PARTITIONS_MAX: usize = 1024;
+const OFFSETS_MAX: usize = 128;
+const TEXT_CHARS_MAX: usize = 200;
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The progress of the partitions whose leaders have responded.
+pub(super) type Progresses = BTreeMap<PartitionKey, MirrorProgress>;
+/// Offsets to copy, with their metadata.
+pub(super) type Offsets = Vec<(PartitionKey, Offset, String)>;
+
+pub(super) fn shortened(text: &str) -> String {
+    text.chars()
+        .filter(|it| !it.is_control())
+        .take(TEXT_CHARS_MAX)
+        .collect()
+}
+
+/// The partitions of a topic, with their Raft groups.
+pub(super) fn partitions_of(topic: &Topic) -> impl Iterator<Item = (PartitionKey, RaftGroupId)> {
+    topic.partitions.iter().map(|it| {
+        (
+            PartitionKey {
+                topic_id: topic.topic_id,
+                partition: it.index,
+            },
+            it.replica_set.raft_group,
+        )
+    })
+}
+
+impl Mirroring {
+    pub(crate) async fn serve(self: &Arc<Self>, call: MirrorCall) -> Result<MirrorReply, Error> {
+        Ok(match call {
+            MirrorCall::Progress(wanted) => {
+                let of_one = |(group, generation)| {
+                    let progress = self.progress_here(group, generation)?;
+                    Some(MirrorProgress {
+                        fault: progress.fault.as_deref().map(shortened),
+                        ..progress
+                    })
+                };
+                MirrorReply::Progress(wanted.into_iter().map(of_one).collect())
+            }
+            MirrorCall::Notes(name) => {
+                MirrorReply::Notes(self.notes.lock().get(&name).cloned().unwrap_or_default())
+            }
+            MirrorCall::Verify(groups, id) => {
+                groups
+                    .into_iter()
+                    .for_each(|group| self.verify_here(group, id));
+                MirrorReply::Progress(Vec::new())
+            }
+            MirrorCall::CopyOffsets {
+                group,
+                read_at_ms,
+                offsets,
+            } => {
+                let state = self.core.confirmed_metadata().await?;
+                let commit = |(partition, offset, metadata): (PartitionKey, _, _)| {
+                    let committed = CommittedOffset {
+                        offset,
+                        leader_epoch: None,
+                        metadata,
+                    };
+                    Some((
+                        OffsetCommit {
+                            partition,
+                            committed,
+                            token: None,
+                        },
+                        state.mirrors().topic(&partition.topic_id)?.since_ms,
+                    ))
+                };
+                let offsets = offsets.into_iter().filter_map(commit).collect();
+                MirrorReply::Copied(match state.is_share_group(&group) {
+                    true => Some(false),
+                    false => match self.groups.copy_offsets(group, read_at_ms, offsets).await {
+                        Err(error) if error.code() == ErrorCode::GroupNotEmpty => None,
+                        outcome => Some(outcome?),
+                    },
+                })
+            }
+        })
+    }
+
+    async fn call(
+        &self,
+        node: NodeId,
+        call: MirrorCall,
+        timeout: Duration,
+    ) -> Result<MirrorReply, Error> {
+        match self
+            .core
+            .raft
+            .cluster_call(node, ClusterRequest::Mirror(call), timeout)
+            .await
+        {
+            Ok(ClusterReply::Mirror(reply)) => Ok(reply),
+            Err(floe_raft::CallError::Failed { failure, .. }) => Err(Error::FromPeer(failure)),
+            Ok(_) | Err(_) => Err(Error::Timeout),
+        }
+    }
+
+    /// Sends each leader a request for its partitions of `topics`, and returns the progress that they report.
+    async fn ask_leaders<'a>(
+        &self,
+        state: &State,
+        topics: impl IntoIterator<Item = &'a Topic>,
+        call: impl Fn(Vec<(RaftGroupId, u64)>) -> MirrorCall,
+    ) -> Progresses {
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        for topic in topics {
+            let generation = state
+                .mirrors()
+                .topic(&topic.topic_id)
+                .map_or(0, |it| it.generation);
+            for (key, group) in partitions_of(topic) {
+                if let Some((node, _)) = self.core.leader_of(state, group) {
+                    by_node
+                        .entry(node)
+                        .or_default()
+                        .push((key, (group, generation)));
+                }
+            }
+        }
+        let mut asked = Vec::new();
+        for (node, all) in &by_node {
+            for part in all.chunks(PARTITIONS_MAX) {
+                let reply = self.call(
+                    *node,
+                    call(part.iter().map(|it| it.1).collect()),
+                    READ_TIMEOUT,
+                );
+                asked.push(async move { (part, reply.await) });
+            }
+        }
+        let mut found = Progresses::new();
+        for (part, reply) in join_all(asked).await {
+            if let Ok(MirrorReply::Progress(all)) = reply {
+                found.extend(
+                    part.iter()
+                        .zip(all)
+                        .filter_map(|(wanted, it)| Some((wanted.0, it?))),
+                );
+            }
+        }
+        found
+    }
+
+    pub(super) async fn progress(&self, state: &State, topics: &[&Topic]) -> Progresses {
+        self.ask_leaders(state, topics.iter().copied(), MirrorCall::Progress)
+            .await
+    }
+
+    /// The progress of all partitions of a mirror.
+    pub(super) async fn progress_of(&self, state: &State, name: &MirrorName) -> Progresses {
+        let topics: Vec<_> = state.mirrored_topics(name).map(|it| it.0).collect();
+        self.progress(state, &topics).await
+    }
+
+    /// A leader that misses this request reports no verification, so that the client repeats it.
+    pub(super) async fn begin_verification(&self, state: &State, topics: &[&Topic], id: u64) {
+        let call = |wanted: Vec<(RaftGroupId, u64)>| {
+            MirrorCall::Verify(wanted.into_iter().map(|it| it.0).collect(), id)
+        };
+        self.ask_leaders(state, topics.iter().copied(), call).await;
+    }
+
+    pub(super) async fn controller_notes(&self, name: &MirrorName) -> MirrorNotes {
+        let Some(node) = self.core.controller.leader() else {
+            return MirrorNotes::default();
+        };
+        match self
+            .call(node, MirrorCall::Notes(name.clone()), READ_TIMEOUT)
+            .await
+        {
+            Ok(MirrorReply::Notes(notes)) => notes,
+            Ok(_) | Err(_) => MirrorNotes::default(),
+        }
+    }
+
+    /// Sends offsets to the group's coordinator. Returns whether the group now has all, or `None` if it has members.
+    pub(super) async fn store_offsets(
+        &self,
+        group: &GroupName,
+        read_at_ms: i64,
+        offsets: &Offsets,
+    ) -> Result<Option<bool>, Error> {
+        let (coordinator, mut has_all) = (RaftGroupId::offsets(offsets_partition_of(group)), true);
+        for part in offsets.chunks(OFFSETS_MAX) {
+            let (node, _) = self
+                .core
+                .leader_of(&self.core.metadata.state(), coordinator)
+                .ok_or(Error::CoordinatorLoading)?;
+            let call = MirrorCall::CopyOffsets {
+                group: group.clone(),
+                read_at_ms,
+                offsets: part.to_vec(),
+            };
+            match self.call(node, call, WRITE_TIMEOUT).await? {
+                MirrorReply::Copied(Some(has_part)) => has_all &= has_part,
+                MirrorReply::Copied(None) => return Ok(None),
+                MirrorReply::Progress(_) | MirrorReply::Notes(_) => return Err(Error::Internal),
+            }
+        }
+        Ok(Some(has_all))
+    }
+}
+
+/// An error as a reason in a status or a finding, which is no request.
+pub(super) fn reason(error: &Error) -> String {
+    match error {
+        Error::InvalidRequest(Some(reason)) => reason.clone(),
+        _ => error.to_string(),
+    }
+}

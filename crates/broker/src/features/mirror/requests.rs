@@ -1,0 +1,193 @@
+//! Serves the operator's requests about existing mirrors, on any node.
+
+use std::sync::Arc;
+
+use floe_metadata::{MirrorEdit, MirroredTopic, Promotion, State, Topic, TopicPhase};
+use floe_model::{MirrorName, TopicName};
+use floe_rpc::{MirrorAction, MirrorNotes, MirrorOutcome, MirrorPhase, MirrorStatus, MirrorTopic};
+
+use super::Mirroring;
+use super::addition::Addition;
+use super::controller::topics::follow_once;
+use super::peers::{Progresses, partitions_of};
+use crate::error::Error;
+
+impl Mirroring {
+    pub(crate) async fn change(
+        self: &Arc<Self>,
+        name: MirrorName,
+        action: MirrorAction,
+    ) -> Result<MirrorOutcome, Error> {
+        let state = self.at_level().await?;
+        if !matches!(action, MirrorAction::Add { .. }) && state.mirrors().get(&name).is_none() {
+            return Err(Error::invalid_request(format!(
+                "there is no mirror '{name}'"
+            )));
+        }
+        let named = |topics: &[TopicName]| {
+            topics
+                .iter()
+                .map(|it| own_topic(&state, &name, it))
+                .collect::<Result<Vec<_>, _>>()
+        };
+        let edits = match action {
+            MirrorAction::Add {
+                topics,
+                groups,
+                rate,
+                replace,
+            } => {
+                let addition = Addition {
+                    topics,
+                    groups,
+                    rate,
+                    replace,
+                };
+                let report = Box::pin(self.add(&name, addition)).await?;
+                return Ok(MirrorOutcome::Added(report));
+            }
+            MirrorAction::CopyGroup(group) => {
+                return Box::pin(self.copy_group(&state, &name, &group)).await;
+            }
+            MirrorAction::Verify { topics, id } => {
+                self.begin_verification(&state, &named(&topics)?, id).await;
+                Vec::new()
+            }
+            MirrorAction::Promote {
+                topics,
+                idle_ms,
+                timeout_ms,
+            } => self.promotion(&named(&topics)?, idle_ms, timeout_ms)?,
+            MirrorAction::FailOver(topics) => named(&topics)?
+                .iter()
+                .map(|it| MirrorEdit::Promote(it.topic_id, None))
+                .collect(),
+            MirrorAction::Delete => vec![MirrorEdit::Delete],
+            MirrorAction::Refresh => Box::pin(follow_once(self, &name, false))
+                .await
+                .map(|_| Vec::new())?,
+        };
+        self.edit(&name, edits).await.map(|()| MirrorOutcome::Done)
+    }
+
+    fn promotion(
+        &self,
+        topics: &[&Topic],
+        idle_ms: u32,
+        timeout_ms: u32,
+    ) -> Result<Vec<MirrorEdit>, Error> {
+        if idle_ms >= timeout_ms {
+            return Err(Error::invalid_request(
+                "the timeout of a promotion must exceed its idle time",
+            ));
+        }
+        let promotion = Promotion {
+            id: self.core.env.rng.next_u64(),
+            since_ms: self.core.clock.wall_ms(),
+            idle_ms,
+            timeout_ms,
+        };
+        let begin = |it: &&Topic| MirrorEdit::BeginPromotion(it.topic_id, promotion);
+        Ok(topics.iter().map(begin).collect())
+    }
+
+    pub(crate) async fn status(&self) -> Result<Vec<MirrorStatus>, Error> {
+        self.core.check_serving_metadata()?;
+        // Without a controller, the local metadata must do.
+        let state = self
+            .core
+            .confirmed_metadata()
+            .await
+            .unwrap_or_else(|_| self.core.metadata.state());
+        let mut all = Vec::new();
+        for (name, mirror) in state
+            .mirrors()
+            .names()
+            .filter_map(|it| Some((it, state.mirrors().get(it)?)))
+            .collect::<Vec<_>>()
+        {
+            let (progress, notes) =
+                tokio::join!(self.progress_of(&state, name), self.controller_notes(name));
+            let mut topics: Vec<_> = state
+                .mirrored_topics(name)
+                .map(|(topic, record)| describe(topic, record, &progress, &notes))
+                .collect();
+            topics.sort_by(|one, other| one.name.cmp(&other.name));
+            all.push(MirrorStatus {
+                name: name.clone(),
+                topic_patterns: mirror.topics.iter().cloned().collect(),
+                group_patterns: mirror.groups.iter().cloned().collect(),
+                rate: mirror.rate,
+                at_ms: self.core.clock.wall_ms(),
+                offsets_read_at_ms: notes.offsets_read_at_ms,
+                missing_acls: notes.missing_acls,
+                problems: notes
+                    .problems
+                    .into_iter()
+                    .chain(notes.offsets_problem)
+                    .collect(),
+                topics,
+            });
+        }
+        Ok(all)
+    }
+}
+
+fn own_topic<'a>(
+    state: &'a State,
+    mirror: &MirrorName,
+    name: &TopicName,
+) -> Result<&'a Topic, Error> {
+    let is_own = |topic: &&Topic| {
+        state
+            .mirrors()
+            .topic(&topic.topic_id)
+            .is_some_and(|it| it.mirror.as_ref() == Some(mirror))
+    };
+    state.topic_named(name).filter(is_own).ok_or_else(|| {
+        Error::invalid_request(format!("the mirror '{mirror}' has no topic '{name}'"))
+    })
+}
+
+fn describe(
+    topic: &Topic,
+    record: &MirroredTopic,
+    progress: &Progresses,
+    notes: &MirrorNotes,
+) -> MirrorTopic {
+    // Partitions that were added after the promotion were never mirrored.
+    let count = record.cutover().map_or(usize::MAX, <[_]>::len);
+    let partitions: Vec<_> = partitions_of(topic)
+        .take(count)
+        .map(|(key, _)| progress.get(&key).cloned())
+        .collect();
+    let mut source_ends = notes
+        .source_ends
+        .get(&topic.topic_id)
+        .cloned()
+        .unwrap_or_default();
+    source_ends.resize(source_ends.len().max(partitions.len()), None);
+    for (end, of_leader) in source_ends.iter_mut().zip(&partitions) {
+        *end = (*end).max(of_leader.as_ref().and_then(|it| it.source_end));
+    }
+    let (phase, failed_promotion) = match &record.phase {
+        TopicPhase::Mirroring { failed_promotion } => {
+            (MirrorPhase::Mirroring, failed_promotion.clone())
+        }
+        TopicPhase::Promoting(_) => (MirrorPhase::Promoting, None),
+        TopicPhase::Promoted {
+            is_forced: false, ..
+        } => (MirrorPhase::Promoted, None),
+        TopicPhase::Promoted {
+            is_forced: true, ..
+        } => (MirrorPhase::FailedOver, None),
+    };
+    MirrorTopic {
+        name: topic.name.clone(),
+        phase,
+        failed_promotion,
+        cutover: record.cutover().map(<[_]>::to_vec),
+        source_ends,
+        partitions,
+    }
+}

@@ -1,0 +1,95 @@
+//! `floe mirror status`.
+
+use clap::Args;
+use floe_client::MirrorName;
+use floe_console::documents::MirrorDocument;
+
+use super::{counted, unknown};
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::connection::Connection;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// Arguments of `floe mirror status`.
+#[derive(Args, Debug)]
+pub(crate) struct StatusArgs {
+    /// The source [default: all]
+    #[arg(value_name = "SOURCE")]
+    name: Option<MirrorName>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(super) fn seconds(ms: i64) -> String {
+    format!("{}.{} s", ms / 1000, ms % 1000 / 100)
+}
+
+pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
+    let (connection, mut out) = (Connection::open(&args.connect).await?, Stdout::new());
+    let mut all = connection
+        .working_admin()
+        .mirrors()
+        .await
+        .map_err(|error| connection.explain(&error))?;
+    all.retain(|it| args.name.as_ref().is_none_or(|name| *name == it.name));
+    match &args.name {
+        Some(name) if all.is_empty() => return Err(unknown(&connection, name)),
+        None if all.is_empty() => {
+            say("there are no mirrors; to create one:  floe mirror add --help")
+        }
+        Some(_) | None => {}
+    }
+    let mirrors: Vec<_> = all.into_iter().map(MirrorDocument::from).collect();
+    let rows = mirrors.iter().flat_map(|mirror| {
+        mirror.topics.iter().map(|it| {
+            let [lag, behind] = [it.lag.map(|it| it.to_string()), it.behind_ms.map(seconds)]
+                .map(|it| it.unwrap_or_else(|| "-".to_owned()));
+            vec![
+                mirror.mirror.clone(),
+                it.topic.clone(),
+                it.state.to_owned(),
+                lag,
+                behind,
+                it.detail.clone().unwrap_or_default(),
+            ]
+        })
+    });
+    match args.output.output {
+        OutputForm::Json if args.name.is_some() => {
+            mirrors.iter().try_for_each(|it| out.json(it))?
+        }
+        OutputForm::Json => out.json(&mirrors)?,
+        OutputForm::Table if mirrors.is_empty() => {}
+        OutputForm::Table => out.table(
+            &["SOURCE", "TOPIC", "STATE", "LAG", "BEHIND", "DETAIL"],
+            rows,
+        )?,
+    }
+    out.flush()?;
+    for mirror in mirrors
+        .iter()
+        .filter(|_| args.output.output == OutputForm::Table)
+    {
+        let name = &mirror.mirror;
+        mirror
+            .problems
+            .iter()
+            .for_each(|it| say(format_args!("warning: {name}: {it}")));
+        if let Some(age_ms) = mirror.offsets_age_ms {
+            say(format_args!(
+                "the group offsets of '{name}' are {} old",
+                seconds(age_ms)
+            ));
+        }
+        if let Some(count @ 1..) = mirror.missing_acls {
+            say(format_args!(
+                "this cluster lacks {} of '{name}':  floe mirror acls {name}",
+                counted(count as usize, "ACL")
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,217 @@
+//! The JSON documents of mirrors.
+
+use std::ops::Range;
+
+use floe_client::{MirrorPhase, MirrorProgress, MirrorStatus, MirrorTopic, Offset};
+use serde::Serialize;
+
+/// A mirror and its topics.
+#[derive(Clone, Debug, Serialize)]
+pub struct MirrorDocument {
+    /// Its name.
+    pub mirror: String,
+    /// The patterns of its topics.
+    pub topic_patterns: Vec<String>,
+    /// The patterns of its consumer groups.
+    pub group_patterns: Vec<String>,
+    /// The limit on what each node copies.
+    pub rate_bytes_per_s: Option<u64>,
+    /// The age of the copied group offsets.
+    pub offsets_age_ms: Option<i64>,
+    /// How many of the source's ACLs this cluster lacks.
+    pub missing_acls: Option<u32>,
+    /// Why topics, settings or offsets cannot be copied.
+    pub problems: Vec<String>,
+    /// Its topics.
+    pub topics: Vec<MirrorTopicRow>,
+}
+
+/// A topic of a mirror.
+#[derive(Clone, Debug, Serialize)]
+pub struct MirrorTopicRow {
+    /// Its name.
+    pub topic: String,
+    /// `copying`, `following`, `waiting`, `stopped`, `promoting`, `promoted` or `failed-over`.
+    pub state: &'static str,
+    /// The offsets of the source that are not copied, if that is known for all partitions.
+    pub lag: Option<u64>,
+    /// The time since it last had all records of the source.
+    pub behind_ms: Option<i64>,
+    /// The time since the source responded for the partition that has waited longest.
+    pub unreached_ms: Option<i64>,
+    /// What deserves attention.
+    pub detail: Option<String>,
+    /// Its partitions.
+    pub partitions: Vec<MirrorPartitionRow>,
+}
+
+/// A partition of a mirrored topic.
+#[derive(Clone, Debug, Serialize)]
+pub struct MirrorPartitionRow {
+    /// Its index.
+    pub partition: usize,
+    /// The offset after the last copied one.
+    pub end: Option<i64>,
+    /// The source's last known high watermark.
+    pub source_end: Option<i64>,
+}
+
+impl MirrorPartitionRow {
+    /// The offsets that only the source has. The range is empty if there are none.
+    #[must_use]
+    pub fn uncopied(&self) -> Option<Range<i64>> {
+        Some(
+            self.end?
+                ..self
+                    .source_end
+                    .max(self.end)
+                    .filter(|_| self.source_end.is_some())?,
+        )
+    }
+}
+
+impl From<MirrorStatus> for MirrorDocument {
+    fn from(status: MirrorStatus) -> Self {
+        Self {
+            mirror: status.name.to_string(),
+            topics: status
+                .topics
+                .iter()
+                .map(|it| MirrorTopicRow::new(it, status.at_ms))
+                .collect(),
+            topic_patterns: status.topic_patterns,
+            group_patterns: status.group_patterns,
+            rate_bytes_per_s: status.rate,
+            offsets_age_ms: status
+                .offsets_read_at_ms
+                .map(|it| (status.at_ms - it).max(0)),
+            missing_acls: status.missing_acls,
+            problems: status.problems,
+        }
+    }
+}
+
+impl MirrorTopicRow {
+    /// Summarizes a topic as of `now_ms`.
+    #[must_use]
+    pub fn new(topic: &MirrorTopic, now_ms: i64) -> Self {
+        let row = |(partition, source_end): (usize, &Option<Offset>)| {
+            let end = match &topic.cutover {
+                Some(all) => Some(all.get(partition).copied().unwrap_or_default()),
+                None => topic
+                    .partitions
+                    .get(partition)
+                    .map_or(Some(Offset::ZERO), |it| Some(it.as_ref()?.end)),
+            };
+            MirrorPartitionRow {
+                partition,
+                end: end.map(|it| it.0),
+                source_end: source_end.map(|it| it.0),
+            }
+        };
+        let partitions: Vec<_> = topic.source_ends.iter().enumerate().map(row).collect();
+        let age = |of: fn(&MirrorProgress) -> Option<i64>| {
+            Some((now_ms - topic.partitions.iter().map(|it| of(it.as_ref()?)).min()??).max(0))
+        };
+        let any = |has: fn(&MirrorProgress) -> bool| topic.partitions.iter().flatten().any(has);
+        let state = match topic.phase {
+            MirrorPhase::Promoted if topic.cutover.is_some() => "promoted",
+            MirrorPhase::FailedOver if topic.cutover.is_some() => "failed-over",
+            MirrorPhase::Mirroring if any(|it| it.is_stopped || it.has_ended) => "stopped",
+            MirrorPhase::Mirroring
+                if any(|it| it.fault.is_some()) || topic.partitions.contains(&None) =>
+            {
+                "waiting"
+            }
+            MirrorPhase::Mirroring if any(|it| !it.has_caught_up) => "copying",
+            MirrorPhase::Mirroring => "following",
+            _ => "promoting",
+        };
+        Self {
+            topic: topic.name.to_string(),
+            state,
+            lag: partitions
+                .iter()
+                .map(|it| it.uncopied().map(|it| it.end.abs_diff(it.start)))
+                .sum(),
+            behind_ms: age(|it| it.complete_at_ms).filter(|_| topic.cutover.is_none()),
+            unreached_ms: age(|it| it.reached_at_ms),
+            detail: detail(topic, &partitions),
+            partitions,
+        }
+    }
+
+    /// The offsets that only the source has, for people. It names up to `count` partitions.
+    #[must_use]
+    pub fn uncopied_text(partitions: &[MirrorPartitionRow], count: usize) -> Option<String> {
+        let of_one = |it: &MirrorPartitionRow| {
+            Some((it.partition, it.uncopied().filter(|it| !it.is_empty())?))
+        };
+        let mut parts: Vec<_> = partitions
+            .iter()
+            .filter_map(of_one)
+            .map(|(index, it)| format!("partition {index}: {}-{}", it.start, it.end - 1))
+            .collect();
+        if parts.len() > count {
+            let more = parts.split_off(count).len();
+            parts.push(format!("and {more} more"));
+        }
+        (!parts.is_empty()).then(|| parts.join(", "))
+    }
+}
+
+/// The most important thing to say about a topic.
+fn detail(topic: &MirrorTopic, partitions: &[MirrorPartitionRow]) -> Option<String> {
+    if topic.cutover.is_some() {
+        return MirrorTopicRow::uncopied_text(partitions, 3)
+            .map(|it| format!("stranded at the source: {it}"));
+    }
+    let first = |of: &dyn Fn(&MirrorProgress) -> Option<String>| {
+        let mut all = topic.partitions.iter().enumerate();
+        all.find_map(|(index, it)| Some(format!("partition {index}: {}", of(it.as_ref()?)?)))
+    };
+    let is_mirroring = topic.phase == MirrorPhase::Mirroring;
+    first(&|it| it.fault.clone().filter(|_| it.is_stopped))
+        .or_else(|| {
+            first(&|it| {
+                (it.has_ended && is_mirroring)
+                    .then(|| "a recovery has lost its promotion; fail the topic over".to_owned())
+            })
+        })
+        .or_else(|| first(&|it| it.fault.clone()))
+        .or_else(|| {
+            Some(format!(
+                "partition {}: its leader has not responded",
+                topic.partitions.iter().position(Option::is_none)?
+            ))
+        })
+        .or_else(|| {
+            first(&|it| {
+                it.needs_verification
+                    .then(|| "it may differ from the source; verify it".to_owned())
+            })
+        })
+        .or_else(|| {
+            first(&|it| {
+                it.open_transaction
+                    .map(|at| format!("the transaction at offset {at} is open at the source"))
+            })
+        })
+        .or_else(|| {
+            topic
+                .failed_promotion
+                .as_ref()
+                .map(|why| format!("an earlier promotion failed: {why}"))
+        })
+        .or_else(|| {
+            first(&|it| {
+                it.skipped.as_ref().map(|it| {
+                    format!(
+                        "the source deleted the offsets {}-{} before they were copied",
+                        it.start,
+                        it.end.0 - 1
+                    )
+                })
+            })
+        })
+}

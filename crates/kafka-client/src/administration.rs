@@ -1,0 +1,186 @@
+//! Reads the source's topic settings, topic sizes and ACLs.
+
+use std::collections::BTreeMap;
+
+use floe_access::Acl;
+use floe_kafka_codec::messages::{
+    AclCreation, DescribeAclsRequest, DescribeConfigsRequest, DescribeConfigsResource,
+    DescribeLogDirsRequest,
+};
+use floe_kafka_codec::{KafkaError, Request, acl};
+use floe_model::TopicName;
+
+use crate::{Error, Layout, Source};
+
+const TOPIC_RESOURCE: i8 = 2;
+/// The origin of a value that was set for the topic itself.
+const OF_TOPIC: i8 = 1;
+const TOPICS_PER_REQUEST: usize = 200;
+const ANY: i8 = 1;
+const ALLOW: i8 = 3;
+
+/// The effective value of a topic setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceSetting {
+    /// The value.
+    pub value: String,
+    /// Whether it was set for the topic itself.
+    pub is_own: bool,
+}
+
+/// An ACL of the source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SourceAcl {
+    /// Floe can have the same one.
+    Valid(Acl),
+    /// Floe would refuse it.
+    Refused {
+        /// The ACL and the reason.
+        text: String,
+        /// Whether it denies something.
+        is_deny: bool,
+    },
+}
+
+impl Source {
+    async fn ask_any<R: Request>(
+        &self,
+        layout: &Layout,
+        versions: std::ops::RangeInclusive<i16>,
+        request: &R,
+    ) -> Result<R::Response, Error> {
+        let mut outcome = Err(Error::Refused {
+            what: "the list of brokers".to_owned(),
+            code: KafkaError::LEADER_NOT_AVAILABLE,
+        });
+        for addr in &layout.brokers {
+            outcome = self.call(addr, versions.clone(), request).await;
+            if outcome.is_ok() {
+                break;
+            }
+        }
+        outcome
+    }
+
+    /// Returns the settings of each topic by name.
+    ///
+    /// # Errors
+    /// No broker has responded.
+    pub async fn settings(
+        &self,
+        layout: &Layout,
+        topics: &[TopicName],
+    ) -> Result<BTreeMap<String, Result<BTreeMap<String, SourceSetting>, Error>>, Error> {
+        let mut found = BTreeMap::new();
+        for topics in topics.chunks(TOPICS_PER_REQUEST) {
+            let resource = |name: &TopicName| DescribeConfigsResource {
+                resource_type: TOPIC_RESOURCE,
+                resource_name: name.to_string(),
+                configuration_keys: None,
+            };
+            let request = DescribeConfigsRequest {
+                resources: topics.iter().map(resource).collect(),
+                ..DescribeConfigsRequest::default()
+            };
+            for result in self.ask_any(layout, 1..=4, &request).await?.results {
+                let name = result.resource_name;
+                let checked = Error::check(result.error_code, "the settings of a topic", || {
+                    format!("DescribeConfigs on the topic '{name}'")
+                });
+                let settings = result.configs.into_iter().filter_map(|it| {
+                    Some((
+                        it.name,
+                        SourceSetting {
+                            value: it.value?,
+                            is_own: it.config_source == OF_TOPIC,
+                        },
+                    ))
+                });
+                found.insert(name, checked.map(|()| settings.collect()));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the size of each topic on the brokers' disks, counting the largest replica of each partition.
+    ///
+    /// # Errors
+    /// One of the brokers has not responded.
+    pub async fn sizes(&self, layout: &Layout) -> Result<BTreeMap<String, u64>, Error> {
+        let (mut largest, mut sizes) = (BTreeMap::<_, u64>::new(), BTreeMap::new());
+        for addr in &layout.brokers {
+            let response = self
+                .call(addr, 1..=4, &DescribeLogDirsRequest { topics: None })
+                .await?;
+            Error::check(response.error_code, "the sizes of topics", || {
+                "Describe on the cluster".to_owned()
+            })?;
+            for topic in response.results.into_iter().flat_map(|it| it.topics) {
+                for it in topic.partitions {
+                    let size = largest
+                        .entry((topic.name.clone(), it.partition_index))
+                        .or_default();
+                    *size = u64::try_from(it.partition_size).unwrap_or(0).max(*size);
+                }
+            }
+        }
+        for ((topic, _), size) in largest {
+            sizes
+                .entry(topic)
+                .and_modify(|sum: &mut u64| *sum = sum.saturating_add(size))
+                .or_insert(size);
+        }
+        Ok(sizes)
+    }
+
+    /// Returns all ACLs. A source without an authorizer has none.
+    ///
+    /// # Errors
+    /// No broker has responded, or the user may not describe the cluster.
+    pub async fn acls(&self, layout: &Layout) -> Result<Vec<SourceAcl>, Error> {
+        let request = DescribeAclsRequest {
+            resource_type_filter: ANY,
+            resource_name_filter: None,
+            pattern_type_filter: ANY,
+            principal_filter: None,
+            host_filter: None,
+            operation: ANY,
+            permission_type: ANY,
+        };
+        let (response, mut acls) = (self.ask_any(layout, 1..=3, &request).await?, Vec::new());
+        if response.error_code != KafkaError::SECURITY_DISABLED {
+            Error::check(response.error_code, "the list of ACLs", || {
+                "Describe on the cluster".to_owned()
+            })?;
+        }
+        for resource in response.resources {
+            for it in resource.acls {
+                let creation = AclCreation {
+                    resource_type: resource.resource_type,
+                    resource_name: resource.resource_name.clone(),
+                    resource_pattern_type: resource.pattern_type,
+                    principal: it.principal,
+                    host: it.host,
+                    operation: it.operation,
+                    permission_type: it.permission_type,
+                };
+                acls.push(acl::rule(&creation).map_or_else(
+                    |error| {
+                        SourceAcl::Refused {
+                            text: format!(
+                                "the ACL of {:?} for {:?}: {}",
+                                creation.principal,
+                                creation.resource_name,
+                                error.to_string().escape_default()
+                            )
+                            .replace("\\'", "'"),
+                            is_deny: creation.permission_type != ALLOW,
+                        }
+                    },
+                    SourceAcl::Valid,
+                ));
+            }
+        }
+        Ok(acls)
+    }
+}

@@ -1,0 +1,272 @@
+//! Turns a fetch response into the batches that a mirror appends.
+//!
+//! Invariants:
+//! - The batches cover consecutive offsets, and have exactly the records that a `read_committed` consumer would see.
+//! - Only a later batch proves that offsets are empty. An empty response never does.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use floe_model::limits::BATCH_BYTES_MAX;
+use floe_model::{LeaderEpoch, Offset};
+use floe_record::{Limits, StampedBatch, records, retain_records, skip_batches, without_producer};
+
+use crate::{BatchFault, Fetched};
+
+const OFFSET_MAX: Offset = Offset(1 << 48);
+const LIMITS: Limits = Limits {
+    batch_bytes_max: BATCH_BYTES_MAX,
+    decompressed_bytes_max: 64 << 20,
+};
+/// The base offset and the length, which all formats have. The format's number follows after four more bytes.
+const LENGTH_END: usize = 12;
+const MAGIC_AT: usize = 16;
+
+/// The batches of one response.
+#[derive(Clone, Debug, Default)]
+pub struct Copied {
+    /// The batches of each leader epoch of the source. A skip batch counts toward the epoch of the batch that proved it.
+    pub runs: Vec<(LeaderEpoch, Vec<StampedBatch>)>,
+    /// The offset after the last batch.
+    pub end: Offset,
+    /// Whether compaction has removed records among them.
+    pub has_holes: bool,
+    /// Why the batch at `end` cannot be copied.
+    pub fault: Option<BatchFault>,
+}
+
+impl Copied {
+    fn push(&mut self, epoch: LeaderEpoch, skipped_until: Offset, batch: Option<StampedBatch>) {
+        if self.runs.last().is_none_or(|it| it.0 != epoch) {
+            self.runs.push((epoch, Vec::new()));
+        }
+        let skipped = skip_batches(self.end..skipped_until);
+        self.end = batch
+            .as_ref()
+            .map_or(skipped_until, StampedBatch::next_offset);
+        if let Some((_, batches)) = self.runs.last_mut() {
+            batches.extend(skipped.into_iter().chain(batch));
+        }
+    }
+
+    fn add_all(&mut self, fetched: &Fetched, from: Offset) -> Result<(), BatchFault> {
+        let (mut rest, mut pending, mut aborting) = (
+            fetched.records.clone(),
+            fetched.aborted.clone(),
+            BTreeSet::new(),
+        );
+        pending.sort_unstable_by(|one, other| other.cmp(one));
+        while let Some(batch) = next_batch(&mut rest)? {
+            let (header, base, next) = (batch.header(), batch.base_offset(), batch.next_offset());
+            if base >= fetched.stable {
+                break;
+            }
+            while let Some((_, producer)) = pending.pop_if(|it| it.0 < next) {
+                aborting.insert(producer);
+            }
+            if header.is_control() && is_abort_marker(&batch) {
+                aborting.remove(&header.producer_id);
+            }
+            if next <= self.end.max(from) {
+                continue;
+            }
+            self.has_holes |=
+                base > self.end.max(from) || i64::from(header.record_count) < next - base;
+            let is_hidden = header.is_control()
+                || header.record_count == 0
+                || (header.is_transactional() && aborting.contains(&header.producer_id));
+            let kept = match is_hidden {
+                true => None,
+                false if base < self.end => return Err(BatchFault::Overlap(base)),
+                // The source's log starts inside this batch.
+                false if base < from => retain_records(&batch, &LIMITS, |it| it.offset >= from)
+                    .map_err(|_| BatchFault::Corrupt(base))?,
+                false => Some(batch),
+            };
+            self.push(
+                header.leader_epoch,
+                if kept.is_some() { base } else { next },
+                kept.as_ref().map(without_producer),
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Converts the response to a fetch at offset `from`, for a log that ends at `end`. They differ if the source has deleted
+/// the records in between.
+#[must_use]
+pub fn copy_committed(fetched: &Fetched, end: Offset, from: Offset) -> Copied {
+    let mut copied = Copied {
+        end,
+        ..Copied::default()
+    };
+    copied.fault = match from > OFFSET_MAX {
+        true => Some(BatchFault::OffsetTooHigh(from)),
+        false => copied.add_all(fetched, from).err(),
+    };
+    // In a log with records, the start may lie inside a batch, whose earlier offsets must stay free.
+    if copied.fault.is_none() && copied.end < from && fetched.end == from {
+        copied.push(LeaderEpoch(-1), from, None);
+    }
+    copied
+}
+
+/// Takes the next batch, unless the response ends inside it.
+fn next_batch(rest: &mut Bytes) -> Result<Option<StampedBatch>, BatchFault> {
+    let Some((base, [l0, l1, l2, l3, ..])) = rest.split_first_chunk() else {
+        return Ok(None);
+    };
+    let (base, size_bytes) = (
+        Offset(i64::from_be_bytes(*base)),
+        LENGTH_END + u32::from_be_bytes([*l0, *l1, *l2, *l3]) as usize,
+    );
+    match rest.get(MAGIC_AT) {
+        Some(0 | 1) => Err(BatchFault::OldFormat(base)),
+        Some(_) if size_bytes > BATCH_BYTES_MAX => Err(BatchFault::TooLarge(base)),
+        Some(_) if base > OFFSET_MAX => Err(BatchFault::OffsetTooHigh(base)),
+        Some(_) if size_bytes <= rest.len() => {
+            let batch = StampedBatch::split(rest.split_to(size_bytes)).ok();
+            let batch = batch.filter(|it| {
+                base >= Offset::ZERO && it.crc_is_valid() && it.header().compression().is_ok()
+            });
+            batch.map(Some).ok_or(BatchFault::Corrupt(base))
+        }
+        Some(_) | None => Ok(None),
+    }
+}
+
+fn is_abort_marker(batch: &StampedBatch) -> bool {
+    let marker = records(batch, &LIMITS).ok().and_then(|mut all| all.pop());
+    marker
+        .and_then(|it| it.1.key)
+        .is_some_and(|key| key.get(2..4) == Some(&[0, 0]))
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::{
+        ProducerEpoch, ProducerId, Sequence, TransactionMarker, TransactionNumber,
+        TransactionOutcome,
+    };
+    use floe_record::{BatchBuilder, Compression, Record, marker_batch};
+
+    use super::*;
+
+    fn data(base: i64, count: usize, producer: i64) -> StampedBatch {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder
+            .producer(ProducerId(producer), ProducerEpoch(0), Sequence(0))
+            .transactional();
+        (0..count).for_each(|_| builder.push(&Record::default()));
+        let mut batch = StampedBatch::split(builder.build()).unwrap();
+        batch.stamp(Offset(base), LeaderEpoch(1));
+        batch
+    }
+
+    fn abort(at: i64, producer: i64) -> StampedBatch {
+        let marker = TransactionMarker {
+            producer_id: ProducerId(producer),
+            producer_epoch: ProducerEpoch(0),
+            number: TransactionNumber(1),
+            outcome: TransactionOutcome::Abort,
+            coordinator_epoch: LeaderEpoch(0),
+        };
+        let mut batch = marker_batch(&marker, 0);
+        batch.stamp(Offset(at), LeaderEpoch(2));
+        batch
+    }
+
+    fn response(batches: &[StampedBatch]) -> Fetched {
+        let records = batches.iter().flat_map(StampedBatch::to_bytes).collect();
+        Fetched {
+            stable: Offset(1 << 50),
+            end: Offset(1 << 50),
+            records,
+            ..Fetched::default()
+        }
+    }
+
+    /// The offsets of the records and the end, after checking that the batches are consecutive.
+    fn copy(fetched: &Fetched, end: i64, from: i64) -> (Vec<i64>, i64, Option<BatchFault>) {
+        let (copied, mut next, mut offsets) = (
+            copy_committed(fetched, Offset(end), Offset(from)),
+            Offset(end),
+            Vec::new(),
+        );
+        for batch in copied.runs.iter().flat_map(|it| &it.1) {
+            assert_eq!(
+                std::mem::replace(&mut next, batch.next_offset()),
+                batch.base_offset()
+            );
+            offsets.extend(records(batch, &LIMITS).unwrap().iter().map(|it| it.0.0));
+        }
+        assert_eq!(next, copied.end);
+        (offsets, next.0, copied.fault)
+    }
+
+    #[test]
+    fn aborted_records_markers_and_holes_are_skipped() {
+        let mut fetched = response(&[
+            data(0, 2, 7),
+            data(2, 1, 8),
+            abort(3, 7),
+            data(1 << 40, 1, 7),
+        ]);
+        fetched.aborted.push((Offset(0), ProducerId(7)));
+        assert_eq!(
+            copy(&fetched, 0, 0),
+            (vec![2, 1 << 40], (1 << 40) + 1, None)
+        );
+        fetched.stable = Offset(3);
+        assert_eq!(copy(&fetched, 0, 0), (vec![2], 3, None));
+    }
+
+    #[test]
+    fn a_partial_batch_or_an_empty_response_proves_no_gap() {
+        let mut fetched = response(&[data(9, 1, 7)]);
+        while !fetched.records.is_empty() {
+            fetched.records.truncate(fetched.records.len() - 1);
+            assert_eq!(copy(&fetched, 2, 5), (vec![], 2, None));
+        }
+        fetched.end = Offset(5);
+        assert_eq!(copy(&fetched, 2, 5), (vec![], 5, None));
+    }
+
+    #[test]
+    fn deleted_records_of_the_first_batch_are_not_copied() {
+        assert_eq!(
+            copy(&response(&[data(10, 4, 7)]), 0, 12),
+            (vec![12, 13], 14, None)
+        );
+    }
+
+    #[test]
+    fn the_batches_before_a_fault_are_copied() {
+        let whole = response(&[data(0, 1, 7), data(1, 2, 7)]);
+        let second = data(0, 1, 7).size_bytes();
+        for (at, byte, fault) in [
+            (MAGIC_AT, 1, BatchFault::OldFormat(Offset(1))),
+            (8, 1, BatchFault::TooLarge(Offset(1))),
+            (30, 9, BatchFault::Corrupt(Offset(1))),
+        ] {
+            let mut bytes = whole.records.to_vec();
+            bytes[second + at] = byte;
+            assert_eq!(
+                copy(
+                    &Fetched {
+                        records: bytes.into(),
+                        ..whole.clone()
+                    },
+                    0,
+                    0
+                ),
+                (vec![0], 1, Some(fault))
+            );
+        }
+        assert_eq!(
+            copy(&whole, 2, 2),
+            (vec![], 2, Some(BatchFault::Overlap(Offset(1))))
+        );
+    }
+}

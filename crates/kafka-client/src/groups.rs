@@ -1,0 +1,127 @@
+//! Reads the source's groups and their committed offsets.
+
+use std::sync::Arc;
+
+use floe_kafka_codec::KafkaError;
+use floe_kafka_codec::messages::{DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest};
+use floe_model::Offset;
+use futures::future::try_join_all;
+
+use crate::{Error, Layout, Source};
+
+/// A group at the source.
+#[derive(Clone, Debug)]
+pub struct SourceGroup {
+    /// Its name.
+    pub name: String,
+    /// What it is if it is not a consumer group, such as `share`, `streams` or `connect`.
+    pub other_type: Option<String>,
+    state: String,
+    coordinator: Arc<str>,
+}
+
+/// A group's position in one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceOffset {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub index: i32,
+    /// The offset and its metadata, or `None` if a transaction is about to change them.
+    pub committed: Option<(Offset, String)>,
+}
+
+impl Source {
+    /// Lists the groups that the user may describe.
+    ///
+    /// # Errors
+    /// One of the brokers has not responded.
+    pub async fn groups(&self, layout: &Layout) -> Result<Vec<SourceGroup>, Error> {
+        let listed = try_join_all(layout.brokers.iter().map(|addr| self.groups_at(addr))).await?;
+        Ok(listed.concat())
+    }
+
+    async fn groups_at(&self, addr: &Arc<str>) -> Result<Vec<SourceGroup>, Error> {
+        let response = self
+            .call(addr, 2..=5, &ListGroupsRequest::default())
+            .await?;
+        Error::check(response.error_code, "the list of groups", || {
+            "Describe on the groups".to_owned()
+        })?;
+        let groups = response.groups.into_iter().map(|it| SourceGroup {
+            name: it.group_id,
+            other_type: [it.group_type, it.protocol_type]
+                .map(|it| it.to_ascii_lowercase())
+                .into_iter()
+                .find(|it| !["", "classic", "consumer"].contains(&it.as_str())),
+            state: it.group_state,
+            coordinator: Arc::clone(addr),
+        });
+        Ok(groups.collect())
+    }
+
+    /// Whether the group had members when it was listed, or has them now.
+    ///
+    /// # Errors
+    /// Its coordinator has not responded.
+    pub async fn has_members(&self, group: &SourceGroup) -> Result<bool, Error> {
+        // Only brokers before Kafka 2.6 list no state, and they have only classic groups.
+        if !group.state.is_empty() {
+            return Ok(group.state != "Empty");
+        }
+        let request = DescribeGroupsRequest {
+            groups: vec![group.name.clone()],
+            ..DescribeGroupsRequest::default()
+        };
+        let described = self.call(&group.coordinator, 0..=5, &request).await?.groups;
+        described
+            .iter()
+            .try_for_each(|it| check(it.error_code, group))?;
+        Ok(described.iter().any(|it| !it.members.is_empty()))
+    }
+
+    /// Reads a group's offsets. With `is_stable`, an offset that a transaction is about to change has no value.
+    ///
+    /// # Errors
+    /// Its coordinator has not responded, or has moved.
+    pub async fn offsets(
+        &self,
+        group: &SourceGroup,
+        is_stable: bool,
+    ) -> Result<Vec<SourceOffset>, Error> {
+        let request = OffsetFetchRequest {
+            group_id: group.name.clone(),
+            topics: None,
+            require_stable: is_stable,
+            ..OffsetFetchRequest::default()
+        };
+        let (response, mut offsets) = (
+            self.call(&group.coordinator, 7..=7, &request).await?,
+            Vec::new(),
+        );
+        check(response.error_code, group)?;
+        for topic in response.topics {
+            for it in topic.partitions {
+                let committed = match it.error_code {
+                    KafkaError::UNSTABLE_OFFSET_COMMIT => None,
+                    KafkaError::NONE if it.committed_offset < 0 => continue,
+                    code => check(code, group).map(|()| {
+                        Some((Offset(it.committed_offset), it.metadata.unwrap_or_default()))
+                    })?,
+                };
+                offsets.push(SourceOffset {
+                    topic: topic.name.clone(),
+                    index: it.partition_index,
+                    committed,
+                });
+            }
+        }
+        Ok(offsets)
+    }
+}
+
+fn check(code: KafkaError, group: &SourceGroup) -> Result<(), Error> {
+    Error::check(code, "the offsets of a group", || {
+        format!("Describe on the group {:?}", group.name)
+    })
+}
