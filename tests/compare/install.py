@@ -18,27 +18,27 @@ class Unavailable(Exception):
     """Something that the measurement needs is not there; the text says what to do."""
 
 
-def kafka_version() -> str:
-    found = re.search(r"<kafka.version>(.+)</kafka.version>", POM.read_text())
+def kafka_version(pom: Path = POM) -> str:
+    found = re.search(r"<kafka.version>(.+)</kafka.version>", pom.read_text())
     assert found
     return found[1]
 
 
-def kafka_classpath(jars: Path) -> str:
+def kafka_classpath(jars: Path, pom: Path = POM) -> str:
     """The jars come from Maven Central, once for each version of pom.xml."""
     _need_java()
-    stamp = jars / POM.name
-    if not stamp.exists() or stamp.read_text() != POM.read_text():
+    stamp = jars / pom.name
+    if not stamp.exists() or stamp.read_text() != pom.read_text():
         if not shutil.which("mvn"):
             raise Unavailable("mvn is missing; install it: apt-get install maven")
         shutil.rmtree(jars, ignore_errors=True)
-        command = ["mvn", "-q", "-B", "-f", str(POM), "dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
+        command = ["mvn", "-q", "-B", "-f", str(pom), "dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
         done = subprocess.run(
             command, check=False, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=LIMIT_S
         )
         if done.returncode != 0:
-            raise Unavailable(f"mvn could not fetch Kafka {kafka_version()}:\n{done.stdout.strip()[-1500:]}")
-        shutil.copy(POM, stamp)
+            raise Unavailable(f"mvn could not fetch Kafka {kafka_version(pom)}:\n{done.stdout.strip()[-1500:]}")
+        shutil.copy(pom, stamp)
     return f"{jars}/*"
 
 

@@ -1,0 +1,38 @@
+"""Installs what the named suites need: Kafka, MirrorMaker 2, clients of tests/clients, and the Flink job."""
+
+# mypy: disable-error-code="import-not-found"
+
+import subprocess
+import sys
+from pathlib import Path
+
+from compare.install import LIMIT_S, kafka_classpath
+from harness.clients import Layout, all_clients
+from harness.install import provide
+from launcher import ROOT, floe_binary
+
+LAYOUT = Layout(str(ROOT))
+CACHE = Path(LAYOUT.cached("mirror"))
+LOGS = CACHE / "logs"
+CLIENTS = {client.name: client for client in all_clients(LAYOUT, floe_binary())[0]}
+READERS = ("confluent-kafka", "java", "franz-go", "kafka-python", "aiokafka", "kafkajs")
+# The broker is the one that tests/compare measures, and MirrorMaker is that of the deployment tests.
+KAFKA_JARS, MIRROR_MAKER_JARS = CACHE / "kafka", CACHE / "mirror-maker"
+MIRROR_MAKER_POM = ROOT / "tests" / "deploy" / "pom.xml"
+FLINK_CLASSPATH = ":".join([str(CACHE / "flink"), LAYOUT.cached("flink", "classes"), LAYOUT.cached("flink", "jars", "*")])
+
+
+def main(arguments: list[str]) -> None:
+    names = READERS if "records" in arguments else ("confluent-kafka", "java")
+    needs_flink = "applications" in arguments
+    provide(LAYOUT, [CLIENTS[name] for name in names], "--install" in arguments, {"flink"} if needs_flink else set())
+    kafka_classpath(KAFKA_JARS)
+    if "bench" in arguments:
+        kafka_classpath(MIRROR_MAKER_JARS, MIRROR_MAKER_POM)
+    if needs_flink:
+        source = Path(__file__).with_name("FlinkSums.java")
+        subprocess.run(["javac", "-nowarn", "-proc:none", "-cp", FLINK_CLASSPATH, "-d", CACHE / "flink", source], check=True, timeout=LIMIT_S)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])
