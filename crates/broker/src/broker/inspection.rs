@@ -81,9 +81,10 @@ impl Broker {
         };
         let partitions = self.core().partitions.all();
         let partitions = partitions.iter().filter_map(|partition| {
-            let first_offset = partition.log().first_offset();
+            let first_offset = partition.log().first_entry_offset();
             let state = partition.state().lock();
-            // A new replica lacks the aborted transactions before its log, until it applies the deletion of their records.
+            // A new replica lacks the aborted transactions before its entries, until it applies the deletion or the compaction
+            // that has removed their records.
             if state.transactions.aborted.lacks_some_before(first_offset) {
                 return None;
             }
