@@ -82,13 +82,19 @@ impl Mirroring {
                         leader_epoch: None,
                         metadata,
                     };
+                    // Only a resumed topic has commits from before its mirror, so a wrong clock cannot affect the others.
+                    let topic = state.mirrors().topic(&partition.topic_id)?;
+                    let since_ms = topic
+                        .resume_at
+                        .as_ref()
+                        .map_or(i64::MIN, |_| topic.since_ms);
                     Some((
                         OffsetCommit {
                             partition,
                             committed,
                             token: None,
                         },
-                        state.mirrors().topic(&partition.topic_id)?.since_ms,
+                        since_ms,
                     ))
                 };
                 let offsets = offsets.into_iter().filter_map(commit).collect();
