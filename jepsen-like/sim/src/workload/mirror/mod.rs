@@ -283,7 +283,8 @@ impl MirrorRun<'_> {
             3..6 => log.decide(TransactionOutcome::Abort),
             6 => log.elect(),
             7 if self.is_compacted => log.compact(),
-            7 => log.trim(Offset(log.end.0 - 80)),
+            // A trim would remove the evidence of a wrong copy.
+            7 if self.abandoned.borrow().is_none() => log.trim(Offset(log.end.0 - 80)),
             _ if self.is_committing.get() => {
                 source
                     .commits
