@@ -126,8 +126,8 @@ impl GroupBackup {
 /// A cluster at one time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
-    /// The snapshot of the metadata.
-    pub metadata: Vec<u8>,
+    /// The snapshot of the metadata. It is encoded like a `Vec`, but not byte by byte, which would hold up a node.
+    pub metadata: bytes::Bytes,
     /// Raft groups from this id on did not exist yet.
     pub next_group: RaftGroupId,
     /// Every partition in the metadata.
@@ -239,7 +239,7 @@ mod tests {
             file: vec![Chunk::of(stamp, b"")],
         };
         let backup = Backup {
-            metadata: vec![9],
+            metadata: vec![9].into(),
             next_group: RaftGroupId(8),
             partitions: BTreeMap::from([(RaftGroupId(7), group)]),
             offsets: BTreeMap::new(),

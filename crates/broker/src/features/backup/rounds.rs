@@ -140,7 +140,7 @@ async fn back_up(
         )
     };
     let mut backup = Backup {
-        metadata: Vec::new(),
+        metadata: bytes::Bytes::new(),
         next_group: state.next_raft_group(),
         partitions: partition_groups(&state).map(&mut entry).collect(),
         offsets: offsets.into_iter().map(&mut entry).collect(),
@@ -148,7 +148,7 @@ async fn back_up(
     let live: BTreeSet<_> = backup.partitions.keys().copied().collect();
     let outdated = outdated(&backup, &previous, stamp.at_ms - 2 * millis(interval));
     let encoded = core.env.spawn.blocking(move || {
-        backup.metadata = state.snapshot();
+        backup.metadata = state.snapshot().into();
         backup.encode()
     });
     store
