@@ -205,6 +205,22 @@ impl AclIndex {
         verdict
     }
 
+    /// Whether a deny ACL matches an operation on a resource.
+    pub(crate) fn denies(
+        &self,
+        principal: &Principal,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        self.of_kind(resource.kind(), principal.address)
+            .any(|(of_kind, host)| {
+                let mut matching = of_kind.matching(resource.name());
+                matching.any(|grants| {
+                    permission(grants, principal, host, operation) == Some(Permission::Deny)
+                })
+            })
+    }
+
     /// Evaluates whether the operation is allowed on at least one possible resource of a type.
     pub(crate) fn authorize_any(
         &self,

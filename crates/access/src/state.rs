@@ -226,6 +226,17 @@ impl Access {
         })
     }
 
+    /// Whether a deny ACL forbids an operation on a resource. For a superuser, this is true too although it has no effect.
+    #[must_use]
+    pub fn denies(
+        &self,
+        principal: &Principal,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        self.acls.denies(principal, operation, resource)
+    }
+
     /// Whether the ACLs allow an operation on at least one resource of a type.
     #[must_use]
     pub fn may_with_any(

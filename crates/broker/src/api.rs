@@ -16,9 +16,11 @@ pub use floe_metadata::{
 };
 pub use floe_queue::{Acknowledgement, Acquired, Outcome};
 pub use floe_rpc::{
-    AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, LeaderHint, ListTransactions,
-    MetadataGroup, MetadataReplica, NodeSetting, PartitionInfo, PartitionKey, ProducerIdentity,
-    QueueDescription, QueueProgress, StopVerdict, TopicInfo, Topics, TopicsRequest,
+    AlterTopic, CheckedVersions, ClusterInfo, CreateTopic, ElectLeaders, LeaderHint,
+    ListTransactions, Liveness, MetadataGroup, MetadataReplica, NodeSetting, PartitionInfo,
+    PartitionKey, ProducerIdentity, QueueDescription, QueueProgress, RegisteredSchema,
+    SchemaChange, SchemaImport, SchemaKey, SchemaQuery, SchemaReply, SchemaRequest, SchemaVersion,
+    StopVerdict, SubjectSettings, SubjectSummary, TopicInfo, Topics, TopicsRequest,
     TransactionInfo, TransactionPhase, TransactionsPage, Trim, WaitTarget,
 };
 
@@ -28,6 +30,7 @@ pub use crate::broker::lookup::{KnownNode, LogEnds};
 pub use crate::config::listeners::{
     AuthenticationMethod, AuthenticationMethods, ListenerId, NamedListener,
 };
+pub use crate::config::schemas::SchemaParsers;
 pub use crate::error::{BatchFault, Error, OverBudget, RecordFault, ShareError, StateKind};
 pub use crate::features::fetch::{Fetch, FetchPart, Isolation, Ownership, PartitionRead};
 pub use crate::features::groups::members::JoinOutcome;
@@ -41,6 +44,7 @@ pub use crate::features::produce::transactions::ProduceTransaction;
 pub use crate::features::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
 pub use crate::features::queues::fetch::{LockedRecords, ShareFetch, ShareReads};
 pub use crate::features::queues::sessions::ShareSession;
+pub use crate::features::schemas::RegistryFailure;
 pub use crate::features::topics::creation::{PlannedTopic, TopicPlan};
 pub use crate::features::topics::plan::Intent;
 pub use crate::features::topics::reserved_names::OFFSETS_VIEW_ID;

@@ -14,6 +14,7 @@ pub(crate) mod latest;
 pub(crate) mod operations;
 pub(crate) mod produce;
 pub(crate) mod queue;
+pub(crate) mod schema;
 pub(crate) mod security;
 pub(crate) mod serve;
 pub(crate) mod topic;
@@ -83,6 +84,12 @@ pub(crate) enum Command {
     /// Create and inspect queues, process their records, and redrive dead letters
     #[command(subcommand)]
     Queue(queue::QueueCommand),
+    /// List, add, check, delete and import the schemas of the schema registry
+    #[command(subcommand)]
+    Schema(schema::SchemaCommand),
+    /// Run the schema parsers for the parent process
+    #[command(hide = true)]
+    SchemaParser,
     /// List, describe and abort transactions
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),

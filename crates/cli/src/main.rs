@@ -12,6 +12,7 @@ mod connect;
 mod help;
 mod process;
 mod reference;
+mod schemas;
 mod server;
 mod ui;
 mod whole_file;
@@ -63,6 +64,7 @@ fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Cert(command) => return cert::run(&command),
         Command::Config(command) => return config::run(command),
         Command::Reference(command) => return reference::run(&command, help::command_tree()),
+        Command::SchemaParser => return schemas::parser::serve(),
         Command::Version(args) => return version::print(args.output.output),
         _ => {}
     }
@@ -92,6 +94,7 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Watch(args) => latest::watch(args).await,
         Command::Group(command) => group::run(command).await,
         Command::Queue(command) => commands::queue::run(command).await,
+        Command::Schema(command) => Box::pin(commands::schema::run(command)).await,
         Command::Transaction(command) => transaction::run(command).await,
         Command::Cluster(command) => cluster::run(command).await,
         Command::Doctor(args) => doctor::run(args).await,
@@ -110,6 +113,7 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         | Command::Completions(_)
         | Command::Config(_)
         | Command::Reference(_)
+        | Command::SchemaParser
         | Command::Version(_) => {
             unreachable!("handled without a runtime")
         }

@@ -18,6 +18,7 @@ mod positions;
 mod probes;
 mod queues;
 mod remote;
+mod schemas;
 mod topic_defaults;
 mod topic_details;
 mod topics;

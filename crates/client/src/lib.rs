@@ -137,3 +137,15 @@ struct QueueGuide;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/transactions.md")]
 struct TransactionGuide;
+
+/// The requests and replies of [`Admin::schema_registry`].
+pub mod schema {
+    pub use floe_model::schema::{
+        Compatibility, InvalidSchemaWord, RegistryError, RegistryErrorKind, RegistryMode,
+        RegistrySettings, Schema, SchemaGuid, SchemaId, SchemaReference, SchemaType, Subject,
+    };
+    pub use floe_rpc::{
+        CheckedVersions, Liveness, RegisteredSchema, SchemaChange, SchemaImport, SchemaKey,
+        SchemaQuery, SchemaReply, SchemaRequest, SchemaVersion, SubjectSettings, SubjectSummary,
+    };
+}

@@ -44,13 +44,15 @@ pub(crate) const LONG_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The releases whose nodes support a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum SupportedBy {
+pub(crate) enum SupportedBy {
     AllReleases,
     /// Only releases after Floe's first release support the request. A node of the first release closes the
     /// connection when it receives the request.
     NewerReleases,
     /// Like `NewerReleases`, for the releases with mirrors.
     ReleasesWithMirrors,
+    /// Like `NewerReleases`, for the releases with a schema registry.
+    ReleasesWithSchemas,
 }
 
 /// One attempt at a request.

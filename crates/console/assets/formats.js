@@ -1,6 +1,7 @@
 // Converts keys and values to text, hexadecimal and integers, and records to JSON Lines and CSV. It does not use the DOM.
 //
 // A field is `{ text, hex }`, as the API returns it: `text` for UTF-8 data, `hex` for other data, and neither for null.
+// Its `schema` has the JSON that the node has decoded from it.
 
 export const FORMATS = [["auto", "automatic"], ["text", "text"], ["hex", "hex"], ["integer", "integer"]];
 
@@ -8,7 +9,7 @@ export const FORMATS = [["auto", "automatic"], ["text", "text"], ["hex", "hex"],
 export function field(row, name) {
   const [text, hex] = [row[name] ?? null, row[`${name}_hex`]];
   if (text === null && hex === undefined) return null;
-  return { text: hex === undefined ? text : null, hex };
+  return { text: hex === undefined ? text : null, hex, schema: row[`${name}_schema`] };
 }
 
 /** The first `most` bytes of a field. */
@@ -66,6 +67,7 @@ export function hexDump(bytes) {
 export function resolve(data, format) {
   if (format === "integer") return integerOf(data) ? "integer" : "hex";
   if (format !== "auto") return format;
+  if (data.schema?.json) return "json";
   if (!isBinary(data) || isLatin1(data)) return "text";
   return integerOf(data)?.bits >= 32 ? "integer" : "hex";
 }
@@ -80,17 +82,16 @@ export function oneLine(data, format, most) {
     const { digits, bits } = integerOf(data);
     return { text: digits, note: `int${bits}` };
   }
-  if (shown === "text") {
-    const text = textOf(data, most + 1);
-    return { text: text.length > most ? `${text.slice(0, most)}…` : text, note: data.text === null ? "Latin-1" : "" };
-  }
+  const cut = (text) => (text.length > most ? `${text.slice(0, most)}…` : text);
+  if (shown === "json") return { text: cut(data.schema.json), note: `schema id ${data.schema.id ?? "unknown"}` };
+  if (shown === "text") return { text: cut(textOf(data, most + 1)), note: data.text === null ? "Latin-1" : "" };
   const bytes = bytesOf(data, most + 1);
   const id = schemaId(data);
   return { text: toHex(bytes.subarray(0, most), " ") + (bytes.length > most ? " …" : ""), note: id === null ? "hex" : `schema id ${id}, hex` };
 }
 
 /** A record as `floe consume -o json` prints it, and as `floe produce --input json` reads it. */
-export const jsonLine = (row) => `${JSON.stringify(row)}\n`;
+export const jsonLine = ({ key_schema, value_schema, ...row }) => `${JSON.stringify(row)}\n`;
 
 /** The first line of a CSV file. The byte order mark makes spreadsheets read the file as UTF-8. */
 export const CSV_HEADER = "\ufefftopic,partition,offset,timestamp,key_format,key,value_format,value,headers\r\n";
@@ -108,6 +109,7 @@ function csvCell(text, column) {
 
 function csvField(data) {
   if (data === null) return ["null", ""];
+  if (data.schema?.json && !data.schema.truncated) return ["json", data.schema.json];
   return isBinary(data) ? ["hex", `0x${data.hex ?? toHex(bytesOf(data))}`] : ["text", data.text];
 }
 

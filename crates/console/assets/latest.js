@@ -12,7 +12,7 @@ const PAGE_KEYS = 50;
 const QUERY_LENGTH_MAX = 12000;
 const KEY_HEX_MAX = 2048;
 
-const address = (params) => `/api/v1/topics/${encodeURIComponent(state.params[0])}/latest?${params}`;
+const address = (params) => `/api/v1/topics/${encodeURIComponent(state.params[0])}/latest?decode=1&${params}`;
 
 /** Identifies a key, whether or not it is text. */
 const hexOf = (row) => row.key_hex ?? toHex(bytesOf(field(row, "key")));

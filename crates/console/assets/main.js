@@ -13,6 +13,7 @@ import { transactions } from "./transactions.js";
 import { backups } from "./backups.js";
 import { mirrors } from "./mirrors.js";
 import { queue, queues } from "./queues.js";
+import { schema, schemas } from "./schemas.js";
 
 const missing = {
   title: () => "Not found",
@@ -30,6 +31,8 @@ const PAGES = [
   [/^\/transactions$/, transactions],
   [/^\/queues$/, queues],
   [/^\/queue$/, queue],
+  [/^\/schemas$/, schemas],
+  [/^\/schema$/, schema],
   [/^\/backups$/, backups],
   [/^\/mirrors$/, mirrors],
   [/^\/users$/, users],
@@ -50,6 +53,7 @@ const NAVIGATION = [
   ["/topics", "Topics", [topics, topic, topicDefaults]],
   ["/groups", "Groups", [groups, group]],
   ["/queues", "Queues", [queues, queue]],
+  ["/schemas", "Schemas", [schemas, schema]],
   ["/transactions", "Transactions", [transactions]],
   ["/users", "Security", [users, acls, quotas]],
 ];

@@ -16,7 +16,7 @@ export const place = (row) => `${row.partition}/${row.offset}`;
 const display = () => (state.own.display ??= { key: "auto", value: "auto", opened: new Set() });
 
 /** Indents JSON without parsing it, so that large numbers are not rounded. */
-function indented(text) {
+export function indented(text) {
   if (!/^\s*[[{]/.test(text)) return text;
   let [out, depth, isQuoted] = ["", 0, false];
   const line = () => `\n${"  ".repeat(Math.min(depth, 40))}`;
@@ -48,13 +48,16 @@ function indented(text) {
   return out;
 }
 
-function Line({ data, format, most = LINE_LENGTH }) {
+/** In a narrow column, the id of a schema would leave no room for the decoded text. */
+function Line({ data, format, most = LINE_LENGTH, isNarrow }) {
   const { text, note } = oneLine(data, format, most);
-  return html`${note && html`<small class="quiet">${note} </small>`}${marks(text)}`;
+  const hasNote = note && !(isNarrow && resolve(data, format) === "json");
+  return html`${hasNote && html`<small class="quiet">${note} </small>`}${marks(text)}`;
 }
 
 function Value({ data }) {
   const format = resolve(data, display().value);
+  if (format === "json") return html`<pre tabindex="0">${marks(indented(data.schema.json))}</pre>`;
   if (format === "text") return html`<pre tabindex="0">${marks(indented(textOf(data)))}</pre>`;
   if (format === "integer") return html`<pre tabindex="0"><${Line} data=${data} format=${format} /></pre>`;
   return html`<pre class="dump" tabindex="0">${hexDump(bytesOf(data))}</pre>`;
@@ -72,7 +75,8 @@ function Details({ row, keyData, value, allows }) {
       ...row.headers.map((header) => [`Header ${marks(header.key)}`, whole(field(header, "value"), "auto")]),
     ]} />
     ${value !== null && html`<${Value} data=${value} />`}
-    ${row.truncated && html`<p class="quiet">Only the first 16 KiB of each part and the first 32 headers are shown. An export contains the whole record.</p>`}
+    ${value?.schema?.error && html`<p class="quiet">The value is not decoded: ${marks(value.schema.error)}</p>`}
+    ${(row.truncated || value?.schema?.truncated) && html`<p class="quiet">Only the first 16 KiB of each part and the first 32 headers are shown. An export contains the whole record.</p>`}
     <p class="buttons">
       ${value !== null && html`<a href=${url(`/api/v1/topics/${encodeURIComponent(row.topic)}/records/${place(row)}?value`)} download>Download the value</a>`}
       ${allows.changes && html`<button onClick=${() => open("again", { row })}>Send again …</button>`}
@@ -95,7 +99,7 @@ function Record({ id, row, allows }) {
           <time>${time(row.timestamp_ms)}</time>
           <span class="partition number">${row.partition}</span>
           <span class="offset number">${row.offset}</span>
-          <span class="key">${key === null ? html`<span class="quiet">no key</span>` : html`<${Line} data=${key} format=${formats.key} />`}</span>
+          <span class="key">${key === null ? html`<span class="quiet">no key</span>` : html`<${Line} data=${key} format=${formats.key} isNarrow />`}</span>
           <code>${value === null ? html`<i class="quiet">tombstone</i>` : html`<${Line} data=${value} format=${formats.value} />`}</code>
         </summary>
         ${opened.has(id) && html`<${Details} row=${row} keyData=${key} value=${value} allows=${allows} />`}

@@ -10,6 +10,7 @@ mod list;
 mod mirrors;
 mod nodes;
 mod queues;
+mod schemas;
 pub(crate) mod topic_defaults;
 mod topics;
 mod transactions;
@@ -38,7 +39,7 @@ use crate::{ConsoleOptions, search};
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
-const PATHS: [&str; 38] = [
+const PATHS: [&str; 40] = [
     "GET /api/v1/cluster",
     "GET /api/v1/traffic",
     "GET /api/v1/nodes/N",
@@ -57,6 +58,8 @@ const PATHS: [&str; 38] = [
     "GET /api/v1/queue?name=Q",
     "GET /api/v1/backups",
     "GET /api/v1/mirrors",
+    "GET /api/v1/schemas",
+    "GET /api/v1/schema?subject=S",
     "GET /api/v1/users",
     "GET /api/v1/acls",
     "GET /api/v1/quotas",
@@ -107,12 +110,7 @@ impl Api {
         stop: &CancellationToken,
         tasks: &TaskTracker,
     ) -> Self {
-        let poller = Poller::new(
-            broker.clone(),
-            options.client_addr.clone(),
-            login,
-            env.clone(),
-        );
+        let poller = Poller::new(broker.clone(), &options, login, env.clone());
         let poller = Arc::new(poller);
         let api = Self {
             options,
@@ -193,6 +191,8 @@ impl Api {
             ["queues"] => Box::pin(self.queues(request)).await?,
             ["queue"] => Box::pin(self.queue(&parameter(request, "name")?)).await?,
             ["mirrors"] => Box::pin(self.mirrors()).await?,
+            ["schemas"] => Box::pin(self.subjects(request)).await?,
+            ["schema"] => Box::pin(self.subject(request)).await?,
             ["backups"] => Box::pin(self.backups(request)).await?,
             ["users"] => self.users(request).await?,
             ["acls"] => Box::pin(self.acls(request)).await?,

@@ -15,6 +15,7 @@ use serde_json::json;
 
 pub(crate) use self::stream::Watches;
 use crate::api::Api;
+use crate::decoding::Decoding;
 use crate::documents::RecordRow;
 use crate::error::ApiError;
 use crate::query::{flag, from_hex, number};
@@ -67,6 +68,8 @@ impl Selection {
 struct TableTopic {
     name: String,
     has_default_partitioner: bool,
+    /// Whether records are decoded, which a watch can share only with others that decode.
+    decodes: bool,
 }
 
 impl TableTopic {
@@ -74,7 +77,15 @@ impl TableTopic {
         Ok(Self {
             name: name.to_owned(),
             has_default_partitioner: flag(request, "assume_default_partitioner")?,
+            decodes: flag(request, "decode")?,
         })
+    }
+
+    async fn decoding(&self, poller: &Poller) -> Result<Decoding, Error> {
+        match self.decodes {
+            true => Decoding::start(poller).await,
+            false => Ok(Decoding::default()),
+        }
     }
 
     /// Names the parameter that may avoid an unavailable partition.
@@ -112,7 +123,11 @@ impl Api {
         let document = match selection {
             Selection::Keys(keys) => get(&table, topic, &keys).await?,
             Selection::Prefix(prefix) => {
-                list(&table, &prefix, request, self.poller.broker.feature_level()).await?
+                let (level, decoding) = (
+                    self.poller.broker.feature_level(),
+                    topic.decoding(&self.poller).await?,
+                );
+                list(&table, &prefix, request, level, &decoding).await?
             }
         };
         Ok(document.into())
@@ -160,6 +175,7 @@ async fn list(
     prefix: &str,
     request: &Request,
     level: Level,
+    decoding: &Decoding,
 ) -> Result<Document, ApiError> {
     let limit = number(request, "limit")?.unwrap_or(RECORDS);
     let limit = limit.clamp(1, RECORDS_MAX);
@@ -185,7 +201,8 @@ async fn list(
             next = cursor.take();
             break;
         }
-        records.push(shown(&message));
+        // Records are truncated one by one, because a whole page of them can be large.
+        records.push(shown(&message, &decoding.one(&message).await));
         cursor = Some(listing.cursor().clone());
     }
     let next = next.map(|cursor| cursor.to_string());

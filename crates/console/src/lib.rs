@@ -13,6 +13,7 @@ mod api;
 mod audit;
 mod changes;
 mod cursor;
+mod decoding;
 pub mod documents;
 mod error;
 mod health;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use floe_broker::SESSION_ENDED;
 use floe_client::{Client, Consumer, Error, Message, Start};
 use floe_model::ordering::CollectMap as _;
+use floe_registry::DecodedRecord;
 use floe_web::{Answer, Event, Request};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -99,11 +100,21 @@ async fn show(
     loop {
         tokio::select! {
             message = consumer.next() => match message {
-                Some(Ok(message)) if !record_query.filter.takes(&message) => {}
-                Some(Ok(_)) if sent >= RECORDS_PER_S => skipped += 1,
                 Some(Ok(message)) => {
+                    let RecordQuery { filter, decoding, .. } = record_query;
+                    let decoded = match filter.reads_content() || sent < RECORDS_PER_S {
+                        true => decoding.one(&message).await,
+                        false => DecodedRecord::default(),
+                    };
+                    if !filter.takes(&message, &decoded) {
+                        continue;
+                    }
+                    if sent >= RECORDS_PER_S {
+                        skipped += 1;
+                        continue;
+                    }
                     sent += 1;
-                    let event = record(&message, &consumer);
+                    let event = record(&message, &decoded, &consumer);
                     if events.send(event).await.is_err() {
                         return String::new();
                     }
@@ -124,9 +135,13 @@ async fn show(
 
 /// Builds the server-sent event for one record. The event's id encodes the consumer's position in each partition, so
 /// that the browser can resume there after a reconnect.
-fn record(message: &Message, consumer: &Consumer) -> Event {
+fn record(message: &Message, decoded: &DecodedRecord, consumer: &Consumer) -> Event {
     let places = consumer.assignment().into_iter();
     let places = places.filter_map(|place| Some((place.partition, consumer.position(&place)?)));
     let cursor = Cursor(places.collect_map());
-    Event::with_id("record", &cursor.to_string(), &shown(message).to_string())
+    Event::with_id(
+        "record",
+        &cursor.to_string(),
+        &shown(message, decoded).to_string(),
+    )
 }

@@ -9,6 +9,7 @@ use floe_client::{
     TopicPartition,
 };
 use floe_model::ordering::CollectMap as _;
+use floe_registry::{Decoded, DecodedRecord};
 use floe_web::header::{CONTENT_DISPOSITION, HeaderValue};
 use floe_web::{Document, Request, StatusCode};
 use serde::Serialize;
@@ -16,6 +17,7 @@ use serde_json::json;
 
 use crate::api::Api;
 use crate::cursor::Cursor;
+use crate::decoding::Decoding;
 use crate::documents::RecordRow;
 use crate::error::ApiError;
 use crate::query::{flag, number, position};
@@ -54,21 +56,70 @@ struct ShownRecord<'a> {
     /// Whether any part of the record, including a header, was truncated or omitted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     truncated: bool,
+    /// The key, if decoding was requested and the key has the prefix of a schema.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_schema: Option<ShownJson<'a>>,
+    /// The same for the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_schema: Option<ShownJson<'a>>,
+}
+
+/// A decoded key or value. The JSON is sent as text, because a browser would round its large numbers.
+#[derive(Serialize)]
+struct ShownJson<'a> {
+    id: Option<u32>,
+    json: Option<&'a str>,
+    /// Why there is no JSON.
+    error: Option<&'a str>,
+    truncated: bool,
+}
+
+impl<'a> From<&'a Decoded> for ShownJson<'a> {
+    fn from(decoded: &'a Decoded) -> Self {
+        let whole = decoded.json.as_deref().ok();
+        let json = whole.and_then(|json| {
+            (0..=SHOWN_BYTES)
+                .rev()
+                .find_map(|end| json.get(..end.min(json.len())))
+        });
+        Self {
+            id: decoded.id.map(|id| id.0),
+            json,
+            error: decoded.json.as_ref().err().map(String::as_str),
+            truncated: json.map(str::len) != whole.map(str::len),
+        }
+    }
+}
+
+/// Decodes records, and converts them to their truncated JSON form.
+pub(crate) async fn all_shown(messages: &[Message], decoding: &Decoding) -> Vec<serde_json::Value> {
+    let decoded = decoding.all(messages).await;
+    messages
+        .iter()
+        .zip(&decoded)
+        .map(|(message, decoded)| shown(message, decoded))
+        .collect()
 }
 
 /// Converts a record to its truncated JSON form.
-pub(crate) fn shown(message: &Message) -> serde_json::Value {
-    with_shown(message, |shown| {
+pub(crate) fn shown(message: &Message, decoded: &DecodedRecord) -> serde_json::Value {
+    with_shown(message, decoded, |shown| {
         serde_json::to_value(shown).unwrap_or_default()
     })
 }
 
 /// The `record` event with a record's truncated JSON form.
-pub(crate) fn record_event(message: &Message) -> floe_web::Event {
-    with_shown(message, |shown| floe_web::Event::json("record", shown))
+pub(crate) fn record_event(message: &Message, decoded: &DecodedRecord) -> floe_web::Event {
+    with_shown(message, decoded, |shown| {
+        floe_web::Event::json("record", shown)
+    })
 }
 
-fn with_shown<T>(message: &Message, encode: impl FnOnce(&ShownRecord<'_>) -> T) -> T {
+fn with_shown<T>(
+    message: &Message,
+    decoded: &DecodedRecord,
+    encode: impl FnOnce(&ShownRecord<'_>) -> T,
+) -> T {
     let mut cut = message.clone();
     let key_bytes = shorten(&mut cut.key);
     let value_bytes = shorten(&mut cut.value);
@@ -87,6 +138,8 @@ fn with_shown<T>(message: &Message, encode: impl FnOnce(&ShownRecord<'_>) -> T) 
         value_bytes,
         headers_total,
         truncated,
+        key_schema: decoded.key.as_ref().map(ShownJson::from),
+        value_schema: decoded.value.as_ref().map(ShownJson::from),
     };
     encode(&shown)
 }
@@ -142,6 +195,7 @@ pub(crate) struct RecordQuery {
     /// Those to look in.
     pub(crate) partitions: Vec<PartitionIndex>,
     pub(crate) filter: Filter,
+    pub(crate) decoding: Decoding,
 }
 
 impl RecordQuery {
@@ -169,6 +223,7 @@ impl Api {
             partition_count,
             partitions,
             filter,
+            decoding: self.decoding(request).await?,
         })
     }
 
@@ -225,6 +280,7 @@ impl Api {
             env: &self.poller.env,
             topic: &record_query.topic,
             filter: &record_query.filter,
+            decoding: &record_query.decoding,
             direction,
             limit: limit.clamp(1, RECORDS_MAX),
         };
@@ -239,11 +295,17 @@ impl Api {
             found.next =
                 Box::pin(past_compaction(&admin, search.topic, places, found.next)).await?;
         }
-        Ok(self.page(found, searched.as_deref(), is_held_back))
+        let records = all_shown(&found.messages, search.decoding).await;
+        Ok(self.page(found, &records, searched.as_deref(), is_held_back))
     }
 
-    fn page(&self, found: SearchPage, searched: Option<&[u32]>, is_held_back: bool) -> Document {
-        let records: Vec<_> = found.messages.iter().map(shown).collect();
+    fn page(
+        &self,
+        found: SearchPage,
+        records: &[serde_json::Value],
+        searched: Option<&[u32]>,
+        is_held_back: bool,
+    ) -> Document {
         let only = searched.filter(|searched| searched.len() == 1);
         Document::json(
             StatusCode::OK,

@@ -27,6 +27,8 @@ pub struct ConsoleOptions {
     pub changes: bool,
     /// The host names that browsers may use, in addition to IP addresses and `localhost`.
     pub hosts: Vec<String>,
+    /// The registry with which records are decoded, unless it is the cluster's own.
+    pub external_registry: Option<std::sync::Arc<floe_registry::ExternalRegistry>>,
 }
 
 /// A running HTTP server.
@@ -68,6 +70,7 @@ impl Console {
             "backups.js",
             "mirrors.js",
             "queues.js",
+            "schemas.js",
             "changes.js",
             "chart.js",
             "record.js",
@@ -157,6 +160,7 @@ impl Pages {
             // prompt for credentials.
             ["" | "topics" | "groups" | "group" | "transactions" | "users" | "acls" | "quotas"]
             | ["topic-defaults" | "backups" | "mirrors" | "queues" | "queue"]
+            | ["schemas" | "schema"]
             | ["nodes" | "topics", _]
                 if request.is_read_only() =>
             {

@@ -110,6 +110,8 @@ pub(crate) struct Poller {
     pub(crate) env: Env,
     pub(crate) broker: Broker,
     client_addr: String,
+    /// The registry with which records are decoded, unless it is the cluster's own.
+    pub(crate) external_registry: Option<Arc<floe_registry::ExternalRegistry>>,
     /// Has the viewer's credentials, if any.
     builder: ClientBuilder,
     client: OnceCell<Client>,
@@ -127,14 +129,15 @@ pub(crate) struct Poller {
 impl Poller {
     pub(crate) fn new(
         broker: Broker,
-        client_addr: String,
+        options: &crate::ConsoleOptions,
         builder: ClientBuilder,
         env: Env,
     ) -> Self {
         Self {
             broker,
             permission: Mutex::default(),
-            client_addr,
+            client_addr: options.client_addr.clone(),
+            external_registry: options.external_registry.clone(),
             builder,
             client: OnceCell::new(),
             latest: watch::Sender::default(),

@@ -17,6 +17,7 @@ mod nodes;
 mod operations;
 mod recovery;
 mod reports;
+mod schemas;
 mod share_groups;
 mod topics;
 
@@ -29,6 +30,7 @@ use std::sync::Arc;
 use floe_model::RequestId;
 
 pub use self::mirrors::MirrorEdit;
+pub use self::schemas::{NewVersion, SchemaEdit};
 pub use self::share_groups::ShareEdit;
 pub use self::topics::place_on_live_nodes;
 use crate::{Command, MetadataEffect, MetadataRefusal, Outcome, State};
@@ -145,6 +147,7 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
             at_ms,
         } => share_groups::edit(state, &group, edits, at_ms),
         Command::EditMirror { name, edits, at_ms } => mirrors::edit(state, &name, edits, at_ms),
+        Command::EditSchemas(edit) => schemas::edit(state, *edit),
         Command::RecordBucket { marker } => {
             state.record_bucket(marker);
             Ok((MetadataEffect::Done, Reach::Facts))

@@ -360,6 +360,8 @@ pub enum Command {
         /// Time of the proposal.
         at_ms: i64,
     },
+    /// Changes the schema registry.
+    EditSchemas(Box<crate::SchemaEdit>),
 }
 
 impl Command {
@@ -367,6 +369,7 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
+            Self::EditSchemas(_) => Level::SCHEMAS,
             Self::EditMirror { .. } => Level::MIRRORS,
             Self::EditShareGroup { .. }
             | Self::CompleteRebalance(Rebalance {

@@ -19,7 +19,9 @@ mod state;
 mod topic_config;
 pub mod voters;
 
-pub use apply::{MirrorEdit, ShareEdit, apply, apply_request, place_on_live_nodes};
+pub use apply::{
+    MirrorEdit, NewVersion, SchemaEdit, ShareEdit, apply, apply_request, place_on_live_nodes,
+};
 pub use command::{Command, NewTopic, Rebalance, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
 pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
@@ -39,6 +41,7 @@ pub use state::mirrors::{
 pub use state::operations::{DesiredNodeState, MoveRate, Operations};
 pub use state::replica_move::ReplicaMove;
 pub use state::replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};
+pub use state::schemas::{Schemas, StoredSchema, VersionRecord};
 pub use state::share_groups::{PartitionStart, ShareGroups, Subscription};
 pub use state::token_keys::{TOKEN_KEYS_BYTES_MAX, TokenKeys};
 pub use state::topic::{OffsetsPartition, Partition, Tombstone, Topic};

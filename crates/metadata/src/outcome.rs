@@ -55,6 +55,13 @@ pub enum MetadataEffect {
         /// The token increases with every change of owner. Partitions of deleted topics are omitted.
         tokens: BTreeMap<TopicIdPartition, FencingToken>,
     },
+    /// The subject has a version with the schema.
+    SchemaRegistered {
+        /// The version.
+        version: u32,
+        /// The id of the schema.
+        id: floe_model::schema::SchemaId,
+    },
 }
 
 /// The bytes of an outcome.

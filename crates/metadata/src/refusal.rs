@@ -272,6 +272,9 @@ pub enum MetadataRefusal {
     /// The change concerns something that the topic takes from its source.
     #[error("the topic follows a mirror; change it at the source, or promote it first")]
     TopicMirrored,
+    /// A change of the schema registry is not possible.
+    #[error(transparent)]
+    Schemas(floe_model::schema::RegistryError),
 }
 
 /// The reason why a replica assignment is invalid.
@@ -348,6 +351,7 @@ impl MetadataRefusal {
             | Self::TooManyShareGroups { .. }
             | Self::Mirror { .. }
             | Self::TopicMirrored
+            | Self::Schemas(_)
             | Self::InvalidCount { .. }
             | Self::BelowLevel { .. }
             | Self::NodeInUse { .. }

@@ -22,6 +22,7 @@ mod node_use;
 pub(crate) mod operations;
 pub(crate) mod replica_move;
 pub(crate) mod replica_set;
+pub(crate) mod schemas;
 pub(crate) mod share_groups;
 mod snapshot;
 pub(crate) mod token_keys;
@@ -111,6 +112,9 @@ pub struct State {
     /// The mirrors and their topics. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) mirrors: Arc<mirrors::Mirrors>,
+    /// The schema registry. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) schemas: Arc<schemas::Schemas>,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -180,6 +184,7 @@ impl Default for State {
             bucket: Arc::default(),
             shares: Arc::default(),
             mirrors: Arc::default(),
+            schemas: Arc::default(),
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }

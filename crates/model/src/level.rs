@@ -42,8 +42,10 @@ impl Level {
     pub const QUEUES: Self = Self(14);
     /// Adds mirrors.
     pub const MIRRORS: Self = Self(15);
+    /// Adds the schema registry, and relayed heartbeats of share consumers.
+    pub const SCHEMAS: Self = Self(16);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::MIRRORS;
+    pub const NEWEST: Self = Self::SCHEMAS;
 }
 
 impl Default for Level {

@@ -18,6 +18,7 @@ mod mirror;
 mod name;
 mod offset;
 pub mod ordering;
+pub mod schema;
 mod transaction;
 pub mod units;
 pub mod versioned;

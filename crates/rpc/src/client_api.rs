@@ -22,6 +22,7 @@ mod positions;
 mod queues;
 mod records;
 mod remote;
+mod schemas;
 mod topic_defaults;
 mod topic_details;
 mod transaction;
@@ -70,6 +71,10 @@ pub use records::{
     WireBatch,
 };
 pub use remote::{BackupMethod, RemoteStatus, TopicBackup};
+pub use schemas::{
+    CheckedVersions, Liveness, RegisteredSchema, SchemaChange, SchemaImport, SchemaKey,
+    SchemaQuery, SchemaReply, SchemaRequest, SchemaVersion, SubjectSettings, SubjectSummary,
+};
 pub use topic_defaults::{StricterCleanup, StricterCleanups, TopicDefault, TopicDefaultEdits};
 pub use topic_details::{ReplicaSize, TopicSetting, TopicSettingsRequest};
 pub use transaction::{
@@ -353,4 +358,8 @@ pub trait ClientApi {
         name: MirrorName,
         action: MirrorAction,
     ) -> Result<MirrorOutcome, Failure>;
+    /// Reads or changes the schema registry.
+    async fn schema_registry(
+        request: SchemaRequest,
+    ) -> Result<Result<SchemaReply, floe_model::schema::RegistryError>, Failure>;
 }

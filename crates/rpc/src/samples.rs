@@ -368,6 +368,9 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
             name: "old".parse().unwrap(),
             action: crate::MirrorAction::Delete,
         },
+        R::SchemaRegistry {
+            request: crate::SchemaQuery::Settings(None).into(),
+        },
     ]
 }
 

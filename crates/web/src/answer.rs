@@ -107,6 +107,20 @@ impl Document {
         self
     }
 
+    /// Gives a [`Document::error`] another body. `restate` receives its status and its message.
+    #[must_use]
+    pub fn restated(self, restate: impl FnOnce(StatusCode, &str) -> Self) -> Self {
+        let body: serde_json::Value = serde_json::from_slice(&self.body).unwrap_or_default();
+        let restated = restate(self.status, body["error"].as_str().unwrap_or_default());
+        let kept = self
+            .headers
+            .into_iter()
+            .filter(|(name, _)| name != CONTENT_TYPE);
+        kept.fold(restated, |document, (name, value)| {
+            document.with(name, value)
+        })
+    }
+
     pub(crate) fn into_response(self) -> Response<Body> {
         let mut response = Response::new(Full::new(self.body).boxed_unsync());
         *response.status_mut() = self.status;

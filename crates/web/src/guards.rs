@@ -7,9 +7,9 @@
 
 use std::net::IpAddr;
 
-use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, ORIGIN};
 use hyper::http::uri::Authority;
+use hyper::{Method, StatusCode};
 
 use crate::{Document, Request};
 
@@ -36,13 +36,37 @@ impl Guards {
         }
         if request.parts().first() == Some(&API) {
             check_origin(headers)?;
-            if !request.is_read_only() && !is_json(headers) {
+            if !request.is_read_only()
+                && content_type(headers).as_deref() != Some("application/json")
+            {
                 let error = "a change must have the header Content-Type: application/json";
                 let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
                 return Err(Document::error(status, "not_json", error));
             }
         }
         Ok(())
+    }
+
+    /// Like `check`, for a port whose clients are applications. They reach it by the names of services, which no public
+    /// DNS can serve. Over TLS, the certificate prevents rebinding.
+    pub(crate) fn check_application(&self, request: &Request) -> Result<(), Document> {
+        let headers = &request.head().headers;
+        if !request.peer().is_encrypted && !request.header(HOST.as_str()).is_some_and(is_private) {
+            self.check_host(headers)?;
+        }
+        check_origin(headers)?;
+        let has_body = matches!(*request.method(), Method::POST | Method::PUT);
+        match content_type(headers).filter(|_| has_body) {
+            Some(sent) if !sent.ends_with("json") && sent != "application/octet-stream" => {
+                let error = "a body must have the header Content-Type: application/json";
+                Err(Document::error(
+                    StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                    "not_json",
+                    error,
+                ))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Refuses a request whose `Host` header names an unknown host. A request without the header is accepted:
@@ -100,12 +124,20 @@ fn check_origin(headers: &HeaderMap) -> Result<(), Document> {
     Ok(())
 }
 
-fn is_json(headers: &HeaderMap) -> bool {
-    let value = headers
-        .get(CONTENT_TYPE)
-        .and_then(|value| value.to_str().ok());
-    let essence = value.and_then(|value| value.split(';').next());
-    essence.is_some_and(|essence| essence.trim().eq_ignore_ascii_case("application/json"))
+/// Whether a `Host` header has a name that only a private network resolves.
+fn is_private(host: &str) -> bool {
+    let Ok(authority) = Authority::try_from(host) else {
+        return false;
+    };
+    let name = authority.host().trim_end_matches('.').to_ascii_lowercase();
+    name.rsplit_once('.')
+        .is_none_or(|(_, top)| matches!(top, "svc" | "local" | "internal"))
+}
+
+/// The media type of the body, in lower case and without parameters.
+fn content_type(headers: &HeaderMap) -> Option<String> {
+    let value = headers.get(CONTENT_TYPE)?.to_str().unwrap_or_default();
+    Some(value.split(';').next()?.trim().to_ascii_lowercase())
 }
 
 #[cfg(test)]

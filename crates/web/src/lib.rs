@@ -1,4 +1,4 @@
-//! The HTTP server behind the console and the demo, with limits, cross-origin protection, embedded assets and
+//! The HTTP server behind the console, the schema registry and the demo, with limits, cross-origin protection, embedded assets and
 //! server-sent events.
 //!
 //! It is independent of the rest of Floe. A [`Handler`] answers each [`Request`] with a [`Document`], a page

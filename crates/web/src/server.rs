@@ -13,7 +13,7 @@ use floe_env::{
     UnauthenticatedSlot, Vfs, open_files_limit,
 };
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::header::{ACCEPT_ENCODING, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -45,6 +45,11 @@ const UNADMITTED_MAX: usize = 256;
 const API_REQUESTS_MAX: usize = 32;
 /// The timeout for receiving the next request's headers, which also closes idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Like [`HEAD_TIMEOUT`], for applications. Their libraries close idle connections earlier, so no request meets a
+/// connection that is just being closed.
+const APPLICATION_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// An application's request with a body of at most this size does not count toward [`API_REQUESTS_MAX`].
+const SMALL_BODY_BYTES: u64 = 32 << 10;
 /// The size of a connection's read buffer, which limits the size of the request headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// The maximum size of a request body. Bodies are read only for `/api` requests.
@@ -62,6 +67,15 @@ const TLS_ONLY: &[u8] =
 
 /// Answers the HTTP requests that a server receives. The server calls the handler for several requests concurrently.
 pub trait Handler: Send + Sync + 'static {
+    /// Whether the clients are applications instead of browsers. All paths then belong to the API, requests wait
+    /// instead of being refused when the server is busy, and idle connections stay open while there is room.
+    const SERVES_APPLICATIONS: bool = false;
+
+    /// Converts an error that the server itself has found to the handler's format.
+    fn restate(&self, refusal: Document) -> Document {
+        refusal
+    }
+
     /// Decides from its headers whether to accept an `/api` request. A refused request uses no concurrency
     /// slot, and its body is not read.
     fn admit(&self, _head: &Request) -> impl Future<Output = Result<(), Document>> + Send {
@@ -116,6 +130,7 @@ impl Server {
             handler,
             assets,
             guards,
+            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             api_requests: Semaphore::new(API_REQUESTS_MAX),
             watches: Arc::new(Semaphore::new(watches_max)),
             descriptors,
@@ -170,14 +185,15 @@ async fn accept<H: Handler>(
 ) {
     let mut connections = JoinSet::new();
     let unauthenticated = UnauthenticatedConnections::new(UNADMITTED_MAX);
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let reserved = site.descriptors.http_reserve();
+    // The reserve is for probes.
+    let reserved = (!H::SERVES_APPLICATIONS).then(|| site.descriptors.http_reserve());
     loop {
         while connections.try_join_next().is_some() {}
         let next = async {
-            let permit = Arc::clone(&permits).acquire_owned().await;
+            let permit = Arc::clone(&site.connections).acquire_owned().await;
             let connection = listener.accept().await?;
-            let descriptor = take_descriptor(&reserved, &site.descriptors, &unauthenticated).await;
+            let descriptor =
+                take_descriptor(reserved.as_ref(), &site.descriptors, &unauthenticated).await;
             std::io::Result::Ok((connection, (permit.ok(), descriptor)))
         };
         tokio::select! {
@@ -205,12 +221,12 @@ async fn accept<H: Handler>(
 
 /// Waits for a descriptor, and closes unadmitted connections to free one.
 async fn take_descriptor(
-    reserved: &ClientDescriptors,
+    reserved: Option<&ClientDescriptors>,
     shared: &ClientDescriptors,
     unadmitted: &UnauthenticatedConnections,
 ) -> DescriptorPermit {
     loop {
-        let own = reserved.take(ClientPriority::Local);
+        let own = reserved.and_then(|it| it.take(ClientPriority::Local));
         if let Some(descriptor) = own.or_else(|| shared.take(ClientPriority::Application)) {
             return descriptor;
         }
@@ -252,7 +268,10 @@ async fn serve<H: Handler>(
     let stream = TokioIo::new(TimedWrites::new(stream));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
+        .header_read_timeout(match H::SERVES_APPLICATIONS {
+            true => APPLICATION_IDLE_TIMEOUT,
+            false => HEAD_TIMEOUT,
+        })
         .max_buf_size(HEAD_BYTES_MAX)
         .serve_connection(stream, service);
     tokio::pin!(connection);
@@ -301,6 +320,7 @@ struct Site<H> {
     handler: H,
     assets: Assets,
     guards: Guards,
+    connections: Arc<Semaphore>,
     api_requests: Semaphore,
     watches: Arc<Semaphore>,
     descriptors: ClientDescriptors,
@@ -320,7 +340,7 @@ impl<H: Handler> Site<H> {
         let takes_gzip = encodings.is_some_and(|names| names.contains("gzip"));
         let path = request.uri().path().to_owned();
         let mut response = match self.answer(request, peer, place).await {
-            Err(refusal) => refusal.into_response(),
+            Err(refusal) => self.handler.restate(refusal).into_response(),
             Ok(None) => {
                 let file = self.assets.file(&path, takes_gzip, &*self.vfs);
                 file.unwrap_or_else(|| not_found().into_response())
@@ -341,7 +361,10 @@ impl<H: Handler> Site<H> {
 
     fn is_full(&self) -> bool {
         let limit = self.descriptors.limit(ClientPriority::Application);
-        limit.is_some_and(|limit| self.descriptors.used() >= limit)
+        // Half of the places stay free of idle applications, so that new ones never wait for a timeout.
+        let is_crowded = self.connections.available_permits() < CONNECTIONS_MAX / 2;
+        (H::SERVES_APPLICATIONS && is_crowded)
+            || limit.is_some_and(|limit| self.descriptors.used() >= limit)
     }
 
     /// Moves a connection to the descriptors of clients, because a stream could keep those of probes for hours.
@@ -379,6 +402,16 @@ impl<H: Handler> Site<H> {
     ) -> Result<Option<Answer>, Document> {
         let (head, body) = request.into_parts();
         let request = Request::new(head, peer)?;
+        if H::SERVES_APPLICATIONS {
+            self.guards.check_application(&request)?;
+            self.handler.admit(&request).await?;
+            place.unadmitted.leave();
+            let _turn = match body.size_hint().upper() {
+                Some(..=SMALL_BODY_BYTES) => None,
+                Some(_) | None => self.api_requests.acquire().await.ok(),
+            };
+            return self.handle(request.with_body(read(body).await?)).await;
+        }
         self.guards.check(&request)?;
         let turn = match request.parts().first() {
             Some(&"assets") => return Ok(None),
@@ -398,6 +431,10 @@ impl<H: Handler> Site<H> {
             true => request.with_body(read(body).await?),
             false => request,
         };
+        self.handle(request).await
+    }
+
+    async fn handle(&self, request: Request) -> Result<Option<Answer>, Document> {
         let answer = self.handler.answer(request);
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, answer).await;
         answer.map(Some).map_err(|_| {

@@ -26,7 +26,7 @@ use crate::machine;
 use crate::net::{Links, SimNet};
 use crate::plan::{Limits, NemesisPlan};
 use crate::signals::Signals;
-use crate::workload::{ModelSources, days, migrate, throttle};
+use crate::workload::{DirectParsers, ModelSources, days, migrate, throttle};
 
 pub use volume::DATA_DIR;
 
@@ -454,6 +454,7 @@ impl Server {
         config.client_listen = format!("0.0.0.0:{CLIENT_PORT}");
         config.client_advertised = Some(format!("{}:{CLIENT_PORT}", self.name()));
         config.share_open_max = 24;
+        config.schema_parsers = Some(Arc::new(DirectParsers));
         config.mirror.sources = Some(Arc::new(ModelSources));
         config.mirror.interval = Duration::from_millis(500);
         config.peer_listen = format!("0.0.0.0:{PEER_PORT}");

@@ -85,6 +85,8 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "gap-miscounted" "empty-response-is-gap" "aborted-copied" "mirror-resumes-early" "source-epoch-unchecked"
         "recreated-topic-followed" "source-producers-tracked" "offsets-before-records" "local-commit-overwritten"
         "promoted-with-lag" "produce-while-mirroring" "verify-blind"
+        "id-reused-after-delete" "stale-check-accepted" "miss-not-confirmed" "referenced-version-deleted"
+        "import-keeps-next-id"
         "scrub-idle" "repair-not-reconciled" "restore-unnoticed" "slow-disk-leads"
         "nemesis-idle" "drain-skipped" "clock-not-monotone" "checker-skips" "oracle-blind"
     }

@@ -7,6 +7,7 @@ pub(crate) mod listeners;
 pub(crate) mod memory;
 pub(crate) mod mirror;
 pub(crate) mod remote;
+pub(crate) mod schemas;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -143,6 +144,8 @@ pub struct NodeConfig {
     pub first_user: Vec<AccessEdit>,
     /// Verifies the tokens of an identity provider. `None` if single sign-on is not configured.
     pub tokens: Option<Arc<dyn TokenVerifier>>,
+    /// Parses schemas and decodes records. Without it, the node only serves the schemas that are stored.
+    pub schema_parsers: Option<Arc<dyn schemas::SchemaParsers>>,
     /// How long a client stays authenticated. `None` means for the life of its connection.
     pub session_lifetime: Option<Duration>,
     /// The fault injector that clients may control. `None` if fault injection is disabled.
@@ -305,6 +308,7 @@ impl NodeConfig {
             is_console_exposed: false,
             first_user: Vec::new(),
             tokens: None,
+            schema_parsers: None,
             session_lifetime: None,
             faults: None,
             settings: Vec::new(),

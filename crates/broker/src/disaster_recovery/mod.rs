@@ -197,6 +197,9 @@ async fn survive_in(
     let backup = BackupParts::choose(bucket, journal, &metadata).await?;
     let mut survival = inventory(journal, &state, &backup);
     let stored = read_offsets(journal, &metadata, &backup).await?;
+    if let Some(newer) = &backup.newer {
+        state.take_schemas_of(newer);
+    }
     state.skip_lost_ids();
     state.evict_all_members(&generations(&stored));
     let mut aborts = transactions::doubtful_commits(journal, &metadata, &stored).await?;

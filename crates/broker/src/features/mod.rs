@@ -2,7 +2,6 @@
 //!
 //! Invariant: a feature receives the features that it uses from its constructor, so they cannot form a cycle.
 
-pub(crate) mod advice;
 mod backup;
 pub(crate) mod cluster;
 mod compaction;
@@ -22,6 +21,7 @@ mod remote;
 pub(crate) mod replicas;
 pub(crate) mod responses;
 mod retention;
+pub(crate) mod schemas;
 pub(crate) mod security;
 pub(crate) mod tables;
 pub(crate) mod topics;
@@ -29,7 +29,6 @@ pub(crate) mod transactions;
 
 use std::sync::Arc;
 
-use self::advice::Advice;
 use self::backup::Backups;
 use self::cluster::Cluster;
 use self::compaction::Compaction;
@@ -38,6 +37,7 @@ use self::fetch::Fetching;
 use self::groups::Groups;
 use self::healing::Healing;
 use self::health::Health;
+use self::health::advice::Advice;
 use self::leadership::Leadership;
 use self::lifecycle::Lifecycle;
 use self::list_offsets::OffsetLookup;
@@ -49,6 +49,7 @@ use self::remote::Remote;
 use self::replicas::Replicas;
 use self::responses::ResponseBudgets;
 use self::retention::Retention;
+use self::schemas::Registry;
 use self::security::Security;
 use self::tables::Tables;
 use self::topics::TopicCatalog;
@@ -73,6 +74,7 @@ pub(crate) struct Features {
     pub(crate) producing: Arc<Producing>,
     pub(crate) queues: Arc<Queues>,
     pub(crate) mirroring: Arc<Mirroring>,
+    pub(crate) registry: Arc<Registry>,
     pub(crate) tables: Arc<Tables>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) leadership: Arc<Leadership>,
@@ -103,6 +105,7 @@ impl Features {
         let producing = Producing::new(&core, &transactions);
         let queues = Queues::new(&core, &fetching, &offset_lookup, &groups, &producing);
         let mirroring = Mirroring::new(&core, &topics, &groups, &fetching);
+        let registry = Registry::new(&core, &security);
         let backups = Backups::new(&core, &remote, &queues);
         let tables = Tables::new(&core, &transactions);
         let healing = Healing::new(&core, &tables);
@@ -124,6 +127,7 @@ impl Features {
             groups.clone(),
             queues.clone(),
             mirroring.clone(),
+            registry.clone(),
             transactions.clone(),
             cluster.clone(),
             fetching.clone(),
@@ -155,6 +159,7 @@ impl Features {
             producing,
             queues,
             mirroring,
+            registry,
             tables,
             replicas,
             leadership,

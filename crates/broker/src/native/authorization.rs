@@ -15,16 +15,18 @@ use floe_access::{Credential, Operation, Phase, Principal, RequiredPermission, R
 use floe_env::Tls;
 use floe_metadata::State;
 use floe_model::limits::LEGACY_BATCH_BYTES_MAX;
+use floe_model::schema::RegistryError;
 use floe_model::{GroupName, TopicId, TopicName};
 use floe_rpc::{
     Caller, CommittedOffset, Failure, FetchPartReply, GroupDescription, GroupPositions,
-    PartitionKey, ReadGate, TopicInfo, TopicsRequest, TransactionInfo,
+    PartitionKey, ReadGate, SchemaReply, SchemaRequest, TopicInfo, TopicsRequest, TransactionInfo,
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::Broker;
 use crate::broker::admin::Admin;
 use crate::error::Error;
+use crate::features::schemas::RegistryFailure;
 use crate::features::security::authorization::{Authorization, Denial};
 use crate::features::security::sessions::{OpenSession, SESSION_ENDED};
 use crate::metadata::METADATA_TIMEOUT;
@@ -113,6 +115,18 @@ impl ClientService {
     /// Makes changes on behalf of this client. `authorized` is the result of the ACL check for the change.
     pub(super) fn admin<'a>(&'a self, authorized: &'a Broker) -> Admin<'a> {
         Admin::new(authorized, &self.principal)
+    }
+
+    /// Passes a request to the schema registry, which checks the ACLs itself.
+    pub(super) async fn ask_registry(
+        &self,
+        request: SchemaRequest,
+    ) -> Result<Result<SchemaReply, RegistryError>, Error> {
+        match self.broker.schema_registry(&self.principal, request).await {
+            Ok(reply) => Ok(Ok(reply)),
+            Err(RegistryFailure::Refused(refusal)) => Ok(Err(refusal)),
+            Err(RegistryFailure::Node(error)) => Err(error),
+        }
     }
 
     /// Runs a fetch that may wait for new records. If the client loses the permission to read a topic during the wait,

@@ -196,6 +196,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::UpgradeCluster(answer) => answer.as_ref().err(),
         R::Findings(answer) => answer.as_ref().err(),
         R::Mirrors(answer) => answer.as_ref().err(),
+        R::SchemaRegistry(answer) => answer.as_ref().err(),
         R::CheckSource(answer) => answer.as_ref().err(),
         R::ChangeMirror(answer) => answer.as_ref().err(),
         R::NodeStates(answer) => answer.as_ref().err(),

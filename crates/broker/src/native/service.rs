@@ -525,6 +525,14 @@ impl ClientApi for ClientService {
         .await?)
     }
 
+    async fn schema_registry(
+        self,
+        _: Context,
+        request: floe_rpc::SchemaRequest,
+    ) -> Result<Result<floe_rpc::SchemaReply, floe_model::schema::RegistryError>, Failure> {
+        Ok(self.ask_registry(request).await?)
+    }
+
     async fn unread_records(
         self,
         _: Context,

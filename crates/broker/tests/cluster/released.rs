@@ -33,6 +33,8 @@ const FORMAT_12: &[u8] = include_bytes!("format-12.tar.zst");
 const FORMAT_13: &[u8] = include_bytes!("format-13.tar.zst");
 /// Three stopped nodes of format 14: a queue that has accepted two records, and has given one up.
 const FORMAT_14: &[u8] = include_bytes!("format-14.tar.zst");
+/// Three stopped nodes of format 15: a topic with three records that a mirror has copied.
+const FORMAT_15: &[u8] = include_bytes!("format-15.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -113,6 +115,32 @@ fn table_key(cluster: &Cluster) -> PartitionKey {
         topic_id: topic.topic_id,
         partition: topic.partitions[0].index,
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_15_open_whole_and_have_an_empty_registry_before_an_upgrade() {
+    use floe_client::schema::{Liveness, SchemaChange, SchemaQuery, SchemaReply};
+    let cluster = Cluster::start_on(unpacked(FORMAT_15), 3, as_they_were).await;
+    let addr = cluster.client_addr(floe_model::NodeId(1));
+    let admin = floe_client::Client::connect(&addr).await.unwrap().admin();
+    assert_eq!(digest(&cluster, "table").await.0, 3);
+    assert_eq!(
+        admin.mirrors().await.unwrap()[0].topics[0].name.as_str(),
+        "table"
+    );
+    let subjects = admin
+        .schema_registry(SchemaQuery::Subjects(String::new(), Liveness::Any))
+        .await;
+    assert_eq!(subjects.unwrap(), Ok(SchemaReply::Subjects(Vec::new())));
+    let change = admin
+        .schema_registry(SchemaChange::SetCompatibility(None, None))
+        .await;
+    let refusal = change.unwrap().unwrap_err();
+    assert!(
+        refusal.kind as u16 == 42205 && refusal.message.contains("feature level 16"),
+        "{refusal}"
+    );
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,6 +14,7 @@ use std::time::Duration;
 use clap::Args;
 use floe_client::{Error, ErrorKind, Message};
 use floe_console::LogPosition;
+use floe_registry::DecodedRecord;
 use futures::FutureExt as _;
 use regex::bytes::Regex;
 
@@ -22,6 +23,7 @@ use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::{Connection, topic_name};
 use crate::connect::errors::status_of;
 use crate::process::{Signals, real_env};
+use crate::schemas::decoding::{DecodeArgs, Decoding};
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::reader_gone;
 use crate::ui::record_format::Format;
@@ -44,6 +46,8 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How often an idle group member checks that its topics still exist.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The most records that are decoded together.
+const DECODED_AT_ONCE: u64 = 256;
 /// The largest N that `--last N` accepts. The N records are held in memory until the topic has been read.
 const LAST_MAX: i64 = 100_000;
 /// If no record has arrived this long after the start, the command tells the user what it is waiting for.
@@ -121,6 +125,8 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, default_value = "", value_name = "TEXT")]
     null: String,
     #[command(flatten)]
+    decode: DecodeArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
@@ -181,6 +187,7 @@ pub(crate) async fn run(mut args: ConsumeArgs) -> Result<(), CommandError> {
     let needed_acls = NeededAcls::to_consume(&args.topics, args.group.as_deref());
     let connection = Connection::open(&args.connect).await?;
     let connection = connection.needing(needed_acls.clone());
+    let decoding = Decoding::start(&args.decode, &connection)?;
     let began = env.clock.now();
     let opened = Source::open(&connection, &args, range);
     let source = tokio::select! {
@@ -211,6 +218,8 @@ pub(crate) async fn run(mut args: ConsumeArgs) -> Result<(), CommandError> {
             .then(|| CompactionCheck::new(connection.admin(), &source.plan, began)),
         source,
         filter: args.filter(),
+        decoding,
+        has_unprinted: false,
         finish,
         printer: Printer::new(&args),
         last_tended: env.clock.now(),
@@ -246,6 +255,9 @@ struct ConsumeRun {
     source: Source,
     filter: Filter,
     finish: Finish,
+    decoding: Decoding,
+    /// Whether the consumer's position is past records that still wait to be decoded.
+    has_unprinted: bool,
     /// Set if the command reads to the end of its topics.
     compaction: Option<CompactionCheck>,
     printer: Printer,
@@ -279,7 +291,13 @@ impl ConsumeRun {
                 Some(Some(Ok(message))) => {
                     waiting_since = None;
                     self.failing_since = None;
-                    self.take(&message)?;
+                    match self.decoding.is_on() {
+                        true => Box::pin(self.take_decoded(message)).await?,
+                        false if self.wants(&message) => {
+                            self.print(&message, &DecodedRecord::default())?
+                        }
+                        false => {}
+                    }
                     self.tend().await?;
                 }
                 Some(Some(Err(error))) => self.bear(&error)?,
@@ -316,23 +334,52 @@ impl ConsumeRun {
         Ok(!places.is_empty())
     }
 
-    fn take(&mut self, message: &Message) -> Result<(), CommandError> {
+    /// Notes that a record was read, and returns whether it is in the requested range.
+    fn wants(&mut self, message: &Message) -> bool {
         let place = message.topic_partition();
         if self.source.skips(&place, message.offset) {
-            return Ok(());
+            return false;
         }
         if !self.finish.wants(&place, message.offset) {
             self.source.leave(place, message.offset);
-            return Ok(());
+            return false;
         }
         if let Some(check) = &mut self.compaction {
             check.count(&place);
         }
-        if self.filter.matches(message) {
-            self.printer.print(message)?;
+        true
+    }
+
+    fn print(&mut self, message: &Message, decoded: &DecodedRecord) -> Result<(), CommandError> {
+        if self.filter.matches(message, decoded) {
+            self.printer.print(message, decoded)?;
             self.finish.count();
         }
         Ok(())
+    }
+
+    /// Decodes and prints a record together with those that have already arrived after it.
+    async fn take_decoded(&mut self, first: Message) -> Result<(), CommandError> {
+        let (mut messages, mut next) = (Vec::new(), Some(Ok(first)));
+        let mut room = self
+            .finish
+            .records_left()
+            .unwrap_or(u64::MAX)
+            .min(DECODED_AT_ONCE);
+        while let Some(Ok(message)) = next.take_if(|next| next.is_ok()) {
+            messages.extend(self.wants(&message).then_some(message));
+            room = room.saturating_sub(1);
+            if room > 0 {
+                next = self.source.consumer.next().now_or_never().flatten();
+            }
+        }
+        self.has_unprinted = true;
+        for (message, decoded) in messages.iter().zip(self.decoding.all(&messages).await?) {
+            self.print(message, &decoded)?;
+        }
+        self.has_unprinted = false;
+        next.and_then(Result::err)
+            .map_or(Ok(()), |error| self.bear(&error))
     }
 
     /// Does the periodic work: a group member commits, and a consumer without a group picks up new
@@ -426,7 +473,7 @@ impl ConsumeRun {
         // offset commit.
         let is_taken =
             flushed.is_ok() && !matches!(&outcome, Err(gone) if gone.status() == ExitStatus::Ok);
-        let committed = match is_taken && !self.source.is_untouched() {
+        let committed = match is_taken && !self.has_unprinted && !self.source.is_untouched() {
             true => self.commit().await,
             false => Ok(()),
         };

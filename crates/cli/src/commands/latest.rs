@@ -11,6 +11,7 @@ use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::acl_advice::NeededAcls;
 use crate::connect::connection::{Connection, topic_name};
 use crate::process::Signals;
+use crate::schemas::decoding::{DecodeArgs, Decoding};
 use crate::ui::escape::unescape;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::{Stdout, reader_gone};
@@ -47,6 +48,8 @@ struct KeyArgs {
     #[arg(long, default_value = "", value_name = "TEXT")]
     null: String,
     #[command(flatten)]
+    decode: DecodeArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
@@ -77,6 +80,7 @@ struct Session<'a> {
     keys: Vec<Vec<u8>>,
     prefix: Option<Vec<u8>>,
     renderer: RecordRenderer,
+    decoding: Decoding,
     out: Stdout,
 }
 
@@ -138,6 +142,7 @@ impl<'a> Session<'a> {
         };
         Ok(Self {
             args,
+            decoding: Decoding::start(&args.decode, &connection)?,
             connection,
             table,
             keys,
@@ -177,7 +182,7 @@ impl<'a> Session<'a> {
         Self::warn_of(&found.unavailable_partitions);
         let found = found.records;
         for message in found.iter().flatten().take(limit) {
-            self.print(message)?;
+            self.print(message).await?;
         }
         let names = self.args.keys.iter().zip(&found);
         let mut missing = names.filter(|(_, message)| message.is_none());
@@ -196,7 +201,7 @@ impl<'a> Session<'a> {
         let mut listing = builder.include_moved_keys().start();
         while let Some(message) = listing.next().await {
             let message = message.map_err(|error| self.explain(&error))?;
-            self.print(&message)?;
+            self.print(&message).await?;
         }
         Self::warn_of(&listing.unavailable_partitions());
         Ok(())
@@ -226,7 +231,7 @@ impl<'a> Session<'a> {
                         warned_of = unavailable;
                     }
                     remaining -= usize::from(change != Change::Restart);
-                    self.print_change(&change)?;
+                    self.print_change(&change).await?;
                 }
                 Some(Err(error)) if error.is_retriable() => {
                     say(format_args!("{error}; retrying"));
@@ -239,14 +244,15 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn print(&mut self, message: &Message) -> Result<(), CommandError> {
-        self.out.bytes(self.renderer.render(message))
+    async fn print(&mut self, message: &Message) -> Result<(), CommandError> {
+        let decoded = self.decoding.one(message).await?;
+        self.out.bytes(self.renderer.render(message, &decoded))
     }
 
-    fn print_change(&mut self, change: &Change) -> Result<(), CommandError> {
+    async fn print_change(&mut self, change: &Change) -> Result<(), CommandError> {
         let args = self.args;
         match (change, args.output.output) {
-            (Change::Record(message), _) => self.print(message),
+            (Change::Record(message), _) => self.print(message).await,
             (Change::Deleted(key), OutputForm::Json) => {
                 let text = std::str::from_utf8(key).ok();
                 let mut row =

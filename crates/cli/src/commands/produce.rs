@@ -1,5 +1,6 @@
 //! `floe produce`: writes records from stdin, one per line.
 
+mod encoding;
 mod failed_lines;
 mod input;
 mod json;
@@ -32,6 +33,7 @@ use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::progress;
 use crate::ui::stderr::say;
+use encoding::{EncodeArgs, Encoder};
 use failed_lines::FailedLines;
 use input::RecordEnd;
 use template::{Separator, Template, parse_header};
@@ -84,6 +86,8 @@ pub(crate) struct ProduceArgs {
     /// start
     #[arg(long, default_value = "2m", value_parser = parse_duration, value_name = "TIME")]
     delivery_timeout: Duration,
+    #[command(flatten)]
+    encode: EncodeArgs,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -164,6 +168,7 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
     let env = real_env()?;
     let connection = Connection::open_within(&args.connect, args.delivery_timeout).await?;
     let connection = connection.needing(NeededAcls::to_produce(&args.topic));
+    let encoder = Box::pin(Encoder::open(&args.encode, &connection, &env)).await?;
     let building = connection
         .client
         .producer(args.topic.as_str())
@@ -192,6 +197,7 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
     };
     let mut sending = ProduceRun {
         timestamps,
+        encoder,
         template: Template {
             key,
             key_separator: args.key_separator,
@@ -230,6 +236,7 @@ fn read_lines(env: &Env, form: InputForm, separator: Option<RecordEnd>) -> input
 /// A running `floe produce`. Acknowledgements are reported in input order.
 struct ProduceRun {
     template: Template,
+    encoder: Option<Encoder>,
     input: InputForm,
     /// `None` if the input has no timestamps, and after the first warning.
     timestamps: Option<TimestampCheck>,
@@ -257,11 +264,7 @@ impl ProduceRun {
                 Some((line, outcome)) = self.in_flight.next() => self.settle(line, outcome),
                 chunk = lines.recv() => match chunk {
                     None => return Ok(()),
-                    Some(chunk) => {
-                        for line in chunk? {
-                            self.send(line).await?;
-                        }
-                    }
+                    Some(chunk) => self.send_chunk(chunk?).await?,
                 },
             }
             if self.failure.is_some() || self.unwritten.is_some() {
@@ -270,14 +273,30 @@ impl ProduceRun {
         }
     }
 
-    async fn send(&mut self, line: Bytes) -> Result<(), CommandError> {
+    /// Sends the records of these lines, up to the first invalid line.
+    async fn send_chunk(&mut self, lines: Vec<Bytes>) -> Result<(), CommandError> {
+        let mut records = Vec::new();
+        let mut outcome = lines
+            .into_iter()
+            .try_for_each(|line| self.read(line).map(|read| records.extend(read)));
+        if let Some(encoder) = &self.encoder {
+            outcome = Box::pin(encoder.encode(&mut records)).await.and(outcome);
+        }
+        for (number, record) in records {
+            self.send(number, record).await?;
+        }
+        outcome
+    }
+
+    /// The number and the record of the next line, unless the line is skipped.
+    fn read(&mut self, line: Bytes) -> Result<Option<(u64, Record)>, CommandError> {
         self.lines_read += 1;
         let number = self.lines_read;
         // In these formats, an empty line cannot be a record. Files often end with one.
         let is_structured = self.input == InputForm::Json || self.template.key_separator.is_some();
         let is_key_list = self.template.is_tombstone && self.template.key.is_none();
-        if (is_structured || is_key_list) && line.is_empty() {
-            return Ok(());
+        if (is_structured || is_key_list || self.encoder.is_some()) && line.is_empty() {
+            return Ok(None);
         }
         if number == 1 && !is_structured && json::is_exported(&line) {
             say(
@@ -294,6 +313,10 @@ impl ProduceRun {
             ));
             self.timestamps = None;
         }
+        Ok(Some((number, record)))
+    }
+
+    async fn send(&mut self, number: u64, record: Record) -> Result<(), CommandError> {
         let accepting = self.producer.enqueue(record);
         match accepting.await {
             Ok(delivery) => {

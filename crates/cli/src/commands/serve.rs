@@ -57,6 +57,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
         let of_bucket =
             crate::server::config::remote::check(&settings, &config.data_dir, &env).await?;
         crate::server::config::mirror::check(&settings, &env)?;
+        crate::schemas::registry::of_console(&settings, &env)?;
         let of_user = first_user::check(&settings);
         let of_tls = tls.iter().flat_map(|tls| &tls.warnings);
         let warnings = of_tls.chain(&of_tokens).chain(&of_bucket).chain(&of_user);

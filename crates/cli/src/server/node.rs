@@ -1,4 +1,4 @@
-//! A running node with its Kafka gateway and web console, shared by `floe serve` and `floe dev`.
+//! A running node with its Kafka gateway, web console and schema registry, shared by `floe serve` and `floe dev`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,6 +15,7 @@ use floe_env::{
     open_files_limit,
 };
 use floe_kafka::{Gateway, GatewayLimits};
+use floe_registry::RegistryServer;
 use floe_tls::NodeTls;
 use floe_token::Verifier;
 use tokio_util::task::AbortOnDropHandle;
@@ -27,6 +28,7 @@ use super::local_key::LocalKey;
 use super::resident::lock_when_saturated;
 use super::start_error::{self, StartContext};
 use crate::commands::version;
+use crate::schemas::supervision::ParserProcess;
 use crate::ui::failure::CommandError;
 
 /// The time limit for transferring leadership and flushing at shutdown. It is just below the 10 seconds after which
@@ -39,6 +41,9 @@ pub(crate) struct FrontendConfig {
     /// The listen address of each Kafka port.
     kafka: Vec<(ListenerId, String)>,
     http: Option<String>,
+    schemas: Option<String>,
+    /// A listener for the schema registry that is bound already.
+    pub(crate) bound_schemas: Option<Box<dyn Listener>>,
     /// For all ports that have it.
     tls: Option<ConfiguredTls>,
     tokens: Option<Arc<Verifier>>,
@@ -54,11 +59,14 @@ impl FrontendConfig {
         Ok(Self {
             kafka: listeners::kafka_ports(settings),
             http: settings.optional(&keys::HTTP),
+            schemas: settings.optional(&keys::SCHEMAS),
+            bound_schemas: None,
             console: ConsoleOptions {
                 client_addr: settings.text(&keys::CLIENT).to_owned(),
                 records: settings.flag(&keys::HTTP_RECORDS),
                 changes: settings.flag(&keys::HTTP_CHANGES),
                 hosts: console_hosts(settings),
+                external_registry: crate::schemas::registry::of_console(settings, env)?,
             },
             tls: node_tls(settings, env)?,
             tokens: oauth::verifier(settings, env)?,
@@ -84,6 +92,7 @@ pub(crate) struct RunningNode {
     pub(crate) node: Node,
     gateway: Option<Gateway>,
     console: Option<Console>,
+    registry: Option<RegistryServer>,
     /// Background tasks, which are aborted when the node is dropped.
     _tasks: Vec<AbortOnDropHandle<()>>,
 }
@@ -167,10 +176,11 @@ impl RunningNode {
             config.tokens = Some(verifier.clone());
             tasks.push(AbortOnDropHandle::new(env.spawn.task(verifier.follow())));
         }
-        let http = match &frontends.http {
-            Some(addr) => Some(bound(env.net.listen(addr).await, addr, home)?),
-            None => None,
-        };
+        config.schema_parsers = Some(ParserProcess::start(env, config.memory));
+        let http = bind(frontends.http.as_deref(), home, env).await?;
+        let schemas = bind(frontends.schemas.as_deref(), home, env)
+            .await?
+            .or(frontends.bound_schemas);
         let kafka = bind_kafka_ports(&frontends.kafka, &mut config, home, env).await?;
         tell_chosen_port(&mut config.http_advertised, http.as_deref());
         let console_addr = http.as_ref().map(|listener| listener.local_addr());
@@ -186,21 +196,25 @@ impl RunningNode {
             let following = env.spawn.task(ports.follow(node.broker()));
             tasks.push(AbortOnDropHandle::new(following));
         }
-        let is_kafka_exposed = kafka.iter().any(|(_, port)| is_exposed(port.local_addr()));
+        let mut ports = kafka.iter().map(|(_, port)| port).chain(&schemas);
+        let is_any_exposed = ports.any(|port| is_exposed(port.local_addr()));
         let gateway = start_gateway(kafka, &node, env);
         let options = ConsoleOptions {
             client_addr: node.client_addr().to_string(),
             ..frontends.console
         };
-        if is_kafka_exposed || node.client_addrs().iter().copied().any(is_exposed) {
+        if is_any_exposed || node.client_addrs().iter().copied().any(is_exposed) {
             let warning = env.spawn.task(warn_if_open(node.broker()));
             tasks.push(AbortOnDropHandle::new(warning));
         }
+        let hosts = options.hosts.clone();
+        let registry = schemas.map(|port| RegistryServer::start(port, node.broker(), hosts, env));
         let console = http.map(|listener| Console::start(listener, node.broker(), options, env));
         let running = Self {
             node,
             gateway,
             console,
+            registry,
             _tasks: tasks,
         };
         running.log_start(home);
@@ -218,6 +232,7 @@ impl RunningNode {
             peer = %self.node.peer_addr(),
             kafka = %addr(self.kafka_addr()),
             http = %addr(self.http_addr()),
+            schemas = %addr(self.schemas_addr()),
             connections_max = broker.config().client_connections_max,
             data_dir = %home.dir.display(),
             "node started"
@@ -243,8 +258,17 @@ impl RunningNode {
         self.console.as_ref().map(Console::local_addr)
     }
 
+    /// Where serializers connect, if they can.
+    pub(crate) fn schemas_addr(&self) -> Option<SocketAddr> {
+        self.registry.as_ref().map(RegistryServer::local_addr)
+    }
+
     /// Transfers leadership, completes the requests in progress, flushes the store and closes the listeners.
     pub(crate) async fn stop(self) -> Result<(), CommandError> {
+        // Serializers then go to the next URL, instead of getting errors from a node that has stopped.
+        if let Some(registry) = self.registry {
+            registry.shutdown().await;
+        }
         // Stop the gateway after the node, so that Kafka clients stay connected during the leader transfers
         // and are redirected to the new leaders.
         let stopped = self.node.shutdown(DRAIN_LIMIT).await;
@@ -318,6 +342,17 @@ async fn warn_if_open(broker: Broker) {
             "the cluster is open: any client that reaches this node can read and change \
              everything. See: floe access status"
         );
+    }
+}
+
+async fn bind(
+    addr: Option<&str>,
+    home: &StartContext,
+    env: &Env,
+) -> Result<Option<Box<dyn Listener>>, CommandError> {
+    match addr {
+        Some(addr) => bound(env.net.listen(addr).await, addr, home).map(Some),
+        None => Ok(None),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use floe_client::Message;
 use floe_console::documents::RecordRow;
+use floe_registry::{Decoded, DecodedRecord};
 
 use crate::arguments::OutputForm;
 use crate::ui::record_format::{Format, View};
@@ -26,11 +27,13 @@ impl RecordRenderer {
     }
 
     /// Renders a record in the chosen output form.
-    pub(crate) fn render(&mut self, message: &Message) -> &[u8] {
+    pub(crate) fn render(&mut self, message: &Message, decoded: &DecodedRecord) -> &[u8] {
         if self.form == OutputForm::Json {
             self.line.clear();
             serde_json::to_writer(&mut self.line, &RecordRow::new(message))
                 .expect("rows are written to memory and have string keys");
+            self.add_decoded("key", decoded.key.as_ref());
+            self.add_decoded("value", decoded.value.as_ref());
             self.line.push(b'\n');
             return &self.line;
         }
@@ -43,10 +46,26 @@ impl RecordRenderer {
             partition: message.partition.0,
             offset: message.offset.0,
             timestamp_ms: message.timestamp_ms,
-            key: message.key.as_deref(),
-            value: message.value.as_deref(),
+            key: decoded
+                .key_json()
+                .map(str::as_bytes)
+                .or(message.key.as_deref()),
+            value: decoded
+                .value_json()
+                .map(str::as_bytes)
+                .or(message.value.as_deref()),
             headers: &headers,
         })
+    }
+
+    /// Adds fields to the JSON object in the line. The text is copied, because parsing would reorder its fields.
+    fn add_decoded(&mut self, part: &str, decoded: Option<&Decoded>) {
+        if let Some(Decoded { id, json: Ok(json) }) = decoded {
+            let id = id.map_or_else(|| "null".to_owned(), |id| id.to_string());
+            self.line.pop();
+            self.line
+                .extend(format!(r#","{part}_schema_id":{id},"{part}_decoded":{json}}}"#).bytes());
+        }
     }
 
     /// Renders a record with `--format`, whatever the output form is.
@@ -79,11 +98,17 @@ mod tests {
         };
         let renderer = |form| RecordRenderer::new(form, "%t %o %k %v\\n".parse().unwrap(), "~");
         let mut text = renderer(OutputForm::Table);
-        assert_eq!(text.render(&message(7)), b"t 7 ~ v\n");
-        assert_eq!(text.render(&message(8)), b"t 8 ~ v\n");
+        assert_eq!(
+            text.render(&message(7), &DecodedRecord::default()),
+            b"t 7 ~ v\n"
+        );
+        assert_eq!(
+            text.render(&message(8), &DecodedRecord::default()),
+            b"t 8 ~ v\n"
+        );
         let mut json = renderer(OutputForm::Json);
         for offset in [7, 8] {
-            let line = json.render(&message(offset));
+            let line = json.render(&message(offset), &DecodedRecord::default());
             assert!(line.ends_with(b"}\n"));
             let row: serde_json::Value = serde_json::from_slice(line).unwrap();
             assert_eq!(row["offset"], offset);

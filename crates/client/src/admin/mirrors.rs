@@ -5,7 +5,7 @@ use floe_rpc::{MirrorAction, MirrorOutcome, MirrorStatus, SourceReport};
 
 use super::Admin;
 use crate::Error;
-use crate::routing::Call;
+use crate::routing::{Call, SupportedBy};
 
 /// The node waits for its peers and for the source.
 const ATTEMPT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
@@ -18,7 +18,12 @@ impl Admin {
     pub async fn mirrors(&self) -> Result<Vec<MirrorStatus>, Error> {
         let ask = |call: Call| async move { call.api.mirrors(call.context).await };
         self.client
-            .ask_any_with_mirrors(self.timeout, ATTEMPT_TIMEOUT / 10, ask)
+            .ask_any_newer(
+                SupportedBy::ReleasesWithMirrors,
+                self.timeout,
+                ATTEMPT_TIMEOUT / 10,
+                ask,
+            )
             .await
     }
 
@@ -42,7 +47,12 @@ impl Admin {
             }
         };
         self.client
-            .ask_any_with_mirrors(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .ask_any_newer(
+                SupportedBy::ReleasesWithMirrors,
+                self.timeout,
+                ATTEMPT_TIMEOUT,
+                ask,
+            )
             .await
     }
 
@@ -60,7 +70,12 @@ impl Admin {
             async move { call.api.change_mirror(call.context, name, action).await }
         };
         self.client
-            .ask_any_with_mirrors(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .ask_any_newer(
+                SupportedBy::ReleasesWithMirrors,
+                self.timeout,
+                ATTEMPT_TIMEOUT,
+                ask,
+            )
             .await
     }
 }

@@ -5,7 +5,7 @@ use floe_rpc::{MoveOrder, MovePlan, NodeState, OrderMoves};
 
 use super::Admin;
 use crate::Error;
-use crate::routing::{ATTEMPT_TIMEOUT, Call, LONG_ATTEMPT_TIMEOUT};
+use crate::routing::{ATTEMPT_TIMEOUT, Call, LONG_ATTEMPT_TIMEOUT, SupportedBy};
 
 impl Admin {
     /// Returns the operational state of every node.
@@ -16,7 +16,12 @@ impl Admin {
     pub async fn node_states(&self) -> Result<Vec<NodeState>, Error> {
         let ask = |call: Call| async move { call.api.node_states(call.context).await };
         self.client
-            .ask_any_newer(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .ask_any_newer(
+                SupportedBy::NewerReleases,
+                self.timeout,
+                ATTEMPT_TIMEOUT,
+                ask,
+            )
             .await
     }
 
@@ -49,7 +54,12 @@ impl Admin {
             async move { call.api.order_moves(call.context, request).await }
         };
         self.client
-            .ask_any_newer(self.timeout, LONG_ATTEMPT_TIMEOUT, ask)
+            .ask_any_newer(
+                SupportedBy::NewerReleases,
+                self.timeout,
+                LONG_ATTEMPT_TIMEOUT,
+                ask,
+            )
             .await
     }
 }

@@ -6,7 +6,7 @@ use floe_rpc::RemoteStatus;
 
 use super::Admin;
 use crate::Error;
-use crate::routing::Call;
+use crate::routing::{Call, SupportedBy};
 
 /// The node waits for its peers and for the bucket.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -19,7 +19,12 @@ impl Admin {
     pub async fn remote_status(&self) -> Result<RemoteStatus, Error> {
         let ask = |call: Call| async move { call.api.remote_status(call.context).await };
         self.client
-            .ask_any_newer(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .ask_any_newer(
+                SupportedBy::NewerReleases,
+                self.timeout,
+                ATTEMPT_TIMEOUT,
+                ask,
+            )
             .await
     }
 
@@ -31,7 +36,12 @@ impl Admin {
     pub async fn take_over_bucket(&self) -> Result<(), Error> {
         let ask = |call: Call| async move { call.api.take_over_bucket(call.context).await };
         self.client
-            .ask_any_newer(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .ask_any_newer(
+                SupportedBy::NewerReleases,
+                self.timeout,
+                ATTEMPT_TIMEOUT,
+                ask,
+            )
             .await
     }
 }

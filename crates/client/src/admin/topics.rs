@@ -12,7 +12,7 @@ use floe_rpc::{
 
 use super::Admin;
 use crate::error::Cause;
-use crate::routing::{ATTEMPT_TIMEOUT, Call, topic_name};
+use crate::routing::{ATTEMPT_TIMEOUT, Call, SupportedBy, topic_name};
 use crate::{Error, ErrorCode, Start};
 
 impl Admin {
@@ -168,7 +168,12 @@ impl Admin {
             async move { call.api.upgrade_cluster(call.context, request).await }
         };
         self.client
-            .ask_any_newer(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .ask_any_newer(
+                SupportedBy::NewerReleases,
+                self.timeout,
+                ATTEMPT_TIMEOUT,
+                ask,
+            )
             .await
     }
 

@@ -51,16 +51,21 @@ impl Client {
         supported_by: SupportedBy,
         timeout: Duration,
     ) -> Option<Error> {
-        let has_mirrors = supported_by == SupportedBy::ReleasesWithMirrors;
-        let method = if has_mirrors {
-            "mirrors"
-        } else {
-            "node_states"
+        let method = match supported_by {
+            SupportedBy::ReleasesWithSchemas => "schema_registry",
+            SupportedBy::ReleasesWithMirrors => "mirrors",
+            SupportedBy::AllReleases | SupportedBy::NewerReleases => "node_states",
         };
         let probe = |Call { api, context, .. }| async move {
-            Ok(match has_mirrors {
-                true => api.mirrors(context).await?.map(drop),
-                false => api.node_states(context).await?.map(drop),
+            Ok(match supported_by {
+                SupportedBy::ReleasesWithSchemas => {
+                    let query = floe_rpc::SchemaQuery::Settings(None);
+                    api.schema_registry(context, query.into()).await?.map(drop)
+                }
+                SupportedBy::ReleasesWithMirrors => api.mirrors(context).await?.map(drop),
+                SupportedBy::AllReleases | SupportedBy::NewerReleases => {
+                    api.node_states(context).await?.map(drop)
+                }
             })
         };
         let timeout = timeout.min(ATTEMPT_TIMEOUT);

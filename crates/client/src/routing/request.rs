@@ -107,10 +107,11 @@ impl Client {
         sending.await.map(Answer::into_inner)
     }
 
-    /// Like `ask_any`, but for a request that Floe's first release does not support. If every reachable node runs
-    /// the first release, fails with `Incompatible` without waiting for the timeout.
+    /// Like `ask_any`, but for a request that older releases do not support. If every reachable node runs
+    /// such a release, fails with `Incompatible` without waiting for the timeout.
     pub(crate) async fn ask_any_newer<T, F>(
         &self,
+        supported_by: SupportedBy,
         timeout: Duration,
         attempt_timeout: Duration,
         ask: impl FnMut(Call) -> F + Send,
@@ -119,23 +120,7 @@ impl Client {
         T: Send + 'static,
         F: Future<Output = Reply<T>> + Send,
     {
-        let route = Route::Any(attempt_timeout, SupportedBy::NewerReleases);
-        let sending = self.route(route, timeout, Request::new(ask));
-        sending.await.map(Answer::into_inner)
-    }
-
-    /// Like `ask_any_newer`, for a request about mirrors.
-    pub(crate) async fn ask_any_with_mirrors<T, F>(
-        &self,
-        timeout: Duration,
-        attempt_timeout: Duration,
-        ask: impl FnMut(Call) -> F + Send,
-    ) -> Result<T, Error>
-    where
-        T: Send + 'static,
-        F: Future<Output = Reply<T>> + Send,
-    {
-        let route = Route::Any(attempt_timeout, SupportedBy::ReleasesWithMirrors);
+        let route = Route::Any(attempt_timeout, supported_by);
         let sending = self.route(route, timeout, Request::new(ask));
         sending.await.map(Answer::into_inner)
     }

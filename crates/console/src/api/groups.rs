@@ -129,7 +129,8 @@ impl Api {
             }
         }
         let found = futures::future::join_all(reads).await;
-        found.iter().flatten().flatten().map(shown).collect()
+        let messages = found.iter().flatten().flatten();
+        messages.map(|it| shown(it, &Default::default())).collect()
     }
 }
 

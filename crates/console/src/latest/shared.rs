@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_client::{Change, Error, PartitionIndex, Table, Watch, WatchCursor};
+use floe_registry::DecodedRecord;
 use floe_web::Event;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
@@ -153,6 +154,7 @@ impl SharedWatches {
 
     async fn follow(&self, poller: &Poller, topic: &TableTopic) -> Result<(), Error> {
         let table = open_with_retries(poller, topic).await?;
+        let decoding = topic.decoding(poller).await?;
         let (mut groups, mut ticks) = (Vec::new(), 0_u64);
         let mut timer = tokio::time::interval(INTERVAL);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -167,7 +169,13 @@ impl SharedWatches {
                 cells.publish_unavailable(&groups, change.is_none());
             }
             match change {
-                Some((group, Ok(change))) => self.publish(topic, group, &change),
+                Some((group, Ok(change))) => {
+                    let decoded = match &change {
+                        Change::Record(message) => decoding.one(message).await,
+                        _ => DecodedRecord::default(),
+                    };
+                    self.publish(topic, group, &change, &decoded);
+                }
                 Some((_, Err(error))) if error.is_retriable() => {
                     tracing::warn!(%error, "event streams continue without a partition");
                 }
@@ -187,13 +195,13 @@ impl SharedWatches {
         }
     }
 
-    fn publish(&self, topic: &TableTopic, group: u64, change: &Change) {
+    fn publish(&self, topic: &TableTopic, group: u64, change: &Change, decoded: &DecodedRecord) {
         let key = match change {
             Change::Record(message) => message.key.as_deref().unwrap_or_default(),
             Change::Deleted(key) => key,
             _ => return,
         };
-        let known = KeyState::Known(event_of(change));
+        let known = KeyState::Known(event_of(change, decoded));
         let topics = self.topics.lock();
         let cell = topics.get(topic).and_then(|cells| cells.by_key.get(key));
         if let Some(cell) = cell.filter(|cell| cell.group == group) {

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use floe_access::Principal;
 use floe_broker::{Broker, SESSION_ENDED};
 use floe_client::{Change, Error, PartitionIndex, Table, Watch, WatchCursor};
+use floe_registry::DecodedRecord;
 use floe_web::{Answer, Event, EventStream, Request, StatusCode};
 use futures::stream::{self, BoxStream, PollNext, Stream, StreamExt as _};
 use serde_json::json;
@@ -195,9 +196,9 @@ pub(super) fn ended(error: &ApiError) -> KeyState {
     KeyState::Ended(Event::json("end", &data))
 }
 
-pub(super) fn event_of(change: &Change) -> Event {
+pub(super) fn event_of(change: &Change, decoded: &DecodedRecord) -> Event {
     match change {
-        Change::Record(message) => record_event(message),
+        Change::Record(message) => record_event(message, decoded),
         Change::Deleted(key) => {
             let data = match std::str::from_utf8(key) {
                 Ok(key) => json!({ "key": key }),
@@ -289,7 +290,7 @@ impl PrefixStates {
     /// The event has an id if the watch's cursor has moved.
     fn state_of(&mut self, change: Result<Change, Error>) -> KeyState {
         let event = match change {
-            Ok(change) => event_of(&change),
+            Ok(change) => event_of(&change, &DecodedRecord::default()),
             Err(error) if error.is_retriable() => return KeyState::Unknown,
             Err(error) => return ended(&error.into()),
         };

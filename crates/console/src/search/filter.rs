@@ -1,10 +1,12 @@
-//! Selects records by key and by text, for searches and for live streams.
+//! Selects records by key, text and field, for searches and for live streams.
 
 use bytes::Bytes;
 use floe_client::Message;
+use floe_registry::DecodedRecord;
 use floe_web::Request;
 use memchr::memmem::Finder;
 
+use super::field::FieldCondition;
 use crate::error::ApiError;
 use crate::query::from_hex;
 
@@ -15,6 +17,8 @@ pub(crate) struct Filter {
     pub(crate) keys: Vec<Bytes>,
     /// The record must contain this text in the key, the value or a header.
     contains: Option<Text>,
+    /// The value, decoded or as plain JSON, must meet this condition.
+    field: Option<FieldCondition>,
 }
 
 #[derive(Clone, Debug)]
@@ -55,7 +59,7 @@ fn lower_case(bytes: &[u8]) -> Vec<u8> {
 }
 
 impl Filter {
-    /// Parses the query parameters `key`, `key_hex`, `contains` and `ignore_case`.
+    /// Parses the query parameters `key`, `key_hex`, `contains`, `ignore_case` and `field`.
     pub(crate) fn of(request: &Request) -> Result<Self, ApiError> {
         let text = |name: &str| request.parameter(name).filter(|text| !text.is_empty());
         let mut keys: Vec<_> = text("key").map(Bytes::from).into_iter().collect();
@@ -65,25 +69,44 @@ impl Filter {
         }
         let ignores_case = request.parameter("ignore_case").is_some();
         let contains = text("contains").map(|text| Text::new(&text, ignores_case));
-        Ok(Self { keys, contains })
+        let invalid = || ApiError::invalid("field must be PATH=VALUE, such as customer.city=Paris");
+        let field = text("field").map(|text| FieldCondition::parse(&text).ok_or_else(invalid));
+        Ok(Self {
+            keys,
+            contains,
+            field: field.transpose()?,
+        })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.contains.is_none()
+        self.keys.is_empty() && !self.reads_content()
     }
 
-    pub(crate) fn takes(&self, message: &Message) -> bool {
+    /// Whether the result depends on the decoded form of a record.
+    pub(crate) fn reads_content(&self) -> bool {
+        self.contains.is_some() || self.field.is_some()
+    }
+
+    pub(crate) fn takes(&self, message: &Message, decoded: &DecodedRecord) -> bool {
         let key = message.key.as_ref();
         let has_key = self.keys.is_empty() || key.is_some_and(|key| self.keys.contains(key));
-        if !has_key {
+        let value = decoded
+            .value_json()
+            .map(str::as_bytes)
+            .or(message.value.as_deref());
+        let has_field = |field: &FieldCondition| value.is_some_and(|value| field.holds(value));
+        if !has_key || !self.field.as_ref().is_none_or(has_field) {
             return false;
         }
         let Some(text) = &self.contains else {
             return true;
         };
         let has = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| text.is_in(bytes));
-        has(message.value.as_deref())
-            || has(message.key.as_deref())
+        has(value)
+            || has(decoded
+                .key_json()
+                .map(str::as_bytes)
+                .or(message.key.as_deref()))
             || message
                 .headers
                 .iter()
@@ -121,8 +144,9 @@ mod tests {
             let filter = Filter {
                 keys: Vec::new(),
                 contains: Some(Text::new(contains, false)),
+                field: None,
             };
-            filter.takes(message)
+            filter.takes(message, &DecodedRecord::default())
         };
         let text = message(Some("courier-42"), b"{\"x\":1}");
         assert!(takes("r-42", &text) && takes("\"x\"", &text) && takes("abc", &text));
@@ -149,9 +173,11 @@ mod tests {
         let filter = Filter {
             keys: vec!["other".into(), "courier-4".into()],
             contains: None,
+            field: None,
         };
-        assert!(filter.takes(&message(Some("courier-4"), b"")));
-        assert!(!filter.takes(&message(Some("courier-42"), b"")));
-        assert!(!filter.takes(&message(None, b"")));
+        let takes = |key| filter.takes(&message(key, b""), &DecodedRecord::default());
+        assert!(takes(Some("courier-4")));
+        assert!(!takes(Some("courier-42")));
+        assert!(!takes(None));
     }
 }

@@ -7,6 +7,7 @@
 //! Invariant: the records of one partition stay in offset order, whatever their timestamps are. Otherwise one offset
 //! per partition could not separate a page from the next one.
 
+mod field;
 mod filter;
 mod partitioners;
 
@@ -23,6 +24,7 @@ use futures::StreamExt as _;
 pub(crate) use self::filter::Filter;
 pub(crate) use self::partitioners::default_partitions;
 use crate::cursor::Cursor;
+use crate::decoding::Decoding;
 
 /// The maximum number of concurrent searches.
 pub(crate) const AT_ONCE: usize = 2;
@@ -111,6 +113,7 @@ pub(crate) struct Search<'a> {
     pub(crate) env: &'a Env,
     pub(crate) topic: &'a TopicName,
     pub(crate) filter: &'a Filter,
+    pub(crate) decoding: &'a Decoding,
     pub(crate) direction: Direction,
     pub(crate) limit: usize,
 }
@@ -279,7 +282,11 @@ impl Search<'_> {
                 break;
             }
             next = piece.next_offset;
-            for message in piece.messages {
+            let decoded = match self.filter.reads_content() {
+                true => self.decoding.all(&piece.messages).await,
+                false => vec![Default::default(); piece.messages.len()],
+            };
+            for (message, decoded) in piece.messages.into_iter().zip(decoded) {
                 if message.offset >= end {
                     break;
                 }
@@ -290,7 +297,7 @@ impl Search<'_> {
                     Direction::Backwards => message.timestamp_ms.min(*reached),
                     Direction::Forwards => message.timestamp_ms.max(*reached),
                 };
-                if self.filter.takes(&message) {
+                if self.filter.takes(&message, &decoded) {
                     scanned.found.push(message);
                 }
             }

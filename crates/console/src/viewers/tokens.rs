@@ -1,4 +1,4 @@
-//! Authenticates HTTP requests by a bearer token (RFC 6750), and keeps a Floe client for each token.
+//! Keeps a Floe client for each bearer token.
 //!
 //! The client presents the same token to the nodes, so each of them verifies it and applies the ACLs of its groups.
 //! Clients are kept per token and not per user, because two tokens of one user can have different groups.
@@ -10,14 +10,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Principal, Protocol, Secret, TokenError};
+use floe_access::{Principal, Secret};
 use floe_broker::OpenSession;
 use floe_client::Client;
 use floe_model::ordering::OrderBy as _;
-use floe_web::{Document, Request, StatusCode, header};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Viewers, refused};
+use super::Viewers;
 use crate::api::Api;
 
 /// The maximum number of tokens for which the console caches a client. At this limit, the client of the least recently
@@ -34,31 +33,7 @@ pub(super) struct KnownToken {
     last_seen: Duration,
 }
 
-/// The token in the request's `Authorization` header, if the header has the scheme `Bearer`.
-pub(super) fn bearer(request: &Request) -> Option<Secret> {
-    let (scheme, token) = request.header("authorization")?.split_once(' ')?;
-    let is_bearer = scheme.eq_ignore_ascii_case("bearer");
-    is_bearer.then(|| Secret::new(token.trim()))
-}
-
 impl Viewers {
-    /// Verifies the token of a request, and writes a failure to the audit log.
-    pub(super) async fn verify_token(
-        &self,
-        request: &Request,
-        token: &Secret,
-    ) -> Result<Principal, Document> {
-        let (address, is_encrypted) = (request.peer().address, request.peer().is_encrypted);
-        match self.broker.verify_token(token, is_encrypted).await {
-            Ok(verified) => Ok(Principal::with_token(verified, address).via(Protocol::Http)),
-            Err(error) => {
-                let (broker, reason) = (&self.broker, error.to_string());
-                broker.audit_failed_authentication(Protocol::Http, address, None, &reason);
-                Err(rejection(&error))
-            }
-        }
-    }
-
     /// Returns or creates the `Api` instance of a token that has just been verified as `principal`.
     pub(super) fn api_of_token(&self, principal: &Principal, token: Secret) -> Arc<Api> {
         let (broker, now) = (&self.broker, self.env.clock.now());
@@ -86,19 +61,5 @@ impl Viewers {
             last_seen: now,
         });
         api
-    }
-}
-
-fn rejection(error: &TokenError) -> Document {
-    let text = error.to_string();
-    match error {
-        TokenError::TlsRequired => refused(StatusCode::FORBIDDEN, "tls_required", &text),
-        _ if error.is_retriable() => refused(StatusCode::SERVICE_UNAVAILABLE, "unavailable", &text),
-        _ => {
-            let challenge = "Bearer realm=\"Floe\", error=\"invalid_token\"";
-            let challenge = header::HeaderValue::from_static(challenge);
-            refused(StatusCode::UNAUTHORIZED, "login_required", &text)
-                .with(header::WWW_AUTHENTICATE, challenge)
-        }
     }
 }

@@ -43,6 +43,7 @@ async fn start_console(cluster: &Cluster) -> (Env, Console) {
     let (env, node) = (Env::real().unwrap(), cluster.ids()[0]);
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let options = ConsoleOptions {
+        external_registry: None,
         client_addr: cluster.client_addr(node),
         records: true,
         changes: false,

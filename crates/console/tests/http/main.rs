@@ -73,6 +73,7 @@ async fn serve_tuned(
     let node = cluster.take_node(NodeId(1));
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let options = ConsoleOptions {
+        external_registry: None,
         client_addr: node.client_addr().to_string(),
         records,
         changes,

@@ -31,7 +31,7 @@ const PRODUCER_IDS_AHEAD: i64 = 1 << 28;
 const GENERATIONS_AHEAD: i32 = 1_000_000;
 
 impl State {
-    /// Skips the producer ids, Raft group ids, replica ids and metadata versions that lost commands may have used.
+    /// Skips the producer ids, schema ids, Raft group ids, replica ids and metadata versions that lost commands may have used.
     pub fn skip_lost_ids(&mut self) {
         self.next_producer.0 = self.next_producer.0.saturating_add(PRODUCER_IDS_AHEAD);
         if self.level() >= Level::QUEUES {
@@ -40,6 +40,9 @@ impl State {
         if self.level() >= Level::MIRRORS {
             Arc::make_mut(&mut self.mirrors).prepare_for_recovery(IDS_AHEAD);
         }
+        if self.level() >= Level::SCHEMAS {
+            Arc::make_mut(&mut self.schemas).prepare_for_recovery();
+        }
         for counter in [
             &mut self.next_raft_group.0,
             &mut self.next_replica.0,
@@ -47,6 +50,18 @@ impl State {
         ] {
             *counter = counter.saturating_add(IDS_AHEAD);
         }
+    }
+
+    /// Replaces the schema registry by that of a newer state, because records from a backup need that backup's schemas.
+    pub fn take_schemas_of(&mut self, newer: &Self) {
+        if self.level() >= Level::SCHEMAS {
+            self.schemas = Arc::clone(&newer.schemas);
+        }
+    }
+
+    /// Whether [`State::skip_lost_ids`] was ever called. Commands alone never raise the version that far.
+    pub(crate) fn was_recovered(&self) -> bool {
+        self.version >= IDS_AHEAD
     }
 
     /// Removes all members from all consumer groups, and skips the generations and fencing tokens that lost commands
@@ -109,6 +124,9 @@ impl State {
             (node.kafka_addr, node.http_addr) = (None, None);
         }
         (self.listeners, self.answered) = Default::default();
+        if self.level() >= Level::SCHEMAS {
+            Arc::make_mut(&mut self.schemas).choose_ids_of(cluster_id);
+        }
         if let Some(formation) = &mut self.formation {
             let former = std::mem::replace(&mut formation.cluster_id, cluster_id);
             self.descend_from(former);

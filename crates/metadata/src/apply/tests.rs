@@ -16,6 +16,7 @@ mod nodes;
 mod operations;
 mod recovery;
 mod scale;
+mod schemas;
 mod size;
 mod token_keys;
 mod topic_defaults;

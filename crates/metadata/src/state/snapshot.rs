@@ -53,6 +53,8 @@ const BUCKET: u16 = 17;
 const SHARE_GROUPS: u16 = 18;
 /// The mirrors and their topics. It is present once there were any, which requires feature level 15.
 const MIRRORS: u16 = 19;
+/// The schema registry. It is present once it was changed, which requires feature level 16.
+const SCHEMAS: u16 = 20;
 
 impl State {
     /// The whole state as bytes.
@@ -102,6 +104,9 @@ impl State {
         if *self.mirrors != crate::Mirrors::default() {
             sections.push((MIRRORS, versioned::encode(&*self.mirrors)));
         }
+        if *self.schemas != crate::Schemas::default() {
+            sections.push((SCHEMAS, versioned::encode(&*self.schemas)));
+        }
         let lengths = sections
             .iter()
             .map(|(_, body)| SECTION_HEAD_BYTES + body.len());
@@ -142,6 +147,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut listeners, mut token_keys, mut forgotten_groups) = (None, None, None);
     let (mut topic_defaults, mut bucket, mut mirrors) = (None, None, None);
     let (mut base_terms, mut shares) = (BaseTerms::default(), ShareGroups::default());
+    let mut schemas = crate::Schemas::default();
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
         let number = u16::from_le_bytes([n0, n1]);
@@ -165,6 +171,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             BASE_TERMS => base_terms = versioned::decode_any_size(body)?,
             BUCKET => bucket = Some(versioned::decode_any_size(body)?),
             MIRRORS => mirrors = Some(versioned::decode_any_size(body)?),
+            SCHEMAS => schemas = versioned::decode_any_size(body)?,
             SHARE_GROUPS => shares = versioned::decode_any_size(body)?,
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
@@ -198,6 +205,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             bucket: Arc::new(bucket.unwrap_or_default()),
             shares: Arc::new(shares.measured()),
             mirrors: Arc::new(mirrors.unwrap_or_default()),
+            schemas: Arc::new(schemas.indexed()),
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

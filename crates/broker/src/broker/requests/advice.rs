@@ -7,7 +7,7 @@ use floe_rpc::{ClientReport, UnreadQuery, UnreadRecord};
 
 use crate::broker::Broker;
 use crate::error::Error;
-use crate::features::advice::Sees;
+use crate::features::health::advice::Sees;
 use crate::features::produce::Produce;
 
 impl Broker {

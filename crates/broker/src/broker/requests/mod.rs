@@ -17,6 +17,7 @@ mod producer_ids;
 mod queues;
 mod replicas;
 mod retention;
+mod schemas;
 mod security;
 mod shared;
 mod tables;

@@ -27,6 +27,8 @@ pub(in crate::disaster_recovery) struct BackupParts<'a> {
     groups: BTreeMap<RaftGroupId, GroupBackup>,
     /// The topics that were created after the disk had fallen behind.
     pub(in crate::disaster_recovery) unknown_topics: Vec<TopicName>,
+    /// The backup's metadata, if it is newer than the disk's.
+    pub(in crate::disaster_recovery) newer: Option<State>,
 }
 
 impl<'a> BackupParts<'a> {
@@ -74,10 +76,12 @@ impl<'a> BackupParts<'a> {
             .filter(|it| it.version() > state.version());
         let topics = newer.iter().flat_map(State::topics_by_name);
         let unknown = topics.filter(|topic| state.topic(&topic.topic_id).is_none());
+        let unknown_topics = unknown.map(|topic| topic.name.clone()).collect();
         Ok(Self {
             store: Some(store),
             groups,
-            unknown_topics: unknown.map(|topic| topic.name.clone()).collect(),
+            unknown_topics,
+            newer,
         })
     }
 

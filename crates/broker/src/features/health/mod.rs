@@ -3,6 +3,7 @@
 //! The samples become the health report that the node sends to its peers. `core/cluster/liveness.rs` draws the
 //! conclusions from these reports.
 
+pub(crate) mod advice;
 mod back_pressure;
 pub(crate) mod budgets;
 mod catch_up;

@@ -105,6 +105,7 @@ fn expected(request: &Request) -> Answer {
         | Request::Mirrors { .. }
         | Request::CheckSource { .. }
         | Request::ChangeMirror { .. }
+        | Request::SchemaRegistry { .. }
         | Request::QueueHeartbeat { .. }
         | Request::QueueFetch { .. }
         | Request::QueueAcknowledge { .. }

@@ -1,6 +1,7 @@
 //! Selects the records that `floe consume` prints.
 
 use floe_client::Message;
+use floe_registry::DecodedRecord;
 use regex::bytes::Regex;
 
 /// A record must satisfy all conditions that are set.
@@ -16,10 +17,15 @@ impl Filter {
     }
 
     /// Whether the record is to be printed.
-    pub(super) fn matches(&self, message: &Message) -> bool {
+    pub(super) fn matches(&self, message: &Message, decoded: &DecodedRecord) -> bool {
         let key = self.key.as_ref().map(String::as_bytes);
-        let has_key = key.is_none() || key == message.key.as_deref();
-        let value = message.value.as_deref();
+        let has_key = key.is_none()
+            || key == message.key.as_deref()
+            || key == decoded.key_json().map(str::as_bytes);
+        let value = decoded
+            .value_json()
+            .map(str::as_bytes)
+            .or(message.value.as_deref());
         has_key
             && self
                 .value

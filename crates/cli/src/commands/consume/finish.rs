@@ -38,6 +38,11 @@ impl Finish {
         self.ends.is_none()
     }
 
+    /// How many more records are to be printed, if that is limited.
+    pub(super) fn records_left(&self) -> Option<u64> {
+        self.records_left
+    }
+
     /// Whether the requested number of records was printed.
     pub(super) fn has_enough(&self) -> bool {
         self.records_left == Some(0)

@@ -1,6 +1,7 @@
 //! Prints the records of `floe consume` to stdout, or holds them back for `--last`.
 
 use floe_client::Message;
+use floe_registry::DecodedRecord;
 
 use super::ConsumeArgs;
 use super::last::LastRecords;
@@ -26,8 +27,12 @@ impl Printer {
     }
 
     /// Prints one record. The output may stay buffered until [`Printer::flush`].
-    pub(super) fn print(&mut self, message: &Message) -> Result<(), CommandError> {
-        let line = self.renderer.render(message);
+    pub(super) fn print(
+        &mut self,
+        message: &Message,
+        decoded: &DecodedRecord,
+    ) -> Result<(), CommandError> {
+        let line = self.renderer.render(message, decoded);
         match &mut self.last {
             Some(last) => last.push(message, line.to_vec()),
             None => self.out.bytes(line)?,

@@ -16,12 +16,15 @@ struct Addresses<'a> {
     /// The value for `--server`.
     server: String,
     console: &'a str,
+    /// The value for `schema.registry.url`.
+    schema_registry: &'a str,
 }
 
 pub(super) fn print(
     args: &DevArgs,
     plan: &PortPlan,
     advertised: Option<&str>,
+    registry_port: u16,
 ) -> Result<(), CommandError> {
     let all = |port: fn(&Ports) -> u16| -> Vec<String> {
         let ports = plan.nodes.iter().map(port);
@@ -31,12 +34,14 @@ pub(super) fn print(
     let kafka = advertised.map_or_else(|| all(|ports| ports.kafka), |addr| vec![addr.to_owned()]);
     let first = plan.nodes[0];
     let console = format!("http://127.0.0.1:{}", first.http);
+    let registry = format!("http://127.0.0.1:{registry_port}");
     let mut out = Stdout::new();
     if args.output.output == OutputForm::Json {
         out.json(&Addresses {
             kafka: kafka.join(","),
             server: native.join(","),
             console: &console,
+            schema_registry: &registry,
         })?;
         return out.flush();
     }
@@ -52,6 +57,7 @@ pub(super) fn print(
         ))?;
     }
     out.line(&format!("web console:  {console}"))?;
+    out.line(&format!("schema registry:  {registry}"))?;
     let server = match args.free_ports || args.base_port.is_some() {
         true => format!(" --server localhost:{}", first.client),
         false => String::new(),

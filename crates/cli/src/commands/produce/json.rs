@@ -41,6 +41,14 @@ struct RecordLine {
     _topic: Option<IgnoredAny>,
     #[serde(rename = "offset")]
     _offset: Option<IgnoredAny>,
+    #[serde(rename = "key_schema_id")]
+    _key_schema_id: Option<IgnoredAny>,
+    #[serde(rename = "key_decoded")]
+    _key_decoded: Option<IgnoredAny>,
+    #[serde(rename = "value_schema_id")]
+    _value_schema_id: Option<IgnoredAny>,
+    #[serde(rename = "value_decoded")]
+    _value_decoded: Option<IgnoredAny>,
     partition: Option<u32>,
     timestamp_ms: Option<i64>,
     key: Option<String>,

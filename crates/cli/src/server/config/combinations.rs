@@ -96,7 +96,11 @@ fn is_wildcard(host: &str) -> bool {
 
 fn refuse_shared_ports(settings: &Settings) -> Result<(), CommandError> {
     let mut taken: Vec<(&Key, &str, u16)> = Vec::new();
-    for (key, _) in ports(settings) {
+    for key in ports(settings)
+        .into_iter()
+        .map(|(key, _)| key)
+        .chain([&keys::SCHEMAS])
+    {
         // Port 0 is a free one.
         let addr = split_address(settings.text(key)).filter(|(_, port)| *port != 0);
         let Some((host, port)) = addr else { continue };

@@ -117,6 +117,9 @@ keys! {
     HTTP_ADVERTISED = "listeners.http_advertised", Kind::OptionalAddress, "",
         "The advertised HTTP address. If empty, the listen address is used. Required if the \
          listen address is a wildcard such as 0.0.0.0.";
+    SCHEMAS = "listeners.schemas", Kind::OptionalAddress, "",
+        "The listen address for the REST API of the [schema registry](schemas.md), such as 127.0.0.1:8081. \
+         It uses tls.http and http.hosts. If empty, the listener is disabled.";
     HTTP_RECORDS = "http.records", Kind::Bool, "false",
         "Whether the console shows records. Unless the cluster requires authentication, anyone \
          who can reach listeners.http can then read them.";
@@ -126,6 +129,13 @@ keys! {
     HTTP_HOSTS = "http.hosts", Kind::OptionalText, "",
         "A comma-separated list of host names under which browsers may open the console. IP \
          addresses, localhost and the host of listeners.http_advertised are always allowed.";
+    HTTP_REGISTRY_URL = "http.schema_registry_url", Kind::OptionalText, "",
+        "The URL of an external schema registry, with which the console decodes records for all its \
+         users. If empty, it uses the cluster's registry.";
+    HTTP_REGISTRY_LOGIN_FILE = "http.schema_registry_login_file", Kind::OptionalText, "",
+        "A file with USER:PASSWORD for that registry.";
+    HTTP_REGISTRY_CA = "http.schema_registry_ca", Kind::OptionalText, "",
+        "A PEM file with the CA of that registry. If empty, the system's CAs are trusted.";
     TLS_CERT = "tls.cert", Kind::OptionalText, "",
         "A PEM file with the node's certificate, followed by any intermediate certificates. \
          Renewed files are reloaded within 10 seconds. `floe cert` can issue certificates.";

@@ -84,6 +84,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         first_user: Vec::new(),
         // Filled in at startup, because the verifier loads its keys through the environment.
         tokens: None,
+        schema_parsers: None,
         session_lifetime: Some(time(settings, &keys::SESSION_LIFETIME))
             .filter(|lifetime| !lifetime.is_zero()),
         faults: None,

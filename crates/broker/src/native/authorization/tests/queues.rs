@@ -51,6 +51,9 @@ pub(super) fn requests(key: PartitionKey) -> Vec<Request> {
             },
         },
         Request::ListQueues {},
+        Request::SchemaRegistry {
+            request: floe_rpc::SchemaQuery::Settings(None).into(),
+        },
         Request::Mirrors {},
         Request::CheckSource {
             name: "old".parse().unwrap(),

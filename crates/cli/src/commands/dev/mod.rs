@@ -4,6 +4,7 @@
 
 mod advertised;
 mod ports;
+mod registry;
 mod size;
 mod welcome;
 
@@ -47,6 +48,9 @@ pub(crate) struct DevArgs {
     /// Let the operating system choose free ports
     #[arg(long, conflicts_with = "base_port")]
     free_ports: bool,
+    /// Port of the schema registry [default: 8081, or a free port if that is taken or other ports are chosen]
+    #[arg(long, value_name = "PORT")]
+    schemas_port: Option<u16>,
     /// Number of nodes, from 1 to 3
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=3), value_name = "N")]
     nodes: u16,
@@ -178,6 +182,7 @@ async fn run_nodes(
         Some(file) => Some(advertised::wait_for(file, env).await?),
         None => None,
     };
+    let mut registry = Some(registry::listen(args, env).await?);
     let mut starting = Vec::new();
     for index in 0..plan.nodes.len() {
         let settings = settings(&plan, dir, index, advertised.as_deref())?;
@@ -185,7 +190,8 @@ async fn run_nodes(
         // A failure shows when the node creates its data directory beside it.
         drop(std::fs::create_dir_all(dir.join("bucket")));
         let home = StartContext::of_dev(&config, elsewhere(args));
-        let frontends = FrontendConfig::of(&settings, env)?;
+        let mut frontends = FrontendConfig::of(&settings, env)?;
+        frontends.bound_schemas = registry.take();
         starting.push(async move { RunningNode::start(config, &home, frontends, env).await });
     }
     for started in futures::future::join_all(starting).await {
@@ -203,7 +209,13 @@ async fn run_nodes(
         return Err(CommandError::failed("the cluster did not become ready")
             .next("see why:  floe dev --log info"));
     }
-    welcome::print(args, &plan, advertised.as_deref())?;
+    let registry = nodes.iter().find_map(RunningNode::schemas_addr);
+    welcome::print(
+        args,
+        &plan,
+        advertised.as_deref(),
+        registry.map_or(0, |addr| addr.port()),
+    )?;
     let failures = nodes.iter().map(|serving| Box::pin(serving.node.failed()));
     let (reason, index, _) = futures::future::select_all(failures).await;
     Err(CommandError::failed(format!(

@@ -1,0 +1,333 @@
+//! Authorizes, checks, proposes and audits the changes of the registry.
+//!
+//! Invariants:
+//! - A change that the state machine refuses as outdated is checked again from the start.
+//! - The audit log gets one line for each change that was proposed, and never the text of a schema.
+
+use std::time::Duration;
+
+use floe_access::{Operation, Principal};
+use floe_metadata::{
+    Command, MetadataEffect, NewVersion, SchemaEdit, Schemas, StoredSchema, VersionRecord,
+};
+use floe_model::Level;
+use floe_model::schema::{RegistryErrorKind as Kind, RegistryMode, Schema, Subject};
+use floe_rpc::{
+    CheckedVersions, RegisteredSchema, SchemaChange, SchemaImport, SchemaReply, SchemaVersion,
+};
+
+use super::access::is_shared;
+use super::checks::{LookedUp, fingerprinted};
+use super::queries::{settings_of, version_of};
+use super::{Registry, RegistryFailure};
+use crate::error::Error;
+use crate::features::security::audit::AuditedChange;
+use crate::metadata::METADATA_TIMEOUT;
+
+/// How long a change is repeated while other changes of its subject overtake it.
+const CONTENTION_LIMIT: Duration = Duration::from_secs(10);
+
+fn is_outdated<T>(outcome: &Result<T, RegistryFailure>) -> bool {
+    matches!(outcome, Err(RegistryFailure::Refused(it)) if it.kind == Kind::Outdated)
+}
+
+fn new_version(schemas: &Schemas, subject: &Subject, schema: StoredSchema) -> NewVersion {
+    let references = schema.schema.references.iter();
+    let versions = references.filter_map(|it| schemas.version(&it.subject, it.version));
+    NewVersion {
+        subject: subject.clone(),
+        referenced: versions.map(|it| it.id).collect(),
+        schema,
+    }
+}
+
+fn audit(principal: &Principal, edit: &SchemaEdit) -> AuditedChange {
+    let begin = |action, subject: Option<&Subject>| {
+        let resource = subject.map(|subject| format!("subject {subject}"));
+        AuditedChange::begin(
+            principal,
+            action,
+            resource.as_deref().unwrap_or("schema registry"),
+        )
+    };
+    match edit {
+        SchemaEdit::Register { new, .. } => begin("register_schema", Some(&new.subject)),
+        SchemaEdit::Import { new, .. } => begin("import_schema", Some(&new.subject)),
+        SchemaEdit::ReserveIds(highest) => begin("reserve_schema_ids", None).with("id", highest.0),
+        SchemaEdit::Delete {
+            subject,
+            version,
+            is_permanent,
+            ..
+        } => begin("delete_schema", Some(subject))
+            .with_some("version", *version)
+            .with("permanent", is_permanent),
+        SchemaEdit::SetCompatibility { subject, level } => {
+            begin("set_schema_compatibility", subject.as_ref())
+                .with_some("level", level.map(|it| it.to_string()))
+        }
+        SchemaEdit::SetMode { subject, mode, .. } => begin("set_schema_mode", subject.as_ref())
+            .with_some("mode", mode.map(|it| it.to_string())),
+    }
+}
+
+impl Registry {
+    pub(crate) async fn change(
+        &self,
+        principal: &Principal,
+        change: SchemaChange,
+    ) -> Result<SchemaReply, RegistryFailure> {
+        let (operation, subject) = match &change {
+            // Serializers register all imports of their schema. That needs Write only if it adds a version.
+            SchemaChange::Register(subject, _) if is_shared(subject) => {
+                (Operation::Describe, Some(subject))
+            }
+            SchemaChange::Register(subject, _) => (Operation::Write, Some(subject)),
+            SchemaChange::Delete { subject, .. } => (Operation::Delete, Some(subject)),
+            SchemaChange::SetCompatibility(subject, _) | SchemaChange::SetMode { subject, .. } => {
+                (Operation::AlterConfigs, subject.as_ref())
+            }
+            // An import takes an id from all subjects.
+            _ => (Operation::Alter, None),
+        };
+        self.authorize(principal, operation, subject).await?;
+        let config = &self.core.config;
+        if config.level_newest >= Level::SCHEMAS && !config.is_upgrade_manual {
+            self.core.await_level(Level::SCHEMAS).await;
+        }
+        let clock = &self.core.env.clock;
+        let deadline = clock.now() + CONTENTION_LIMIT;
+        loop {
+            let schemas = self.confirmed().await?;
+            let outcome = Box::pin(self.attempt(principal, &schemas, change.clone())).await;
+            if !is_outdated(&outcome) || clock.now() > deadline {
+                return outcome;
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        principal: &Principal,
+        schemas: &Schemas,
+        change: SchemaChange,
+    ) -> Result<SchemaReply, RegistryFailure> {
+        let (reply, edit) = match change {
+            SchemaChange::Register(subject, schema) => {
+                let version = self.register(principal, schemas, &subject, schema).await?;
+                return Ok(SchemaReply::Version(version));
+            }
+            SchemaChange::Import(import) => {
+                return Ok(SchemaReply::Version(
+                    self.import(principal, schemas, import).await?,
+                ));
+            }
+            SchemaChange::Delete {
+                subject,
+                version,
+                is_permanent,
+            } => {
+                let numbers = schemas.plan_deletion(&subject, version, is_permanent)?;
+                let revision = schemas.revision(&subject);
+                let edit = SchemaEdit::Delete {
+                    subject,
+                    version,
+                    is_permanent,
+                    revision,
+                };
+                (SchemaReply::Numbers(numbers), edit)
+            }
+            SchemaChange::ReserveIds(highest) => {
+                (settings_of(schemas, None), SchemaEdit::ReserveIds(highest))
+            }
+            SchemaChange::SetCompatibility(subject, level) => {
+                let former = settings_of(schemas, subject.as_ref());
+                (former, SchemaEdit::SetCompatibility { subject, level })
+            }
+            SchemaChange::SetMode {
+                subject,
+                mode,
+                force,
+            } => {
+                let former = settings_of(schemas, subject.as_ref());
+                (
+                    former,
+                    SchemaEdit::SetMode {
+                        subject,
+                        mode,
+                        force,
+                    },
+                )
+            }
+            _ => {
+                return Err(Kind::Forbidden
+                    .because("this node does not support the request")
+                    .into());
+            }
+        };
+        self.propose(principal, edit).await?;
+        Ok(reply)
+    }
+
+    async fn propose(
+        &self,
+        principal: &Principal,
+        edit: SchemaEdit,
+    ) -> Result<MetadataEffect, RegistryFailure> {
+        let audited = audit(principal, &edit);
+        let command = Command::EditSchemas(Box::new(edit));
+        let outcome = self.core.propose_once(&command, METADATA_TIMEOUT).await;
+        let outcome = outcome.map_err(|error| RegistryFailure::from(Error::from(error)));
+        match &outcome {
+            Ok(MetadataEffect::SchemaRegistered { version, id }) => {
+                audited
+                    .with("version", version)
+                    .with("id", id.0)
+                    .succeeded();
+            }
+            Ok(_) => audited.succeeded(),
+            Err(RegistryFailure::Node(error)) => audited.left_unknown(error),
+            Err(refusal) => audited.unless(is_outdated(&outcome)).failed(refusal),
+        }
+        outcome
+    }
+
+    /// Proposes the edit that adds `new`, and describes the resulting version.
+    async fn add(
+        &self,
+        principal: &Principal,
+        new: NewVersion,
+        edit: impl FnOnce(NewVersion) -> SchemaEdit,
+    ) -> Result<SchemaVersion, RegistryFailure> {
+        let MetadataEffect::SchemaRegistered { version, id } =
+            self.propose(principal, edit(new.clone())).await?
+        else {
+            return Err(Error::Internal.into());
+        };
+        // The version may have been deleted since.
+        let schemas = self.local();
+        let stored = schemas.get(id).unwrap_or(&new.schema);
+        Ok(SchemaVersion {
+            version,
+            is_deleted: schemas
+                .version(&new.subject, version)
+                .is_none_or(|it| it.is_deleted),
+            registered: RegisteredSchema {
+                id,
+                guid: Some(stored.guid()),
+                schema: stored.schema.clone(),
+            },
+            subject: new.subject,
+        })
+    }
+
+    async fn register(
+        &self,
+        principal: &Principal,
+        schemas: &Schemas,
+        subject: &Subject,
+        schema: Schema,
+    ) -> Result<SchemaVersion, RegistryFailure> {
+        let schema = self.admit(principal, schemas, schema).await?;
+        let stored = match self.look_up(schemas, subject, schema).await? {
+            LookedUp::Live(number, record) => {
+                return Ok(version_of(schemas, subject, (number, record))?);
+            }
+            LookedUp::New(stored, _) => stored,
+        };
+        if is_shared(subject) {
+            self.authorize(principal, Operation::Write, Some(subject))
+                .await?;
+        }
+        schemas.check_registrable(subject)?;
+        let mut references = stored.schema.references.iter();
+        if let Some(it) =
+            references.find(|it| schemas.find(&it.subject, Some(it.version), false).is_err())
+        {
+            let why = format!(
+                "Invalid schema: the reference '{}' names a deleted version",
+                it.name
+            );
+            return Err(Kind::InvalidSchema.because(why).into());
+        }
+        let (revision, compatibility) = (schemas.revision(subject), schemas.compatibility(subject));
+        let found = self
+            .compare(
+                principal,
+                schemas,
+                subject,
+                CheckedVersions::Required,
+                &stored.schema,
+            )
+            .await?;
+        if !found.is_empty() {
+            let why = format!(
+                "Schema being registered is incompatible with an earlier schema for the subject '{subject}', whose level is {compatibility}: {}",
+                found.join("; ")
+            );
+            return Err(Kind::Incompatible.because(why).into());
+        }
+        let edit = |new| SchemaEdit::Register {
+            new,
+            revision,
+            compatibility,
+        };
+        self.add(principal, new_version(schemas, subject, stored), edit)
+            .await
+    }
+
+    async fn import(
+        &self,
+        principal: &Principal,
+        schemas: &Schemas,
+        import: SchemaImport,
+    ) -> Result<SchemaVersion, RegistryFailure> {
+        let SchemaImport {
+            subject,
+            version: number,
+            id,
+            is_deleted,
+            ..
+        } = import;
+        let schema = self.admit(principal, schemas, import.schema).await?;
+        let known = schemas.get(id).filter(|it| it.schema == schema);
+        let mut stored = match known {
+            Some(known) => known.clone(),
+            None => match self.identify(schemas, schema.clone()).await {
+                Err(error) if error.kind == Kind::InvalidSchema && import.keeps_invalid => {
+                    let text = [b"unparsed ", schema.text.as_bytes()].concat();
+                    fingerprinted(schemas, schema, &text)
+                }
+                identified => identified?,
+            },
+        };
+        stored.imported_guid = import.guid.or(stored.imported_guid);
+        let is_same = schemas
+            .get(id)
+            .is_some_and(|it| it.fingerprint == stored.fingerprint);
+        let present = match number {
+            Some(number) => schemas
+                .version(&subject, number)
+                .map(|record| (number, record)),
+            None => schemas.version_with(&subject, stored.fingerprint),
+        };
+        if let Some(present) =
+            present.filter(|(_, it)| is_same && it.id == id && it.is_deleted >= is_deleted)
+        {
+            return Ok(version_of(schemas, &subject, present)?);
+        }
+        if import.needs_mode && schemas.mode(Some(&subject)) != RegistryMode::Import {
+            return Err(Kind::Forbidden
+                .because("a version with a given id requires the mode IMPORT")
+                .into());
+        }
+        let record = VersionRecord { id, is_deleted };
+        let edit = |new| SchemaEdit::Import {
+            new,
+            number,
+            record,
+        };
+        self.add(principal, new_version(schemas, &subject, stored), edit)
+            .await
+    }
+}

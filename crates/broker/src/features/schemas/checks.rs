@@ -1,0 +1,307 @@
+//! Validates a schema that a client sent, identifies it, and compares it with a subject's versions.
+//!
+//! Invariant: all spellings of a schema have one fingerprint, which also covers the content of everything that the
+//! schema imports. Changing how it is computed requires a feature level.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use floe_access::{Operation, Principal};
+use floe_metadata::{Schemas, StoredSchema, VersionRecord};
+use floe_model::schema::{
+    JobError, JobOutput, REFERENCES_MAX, RegistryError, RegistryErrorKind as Kind, ResolvedSchema,
+    SCHEMA_BYTES_MAX, SUBJECT_BYTES_MAX, Schema, SchemaJob, Subject,
+};
+use floe_rpc::CheckedVersions;
+use sha2::{Digest as _, Sha256};
+
+use super::{Registry, RegistryFailure};
+
+/// The time limit of all comparisons of one schema.
+const COMPARISONS_LIMIT: Duration = Duration::from_secs(30);
+
+/// The result of looking for a schema among the versions of a subject.
+pub(super) enum LookedUp {
+    /// A live version has the schema.
+    Live(u32, VersionRecord),
+    /// The schema is valid. It would be a new version, although a soft-deleted one may have it.
+    New(StoredSchema, Option<(u32, VersionRecord)>),
+}
+
+impl LookedUp {
+    pub(super) fn version(self) -> Option<(u32, VersionRecord)> {
+        match self {
+            Self::Live(number, record) => Some((number, record)),
+            Self::New(_, deleted) => deleted,
+        }
+    }
+}
+
+fn invalid(why: impl std::fmt::Display) -> RegistryError {
+    Kind::InvalidSchema.because(format!("Invalid schema: {why}"))
+}
+
+pub(super) fn unexpected_output() -> RegistryError {
+    Kind::ParsersUnavailable.because("the schema parser returned the result of another job")
+}
+
+pub(super) fn resolve(schemas: &Schemas, schema: &Schema) -> Result<ResolvedSchema, RegistryError> {
+    schema
+        .resolve(|reference| Some(&schemas.referenced(reference)?.schema))
+        .map_err(invalid)
+}
+
+/// Gives a schema its fingerprint. `digest` stands for its text.
+pub(super) fn fingerprinted(schemas: &Schemas, schema: Schema, digest: &[u8]) -> StoredSchema {
+    let mut hash = Sha256::new();
+    let mut add = |part: &[u8]| {
+        hash.update((part.len() as u64).to_be_bytes());
+        hash.update(part);
+    };
+    add(schema.schema_type.to_string().as_bytes());
+    add(digest);
+    for reference in BTreeSet::from_iter(&schema.references) {
+        add(reference.name.as_bytes());
+        add(reference.subject.as_str().as_bytes());
+        add(&reference.version.to_be_bytes());
+        add(&schemas
+            .referenced(reference)
+            .map(|it| it.fingerprint)
+            .unwrap_or_default());
+    }
+    StoredSchema {
+        schema,
+        fingerprint: hash.finalize().into(),
+        imported_guid: None,
+    }
+}
+
+impl Registry {
+    pub(super) async fn run(&self, job: SchemaJob) -> Result<JobOutput, RegistryError> {
+        let parsers = self.core.config.schema_parsers.as_ref();
+        let parsers =
+            parsers.ok_or_else(|| Kind::Forbidden.because("this node has no schema parsers"))?;
+        parsers.run(job).await.map_err(|error| match error {
+            JobError::Invalid(why) | JobError::Aborted(why) => invalid(why),
+            JobError::Unavailable(why) => Kind::ParsersUnavailable.because(why),
+        })
+    }
+
+    /// Checks the limits of a schema, and that the principal may read all its imports. References to the latest
+    /// version get that version's number.
+    pub(super) async fn admit(
+        &self,
+        principal: &Principal,
+        schemas: &Schemas,
+        mut schema: Schema,
+    ) -> Result<Schema, RegistryFailure> {
+        if schema.text.len() > SCHEMA_BYTES_MAX || schema.references.len() > REFERENCES_MAX {
+            let why = format!(
+                "a schema has at most {SCHEMA_BYTES_MAX} bytes and {REFERENCES_MAX} references"
+            );
+            return Err(Kind::TooLarge.because(why).into());
+        }
+        for reference in &mut schema.references {
+            if !(1..=SUBJECT_BYTES_MAX).contains(&reference.name.len()) {
+                return Err(invalid(format!(
+                    "the name of a reference has 1 to {SUBJECT_BYTES_MAX} bytes"
+                ))
+                .into());
+            }
+            self.authorize(principal, Operation::Describe, Some(&reference.subject))
+                .await?;
+            if reference.version == 0 {
+                reference.version = schemas
+                    .find(&reference.subject, None, false)
+                    .map_err(invalid)?
+                    .0;
+            }
+        }
+        let distinct = BTreeSet::from_iter(&schema.references);
+        if BTreeSet::from_iter(distinct.iter().map(|it| &it.name)).len() < distinct.len() {
+            return Err(invalid("two references have the same name but different versions").into());
+        }
+        let mut subjects = BTreeSet::new();
+        let resolved = schema.resolve(|reference| {
+            subjects.insert(reference.subject.clone());
+            Some(&schemas.referenced(reference)?.schema)
+        });
+        for subject in &subjects {
+            self.authorize(principal, Operation::Describe, Some(subject))
+                .await?;
+        }
+        resolved.map_err(invalid)?;
+        Ok(schema)
+    }
+
+    /// Validates an admitted schema, and computes its fingerprint.
+    pub(super) async fn identify(
+        &self,
+        schemas: &Schemas,
+        mut schema: Schema,
+    ) -> Result<StoredSchema, RegistryError> {
+        let job = SchemaJob::Normalize(resolve(schemas, &schema)?);
+        let JobOutput::Normalized { digest, printed } = self.run(job).await? else {
+            return Err(unexpected_output());
+        };
+        schema.text = printed.map_or(schema.text, Into::into);
+        if schema.text.len() > SCHEMA_BYTES_MAX {
+            let why = format!("as text, the schema has more than {SCHEMA_BYTES_MAX} bytes");
+            return Err(Kind::TooLarge.because(why));
+        }
+        Ok(fingerprinted(schemas, schema, &digest))
+    }
+
+    /// Looks for an admitted schema in a subject.
+    pub(super) async fn look_up(
+        &self,
+        schemas: &Schemas,
+        subject: &Subject,
+        schema: Schema,
+    ) -> Result<LookedUp, RegistryError> {
+        // An identical text needs no parser, which also finds the imported schemas that the parsers reject.
+        let is_identical =
+            |it: &VersionRecord| schemas.get(it.id).is_some_and(|it| it.schema == schema);
+        let identical = schemas
+            .versions(subject)
+            .rfind(|(_, it)| !it.is_deleted && is_identical(it));
+        if let Some((number, record)) = identical {
+            return Ok(LookedUp::Live(number, record));
+        }
+        let stored = self.identify(schemas, schema).await?;
+        Ok(match schemas.version_with(subject, stored.fingerprint) {
+            Some((number, record)) if !record.is_deleted => LookedUp::Live(number, record),
+            deleted => LookedUp::New(stored, deleted),
+        })
+    }
+
+    /// Validates an admitted schema, and returns its incompatibilities.
+    pub(super) async fn check(
+        &self,
+        principal: &Principal,
+        schemas: &Schemas,
+        subject: &Subject,
+        versions: CheckedVersions,
+        schema: Schema,
+    ) -> Result<Vec<String>, RegistryError> {
+        if let LookedUp::Live(..) = self.look_up(schemas, subject, schema.clone()).await?
+            && versions == CheckedVersions::Required
+        {
+            return Ok(Vec::new());
+        }
+        self.compare(principal, schemas, subject, versions, &schema)
+            .await
+    }
+
+    /// The incompatibilities of a valid schema with the newest version that has any.
+    pub(super) async fn compare(
+        &self,
+        principal: &Principal,
+        schemas: &Schemas,
+        subject: &Subject,
+        versions: CheckedVersions,
+        schema: &Schema,
+    ) -> Result<Vec<String>, RegistryError> {
+        let level = schemas.compatibility(subject);
+        let live = schemas
+            .versions(subject)
+            .rev()
+            .filter(|(_, it)| !it.is_deleted);
+        let earlier: Vec<_> = match versions {
+            CheckedVersions::Required if level.is_transitive() => live.collect(),
+            CheckedVersions::Required | CheckedVersions::Latest => live.take(1).collect(),
+            CheckedVersions::Number(number) => vec![schemas.find(subject, Some(number), false)?],
+        };
+        let (new, clock) = (resolve(schemas, schema)?, &self.core.env.clock);
+        let deadline = clock.now() + COMPARISONS_LIMIT;
+        for (number, record) in earlier {
+            if clock.now() > deadline {
+                return Err(Kind::ParsersUnavailable.because(
+                    "the comparison with all versions takes too long; delete old versions, or use a level that is not transitive",
+                ));
+            }
+            let Some(old) = schemas.get(record.id) else {
+                continue;
+            };
+            let (mut found, mut is_visible) = (Vec::new(), true);
+            let old = old.schema.resolve(|reference| {
+                is_visible &= self.sees(principal, &reference.subject);
+                Some(&schemas.referenced(reference)?.schema)
+            });
+            let old = old.map_err(invalid)?;
+            if level.is_backward() {
+                let roles = format!("the new schema cannot read records of version {number}");
+                found.extend(self.incompatibilities(&new, &old, &roles).await?);
+            }
+            if level.is_forward() {
+                let roles = format!("version {number} cannot read records of the new schema");
+                found.extend(self.incompatibilities(&old, &new, &roles).await?);
+            }
+            if !found.is_empty() && !is_visible {
+                return Ok(vec![format!(
+                    "version {number} is incompatible; the details are hidden, because it imports a subject that you may not read"
+                )]);
+            }
+            if !found.is_empty() {
+                return Ok(found);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Compares two schemas, and starts each message with `roles`.
+    async fn incompatibilities(
+        &self,
+        reader: &ResolvedSchema,
+        writer: &ResolvedSchema,
+        roles: &str,
+    ) -> Result<Vec<String>, RegistryError> {
+        if reader.schema_type != writer.schema_type {
+            let (reader, writer) = (reader.schema_type, writer.schema_type);
+            return Ok(vec![format!(
+                "{roles}: the schema type is {reader} instead of {writer}"
+            )]);
+        }
+        let (reader, writer) = (reader.clone(), writer.clone());
+        let found = match self.run(SchemaJob::Compare { reader, writer }).await {
+            Ok(JobOutput::Compared(found)) => found,
+            Ok(_) => return Err(unexpected_output()),
+            // The new schema is valid, so the parsers reject an imported version, or the comparison exceeds a limit.
+            Err(error) if error.kind == Kind::InvalidSchema => {
+                vec![format!(
+                    "they cannot be compared, so only the level NONE accepts the change ({error})"
+                )]
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(found.iter().map(|why| format!("{roles}: {why}")).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::schema::{SchemaReference, SchemaType};
+
+    use super::*;
+
+    #[test]
+    fn the_fingerprint_is_stable_and_ignores_the_order_of_references() {
+        let reference = |name: &str| SchemaReference {
+            name: name.to_owned(),
+            subject: "s".parse().unwrap(),
+            version: 1,
+        };
+        for names in [["a", "b"], ["b", "a"]] {
+            let schema = Schema {
+                schema_type: SchemaType::Avro,
+                text: "".into(),
+                references: names.map(reference).into(),
+            };
+            let stored = fingerprinted(&Schemas::default(), schema, &[7; 32]);
+            assert_eq!(
+                floe_model::to_hex(&stored.fingerprint),
+                "be21fcaf1cb8b1ba0c45e7a60ddb4a56dea854c8c2ebaf68fc851aacb0ad6af5"
+            );
+        }
+    }
+}

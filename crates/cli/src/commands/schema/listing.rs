@@ -1,0 +1,150 @@
+//! `floe schema list`, `floe schema show` and `floe schema export`.
+
+use clap::Args;
+use floe_client::schema::{
+    Liveness, RegistryErrorKind, SchemaId, SchemaKey, SchemaQuery, SchemaReply, Subject,
+};
+use floe_console::documents::SubjectRow;
+use floe_registry::{Registry, RegistryFault, VersionDocument};
+
+use super::ask;
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::connection::Connection;
+use crate::schemas::registry::explain;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// The versions that an export requests at once, unless they are too large for one reply.
+const PAGE_VERSIONS: u32 = 4096;
+
+/// Arguments of `floe schema list`.
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    /// List only the subjects that start with this text
+    prefix: Option<String>,
+    /// Include the subjects that are soft-deleted
+    #[arg(long)]
+    deleted: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe schema show`.
+#[derive(Args, Debug)]
+pub(crate) struct ShowArgs {
+    /// The subject
+    #[arg(required_unless_present = "id")]
+    subject: Option<Subject>,
+    /// The version [default: the latest]
+    #[arg(long, value_name = "N")]
+    version: Option<u32>,
+    /// The id of a schema, instead of a subject
+    #[arg(long, value_name = "ID", conflicts_with_all = ["subject", "version"])]
+    id: Option<u32>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe schema export`.
+#[derive(Args, Debug)]
+pub(crate) struct ExportArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+pub(super) async fn export(args: &ExportArgs) -> Result<(), CommandError> {
+    let (connection, mut out) = (Connection::open(&args.connect).await?, Stdout::new());
+    let (admin, mut versions, mut limit) = (connection.working_admin(), Vec::new(), PAGE_VERSIONS);
+    loop {
+        let offset = u32::try_from(versions.len()).unwrap_or(u32::MAX);
+        let query = SchemaQuery::List {
+            prefix: String::new(),
+            liveness: Liveness::Any,
+            latest_only: false,
+            offset,
+            limit,
+        };
+        match Registry::ask(&admin, query, SchemaReply::into_versions).await {
+            Ok(page) if page.is_empty() => break,
+            Ok(page) => versions.extend(page),
+            Err(RegistryFault::Refused(why))
+                if why.kind == RegistryErrorKind::TooLarge && limit > 1 =>
+            {
+                limit /= 2
+            }
+            Err(fault) => return Err(explain(&fault, Some(&connection))),
+        }
+    }
+    out.json(&Vec::from_iter(versions.iter().map(VersionDocument::from)))?;
+    connection.note_hidden(OutputForm::Table, "subjects");
+    out.flush()
+}
+
+pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let liveness = if args.deleted {
+        Liveness::Any
+    } else {
+        Liveness::Live
+    };
+    let query = SchemaQuery::Summaries(args.prefix.unwrap_or_default(), liveness);
+    let summaries = ask(&connection, query, SchemaReply::into_summaries).await?;
+    let rows = Vec::from_iter(summaries.iter().map(SubjectRow::from));
+    let header = ["SUBJECT", "TYPE", "VERSION", "ID", "COMPATIBILITY", "STATE"];
+    Stdout::new().rows(args.output.output, &rows, &header, |row| {
+        vec![
+            row.subject.clone(),
+            row.schema_type.clone(),
+            row.version.to_string(),
+            row.id.to_string(),
+            row.compatibility.clone(),
+            if row.deleted { "deleted" } else { "live" }.to_owned(),
+        ]
+    })?;
+    connection.note_hidden(args.output.output, "subjects");
+    Ok(())
+}
+
+pub(super) async fn show(args: ShowArgs) -> Result<(), CommandError> {
+    let (connection, mut out) = (Connection::open(&args.connect).await?, Stdout::new());
+    let (version, by_id);
+    let (document, registered) = match args.subject {
+        Some(subject) => {
+            let query = SchemaQuery::Version {
+                subject,
+                version: args.version,
+                deleted: args.version.is_some(),
+            };
+            version = ask(&connection, query, SchemaReply::into_version).await?;
+            (VersionDocument::from(&version), &version.registered)
+        }
+        None => {
+            let key = SchemaKey::Id(SchemaId(args.id.unwrap_or_default()));
+            by_id = ask(
+                &connection,
+                SchemaQuery::Schema(key),
+                SchemaReply::into_schema,
+            )
+            .await?;
+            (VersionDocument::from(&by_id), &by_id)
+        }
+    };
+    match args.output.output {
+        OutputForm::Json => out.json(&document)?,
+        OutputForm::Table => {
+            for it in &registered.schema.references {
+                say(format_args!(
+                    "imports {:?} from version {} of '{}'",
+                    it.name, it.version, it.subject
+                ));
+            }
+            out.line(registered.schema.text.trim_end())?;
+        }
+    }
+    out.flush()
+}

@@ -1,0 +1,102 @@
+//! Reads the schema that `floe schema add` and `floe schema check` are given.
+
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use floe_client::schema::{Schema, SchemaReference, SchemaType, Subject};
+use floe_model::schema::SCHEMA_BYTES_MAX;
+
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::ui::failure::CommandError;
+
+/// Arguments of `floe schema add` and `floe schema check`.
+#[derive(Args, Debug)]
+pub(crate) struct SourceArgs {
+    /// The subject, such as orders-value
+    pub(super) subject: Subject,
+    /// The file with the schema, or - for stdin
+    file: PathBuf,
+    /// The format: avro, protobuf or json [default: by the extension .avsc, .proto or .json]
+    #[arg(long = "type", value_name = "TYPE")]
+    schema_type: Option<SchemaType>,
+    /// A schema that this one imports under the name NAME; can be repeated [default version: the latest]
+    #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = parse_reference)]
+    references: Vec<SchemaReference>,
+    #[command(flatten)]
+    pub(super) connect: ConnectArgs,
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
+}
+
+fn parse_reference(text: &str) -> Result<SchemaReference, String> {
+    let (name, place) = text
+        .split_once('=')
+        .ok_or("expected NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
+    let numbered = place
+        .rsplit_once(':')
+        .and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
+    let (subject, version) = numbered.unwrap_or((place, 0));
+    Ok(SchemaReference {
+        name: name.to_owned(),
+        subject: subject.parse().map_err(|why| format!("{why}"))?,
+        version,
+    })
+}
+
+/// Reads a text file of at most `bytes_max`, or stdin for `-`. A byte order mark is dropped.
+pub(super) fn read_text(path: &Path, bytes_max: usize) -> Result<String, CommandError> {
+    let read = || {
+        let (mut bytes, limit) = (Vec::new(), bytes_max as u64 + 1);
+        match path == Path::new("-") {
+            true => io::stdin().take(limit).read_to_end(&mut bytes)?,
+            false => std::fs::File::open(path)?
+                .take(limit)
+                .read_to_end(&mut bytes)?,
+        };
+        if bytes.len() > bytes_max {
+            return Err(io::Error::other(format!(
+                "it has more than {bytes_max} bytes"
+            )));
+        }
+        String::from_utf8(bytes)
+            .map_err(|_| io::Error::other("it is not UTF-8; save it with that encoding"))
+    };
+    let text = read()
+        .map_err(|error| CommandError::usage(format!("cannot read {}: {error}", path.display())))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+fn is_json_schema(text: &str) -> bool {
+    let json: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
+    !json["schema"].is_string()
+        && !matches!(json["type"].as_str(), Some("record" | "enum" | "fixed"))
+}
+
+impl SourceArgs {
+    pub(super) fn read(&self) -> Result<Schema, CommandError> {
+        let text = read_text(&self.file, SCHEMA_BYTES_MAX)?;
+        let extension = self
+            .file
+            .extension()
+            .map(|it| it.to_string_lossy().to_ascii_lowercase());
+        let schema_type = match (self.schema_type, extension.as_deref()) {
+            (Some(given), _) => given,
+            (None, Some("avsc" | "avro")) => SchemaType::Avro,
+            (None, Some("proto")) => SchemaType::Protobuf,
+            // Avro schemas and saved responses of a registry are valid JSON schemas too.
+            (None, Some("json")) if is_json_schema(&text) => SchemaType::Json,
+            (None, _) => {
+                return Err(
+                    CommandError::usage("cannot tell the schema's format from the file")
+                        .next("pass one of:  --type avro,  --type protobuf,  --type json"),
+                );
+            }
+        };
+        Ok(Schema {
+            schema_type,
+            text: text.into(),
+            references: self.references.clone(),
+        })
+    }
+}

@@ -1,0 +1,89 @@
+//! Decodes the records that `floe consume`, `floe get` and `floe watch` print, if the user asks for it.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use floe_broker::MemoryBound;
+use floe_client::Message;
+use floe_client::schema::SchemaId;
+use floe_registry::{Decoded, DecodedRecord, Decoder, Effort};
+
+use super::registry::{RegistryArgs, explain};
+use super::supervision::ParserProcess;
+use crate::connect::connection::Connection;
+use crate::process::real_env;
+use crate::ui::failure::CommandError;
+use crate::ui::stderr::say;
+
+/// The number of schema ids that get a warning.
+const WARNINGS_MAX: usize = 10;
+
+/// The options for decoding.
+#[derive(Args, Debug)]
+pub(crate) struct DecodeArgs {
+    /// Print keys and values that have an Avro, Protobuf or JSON schema as JSON. With -o json, add the fields
+    /// key_decoded, value_decoded, key_schema_id and value_schema_id
+    #[arg(long)]
+    decode: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+/// Decodes the records of one command, or does nothing.
+pub(crate) struct Decoding {
+    decoder: Option<Decoder>,
+    warned_of: BTreeSet<Option<SchemaId>>,
+}
+
+impl Decoding {
+    pub(crate) fn start(args: &DecodeArgs, connection: &Connection) -> Result<Self, CommandError> {
+        let mut decoding = Self {
+            decoder: None,
+            warned_of: BTreeSet::new(),
+        };
+        if args.decode || args.registry.is_external() {
+            let (env, registry) = (real_env()?, args.registry.open(connection)?);
+            let parsers = ParserProcess::start(&env, MemoryBound::default());
+            decoding.decoder = Some(Decoder::new(registry, parsers, env.clock, Effort::Thorough));
+        }
+        Ok(decoding)
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.decoder.is_some()
+    }
+
+    /// One entry for each record. A value that looks encoded but does not decode gets a warning.
+    pub(crate) async fn all(
+        &mut self,
+        messages: &[Message],
+    ) -> Result<Vec<DecodedRecord>, CommandError> {
+        let Some(decoder) = &mut self.decoder else {
+            return Ok(vec![DecodedRecord::default(); messages.len()]);
+        };
+        let decoded = Box::pin(decoder.decode(messages)).await;
+        let decoded = decoded.map_err(|fault| {
+            explain(&fault, None).next("to print the bytes, omit --decode and --schema-registry")
+        })?;
+        for (message, record) in messages.iter().zip(&decoded) {
+            if let Some(Decoded { id, json: Err(why) }) = &record.value
+                && self.warned_of.len() < WARNINGS_MAX
+                && self.warned_of.insert(*id)
+            {
+                let (partition, offset) = (message.partition, message.offset);
+                say(format_args!(
+                    "warning: the value at offset {offset} of partition {partition} is printed as it is: {why}"
+                ));
+            }
+        }
+        Ok(decoded)
+    }
+
+    pub(crate) async fn one(&mut self, message: &Message) -> Result<DecodedRecord, CommandError> {
+        Ok(self
+            .all(std::slice::from_ref(message))
+            .await?
+            .pop()
+            .unwrap_or_default())
+    }
+}

@@ -1,0 +1,78 @@
+//! `floe schema-parser`: the child process that runs the schema parsers. It reads jobs from stdin and writes their
+//! results to stdout, each after its length in four bytes.
+//!
+//! Invariants:
+//! - The process can open no file and no socket, whatever a schema names.
+//! - It exits as soon as stdin ends, also during a job, so it never outlives its parent.
+
+use std::io::{self, Read as _, Write as _};
+use std::sync::mpsc;
+
+use floe_model::schema::{JobError, SchemaJob};
+use floe_model::versioned;
+use floe_schema_formats::{Parsers, STACK_BYTES};
+use rustix::process::{Resource, Rlimit, setrlimit};
+
+use crate::ui::failure::CommandError;
+
+/// The size limit of an encoded job or result.
+pub(super) const FRAME_BYTES_MAX: usize = 40 << 20;
+
+/// Runs jobs until stdin ends.
+pub(crate) fn serve() -> Result<(), CommandError> {
+    let failed =
+        |error: io::Error| CommandError::failed(format!("the schema parser failed: {error}"));
+    // If memory runs out, the kernel should choose this process instead of the node. Not every system has the file.
+    drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
+    for resource in [Resource::Core, Resource::Nofile] {
+        let nothing = Rlimit {
+            current: Some(0),
+            maximum: Some(0),
+        };
+        setrlimit(resource, nothing).map_err(|errno| failed(errno.into()))?;
+    }
+    let (jobs, waiting) = mpsc::sync_channel(1);
+    // The thread is not joined, because the process must exit while a job still runs.
+    let working = move || {
+        // Only a build for tests unwinds.
+        drop(std::panic::catch_unwind(std::panic::AssertUnwindSafe(
+            || work(&waiting),
+        )));
+        std::process::exit(1)
+    };
+    std::thread::Builder::new()
+        .stack_size(STACK_BYTES)
+        .spawn(working)
+        .map_err(failed)?;
+    let (mut stdin, mut length) = (io::stdin().lock(), [0; 4]);
+    while stdin.read_exact(&mut length).is_ok() {
+        let mut frame = vec![0; (u32::from_be_bytes(length) as usize).min(FRAME_BYTES_MAX)];
+        if stdin.read_exact(&mut frame).is_err() || jobs.send(frame).is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn work(jobs: &mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
+    let (mut parsers, mut stdout) = (Parsers::default(), io::stdout().lock());
+    for frame in jobs {
+        let job =
+            versioned::decode::<SchemaJob, FRAME_BYTES_MAX>(&frame).map_err(io::Error::other)?;
+        drop(frame);
+        let mut result = versioned::encode(&parsers.run(&job));
+        if result.len() > FRAME_BYTES_MAX {
+            let why = format!("the result has more than {FRAME_BYTES_MAX} bytes");
+            result = versioned::encode(&Err::<(), _>(JobError::Aborted(why)));
+        }
+        stdout.write_all(&framed(&result))?;
+        stdout.flush()?;
+    }
+    Ok(())
+}
+
+/// The bytes after their length, which must not exceed [`FRAME_BYTES_MAX`].
+pub(super) fn framed(bytes: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+    [&length.to_be_bytes(), bytes].concat()
+}

@@ -1,0 +1,60 @@
+// The subjects of the schema registry, and their versions.
+
+import { count, html, url } from "./ui.js";
+import { go, state } from "./state.js";
+import { Command, Facts, Table, marks } from "./parts.js";
+import { indented } from "./record.js";
+
+const link = (subject, version) => url(`/schema?${new URLSearchParams(version ? { subject, version } : { subject })}`);
+
+const COLUMNS = [
+  { title: "Subject", cell: (row) => html`<a href=${link(row.subject)}>${marks(row.subject)}</a>` },
+  { title: "Type", cell: (row) => html`<span class="words">${row.type}</span>` },
+  { title: "Version", number: true, cell: (row) => row.version },
+  { title: "Id", number: true, wide: 1, cell: (row) => row.id },
+  { title: "Compatibility", wide: 1, cell: (row) => html`<span class="words">${row.compatibility}</span>` },
+];
+
+function find(event) {
+  event.preventDefault();
+  go(`${state.path}?${new URLSearchParams(new FormData(event.target))}`, true);
+}
+
+export const schemas = {
+  title: () => "Schemas",
+  source: (_, query) => `/api/v1/schemas?${query}`,
+  view: ({ document }) => document && html`
+    <h1>Schemas</h1>
+    ${document.external_registry && html`<p>Records are decoded with the schemas of ${document.external_registry}, which this page does not list.</p>`}
+    <form class="filters card" onSubmit=${find}>
+      <label>Subject prefix <input name="prefix" defaultValue=${state.query.get("prefix") ?? ""} autocomplete="off" /></label>
+      <span class="buttons"><button>Find</button></span>
+    </form>
+    ${document.total === 0
+      ? html`<p>There are no such subjects. Serializers register their schemas, and so does <${Command} text="floe schema add --help" /></p>`
+      : html`<section class="card"><${Table} id="subjects" columns=${COLUMNS} rows=${document.subjects} rowKey=${(row) => row.subject} /></section>`}
+    ${document.total > document.subjects.length && html`<p class="quiet">These are the first of ${count(document.total)} subjects.</p>`}`,
+};
+
+export const schema = {
+  title: () => "Schema",
+  source: (_, query) => `/api/v1/schema?${query}`,
+  view({ document }) {
+    if (!document) return null;
+    const { subject, version, id, schemaType = "AVRO", references = [], deleted, schema: text } = document.shown;
+    const near = document.versions.filter((one) => Math.abs(one - version) <= 50);
+    return html`
+      <h1>${marks(subject)}</h1>
+      <section class="card schema">
+        <${Facts} of=${[
+          ["Version", html`<span class="names">${near.map((one) => (one === version ? html`<b>${one}${deleted && " (deleted)"}</b> ` : html`<a href=${link(subject, one)}>${one}</a> `))}</span>`],
+          ["Id", id],
+          ["Type", schemaType],
+          ["Compatibility", document.compatibility],
+          ["Mode", document.mode],
+          ...references.map((one) => [`Imports ${marks(one.name)}`, html`<a href=${link(one.subject, one.version)}>${marks(one.subject)}, version ${one.version}</a>`]),
+        ]} />
+        <pre tabindex="0">${marks(indented(text))}</pre>
+      </section>`;
+  },
+};

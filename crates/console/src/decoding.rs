@@ -1,0 +1,64 @@
+//! Decodes the records of one request or stream, if it has the parameter `decode` or a filter on a field.
+//!
+//! Invariant: records are shown even if decoding fails, and a user gets only the schemas that the ACLs allow.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_client::{Error, Message};
+use floe_registry::{DecodedRecord, Decoder, Effort, Registry};
+use floe_web::Request;
+use tokio::sync::Mutex;
+
+use crate::api::Api;
+use crate::error::ApiError;
+use crate::query::flag;
+use crate::snapshot::Poller;
+
+/// How long the lookup of a schema is retried.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Decodes records, or does nothing.
+#[derive(Clone, Default)]
+pub(crate) struct Decoding(Option<Arc<Mutex<Decoder>>>);
+
+impl Decoding {
+    pub(crate) async fn start(poller: &Poller) -> Result<Self, Error> {
+        let registry = match &poller.external_registry {
+            Some(external) => Registry::External(Arc::clone(external)),
+            None => Registry::Cluster(poller.admin().await?.timeout(LOOKUP_TIMEOUT)),
+        };
+        let (parsers, clock) = (
+            poller.broker.config().schema_parsers.clone(),
+            Arc::clone(&poller.env.clock),
+        );
+        let decoder =
+            parsers.map(|parsers| Decoder::new(registry, parsers, clock, Effort::Bounded));
+        Ok(Self(decoder.map(|decoder| Arc::new(Mutex::new(decoder)))))
+    }
+
+    /// One entry for each record.
+    pub(crate) async fn all(&self, messages: &[Message]) -> Vec<DecodedRecord> {
+        let decoded = match &self.0 {
+            Some(decoder) => Box::pin(decoder.lock().await.decode(messages)).await.ok(),
+            None => None,
+        };
+        decoded.unwrap_or_else(|| vec![DecodedRecord::default(); messages.len()])
+    }
+
+    pub(crate) async fn one(&self, message: &Message) -> DecodedRecord {
+        self.all(std::slice::from_ref(message))
+            .await
+            .pop()
+            .unwrap_or_default()
+    }
+}
+
+impl Api {
+    pub(crate) async fn decoding(&self, request: &Request) -> Result<Decoding, ApiError> {
+        match flag(request, "decode")? || request.parameter("field").is_some() {
+            true => Ok(Decoding::start(&self.poller).await?),
+            false => Ok(Decoding::default()),
+        }
+    }
+}

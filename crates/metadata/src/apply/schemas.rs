@@ -1,0 +1,383 @@
+//! Applies the changes of the schema registry.
+//!
+//! Applying never parses a schema, so the versions of the parsers cannot make replicas diverge. The proposing node has
+//! checked the schema, and its command states what that check was based on.
+//!
+//! Invariant: a new version is refused as outdated if its subject, its compatibility level or one of its references has
+//! changed since the check.
+
+use std::sync::Arc;
+
+use floe_model::schema::{
+    Compatibility, REGISTRY_BYTES_MAX, RegistryError, RegistryErrorKind as Kind, RegistryMode,
+    RegistrySettings, SchemaId, Subject, VERSIONS_MAX,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{Change, Reach};
+use crate::state::schemas::RECOVERED_IDS_FROM;
+use crate::{MetadataEffect, MetadataRefusal, Schemas, State, StoredSchema, VersionRecord};
+
+/// The highest id or version. Clients store both in signed 32-bit integers.
+const NUMBER_MAX: u32 = i32::MAX as u32;
+/// The highest id or version that an import may bring, so that it leaves room for new ones.
+const IMPORTED_MAX: u32 = 2_000_000_000;
+
+/// A schema that is about to become a version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewVersion {
+    /// The subject.
+    pub subject: Subject,
+    /// The schema.
+    pub schema: StoredSchema,
+    /// The id that each of the schema's references had when the fingerprint was computed.
+    pub referenced: Vec<SchemaId>,
+}
+
+/// One change of the schema registry. Variants are only appended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SchemaEdit {
+    /// Adds a version, unless a live version of the subject has the same fingerprint.
+    Register {
+        /// The version.
+        new: NewVersion,
+        /// The revision of the subject that the schema was compared with.
+        revision: u64,
+        /// The level that the schema satisfies.
+        compatibility: Compatibility,
+    },
+    /// Adds a version of another registry with its id, in any mode. It may be repeated.
+    Import {
+        /// The version.
+        new: NewVersion,
+        /// Its number. `None` is the next one, unless the subject has a version with this id.
+        number: Option<u32>,
+        /// Its id, and whether it is soft-deleted.
+        record: VersionRecord,
+    },
+    /// Deletes one version, or a whole subject with its settings.
+    Delete {
+        /// The subject.
+        subject: Subject,
+        /// The version, or `None` for all.
+        version: Option<u32>,
+        /// Whether soft-deleted versions are removed, instead of live ones being soft-deleted.
+        is_permanent: bool,
+        /// The revision of the subject that the proposer has seen.
+        revision: u64,
+    },
+    /// Sets or removes a compatibility level.
+    SetCompatibility {
+        /// The subject, or `None` for the global level.
+        subject: Option<Subject>,
+        /// The level.
+        level: Option<Compatibility>,
+    },
+    /// Sets or removes a mode.
+    SetMode {
+        /// The subject, or `None` for the global mode.
+        subject: Option<Subject>,
+        /// The mode.
+        mode: Option<RegistryMode>,
+        /// Whether the mode IMPORT is accepted although there are live versions.
+        force: bool,
+    },
+    /// Keeps the registry from allocating any id up to this one, because another registry has used them.
+    ReserveIds(SchemaId),
+}
+
+pub(super) fn edit(state: &mut State, edit: SchemaEdit) -> Change {
+    let mut schemas = Schemas::clone(&state.schemas);
+    // A cluster that was recovered below this feature level has skipped no ids, although lost commands may have raised it.
+    if state.was_recovered() {
+        schemas.last_id = schemas.last_id.max(RECOVERED_IDS_FROM);
+    }
+    let effect = schemas.apply(edit).map_err(MetadataRefusal::Schemas)?;
+    if schemas.version_count() > VERSIONS_MAX || schemas.size_bytes() > REGISTRY_BYTES_MAX {
+        return Err(MetadataRefusal::Schemas(Kind::Forbidden.because(format!(
+            "the registry is full, at {VERSIONS_MAX} versions or {REGISTRY_BYTES_MAX} bytes; \
+             delete unused subjects permanently"
+        ))));
+    }
+    state.schemas = Arc::new(schemas);
+    Ok((effect, Reach::Facts))
+}
+
+fn outdated() -> RegistryError {
+    Kind::Outdated.because("the subject was changed by another request; try again")
+}
+
+fn registered(version: u32, id: SchemaId) -> MetadataEffect {
+    MetadataEffect::SchemaRegistered { version, id }
+}
+
+impl Schemas {
+    fn apply(&mut self, edit: SchemaEdit) -> Result<MetadataEffect, RegistryError> {
+        match edit {
+            SchemaEdit::Register {
+                new,
+                revision,
+                compatibility,
+            } => return self.register(new, revision, compatibility),
+            SchemaEdit::Import {
+                new,
+                number,
+                record,
+            } => return self.import(new, number, record),
+            SchemaEdit::Delete {
+                subject,
+                version,
+                is_permanent,
+                revision,
+            } => {
+                if self.revision(&subject) != revision {
+                    return Err(outdated());
+                }
+                self.delete(&subject, version, is_permanent)?;
+            }
+            SchemaEdit::ReserveIds(highest) => {
+                self.last_id = self.last_id.max(highest.0.min(IMPORTED_MAX))
+            }
+            SchemaEdit::SetCompatibility { subject, level } => {
+                self.change_settings(subject.as_ref(), |it| it.compatibility = level);
+            }
+            SchemaEdit::SetMode {
+                subject,
+                mode,
+                force,
+            } => {
+                if mode == Some(RegistryMode::Import) && !force {
+                    self.check_importable(subject.as_ref())?;
+                }
+                self.change_settings(subject.as_ref(), |it| it.mode = mode);
+            }
+        }
+        Ok(MetadataEffect::Done)
+    }
+
+    fn change_settings(
+        &mut self,
+        subject: Option<&Subject>,
+        change: impl FnOnce(&mut RegistrySettings),
+    ) {
+        match subject {
+            Some(subject) => self.change_subject(subject, |it| change(&mut it.settings)),
+            None => change(&mut self.settings),
+        }
+    }
+
+    fn check_writable(&self, subject: &Subject) -> Result<(), RegistryError> {
+        match self.mode(Some(subject)) {
+            RegistryMode::ReadOnly => Err(Kind::Forbidden
+                .because("the mode READONLY forbids this change; set the mode to READWRITE first")),
+            RegistryMode::ReadWrite | RegistryMode::Import => Ok(()),
+        }
+    }
+
+    /// Checks that the mode of a subject lets the registry allocate an id.
+    ///
+    /// # Errors
+    /// The mode is not READWRITE.
+    pub fn check_registrable(&self, subject: &Subject) -> Result<(), RegistryError> {
+        self.check_writable(subject)?;
+        match self.mode(Some(subject)) {
+            RegistryMode::Import => {
+                Err(Kind::Forbidden.because("in the mode IMPORT, a new version needs an id"))
+            }
+            RegistryMode::ReadWrite | RegistryMode::ReadOnly => Ok(()),
+        }
+    }
+
+    fn check_importable(&self, subject: Option<&Subject>) -> Result<(), RegistryError> {
+        let is_live = |subject: &Subject| self.find(subject, None, false).is_ok();
+        let is_in_use = subject.map_or_else(|| self.subjects().any(is_live), is_live);
+        match is_in_use && self.mode(subject) != RegistryMode::Import {
+            true => Err(Kind::Forbidden
+                .because("there are versions already; to import beside them, pass force=true")),
+            false => Ok(()),
+        }
+    }
+
+    fn check_references(&self, new: &NewVersion, deleted: bool) -> Result<(), RegistryError> {
+        let found = new.schema.schema.references.iter().map(|it| {
+            let version = self.version(&it.subject, it.version);
+            version
+                .filter(|it| deleted || !it.is_deleted)
+                .map(|it| it.id)
+        });
+        match found.eq(new.referenced.iter().copied().map(Some)) {
+            true => Ok(()),
+            false => Err(outdated()),
+        }
+    }
+
+    fn next_version(&self, subject: &Subject) -> u32 {
+        let last = self.versions(subject).next_back();
+        last.map_or(1, |(number, _)| number + 1)
+    }
+
+    fn register(
+        &mut self,
+        new: NewVersion,
+        revision: u64,
+        compatibility: Compatibility,
+    ) -> Result<MetadataEffect, RegistryError> {
+        let (subject, fingerprint) = (&new.subject, new.schema.fingerprint);
+        let equal = self.version_with(subject, fingerprint);
+        if let Some((number, live)) = equal.filter(|(_, it)| !it.is_deleted) {
+            return Ok(registered(number, live.id));
+        }
+        self.check_registrable(subject)?;
+        let level = self.compatibility(subject);
+        let is_current = level == compatibility && self.revision(subject) == revision;
+        if !is_current && level != Compatibility::None {
+            return Err(outdated());
+        }
+        self.check_references(&new, false)?;
+        let known = self.with_fingerprint(fingerprint).next();
+        let id = known.unwrap_or(SchemaId(self.last_id.saturating_add(1)));
+        let number = self.next_version(subject);
+        if id.0.max(number) > NUMBER_MAX {
+            return Err(Kind::Forbidden.because("the registry has no unused id or version left"));
+        }
+        let is_deleted = false;
+        self.insert(
+            (subject, number),
+            VersionRecord { id, is_deleted },
+            new.schema,
+        );
+        Ok(registered(number, id))
+    }
+
+    /// Checks that an imported id and GUID mean no other schema, and never did.
+    fn check_meaning(&self, id: SchemaId, new: &StoredSchema) -> Result<(), RegistryError> {
+        let is_same = |old: &StoredSchema| old.fingerprint == new.fingerprint;
+        let is_free = match (self.get(id), self.retired.get(&id)) {
+            (Some(old), _) => is_same(old),
+            (None, Some(fingerprint)) => *fingerprint == new.fingerprint,
+            (None, None) => id.0 > self.forgotten_max,
+        };
+        if !is_free {
+            return Err(Kind::Forbidden.because(format!(
+                "the id {id} belongs to another schema in this registry, or did before it was deleted"
+            )));
+        }
+        let (guid, mut others) = (new.guid(), self.with_guid(new.guid()));
+        match others.all(|other| self.get(other).is_some_and(is_same)) {
+            true => Ok(()),
+            false => {
+                Err(Kind::Forbidden.because(format!("the GUID {guid} belongs to another schema")))
+            }
+        }
+    }
+
+    fn import(
+        &mut self,
+        new: NewVersion,
+        number: Option<u32>,
+        mut record: VersionRecord,
+    ) -> Result<MetadataEffect, RegistryError> {
+        let (subject, id) = (&new.subject, record.id);
+        let same = self.uses(id).find(|(of, _)| *of == subject).map(|it| it.1);
+        if let (None, Some(number)) = (number, same) {
+            self.check_meaning(id, &new.schema)?;
+            return Ok(registered(number, id));
+        }
+        let number = number.unwrap_or_else(|| self.next_version(subject));
+        if ![id.0, number]
+            .iter()
+            .all(|it| (1..=IMPORTED_MAX).contains(it))
+        {
+            return Err(Kind::Forbidden.because(format!(
+                "an imported id or version must be from 1 to {IMPORTED_MAX}"
+            )));
+        }
+        self.check_references(&new, true)?;
+        self.check_meaning(id, &new.schema)?;
+        match self.version(subject, number) {
+            Some(old) if old.id != id => {
+                return Err(Kind::Forbidden.because(format!(
+                    "version {number} of this subject has the id {} already",
+                    old.id
+                )));
+            }
+            Some(old) => record.is_deleted |= old.is_deleted,
+            None => {}
+        }
+        self.insert((subject, number), record, new.schema);
+        Ok(registered(number, id))
+    }
+
+    /// The versions that a deletion affects, in ascending order.
+    ///
+    /// # Errors
+    /// The deletion is not possible.
+    pub fn plan_deletion(
+        &self,
+        subject: &Subject,
+        version: Option<u32>,
+        is_permanent: bool,
+    ) -> Result<Vec<u32>, RegistryError> {
+        let (_, one) = self.find(subject, version, true)?;
+        self.check_writable(subject)?;
+        let is_live = match version {
+            Some(_) => !one.is_deleted,
+            None => self.find(subject, None, false).is_ok(),
+        };
+        if is_live == is_permanent {
+            let (kind, what) = match (version, is_live) {
+                (Some(_), true) => (Kind::VersionNotDeleted, "version"),
+                (Some(_), false) => (Kind::VersionDeleted, "version"),
+                (None, true) => (Kind::SubjectNotDeleted, "subject"),
+                (None, false) => (Kind::SubjectDeleted, "subject"),
+            };
+            return Err(kind.because(match is_live {
+                true => format!("the {what} must be soft-deleted before it is deleted permanently"),
+                false => {
+                    format!("the {what} is soft-deleted already, and can be deleted permanently")
+                }
+            }));
+        }
+        let counts = |record: VersionRecord| is_permanent || !record.is_deleted;
+        let is_chosen = |number| version.is_none_or(|chosen| chosen == number);
+        let chosen = self
+            .versions(subject)
+            .filter(|&(number, it)| is_chosen(number) && counts(it));
+        let numbers = Vec::from_iter(chosen.map(|(number, _)| number));
+        let remains = |(of, number): (&Subject, u32)| {
+            !(of == subject && is_chosen(number)) && self.version(of, number).is_some_and(counts)
+        };
+        for &number in &numbers {
+            let mut referrers = self.referrers(subject, number);
+            if let Some(id) = referrers.find(|id| self.uses(*id).any(remains)) {
+                return Err(Kind::Referenced.because(format!(
+                    "the schema with the id {id} references version {number}; delete its versions first"
+                )));
+            }
+        }
+        Ok(numbers)
+    }
+
+    fn delete(
+        &mut self,
+        subject: &Subject,
+        version: Option<u32>,
+        is_permanent: bool,
+    ) -> Result<(), RegistryError> {
+        for number in self.plan_deletion(subject, version, is_permanent)? {
+            if is_permanent {
+                self.remove(subject, number);
+                continue;
+            }
+            self.change_subject(subject, |it| {
+                if let Some(record) = it.versions.get_mut(&number) {
+                    record.is_deleted = true;
+                }
+            });
+        }
+        if version.is_none() {
+            self.change_settings(Some(subject), |it| *it = RegistrySettings::default());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,354 @@
+//! Maps the routes of subjects and schemas to the broker's requests.
+
+use floe_access::Principal;
+use floe_broker::Broker;
+use floe_broker::api::Error;
+use floe_client::schema::{
+    CheckedVersions, Liveness, RegisteredSchema, RegistryErrorKind as Kind, SchemaChange, SchemaId,
+    SchemaImport, SchemaKey, SchemaQuery, SchemaReply, SchemaRequest, SchemaVersion, Subject,
+};
+use floe_web::Request;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::Refusal;
+use super::lists::ListWriter;
+use crate::documents::{SentSchema, VersionDocument, subject};
+
+pub(super) type Reply = Result<Vec<u8>, Refusal>;
+
+pub(super) fn reply(document: &impl Serialize) -> Reply {
+    serde_json::to_vec(document).map_err(|error| Refusal::new(500, error.to_string()))
+}
+
+fn page(items: impl IntoIterator<Item = impl Serialize>, (offset, limit): (u32, u32)) -> Reply {
+    reply(&Vec::from_iter(
+        items.into_iter().skip(offset as usize).take(limit as usize),
+    ))
+}
+
+/// A version in a path, where `None` is the latest one.
+fn version(text: &str) -> Result<Option<u32>, Refusal> {
+    match text.trim().parse::<i32>() {
+        Ok(number @ 1..) => Ok(Some(number.unsigned_abs())),
+        Ok(-1) => Ok(None),
+        _ if text.trim().eq_ignore_ascii_case("latest") => Ok(None),
+        _ => Err(Kind::InvalidVersion
+            .because(format!("The specified version '{text}' is not a valid version id; use a number from 1 to 2147483647, or 'latest'"))
+            .into()),
+    }
+}
+
+fn id(text: &str) -> Result<SchemaId, Refusal> {
+    let unknown = |_| {
+        Kind::UnknownSchema
+            .because(format!("Schema {text} not found"))
+            .into()
+    };
+    text.parse().map(SchemaId).map_err(unknown)
+}
+
+/// One authenticated request.
+pub(super) struct Call<'a> {
+    pub(super) broker: &'a Broker,
+    pub(super) principal: &'a Principal,
+    pub(super) request: &'a Request,
+    pub(super) lists: &'a ListWriter,
+}
+
+impl Call<'_> {
+    pub(super) async fn route(&self) -> Reply {
+        let parts = self.request.parts();
+        let path = parts.strip_suffix(&[""]).unwrap_or(&parts);
+        let method = match self.request.is_read_only() {
+            true => "GET",
+            false => self.request.method().as_str(),
+        };
+        match (method, path) {
+            (_, []) => reply(&json!({})),
+            ("GET", ["contexts"]) => reply(&["."]),
+            ("GET", ["schemas", rest @ ..]) => Box::pin(self.schemas(rest)).await,
+            ("GET", ["subjects"]) => {
+                let query = SchemaQuery::Subjects(self.prefix(), self.liveness());
+                let (subjects, window) =
+                    (self.ask(query, SchemaReply::into_subjects), self.window());
+                self.lists
+                    .write(subjects, move |all| page(all, window))
+                    .await
+            }
+            (_, ["subjects", name, rest @ ..]) => {
+                Box::pin(self.subject(method, subject(name)?, rest)).await
+            }
+            ("POST", ["compatibility", "subjects", name, "versions", rest @ ..]) => {
+                Box::pin(self.check(subject(name)?, rest)).await
+            }
+            (_, [kind @ ("config" | "mode"), name @ ..]) if name.len() <= 1 => {
+                let name = name.first().copied().map(subject).transpose()?;
+                match *kind {
+                    "config" => Box::pin(self.config(method, name)).await,
+                    _ => Box::pin(self.mode(method, name)).await,
+                }
+            }
+            _ => Err(self.no_route()),
+        }
+    }
+
+    pub(super) fn no_route(&self) -> Refusal {
+        let (method, path) = (self.request.method(), self.request.path());
+        Refusal::new(
+            404,
+            format!("the schema registry has no route {method} {path}"),
+        )
+    }
+
+    pub(super) async fn ask<T>(
+        &self,
+        request: impl Into<SchemaRequest>,
+        extract: fn(SchemaReply) -> Option<T>,
+    ) -> Result<T, Refusal> {
+        let asked = self.broker.schema_registry(self.principal, request.into());
+        extract(asked.await?).ok_or_else(|| Error::Internal.into())
+    }
+
+    pub(super) fn flag(&self, name: &str) -> bool {
+        self.request
+            .parameter(name)
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    pub(super) fn body<T: DeserializeOwned>(&self) -> Result<T, Refusal> {
+        serde_json::from_slice(self.request.body()).map_err(|error| {
+            let code = if error.is_data() { 422 } else { 400 };
+            Refusal::new(code, format!("invalid request body: {error}"))
+        })
+    }
+
+    fn sent_schema(&self) -> Result<SentSchema, Refusal> {
+        let sent: SentSchema = self.body()?;
+        sent.check_supported()?;
+        Ok(sent)
+    }
+
+    fn liveness(&self) -> Liveness {
+        match (self.flag("deletedOnly"), self.flag("deleted")) {
+            (true, _) => Liveness::Deleted,
+            (false, true) => Liveness::Any,
+            (false, false) => Liveness::Live,
+        }
+    }
+
+    /// The parameter `subjectPrefix`, without the prefixes that select all contexts or the default one.
+    fn prefix(&self) -> String {
+        let prefix = self.request.parameter("subjectPrefix").unwrap_or_default();
+        let plain = prefix.strip_prefix(":*:").or(prefix.strip_prefix(":.:"));
+        plain.unwrap_or(&prefix).to_owned()
+    }
+
+    /// The parameters `offset` and `limit`. A negative limit means no limit.
+    fn window(&self) -> (u32, u32) {
+        let number = |name| self.request.parameter(name)?.parse().ok();
+        (
+            number("offset").unwrap_or(0),
+            number("limit")
+                .filter(|limit| *limit > 0)
+                .unwrap_or(u32::MAX),
+        )
+    }
+
+    fn page(&self, items: impl IntoIterator<Item = impl Serialize>) -> Reply {
+        page(items, self.window())
+    }
+
+    /// Applies the parameter `format`.
+    async fn formatted(&self, plain: RegisteredSchema) -> Result<RegisteredSchema, Refusal> {
+        match self.request.parameter("format").as_deref() {
+            Some("serialized") => {
+                self.ask(SchemaQuery::Serialized(plain.id), SchemaReply::into_schema)
+                    .await
+            }
+            Some("resolved") if !plain.schema.references.is_empty() => Err(Refusal::new(
+                422,
+                "format=resolved is not supported; request the references separately",
+            )),
+            Some(_) | None => Ok(plain),
+        }
+    }
+
+    async fn version(&self, request: impl Into<SchemaRequest>) -> Result<SchemaVersion, Refusal> {
+        let mut found = self.ask(request, SchemaReply::into_version).await?;
+        found.registered = self.formatted(found.registered).await?;
+        Ok(found)
+    }
+
+    async fn schema(&self, key: SchemaKey) -> Result<RegisteredSchema, Refusal> {
+        let found = self
+            .ask(SchemaQuery::Schema(key), SchemaReply::into_schema)
+            .await?;
+        self.formatted(found).await
+    }
+
+    async fn schemas(&self, path: &[&str]) -> Reply {
+        match path {
+            [] => {
+                let (offset, limit) = self.window();
+                let (prefix, liveness, latest_only) =
+                    (self.prefix(), self.liveness(), self.flag("latestOnly"));
+                let query = SchemaQuery::List {
+                    prefix,
+                    liveness,
+                    latest_only,
+                    offset,
+                    limit,
+                };
+                let encode = |all: Vec<SchemaVersion>| {
+                    reply(&Vec::from_iter(all.iter().map(VersionDocument::from)))
+                };
+                self.lists
+                    .write(self.ask(query, SchemaReply::into_versions), encode)
+                    .await
+            }
+            ["types"] => reply(&["AVRO", "JSON", "PROTOBUF"]),
+            ["guids", guid] => {
+                let unknown = |_| Kind::UnknownSchema.because(format!("Schema {guid} not found"));
+                let key = SchemaKey::Guid(guid.parse().map_err(unknown)?);
+                reply(&VersionDocument::from(&self.schema(key).await?))
+            }
+            ["ids", text] => reply(&VersionDocument::from(
+                &self.schema(SchemaKey::Id(id(text)?)).await?,
+            )),
+            ["ids", text, "schema"] => Ok(self
+                .schema(SchemaKey::Id(id(text)?))
+                .await?
+                .schema
+                .text
+                .as_bytes()
+                .to_vec()),
+            ["ids", text, kind @ ("subjects" | "versions")] => {
+                let query = SchemaQuery::Uses(id(text)?, self.liveness());
+                let mut uses = self.ask(query, SchemaReply::into_uses).await?;
+                if *kind == "subjects" {
+                    uses.dedup_by(|one, other| one.0 == other.0);
+                    return self.page(uses.iter().map(|(subject, _)| subject));
+                }
+                self.page(
+                    uses.iter().map(
+                        |(subject, version)| json!({ "subject": subject, "version": version }),
+                    ),
+                )
+            }
+            _ => Err(self.no_route()),
+        }
+    }
+
+    async fn subject(&self, method: &str, subject: Subject, path: &[&str]) -> Reply {
+        let deleted = self.flag("deleted");
+        match (method, path) {
+            ("POST", []) => {
+                let schema = self.sent_schema()?.schema()?;
+                let found = self
+                    .version(SchemaQuery::LookUp {
+                        subject,
+                        schema,
+                        deleted,
+                    })
+                    .await?;
+                reply(&VersionDocument::from(&found))
+            }
+            ("POST", ["versions"]) => reply(&VersionDocument::from(
+                &self.version(self.registration(subject)?).await?,
+            )),
+            ("GET", ["versions"]) => {
+                let query = SchemaQuery::Versions(subject, self.liveness());
+                self.page(self.ask(query, SchemaReply::into_numbers).await?)
+            }
+            ("GET", ["versions", text, "referencedby"]) => {
+                let query = SchemaQuery::Referrers(subject, version(text)?);
+                self.page(self.ask(query, SchemaReply::into_numbers).await?)
+            }
+            ("GET", ["versions", text] | ["versions", text, "schema"]) => {
+                let version = version(text)?;
+                let found = self
+                    .version(SchemaQuery::Version {
+                        subject,
+                        version,
+                        deleted,
+                    })
+                    .await?;
+                match path.len() {
+                    2 => reply(&VersionDocument::from(&found)),
+                    _ => Ok(found.registered.schema.text.as_bytes().to_vec()),
+                }
+            }
+            ("DELETE", []) => reply(&self.delete(subject, None).await?),
+            ("DELETE", ["versions", text]) => {
+                let number = match version(text)? {
+                    Some(number) => number,
+                    None => {
+                        let (subject, deleted) = (subject.clone(), self.flag("permanent"));
+                        self.version(SchemaQuery::Version {
+                            subject,
+                            version: None,
+                            deleted,
+                        })
+                        .await?
+                        .version
+                    }
+                };
+                self.delete(subject, Some(number)).await?;
+                reply(&number)
+            }
+            _ => Err(self.no_route()),
+        }
+    }
+
+    fn registration(&self, subject: Subject) -> Result<SchemaChange, Refusal> {
+        let sent = self.sent_schema()?;
+        let schema = sent.schema()?;
+        let Some(id) = sent.id() else {
+            if sent.version().is_some() {
+                return Err(Kind::Forbidden
+                    .because("a given version also needs an id, and the mode IMPORT")
+                    .into());
+            }
+            return Ok(SchemaChange::Register(subject, schema));
+        };
+        Ok(SchemaChange::Import(SchemaImport {
+            subject,
+            version: sent.version(),
+            id,
+            guid: sent.guid()?,
+            schema,
+            is_deleted: false,
+            needs_mode: true,
+            keeps_invalid: false,
+        }))
+    }
+
+    async fn delete(&self, subject: Subject, version: Option<u32>) -> Result<Vec<u32>, Refusal> {
+        let is_permanent = self.flag("permanent");
+        self.ask(
+            SchemaChange::Delete {
+                subject,
+                version,
+                is_permanent,
+            },
+            SchemaReply::into_numbers,
+        )
+        .await
+    }
+
+    async fn check(&self, subject: Subject, path: &[&str]) -> Reply {
+        let versions = match path {
+            [] => CheckedVersions::Required,
+            [text] => version(text)?.map_or(CheckedVersions::Latest, CheckedVersions::Number),
+            _ => return Err(self.no_route()),
+        };
+        let query = SchemaQuery::Check(subject, versions, self.sent_schema()?.schema()?);
+        let messages = self.ask(query, SchemaReply::into_incompatibilities).await?;
+        match self.flag("verbose") {
+            true => reply(&json!({ "is_compatible": messages.is_empty(), "messages": messages })),
+            false => reply(&json!({ "is_compatible": messages.is_empty() })),
+        }
+    }
+}

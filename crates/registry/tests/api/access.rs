@@ -1,0 +1,200 @@
+//! The ACLs of subjects.
+
+use std::net::Ipv4Addr;
+
+use floe_access::{
+    AccessEdit, Grant, NamePattern, Operation, Permission, Principal, ResourceKind, Rule, Secret,
+    UserName, password_edits,
+};
+use floe_broker::api::{Error, RegistryFailure};
+use floe_client::schema::*;
+
+use super::*;
+
+fn user(name: &str) -> Principal {
+    Principal::user(UserName::new(name).unwrap(), Ipv4Addr::LOCALHOST.into())
+}
+
+/// Enforces ACLs, under which each of these users may do what its name says with the topic `orders`.
+async fn close(cluster: &Cluster) {
+    let owner = Principal {
+        is_local_administrator: true,
+        ..Principal::anonymous(Ipv4Addr::LOCALHOST.into())
+    };
+    let admin = UserName::new("admin").unwrap();
+    let mut edits = Vec::from_iter(password_edits(
+        &admin,
+        &Secret::new("secret"),
+        [[1; 16], [2; 16]],
+    ));
+    edits.push(AccessEdit::SetSuperuser {
+        user: admin,
+        is_superuser: true,
+    });
+    let grants = [
+        ("read", Operation::Read),
+        ("write", Operation::Write),
+        ("delete", Operation::Delete),
+        ("configure", Operation::AlterConfigs),
+    ];
+    edits.extend(grants.map(|(name, operation)| {
+        AccessEdit::AddRule(Rule {
+            kind: ResourceKind::Topic,
+            name: NamePattern::Exactly("orders".to_owned()),
+            user: user(name).user,
+            grant: Grant {
+                permission: Permission::Allow,
+                operation: Some(operation),
+                address: None,
+            },
+        })
+    }));
+    edits.push(AccessEdit::AddRule(Rule {
+        kind: ResourceKind::Topic,
+        name: NamePattern::Exactly("shared".to_owned()),
+        user: user("blocked").user,
+        grant: Grant {
+            permission: Permission::Deny,
+            operation: None,
+            address: None,
+        },
+    }));
+    for edits in [edits, vec![AccessEdit::SetClosed { is_closed: true }]] {
+        cluster.broker(1).alter_access(&owner, edits).await.unwrap();
+    }
+}
+
+fn schema(body: &Value) -> Schema {
+    Schema {
+        schema_type: SchemaType::Avro,
+        text: body["schema"].as_str().unwrap().into(),
+        references: serde_json::from_value(body["references"].clone()).unwrap_or_default(),
+    }
+}
+
+/// Each request, with the users who may make it.
+#[expect(clippy::too_many_lines, reason = "a table")]
+fn requests() -> Vec<(SchemaRequest, &'static str)> {
+    let subject = |name: &str| name.parse::<Subject>().unwrap();
+    let (orders, everyone) = (
+        || subject("orders-value"),
+        "none read write delete configure",
+    );
+    let by_id = |id| SchemaQuery::Schema(SchemaKey::Id(SchemaId(id))).into();
+    let register = |name, body: &Value| SchemaChange::Register(subject(name), schema(body)).into();
+    let indirect = json!({ "schema": r#"["Whole"]"#, "references": [{ "name": "Whole", "subject": "indirect", "version": 1 }] });
+    let import = SchemaImport {
+        subject: orders(),
+        version: None,
+        id: SchemaId(9),
+        guid: None,
+        schema: schema(&record("N", &[])),
+        is_deleted: false,
+        needs_mode: false,
+        keeps_invalid: false,
+    };
+    vec![
+        (by_id(1), "read write delete"),
+        (by_id(2), ""),
+        (by_id(3), everyone),
+        (SchemaQuery::Serialized(SchemaId(2)).into(), ""),
+        (SchemaQuery::Uses(SchemaId(2), Liveness::Any).into(), ""),
+        (
+            SchemaQuery::Versions(subject("missing-key"), Liveness::Any).into(),
+            "",
+        ),
+        (SchemaQuery::Settings(None).into(), ""),
+        (
+            SchemaQuery::Settings(Some(orders())).into(),
+            "read write delete configure",
+        ),
+        (SchemaChange::ReserveIds(SchemaId(9)).into(), ""),
+        (
+            SchemaQuery::Check(
+                orders(),
+                CheckedVersions::Latest,
+                schema(&whole("salaries-value", 1)),
+            )
+            .into(),
+            "",
+        ),
+        // The shared subject imports the protected one.
+        (
+            SchemaQuery::Check(orders(), CheckedVersions::Latest, schema(&indirect)).into(),
+            "",
+        ),
+        (register("orders-key", &record("K", &[])), "write"),
+        (register("shared", &record("S", &[])), everyone),
+        (register("shared", &record("S", &["a0"])), ""),
+        (
+            SchemaChange::SetCompatibility(Some(orders()), None).into(),
+            "configure",
+        ),
+        (
+            SchemaChange::SetMode {
+                subject: None,
+                mode: None,
+                force: false,
+            }
+            .into(),
+            "",
+        ),
+        (SchemaChange::Import(import).into(), ""),
+        (
+            SchemaChange::Delete {
+                subject: orders(),
+                version: None,
+                is_permanent: false,
+            }
+            .into(),
+            "delete",
+        ),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_subject_has_the_acls_of_its_topic() {
+    let cluster = cluster(1).await;
+    let (api, broker) = (Api::of(&cluster, 1).await, cluster.broker(1));
+    let schemas = [
+        ("orders-value", record("O", &[])),
+        ("salaries-value", record("Part", &[])),
+        ("shared", record("S", &[])),
+        ("indirect", whole("salaries-value", 1)),
+    ];
+    for (subject, body) in schemas {
+        api.register(subject, &body).await.unwrap();
+    }
+    close(&cluster).await;
+    assert_eq!(api.ask("GET /schemas/ids/3").await, Err(403));
+    let listed = broker
+        .schema_registry(
+            &user("read"),
+            SchemaQuery::Subjects(String::new(), Liveness::Any).into(),
+        )
+        .await;
+    let names = listed.unwrap().into_subjects().unwrap();
+    assert_eq!(
+        Vec::from_iter(names.iter().map(Subject::as_str)),
+        ["indirect", "orders-value", "shared"]
+    );
+    // The message would describe the protected import.
+    let guess = json!({ "schema": r#"{"type":"record","name":"Whole","fields":[{"name":"part","type":"int"}]}"# });
+    let check = SchemaQuery::Check(names[0].clone(), CheckedVersions::Latest, schema(&guess));
+    let found = broker.schema_registry(&user("none"), check.into()).await;
+    assert!(
+        format!("{found:?}").contains("the details are hidden"),
+        "{found:?}"
+    );
+    for (request, allowed) in requests() {
+        for name in ["blocked", "none", "read", "write", "delete", "configure"] {
+            match broker.schema_registry(&user(name), request.clone()).await {
+                Err(RegistryFailure::Node(Error::Denied(_))) if !allowed.contains(name) => {}
+                Ok(_) if allowed.contains(name) => {}
+                other => panic!("{name}: {request:?}: {other:?}"),
+            }
+        }
+    }
+    api.server.shutdown().await;
+    cluster.stop().await;
+}

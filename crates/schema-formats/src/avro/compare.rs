@@ -1,0 +1,159 @@
+//! Checks Avro's rules of schema resolution. `apache-avro` compares referenced types only by name.
+//!
+//! Invariants:
+//! - As in Java, which Confluent uses, names match without their namespace, and logical types are ignored.
+//! - The place of a finding is the innermost field of the reader's schema.
+
+use std::mem::discriminant;
+
+use super::{Field, Kind, Schema, Type, TypeId, split_name};
+use crate::findings::{Findings, Memo};
+use crate::limits::Limit;
+
+pub(crate) fn compare(reader: &Schema, writer: &Schema) -> Result<Findings, Limit> {
+    let mut comparison = Comparison {
+        reader: &reader.types,
+        writer: &writer.types,
+        memo: Memo::default(),
+    };
+    comparison.check(reader.root, writer.root)
+}
+
+struct Comparison<'a> {
+    reader: &'a [Type],
+    writer: &'a [Type],
+    memo: Memo<(TypeId, TypeId)>,
+}
+
+impl Comparison<'_> {
+    fn check(&mut self, reader: TypeId, writer: TypeId) -> Result<Findings, Limit> {
+        if let Some(known) = self.memo.start((reader, writer))? {
+            return Ok(known);
+        }
+        let findings = self.resolve(reader, writer)?;
+        self.memo.finish((reader, writer), findings)
+    }
+
+    fn resolve(&mut self, reader_id: TypeId, writer_id: TypeId) -> Result<Findings, Limit> {
+        let (reader, writer) = (&self.reader[reader_id], &self.writer[writer_id]);
+        Ok(match (&reader.kind, &writer.kind) {
+            (_, Kind::Union(branches)) => {
+                let mut findings = Findings::default();
+                for branch in branches {
+                    findings.merge(self.check(reader_id, *branch)?);
+                }
+                findings
+            }
+            (Kind::Union(branches), _) => self.any_branch(branches, writer_id)?,
+            _ if !corresponds(reader, writer) => mismatch(reader, writer),
+            (Kind::Array(read), Kind::Array(written)) | (Kind::Map(read), Kind::Map(written)) => {
+                self.check(*read, *written)?
+            }
+            (Kind::Record(read), Kind::Record(written)) => {
+                self.fields((reader, read), (writer, written))?
+            }
+            (Kind::Fixed(read), Kind::Fixed(written)) if read != written => {
+                Findings::unplaced(format_args!(
+                    "{} has {read} bytes in the reader's schema, but {written} in the writer's schema",
+                    reader.described()
+                ))
+            }
+            (Kind::Enum { has_default, .. }, Kind::Enum { symbols, .. }) if !has_default => {
+                self.memo.budget.spend(symbols.len())?;
+                missing_symbols(reader, symbols)
+            }
+            _ => Findings::default(),
+        })
+    }
+
+    fn any_branch(&mut self, branches: &[TypeId], writer_id: TypeId) -> Result<Findings, Limit> {
+        let writer = &self.writer[writer_id];
+        self.memo.budget.spend(branches.len() / 8)?;
+        let mut closest = None;
+        for branch in branches {
+            if corresponds(&self.reader[*branch], writer) {
+                let findings = self.check(*branch, writer_id)?;
+                if findings.is_empty() {
+                    return Ok(findings);
+                }
+                closest.get_or_insert(findings);
+            }
+        }
+        Ok(closest.unwrap_or_else(|| {
+            Findings::unplaced(format_args!(
+                "the writer's schema allows {}, but the union in the reader's schema has no branch for it",
+                writer.described()
+            ))
+        }))
+    }
+
+    fn fields(
+        &mut self,
+        (reader, read): (&Type, &[Field]),
+        (writer, written): (&Type, &[Field]),
+    ) -> Result<Findings, Limit> {
+        let mut findings = Findings::default();
+        for field in read {
+            self.memo.budget.spend(1 + field.aliases.len())?;
+            let place = format!("{}.{}", reader.name, field.name);
+            let mut names = [&field.name].into_iter().chain(&field.aliases);
+            match names.find_map(|name| writer.positions.get(name)) {
+                Some(position) => {
+                    let inner = self.check(field.type_id, written[*position].type_id)?;
+                    findings.merge(inner.or_at(&place));
+                }
+                None if field.default.is_some() => {}
+                None => findings.add(
+                    place,
+                    "the writer's schema lacks this field, and the reader's schema has no default for it",
+                ),
+            }
+        }
+        Ok(findings)
+    }
+}
+
+/// Whether the types match or the writer's can be promoted, without looking at their contents.
+fn corresponds(reader: &Type, writer: &Type) -> bool {
+    match (&reader.kind, &writer.kind) {
+        (Kind::Long, Kind::Int)
+        | (Kind::Float, Kind::Int | Kind::Long)
+        | (Kind::Double, Kind::Int | Kind::Long | Kind::Float)
+        | (Kind::Bytes, Kind::String)
+        | (Kind::String, Kind::Bytes) => true,
+        (read, written) => {
+            discriminant(read) == discriminant(written)
+                && (split_name(&reader.name).1 == split_name(&writer.name).1
+                    || reader.aliases.binary_search(&writer.name).is_ok())
+        }
+    }
+}
+
+fn mismatch(reader: &Type, writer: &Type) -> Findings {
+    let advice = if discriminant(&reader.kind) == discriminant(&writer.kind) {
+        "; to rename a type, keep its old name in 'aliases'"
+    } else {
+        ""
+    };
+    Findings::unplaced(format_args!(
+        "the reader's schema has {}, which cannot read {} of the writer's schema{advice}",
+        reader.described(),
+        writer.described()
+    ))
+}
+
+fn missing_symbols(reader: &Type, written: &[String]) -> Findings {
+    let missing: Vec<_> = written
+        .iter()
+        .filter(|symbol| !reader.positions.contains_key(*symbol))
+        .map(String::as_str)
+        .collect();
+    if missing.is_empty() {
+        return Findings::default();
+    }
+    Findings::unplaced(format_args!(
+        "{} in the reader's schema has no default, and lacks these symbols of the writer's schema: {}",
+        reader.described(),
+        missing.join(", ")
+    ))
+}

@@ -1,0 +1,134 @@
+//! Converts Avro's decimals, which are big-endian integers in two's complement with a scale, to and from text.
+//!
+//! Invariants:
+//! - Nothing is rounded.
+//! - The conversion is quadratic, so the precision and the length of a value are limited.
+
+use apache_avro::types::Value as Datum;
+use serde_json::{Map, Number, Value};
+
+use super::Kind;
+use crate::error::Invalid;
+
+/// The largest precision of PostgreSQL. A decimal with a larger one is treated as bytes.
+const PRECISION_MAX: usize = 1000;
+/// Enough for [`PRECISION_MAX`] digits.
+const BYTES_MAX: usize = 416;
+/// An `f64` preserves every decimal number with this many significant digits.
+const FLOAT_DIGITS: usize = 15;
+/// Nine decimal digits.
+const LIMB: u64 = 1_000_000_000;
+
+#[derive(Clone, Copy)]
+pub(super) struct Decimal {
+    precision: usize,
+    scale: usize,
+}
+
+impl Decimal {
+    pub(super) fn of(object: &Map<String, Value>, kind: &Kind) -> Option<Self> {
+        let count = |value: &Value| usize::try_from(value.as_u64()?).ok();
+        let precision = count(object.get("precision")?)?;
+        let scale = object.get("scale").map_or(Some(0), count)?;
+        let is_valid = matches!(kind, Kind::Bytes | Kind::Fixed(1..=BYTES_MAX))
+            && (1..=PRECISION_MAX).contains(&precision)
+            && scale <= precision;
+        is_valid.then_some(Self { precision, scale })
+    }
+
+    pub(super) fn format(self, bytes: &[u8]) -> Result<String, Invalid> {
+        if bytes.len() > BYTES_MAX {
+            let reason = format!("a decimal has at most {BYTES_MAX} bytes");
+            return Err(Invalid::new(reason));
+        }
+        let is_negative = bytes.first().is_some_and(|first| *first >= 0x80);
+        let mut magnitude = bytes.to_vec();
+        if is_negative {
+            negate(&mut magnitude);
+        }
+        // The least significant limb is the first.
+        let mut limbs: Vec<u64> = Vec::new();
+        for byte in magnitude {
+            let mut carry = u64::from(byte);
+            for limb in &mut limbs {
+                let sum = *limb * 256 + carry;
+                (*limb, carry) = (sum % LIMB, sum / LIMB);
+            }
+            limbs.extend((carry > 0).then_some(carry));
+        }
+        let digits: String = limbs.iter().rev().map(|it| format!("{it:09}")).collect();
+        let digits = format!("{:0>1$}", digits.trim_start_matches('0'), self.scale + 1);
+        let (whole, fraction) = digits.split_at(digits.len() - self.scale);
+        let sign = if is_negative { "-" } else { "" };
+        let point = if fraction.is_empty() { "" } else { "." };
+        Ok(format!("{sign}{whole}{point}{fraction}"))
+    }
+
+    /// Converts a JSON number, unless the JSON parser may have rounded it.
+    pub(super) fn convert(self, number: &Number, kind: &Kind) -> Result<Datum, Invalid> {
+        let Some(float) = number.as_f64().filter(|_| number.is_f64()) else {
+            return self.parse(&number.to_string(), kind);
+        };
+        let text = float.to_string();
+        if text.replace(['-', '.'], "").trim_matches('0').len() > FLOAT_DIGITS {
+            return Err(Invalid::new(format_args!(
+                "write a decimal with more than {FLOAT_DIGITS} digits as a string, so that it is not rounded"
+            )));
+        }
+        self.parse(&text, kind)
+    }
+
+    pub(super) fn parse(self, text: &str, kind: &Kind) -> Result<Datum, Invalid> {
+        let Self { precision, scale } = self;
+        let unsigned = text.strip_prefix('-').unwrap_or(text);
+        let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+        let is_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+        if whole.is_empty() || !is_digits(whole) || !is_digits(fraction) {
+            return Err(Invalid::new("expected a decimal like \"-12.50\""));
+        }
+        let fraction = fraction.trim_end_matches('0');
+        let digits = format!("{whole}{fraction:0<scale$}");
+        let digits = digits.trim_start_matches('0');
+        let does_not_fit = || {
+            Invalid::new(format_args!(
+                "the value does not fit a decimal with precision {precision} and scale {scale}"
+            ))
+        };
+        if fraction.len() > scale || digits.len() > precision {
+            return Err(does_not_fit());
+        }
+        let bytes = twos_complement(digits, text.starts_with('-'));
+        let Kind::Fixed(size) = *kind else {
+            return Ok(Datum::Bytes(bytes));
+        };
+        let padding = size.checked_sub(bytes.len()).ok_or_else(does_not_fit)?;
+        let sign = if bytes[0] >= 0x80 { 0xff } else { 0 };
+        Ok(Datum::Fixed(size, [vec![sign; padding], bytes].concat()))
+    }
+}
+
+/// The shortest encoding of an integer, which has at least one byte.
+fn twos_complement(digits: &str, is_negative: bool) -> Vec<u8> {
+    // A byte holds more than two digits, and one more byte holds the sign.
+    let mut bytes = vec![0u8; digits.len() / 2 + 2];
+    for digit in digits.bytes() {
+        let mut carry = u16::from(digit - b'0');
+        for byte in bytes.iter_mut().rev() {
+            let sum = u16::from(*byte) * 10 + carry;
+            (*byte, carry) = (sum as u8, sum >> 8);
+        }
+    }
+    if is_negative {
+        negate(&mut bytes);
+    }
+    let repeats_sign = |pair: &&[u8]| matches!(pair, [0, 0..=0x7f] | [0xff, 0x80..=0xff]);
+    let redundant = bytes.windows(2).take_while(repeats_sign).count();
+    bytes.split_off(redundant)
+}
+
+fn negate(bytes: &mut [u8]) {
+    let mut carry = true;
+    for byte in bytes.iter_mut().rev() {
+        (*byte, carry) = (!*byte).overflowing_add(u8::from(carry));
+    }
+}

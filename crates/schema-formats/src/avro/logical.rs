@@ -1,0 +1,146 @@
+//! Converts Avro's logical types to and from text.
+//!
+//! Invariants:
+//! - An unknown or invalid logical type is ignored, as the specification requires.
+//! - Conversions are exact. A date or time outside the calendar stays a number, and text with more precision than its
+//!   type is an error.
+
+use apache_avro::Uuid;
+use apache_avro::types::Value as Datum;
+use jiff::civil::{self, Date, DateTime, Time};
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Map, Value};
+
+use super::Kind;
+use super::decimal::Decimal;
+use crate::error::Invalid;
+
+const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
+const NANOS_PER_DAY: i128 = 86_400 * NANOS_PER_SECOND;
+
+#[derive(Clone, Copy)]
+pub(super) enum Logical {
+    Decimal(Decimal),
+    /// A UUID in 16 fixed bytes. One in a string needs no conversion.
+    Uuid,
+    Temporal(Temporal),
+}
+
+/// A count since the epoch or since midnight. The number is that of the digits of a second.
+#[derive(Clone, Copy)]
+pub(super) enum Temporal {
+    Date,
+    Time(usize),
+    Timestamp(usize),
+    LocalTimestamp(usize),
+}
+
+impl Logical {
+    pub(super) fn of(object: &Map<String, Value>, kind: &Kind) -> Option<Self> {
+        let temporal = match (object.get("logicalType")?.as_str()?, kind) {
+            ("decimal", _) => return Decimal::of(object, kind).map(Self::Decimal),
+            ("uuid", Kind::Fixed(16)) => return Some(Self::Uuid),
+            ("date", Kind::Int) => Temporal::Date,
+            ("time-millis", Kind::Int) => Temporal::Time(3),
+            ("time-micros", Kind::Long) => Temporal::Time(6),
+            ("timestamp-millis", Kind::Long) => Temporal::Timestamp(3),
+            ("timestamp-micros", Kind::Long) => Temporal::Timestamp(6),
+            ("timestamp-nanos", Kind::Long) => Temporal::Timestamp(9),
+            ("local-timestamp-millis", Kind::Long) => Temporal::LocalTimestamp(3),
+            ("local-timestamp-micros", Kind::Long) => Temporal::LocalTimestamp(6),
+            ("local-timestamp-nanos", Kind::Long) => Temporal::LocalTimestamp(9),
+            _ => return None,
+        };
+        Some(Self::Temporal(temporal))
+    }
+
+    /// The text of a value, or `None` if it is written like its underlying type.
+    pub(super) fn format(self, datum: &Datum) -> Result<Option<String>, Invalid> {
+        Ok(match (self, datum) {
+            (Self::Decimal(decimal), Datum::Bytes(bytes) | Datum::Fixed(_, bytes)) => {
+                Some(decimal.format(bytes)?)
+            }
+            (Self::Uuid, Datum::Fixed(_, bytes)) => {
+                Uuid::from_slice(bytes).ok().map(|uuid| uuid.to_string())
+            }
+            (Self::Temporal(temporal), Datum::Int(count)) => temporal.format((*count).into()),
+            (Self::Temporal(temporal), Datum::Long(count)) => temporal.format(*count),
+            _ => None,
+        })
+    }
+
+    /// The value of `json`, or `None` if it is read like the underlying type.
+    pub(super) fn parse(self, json: &Value, kind: &Kind) -> Result<Option<Datum>, Invalid> {
+        Ok(Some(match (self, json) {
+            (Self::Decimal(decimal), Value::String(text)) => decimal.parse(text, kind)?,
+            (Self::Decimal(decimal), Value::Number(number)) => decimal.convert(number, kind)?,
+            (Self::Uuid, Value::String(text)) => {
+                let uuid = Uuid::try_parse(text).map_err(|_| Invalid::new("expected a UUID"))?;
+                Datum::Fixed(16, uuid.as_bytes().to_vec())
+            }
+            (Self::Temporal(temporal), Value::String(text)) => {
+                let count = temporal.parse(text)?;
+                let datum = match kind {
+                    Kind::Int => i32::try_from(count).map(Datum::Int),
+                    _ => i64::try_from(count).map(Datum::Long),
+                };
+                datum.map_err(|_| Invalid::new(format_args!("{json} is out of range")))?
+            }
+            _ => return Ok(None),
+        }))
+    }
+}
+
+impl Temporal {
+    fn unit_nanos(self) -> i128 {
+        match self {
+            Self::Date => NANOS_PER_DAY,
+            Self::Time(digits) | Self::Timestamp(digits) | Self::LocalTimestamp(digits) => {
+                NANOS_PER_SECOND / 10i128.pow(digits as u32)
+            }
+        }
+    }
+
+    fn format(self, count: i64) -> Option<String> {
+        let nanos = i128::from(count) * self.unit_nanos();
+        let seconds = i64::try_from(nanos / NANOS_PER_SECOND).ok()?;
+        let duration = SignedDuration::new(seconds, (nanos % NANOS_PER_SECOND) as i32);
+        // Unlike `Timestamp`, this reaches 9999-12-31, which databases use for "never".
+        let moment = EPOCH.checked_add(duration).ok()?;
+        match self {
+            Self::Date => Some(moment.date().to_string()),
+            Self::Time(digits) => (0..NANOS_PER_DAY)
+                .contains(&nanos)
+                .then(|| format!("{:.digits$}", moment.time())),
+            Self::Timestamp(digits) => Some(format!("{moment:.digits$}Z")),
+            Self::LocalTimestamp(digits) => Some(format!("{moment:.digits$}")),
+        }
+    }
+
+    fn parse(self, text: &str) -> Result<i128, Invalid> {
+        let since_epoch = |moment: DateTime| moment.duration_since(EPOCH).as_nanos();
+        let local = |text: &str| text.parse().map(since_epoch);
+        let (nanos, example) = match self {
+            Self::Date => (local(text), "2024-05-17"),
+            Self::Time(_) => {
+                let on_first_day = |time: Time| Date::from(EPOCH).to_datetime(time);
+                (text.parse().map(on_first_day).map(since_epoch), "13:45:00")
+            }
+            Self::Timestamp(_) => {
+                let with_offset = || text.parse().map(Timestamp::as_nanosecond);
+                let nanos = text.strip_suffix('Z').map_or_else(with_offset, local);
+                (nanos, "2024-05-17T13:45:00Z")
+            }
+            Self::LocalTimestamp(_) => (local(text), "2024-05-17T13:45:00"),
+        };
+        let nanos = nanos.map_err(|_| {
+            Invalid::new(format_args!("expected a number or text like \"{example}\""))
+        })?;
+        if nanos % self.unit_nanos() != 0 {
+            let reason = format!("\"{text}\" is more precise than its type");
+            return Err(Invalid::new(reason));
+        }
+        Ok(nanos / self.unit_nanos())
+    }
+}

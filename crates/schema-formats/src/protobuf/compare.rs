@@ -1,0 +1,173 @@
+//! Checks whether a Protobuf schema can read the records of another one, by the rules that Confluent applies.
+//!
+//! Invariants:
+//! - Messages are matched by their name without the package, and fields by number.
+//! - Every pair of messages that the writer's file declares or uses is compared once, in whichever file it is defined.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+
+use super::spelling::type_name;
+use super::{Schema, local_name};
+use crate::findings::Findings;
+
+pub(crate) fn compare(reader: &Schema, writer: &Schema) -> Findings {
+    let mut comparison = Comparison::default();
+    let (read, written) = (reader.file.package_name(), writer.file.package_name());
+    if read != written {
+        let reason = format!(
+            "it is '{read}' in the reader's schema, but '{written}' in the writer's schema"
+        );
+        comparison.findings.add("package", reason);
+    }
+    let by_name = |message: MessageDescriptor| (local_name(&message).to_owned(), message);
+    let readable: BTreeMap<_, _> = reader.messages().map(by_name).collect();
+    for written in writer.messages() {
+        match readable.get(local_name(&written)) {
+            Some(read) => comparison.enqueue(read, &written),
+            None => comparison.findings.add(
+                written.full_name(),
+                "the writer's schema has this message, but the reader's schema does not",
+            ),
+        }
+    }
+    while let Some((read, written)) = comparison.queue.pop_front() {
+        comparison.fields(&read, &written);
+        comparison.oneofs(&read, &written);
+    }
+    comparison.findings
+}
+
+#[derive(Default)]
+struct Comparison {
+    findings: Findings,
+    queue: VecDeque<(MessageDescriptor, MessageDescriptor)>,
+    seen: BTreeSet<(String, String)>,
+}
+
+impl Comparison {
+    fn enqueue(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
+        let names = (reader.full_name().to_owned(), writer.full_name().to_owned());
+        if self.seen.insert(names) {
+            self.queue.push_back((reader.clone(), writer.clone()));
+        }
+    }
+
+    fn fields(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
+        for read in reader.fields() {
+            let written = writer.get_field(read.number());
+            if read.is_required() && !written.as_ref().is_some_and(FieldDescriptor::is_required) {
+                let reason =
+                    "the reader's schema requires this field, but the writer's schema does not";
+                self.findings.add(read.full_name(), reason);
+            }
+            if let Some(written) = written
+                && !self.can_read(&read, &written)
+            {
+                let (number, new, old) = (read.number(), described(&read), described(&written));
+                let reason = format!(
+                    "field {number} is {new} in the reader's schema, which cannot read {old} of the writer's schema"
+                );
+                self.findings.add(read.full_name(), reason);
+            }
+        }
+        for written in writer.fields().filter(FieldDescriptor::is_required) {
+            if reader.get_field(written.number()).is_none() {
+                let reason =
+                    "the writer's schema requires this field, but the reader's schema lacks it";
+                self.findings.add(written.full_name(), reason);
+            }
+        }
+    }
+
+    fn can_read(&mut self, reader: &FieldDescriptor, writer: &FieldDescriptor) -> bool {
+        if (reader.is_map(), reader.is_group()) != (writer.is_map(), writer.is_group()) {
+            return false;
+        }
+        match (reader.kind(), writer.kind()) {
+            (Kind::Message(read), Kind::Message(written)) if reader.is_map() => {
+                let mut pairs = read.fields().zip(written.fields());
+                pairs.all(|(read, written)| self.can_read(&read, &written))
+            }
+            (Kind::Message(read), Kind::Message(written)) => {
+                let is_same = local_name(&read) == local_name(&written);
+                if is_same {
+                    self.enqueue(&read, &written);
+                }
+                is_same
+            }
+            (read, written) => {
+                // A singular field cannot read a packed list of numbers.
+                let loses_list = writer.is_list() && !reader.is_list();
+                family(&read) == family(&written) && (!loses_list || family(&read) == Kind::Bytes)
+            }
+        }
+    }
+
+    fn oneofs(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
+        let read: BTreeMap<_, _> = reader
+            .oneofs()
+            .map(|it| (it.name().to_owned(), it))
+            .collect();
+        let oneof_of =
+            |field: &FieldDescriptor| field.containing_oneof().map(|it| it.name().to_owned());
+        for oneof in writer
+            .oneofs()
+            .filter(|it| !it.is_synthetic() && read.contains_key(it.name()))
+        {
+            for written in oneof.fields() {
+                let kept = reader.get_field(written.number());
+                if kept.and_then(|it| oneof_of(&it)).as_deref() != Some(oneof.name()) {
+                    let reason = format!(
+                        "the field is in the oneof '{}' in the writer's schema, but not in the reader's schema",
+                        oneof.name()
+                    );
+                    self.findings.add(written.full_name(), reason);
+                }
+            }
+        }
+        for oneof in read.values() {
+            let mut existing = oneof
+                .fields()
+                .filter_map(|it| writer.get_field(it.number()));
+            if let Some(first) = existing.next()
+                && let Some(other) =
+                    existing.find(|it| oneof_of(it).is_none() || oneof_of(it) != oneof_of(&first))
+            {
+                let reason = format!(
+                    "the writer's schema allows '{}' and '{}' together, but the reader's schema has both in this oneof",
+                    first.name(),
+                    other.name()
+                );
+                self.findings.add(oneof.full_name(), reason);
+            }
+        }
+    }
+}
+
+/// One representative of the types that have the same encoding.
+fn family(kind: &Kind) -> Kind {
+    match kind {
+        Kind::Int32 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => Kind::Int64,
+        Kind::Sint32 => Kind::Sint64,
+        Kind::Sfixed32 => Kind::Fixed32,
+        Kind::Sfixed64 => Kind::Fixed64,
+        Kind::String => Kind::Bytes,
+        other => other.clone(),
+    }
+}
+
+fn described(field: &FieldDescriptor) -> String {
+    let name =
+        |field: &FieldDescriptor| type_name(&field.kind()).trim_start_matches('.').to_owned();
+    match field.kind() {
+        Kind::Message(entry) if field.is_map() => {
+            let (key, value) = (entry.map_entry_key_field(), entry.map_entry_value_field());
+            format!("map<{}, {}>", name(&key), name(&value))
+        }
+        _ if field.is_group() => format!("group {}", name(field)),
+        _ if field.is_list() => format!("repeated {}", name(field)),
+        _ => name(field),
+    }
+}

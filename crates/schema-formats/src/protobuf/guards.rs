@@ -1,0 +1,266 @@
+//! Refuses Protobuf files on which `protox` or `prost-reflect` would overflow their stack or panic.
+//!
+//! Both assume input that `protoc` has checked, while a client can send any text or descriptor.
+//!
+//! Invariants:
+//! - Every name in an accepted descriptor is an identifier, so that printing it cannot change the file's structure.
+//! - Every map entry has a key and a value, and every enum has a value.
+
+use std::collections::BTreeSet;
+
+use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+};
+use prost_reflect::{DescriptorPool, FileDescriptor, Kind};
+
+use super::spelling::camel_case;
+use crate::error::Invalid;
+use crate::json_text::line_and_column;
+use crate::limits::{Limit, NAME_BYTES_MAX, PROTO_DEPTH_MAX, deeper};
+
+/// The libraries compare every field with every range of its message.
+const RANGES_MAX: usize = 1000;
+
+/// Checks the nesting of brackets, and of dotted names, each part of which nests an option's value.
+pub(super) fn check_text(text: &str) -> Result<(), Invalid> {
+    let bytes = text.as_bytes();
+    let (mut closers, mut dots, mut offset) = (Vec::new(), 0, 0);
+    while let Some(&byte) = bytes.get(offset) {
+        let rest = &bytes[offset + 1..];
+        let mut skipped = 0;
+        match (byte, rest.first()) {
+            (b'"' | b'\'', _) => skipped = string_length(rest, byte),
+            (b'#', _) | (b'/', Some(b'/')) => {
+                skipped = rest.iter().take_while(|it| **it != b'\n').count();
+            }
+            (b'/', Some(b'*')) => {
+                let end = rest[1..].windows(2).position(|pair| pair == b"*/");
+                skipped = end.map_or(rest.len(), |end| end + 3);
+            }
+            (b'{', _) => closers.push(b'}'),
+            (b'[', _) => closers.push(b']'),
+            (b'<', _) => closers.push(b'>'),
+            (b'.', _) => dots += 1,
+            _ if closers.last() == Some(&byte) => drop(closers.pop()),
+            _ => {}
+        }
+        if b";=,:{}[]".contains(&byte) {
+            dots = 0;
+        }
+        if closers.len().max(dots) > PROTO_DEPTH_MAX {
+            let place = line_and_column(text, offset);
+            return Err(Invalid::at(place, Limit::Depth(PROTO_DEPTH_MAX)));
+        }
+        offset += 1 + skipped;
+    }
+    Ok(())
+}
+
+/// The bytes of a string after its opening quote. Like the lexer, this ends an unterminated string with its line.
+fn string_length(rest: &[u8], quote: u8) -> usize {
+    let mut escaped = false;
+    let end = rest.iter().position(|byte| {
+        let is_end = *byte == b'\n' || (*byte == quote && !escaped);
+        escaped = *byte == b'\\' && !escaped;
+        is_end
+    });
+    end.map_or(rest.len(), |end| end + 1)
+}
+
+/// Checks a file before it is added to `pool`.
+pub(super) fn check_file(file: &FileDescriptorProto, pool: &DescriptorPool) -> Result<(), Invalid> {
+    if !matches!(file.syntax(), "" | "proto2" | "proto3") {
+        return Err(editions());
+    }
+    let mut checker = Checker::default();
+    for extension in pool.all_extensions() {
+        let extendee = extension.containing_message();
+        let number = extension.field_descriptor_proto().number();
+        checker.options.insert((extendee.name().to_owned(), number));
+    }
+    let package = file.package();
+    if !package.is_empty() {
+        let mut parts = package.split('.');
+        parts.try_fold(String::new(), |scope, part| full_name(&scope, part))?;
+    }
+    for service in &file.service {
+        let scope = full_name(package, service.name())?;
+        for method in &service.method {
+            full_name(&scope, method.name())?;
+        }
+    }
+    checker.scope(package, &file.enum_type, &file.extension)?;
+    for message in &file.message_type {
+        checker.message(package, message, 0)?;
+    }
+    Ok(())
+}
+
+/// Checks that each map and group has a message of its own, with the name and place that text would give it.
+pub(super) fn check_linked(file: &FileDescriptor) -> Result<(), Invalid> {
+    // `option map_entry = true`, which Confluent prints, has been interpreted only by linking.
+    check_file(file.file_descriptor_proto(), &DescriptorPool::new())?;
+    let pool = file.parent_pool();
+    for message in pool.all_messages().filter(|it| it.parent_file() == *file) {
+        for field in message.fields() {
+            check_implied(
+                field.full_name(),
+                &field.kind(),
+                field.is_group(),
+                field.is_map(),
+            )?;
+        }
+    }
+    for field in pool.all_extensions().filter(|it| it.parent_file() == *file) {
+        check_implied(field.full_name(), &field.kind(), field.is_group(), false)?;
+    }
+    Ok(())
+}
+
+fn check_implied(field: &str, kind: &Kind, is_group: bool, is_map: bool) -> Result<(), Invalid> {
+    let Kind::Message(message) = kind else {
+        return Ok(());
+    };
+    let (scope, name) = field.rsplit_once('.').unwrap_or(("", field));
+    let is_sibling = message.full_name().rsplit_once('.').unwrap_or_default().0 == scope;
+    let is_valid = if message.is_map_entry() {
+        is_map && !is_group && is_sibling && message.name() == camel_case(name, true) + "Entry"
+    } else {
+        !is_group || (is_sibling && message.name().to_ascii_lowercase() == name)
+    };
+    if !is_valid {
+        let reason = format!(
+            "the map entry or group {} does not belong to this field",
+            message.full_name()
+        );
+        return Err(Invalid::at(field, reason));
+    }
+    Ok(())
+}
+
+pub(super) fn editions() -> Invalid {
+    let reason = "Protobuf editions are not supported; use the syntax proto2 or proto3";
+    Invalid::at("syntax", reason)
+}
+
+#[derive(Default)]
+struct Checker {
+    /// The extended message and the number of each custom option.
+    options: BTreeSet<(String, i32)>,
+}
+
+impl Checker {
+    fn scope(
+        &mut self,
+        scope: &str,
+        enums: &[EnumDescriptorProto],
+        extensions: &[FieldDescriptorProto],
+    ) -> Result<(), Invalid> {
+        for enumeration in enums {
+            let name = full_name(scope, enumeration.name())?;
+            if enumeration.value.is_empty() {
+                return Err(Invalid::at(name, "an enum needs at least one value"));
+            }
+            check_ranges(&name, enumeration.reserved_range.len())?;
+            for value in &enumeration.value {
+                full_name(scope, value.name())?;
+            }
+        }
+        for extension in extensions {
+            let name = full_name(scope, extension.name())?;
+            let extendee = extension.extendee().rsplit('.').next().unwrap_or_default();
+            let number = extension.number();
+            if extendee.ends_with("Options") && !self.options.insert((extendee.into(), number)) {
+                let reason = format!("another extension of {extendee} has the number {number}");
+                return Err(Invalid::at(name, reason));
+            }
+        }
+        Ok(())
+    }
+
+    fn message(
+        &mut self,
+        scope: &str,
+        message: &DescriptorProto,
+        depth: usize,
+    ) -> Result<(), Invalid> {
+        let name = full_name(scope, message.name())?;
+        let depth = deeper(depth, PROTO_DEPTH_MAX).map_err(|limit| Invalid::at(&name, limit))?;
+        let fields = message.field.iter().map(|field| field.name());
+        for member in fields.chain(message.oneof_decl.iter().map(|oneof| oneof.name())) {
+            full_name(&name, member)?;
+        }
+        check_ranges(
+            &name,
+            message.reserved_range.len() + message.extension_range.len(),
+        )?;
+        let mut ranges = message
+            .reserved_range
+            .iter()
+            .map(|it| (it.start(), it.end()));
+        let mut extensions = message
+            .extension_range
+            .iter()
+            .map(|it| (it.start(), it.end()));
+        let is_invalid = |(start, end): (i32, i32)| start < 1 || end <= start;
+        if ranges.any(is_invalid) || extensions.any(is_invalid) {
+            return Err(Invalid::at(
+                name,
+                "a range of field numbers is empty or starts below 1",
+            ));
+        }
+        if message.options.as_ref().is_some_and(|it| it.map_entry()) && !is_map_entry(message) {
+            let reason = "a map entry has only the fields 'key' = 1 and 'value' = 2, and its key is an integer, a bool or a string";
+            return Err(Invalid::at(name, reason));
+        }
+        self.scope(&name, &message.enum_type, &message.extension)?;
+        for nested in &message.nested_type {
+            self.message(&name, nested, depth)?;
+        }
+        Ok(())
+    }
+}
+
+fn is_map_entry(message: &DescriptorProto) -> bool {
+    let [key, value] = &message.field[..] else {
+        return false;
+    };
+    let is_plain = |field: &FieldDescriptorProto| {
+        field.label() == Label::Optional && field.r#type() != Type::Group
+    };
+    (key.name(), key.number(), value.name(), value.number()) == ("key", 1, "value", 2)
+        && is_plain(key)
+        && is_plain(value)
+        && key.type_name().is_empty()
+        && !matches!(key.r#type(), Type::Float | Type::Double | Type::Bytes)
+        && message.nested_type.is_empty()
+        && message.enum_type.is_empty()
+        && message.extension.is_empty()
+}
+
+fn check_ranges(name: &str, count: usize) -> Result<(), Invalid> {
+    if count > RANGES_MAX {
+        let reason = format!("there are more than {RANGES_MAX} reserved and extension ranges");
+        return Err(Invalid::at(name, reason));
+    }
+    Ok(())
+}
+
+/// Checks a name, and appends it to its scope.
+fn full_name(scope: &str, name: &str) -> Result<String, Invalid> {
+    let separator = if scope.is_empty() { "" } else { "." };
+    let full_name = format!("{scope}{separator}{name}");
+    if full_name.len() > NAME_BYTES_MAX {
+        return Err(Invalid::at(full_name, Limit::Name));
+    }
+    if !name.starts_with(|it: char| it.is_ascii_alphabetic() || it == '_')
+        || !name
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || it == '_')
+    {
+        let reason = format!("'{name}' is not a valid name");
+        return Err(Invalid::at(full_name, reason));
+    }
+    Ok(full_name)
+}

@@ -1,0 +1,206 @@
+//! Compiles a Protobuf schema and the files that it imports into one descriptor pool.
+//!
+//! Invariants:
+//! - An import is a reference of the schema or a built-in file. Nothing is read from a disk.
+//! - The built-in `google/protobuf/` files take precedence over references, because the JSON mapping relies on them.
+//! - Apart from those, only files that were compiled from text remain in the pool.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use floe_model::schema::{IMPORT_DEPTH_MAX, ResolvedSchema};
+use prost::Message;
+use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto, SourceCodeInfo};
+use prost_reflect::{
+    DescriptorError, DescriptorPool, DynamicMessage, FileDescriptor, ReflectMessage, Value,
+};
+use protox::file::{File, FileResolver, GoogleFileResolver};
+
+use super::{builtin, guards, print};
+use crate::error::Invalid;
+use crate::limits::deeper;
+
+/// The name of the schema's own file. Confluent's clients use the same one.
+const ROOT_NAME: &str = "default";
+/// Built-in files add a few levels to those of the references.
+const IMPORT_CHAIN_MAX: usize = IMPORT_DEPTH_MAX + 4;
+
+/// Returns the schema's file, and whether it was given as a descriptor.
+pub(super) fn link(source: &ResolvedSchema) -> Result<(FileDescriptor, bool), Invalid> {
+    if source.text.trim().is_empty() {
+        return Err(Invalid::at("line 1, column 1", "the schema is empty"));
+    }
+    let mut linker = Linker {
+        imports: &source.imports,
+        pool: DescriptorPool::new(),
+        open: vec![ROOT_NAME.to_owned()],
+    };
+    let was_descriptor = linker.add(ROOT_NAME, &source.text)?;
+    Ok((file_in(&linker.pool, ROOT_NAME)?, was_descriptor))
+}
+
+struct Linker<'a> {
+    imports: &'a [(String, Arc<str>)],
+    pool: DescriptorPool,
+    /// The files whose imports are being compiled.
+    open: Vec<String>,
+}
+
+impl Linker<'_> {
+    /// Returns whether the text is a descriptor.
+    fn add(&mut self, name: &str, text: &str) -> Result<bool, Invalid> {
+        let bytes = BASE64_STANDARD.decode(text.trim());
+        let decoded = bytes.ok().and_then(|bytes| {
+            let descriptor = FileDescriptorProto::decode(bytes.as_slice()).ok()?;
+            Some((descriptor, bytes))
+        });
+        let Some((descriptor, bytes)) = decoded else {
+            return self.add_text(name, text).map(|()| false);
+        };
+        self.add_imports(&descriptor)?;
+        guards::check_file(&descriptor, &self.pool)?;
+        let mut scratch = self.pool.clone();
+        let added = scratch.decode_file_descriptor_proto(prepared(&bytes, name)?.as_slice());
+        added.map_err(|error| Invalid::at("descriptor", error))?;
+        let linked = file_in(&scratch, name)?;
+        guards::check_linked(&linked)?;
+        let added = self.add_text(name, &print::print(&linked)?);
+        added.map_err(|error| Invalid::at("descriptor", error.reason()))?;
+        let compiled = file_in(&self.pool, name)?;
+        if !has_same_indexes(
+            &descriptor.message_type,
+            &compiled.file_descriptor_proto().message_type,
+        ) {
+            let reason = "no .proto file declares the messages in this order";
+            return Err(Invalid::at("descriptor", reason));
+        }
+        Ok(true)
+    }
+
+    fn add_text(&mut self, name: &str, text: &str) -> Result<(), Invalid> {
+        guards::check_text(text)?;
+        let parsed = File::from_source(name, text).map_err(|error| syntax_error(name, &error))?;
+        let mut descriptor = FileDescriptorProto::from(parsed);
+        // The pool would search these for every option and every error, which is quadratic.
+        let places = descriptor.source_code_info.take().unwrap_or_default();
+        self.add_imports(&descriptor)?;
+        guards::check_file(&descriptor, &self.pool)?;
+        let added = self.pool.add_file_descriptor_proto(descriptor);
+        added.map_err(|error| link_error(&error, &places))?;
+        guards::check_linked(&file_in(&self.pool, name)?)
+    }
+
+    fn add_imports(&mut self, descriptor: &FileDescriptorProto) -> Result<(), Invalid> {
+        for name in &descriptor.dependency {
+            let place = || format!("import '{name}'");
+            if self.open.contains(name) {
+                return Err(Invalid::at(place(), "the imports form a cycle"));
+            }
+            if self.pool.get_file_by_name(name).is_none() {
+                deeper(self.open.len(), IMPORT_CHAIN_MAX).map_err(|it| Invalid::at(place(), it))?;
+                self.open.push(name.clone());
+                self.add_import(name).map_err(|it| it.or_at(&place()))?;
+                self.open.pop();
+            }
+        }
+        Ok(())
+    }
+
+    fn add_import(&mut self, name: &str) -> Result<(), Invalid> {
+        if let Ok(file) = GoogleFileResolver::new().open_file(name) {
+            let descriptor = FileDescriptorProto::from(file);
+            self.add_imports(&descriptor)?;
+            let added = self.pool.add_file_descriptor_proto(descriptor);
+            return added.map_err(Invalid::new);
+        }
+        if let Some((_, text)) = self.imports.iter().find(|(given, _)| given == name) {
+            return self
+                .add(name, text)
+                .map(drop)
+                .map_err(|it| it.in_import(name));
+        }
+        let text = builtin::source(name).ok_or_else(|| {
+            Invalid::new("the file is neither one of the schema's references nor built in")
+        })?;
+        self.add_text(name, &text)
+    }
+}
+
+fn file_in(pool: &DescriptorPool, name: &str) -> Result<FileDescriptor, Invalid> {
+    let file = pool.get_file_by_name(name);
+    file.ok_or_else(|| Invalid::new(format_args!("the file '{name}' was not compiled")))
+}
+
+/// Renames a descriptor. A `FileDescriptorProto` would lose the custom options, so this uses a dynamic message.
+fn prepared(bytes: &[u8], name: &str) -> Result<Vec<u8>, Invalid> {
+    let file = DynamicMessage::decode(FileDescriptorProto::default().descriptor(), bytes);
+    let mut file = file.map_err(|error| Invalid::at("descriptor", error))?;
+    file.set_field_by_name("name", Value::String(name.to_owned()));
+    file.clear_field_by_name("source_code_info");
+    if has_uninterpreted_options(&file) {
+        return Err(Invalid::at("descriptor", "it has uninterpreted options"));
+    }
+    Ok(file.encode_to_vec())
+}
+
+/// Such options contain text, which would reach the parser without passing the guards.
+fn has_uninterpreted_options(message: &DynamicMessage) -> bool {
+    message.fields().any(|(field, value)| {
+        let items = value.as_list().unwrap_or(std::slice::from_ref(value));
+        let mut messages = items.iter().filter_map(Value::as_message);
+        field.name() == "uninterpreted_option" || messages.any(has_uninterpreted_options)
+    })
+}
+
+/// Whether a record's message indexes select the same message in both lists.
+fn has_same_indexes(left: &[DescriptorProto], right: &[DescriptorProto]) -> bool {
+    let is_entry = |it: &DescriptorProto| it.options.as_ref().is_some_and(|it| it.map_entry());
+    left.len() == right.len()
+        && left.iter().zip(right).all(|(left, right)| {
+            (is_entry(left) && is_entry(right))
+                || (left.name == right.name
+                    && has_same_indexes(&left.nested_type, &right.nested_type))
+        })
+}
+
+fn syntax_error(name: &str, error: &protox::Error) -> Invalid {
+    if error.to_string().ends_with("found 'edition'") {
+        return guards::editions();
+    }
+    // `protox` reports an import path that is absolute or contains `..` with the message of another error.
+    let reason = error
+        .to_string()
+        .replace("invalid group name", "invalid group name or import path");
+    // Only the debug form, "NAME:LINE:COLUMN: REASON", has the place.
+    let text = format!("{error:?}");
+    let mut parts = text
+        .strip_prefix(name)
+        .unwrap_or_default()
+        .split(':')
+        .skip(1);
+    match [parts.next(), parts.next()].map(|part| part?.parse::<usize>().ok()) {
+        [Some(line), Some(column)] => {
+            Invalid::at(format_args!("line {line}, column {column}"), reason)
+        }
+        _ => Invalid::at("end of the text", reason),
+    }
+}
+
+fn link_error(error: &DescriptorError, places: &SourceCodeInfo) -> Invalid {
+    let path = error.path().unwrap_or_default();
+    let enclosing = places
+        .location
+        .iter()
+        .filter(|it| path.starts_with(&it.path));
+    match enclosing
+        .max_by_key(|it| it.path.len())
+        .map(|it| &it.span[..])
+    {
+        Some([line, column, ..]) => Invalid::at(
+            format_args!("line {}, column {}", line + 1, column + 1),
+            error,
+        ),
+        _ => Invalid::new(error),
+    }
+}
