@@ -1,9 +1,11 @@
 //! The errors with which a group refuses a member's request.
 
 use floe_model::ErrorCode;
+use serde::{Deserialize, Serialize};
 
 /// The reason why a group refused a member's request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+/// Nodes send it to each other, so variants are only appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MemberRefusal {
     /// The group does not exist, or its members use a different protocol.
     #[error("no such consumer group")]

@@ -119,6 +119,8 @@ pub enum ClusterRequest {
     },
     /// A request about mirrors. The receiver must support feature level 15.
     Mirror(crate::MirrorCall),
+    /// A share consumer's heartbeat for its coordinator, in the broker's encoding. The receiver must support feature level 16.
+    ShareHeartbeat(Payload),
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -183,6 +185,8 @@ pub enum ClusterReply {
     ShareProgress(Vec<Option<(u64, QueueProgress)>>),
     /// To `Mirror`.
     Mirror(crate::MirrorReply),
+    /// To `ShareHeartbeat`.
+    ShareHeartbeat(Payload),
 }
 
 /// A leader's confirmation that a follower is in sync and may serve consumers.

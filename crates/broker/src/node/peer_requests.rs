@@ -140,6 +140,9 @@ impl ClusterHandler for PeerRequestHandler {
                 ClusterRequest::Mirror(call) => Ok(ClusterReply::Mirror(
                     Box::pin(features.mirroring.serve(call)).await?,
                 )),
+                ClusterRequest::ShareHeartbeat(beat) => Ok(ClusterReply::ShareHeartbeat(
+                    Box::pin(features.queues.serve_relayed(&beat)).await?,
+                )),
                 ClusterRequest::InitCluster => Ok(ClusterReply::Init(
                     Box::pin(init::init_here(&features.lifecycle)).await?,
                 )),

@@ -5,16 +5,18 @@
 //! - The coordinator adds an unknown topic id to one assignment, which the client looks up on the same connection.
 //! - Because the coordinator may be the node that hangs, the others also close the consumer's idle connections. The client then
 //!   asks any node, possibly the hung one, so its new connections are closed too until it uses them.
+//! - That takes two other leaders. If the coordinator leads a part of a queue that has fewer, the consumer is given a node that
+//!   leads none of it as its coordinator, and that node relays the heartbeats.
 //!
 //! Invariant: a connection is closed only if it has no request in progress, holds no lock and has served nothing but a queue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::TopicIdPartitions;
-use floe_model::TopicId;
+use floe_model::{GroupName, Level, NodeId, TopicId};
 use parking_lot::Mutex;
 
 use crate::context::RequestContext;
@@ -26,6 +28,10 @@ pub(crate) const UNKNOWN_TOPIC: TopicId = TopicId(*b"floe-refresh-ids");
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(60);
 /// A consumer that is not stuck fetches from each node more often than this.
 const IDLE_MIN: Duration = Duration::from_millis(1500);
+pub(crate) const HURRIED_INTERVAL_MS: u32 = 100;
+const HURRIED_BEATS_MAX: u32 = 40;
+/// A topic with more partitions has enough leaders, and looking at each for every heartbeat would be slow.
+const RELAYED_PARTITIONS_MAX: usize = 64;
 const ADDRESSES_MAX: usize = 10_000;
 
 /// How long each node has been down that a client may still be waiting for.
@@ -36,6 +42,91 @@ fn failure_ages(cx: &RequestContext) -> impl Iterator<Item = Duration> {
         .filter(|age| *age < SOCKET_TIMEOUT)
 }
 
+/// The live nodes that lead no partition of a queue, if `node` leads some and fewer than two other nodes do.
+fn relays_for(cx: &RequestContext, group: &GroupName, node: NodeId) -> Vec<NodeId> {
+    let broker = cx.broker();
+    if !cx.is_librdkafka() || broker.feature_level() < Level::SCHEMAS {
+        return Vec::new();
+    }
+    let (state, mut leaders) = (broker.metadata_state(), BTreeSet::new());
+    for id in state.shares().topics_of(group) {
+        if state
+            .topic(&id)
+            .is_some_and(|it| it.partitions.len() > RELAYED_PARTITIONS_MAX)
+        {
+            return Vec::new();
+        }
+        let partitions = broker
+            .topic_with_id(&id)
+            .into_iter()
+            .flat_map(|it| it.partitions);
+        leaders.extend(partitions.filter_map(|it| it.leader));
+        if leaders.len() > 2 {
+            return Vec::new();
+        }
+    }
+    let reachable = cx
+        .nodes()
+        .into_iter()
+        .filter(|it| it.is_alive && it.advertised.is_some());
+    let others = reachable
+        .map(|it| it.node_id)
+        .filter(|it| !leaders.contains(it));
+    others.filter(|_| leaders.contains(&node)).collect()
+}
+
+/// The node that FindCoordinator names. Only a share consumer is given a relay, because no other request is relayed.
+pub(crate) fn heartbeat_node(
+    cx: &RequestContext,
+    group: &GroupName,
+    coordinator: NodeId,
+) -> NodeId {
+    if !cx.connection.share_sessions.has_group(group) {
+        return coordinator;
+    }
+    let relays = relays_for(cx, group, coordinator);
+    relays.first().copied().unwrap_or(coordinator)
+}
+
+/// How a heartbeat is answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Steering {
+    Stay,
+    /// The member is asked to send its next heartbeat after [`HURRIED_INTERVAL_MS`].
+    Hurry,
+    /// The heartbeat is refused, so that the member looks for a relay.
+    Redirect,
+}
+
+/// Steers a member toward a relay. Its lookup succeeds only if it happens to ask a leader, so this takes a few attempts.
+///
+/// Two heartbeats in a row are never refused, so a member that is always sent back here stays in its group. After a failure, none
+/// is refused, because it must carry the prompt.
+pub(crate) fn steer(cx: &RequestContext, group: &GroupName, may_redirect: bool) -> Steering {
+    let broker = cx.broker();
+    let is_due = failure_ages(cx).all(|age| age > 2 * RECENT_FAILURE)
+        && !relays_for(cx, group, broker.node_id()).is_empty();
+    // The leaders of a new queue are known only after its first fetch.
+    let is_new = cx.is_librdkafka()
+        && broker
+            .metadata_state()
+            .shares()
+            .topics_of(group)
+            .next()
+            .is_none();
+    let beats = &mut cx.connection.assignment_prompt.lock().unsettled_beats;
+    *beats = if is_due || is_new {
+        beats.saturating_add(1)
+    } else {
+        0
+    };
+    match *beats {
+        count if is_due && may_redirect && count.is_multiple_of(2) => Steering::Redirect,
+        1..=HURRIED_BEATS_MAX => Steering::Hurry,
+        _ => Steering::Stay,
+    }
+}
+
 /// What the coordinator remembers about the member on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct AssignmentPrompt {
@@ -43,6 +134,8 @@ pub(crate) struct AssignmentPrompt {
     topics: Vec<(TopicId, usize)>,
     prompted_at: Option<Duration>,
     has_unknown_topic: bool,
+    /// The consecutive heartbeats at which this node was not known to be a good choice for the member.
+    unsettled_beats: u32,
 }
 
 /// Returns the assignment for a heartbeat response. `changed` is the group's, if the member does not have it yet.

@@ -28,6 +28,11 @@ impl ShareSessions {
         drop(removed);
     }
 
+    /// Whether a member of this group has a session on this connection.
+    pub(crate) fn has_group(&self, group: &GroupName) -> bool {
+        self.0.lock().keys().any(|(of, _)| of == group)
+    }
+
     /// Whether a member with a session on this connection holds a lock on this node.
     pub(crate) fn holds_locks(&self) -> bool {
         self.0.lock().values().any(|it| it.0.holds_locks())

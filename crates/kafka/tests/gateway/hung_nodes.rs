@@ -152,3 +152,68 @@ async fn after_a_failure_only_idle_share_connections_of_librdkafka_without_locks
         assert_eq!(versions.error_code, KafkaError::NONE);
     }
 }
+
+async fn coordinator(client: &mut Client, group: &str) -> Option<u32> {
+    let request = FindCoordinatorRequest {
+        key: group.to_owned(),
+        ..FindCoordinatorRequest::default()
+    };
+    client.call(2, &request).await.node_id.try_into().ok()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_whose_only_leader_is_its_coordinator_gets_another_node_that_relays() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.at_newest_level().await;
+    cluster.make("emails", 1).await;
+    let (mut names, mut found) = ((0..).map(|number| format!("mailer-{number}")), None);
+    eventually(
+        "a relay for a group that the leader coordinates",
+        async || {
+            let ((key, leader), group) = (cluster.leader("emails", 0).await, names.next().unwrap());
+            let mut client = connect(&cluster, leader, LIBRDKAFKA).await;
+            if coordinator(&mut client, &group).await != Some(leader) {
+                return false;
+            }
+            let joined = client.call(1, &join(&group, "emails")).await;
+            let beat = ShareGroupHeartbeatRequest {
+                member_epoch: joined.member_epoch,
+                ..join(&group, "emails")
+            };
+            client
+                .call(2, &fetch(&group, 0, ranges(key.topic_id, &[])))
+                .await;
+            let codes = [
+                client.call(1, &beat).await.error_code,
+                client.call(1, &beat).await.error_code,
+            ];
+            let relay = coordinator(&mut client, &group)
+                .await
+                .filter(|node| *node != leader);
+            // An administrative client must still find the real coordinator.
+            let mut admin = connect(&cluster, leader, LIBRDKAFKA).await;
+            let is_direct = coordinator(&mut admin, &group).await == Some(leader);
+            found = relay.map(|relay| (leader, relay, beat));
+            codes.contains(&KafkaError::NOT_COORDINATOR)
+                && codes.contains(&KafkaError::NONE)
+                && is_direct
+                && found.is_some()
+        },
+    )
+    .await;
+    let (leader, relay, beat) = found.unwrap();
+    let mut client = connect(&cluster, relay, LIBRDKAFKA).await;
+    let stranger = ShareGroupHeartbeatRequest {
+        member_id: "other".to_owned(),
+        ..beat.clone()
+    };
+    eventually("a relayed refusal", async || {
+        client.call(1, &stranger).await.error_code == KafkaError::UNKNOWN_MEMBER_ID
+    })
+    .await;
+    cluster.kill_node(leader).await;
+    eventually("the prompt", async || {
+        assigned(client.call(1, &beat).await).is_some_and(|topics| topics.len() == 2)
+    })
+    .await;
+}

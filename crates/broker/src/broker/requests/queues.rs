@@ -21,6 +21,22 @@ impl Broker {
         self.features.queues.heartbeat(group, beat)
     }
 
+    /// Like [`Self::share_heartbeat`], but relays the heartbeat if another node is the coordinator.
+    ///
+    /// # Errors
+    /// The group refuses the member, or the coordinator cannot be reached.
+    pub async fn share_heartbeat_anywhere(
+        &self,
+        group: GroupName,
+        beat: Heartbeat,
+    ) -> Result<(HeartbeatReply, u32), Error> {
+        let queues = &self.features.queues;
+        match self.coordinator_of(group.clone()).await {
+            Ok(node) if node != self.node_id() => queues.relay_heartbeat(node, group, beat).await,
+            Ok(_) | Err(_) => queues.heartbeat(group, beat).await,
+        }
+    }
+
     /// Opens the session in which a member locks records on this node.
     pub fn open_share_session(
         &self,

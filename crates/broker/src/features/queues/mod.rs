@@ -13,6 +13,7 @@ pub(crate) mod fetch;
 mod led;
 mod progress;
 mod reading;
+mod relay;
 mod report;
 pub(crate) mod sessions;
 mod subscriptions;

@@ -1,0 +1,110 @@
+//! Relays a share consumer's heartbeat to its coordinator, so that the consumer can stay connected to another node.
+//!
+//! Invariant: a heartbeat is sent once. After a lost reply, the consumer learns of the failure and repeats its full state,
+//! so that it misses no assignment.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use floe_group::consumer::HeartbeatReply;
+use floe_group::share::Heartbeat;
+use floe_group::{Client, MemberRefusal};
+use floe_model::limits::CONTROL_FRAME_BYTES_MAX;
+use floe_model::{GroupName, Level, MemberId, NodeId, TopicIdPartition, TopicName, versioned};
+use floe_rpc::{ClusterReply, ClusterRequest, Payload};
+use serde::{Deserialize, Serialize};
+
+use super::Queues;
+use crate::error::Error;
+
+const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The size limit of a relayed heartbeat and of its reply, which share a connection with the beats between nodes.
+const RELAYED_BYTES_MAX: usize = CONTROL_FRAME_BYTES_MAX / 2;
+
+#[derive(Serialize, Deserialize)]
+struct Relayed {
+    group: GroupName,
+    member_id: MemberId,
+    member_epoch: i32,
+    client_id: String,
+    client_host: String,
+    rack: Option<String>,
+    topics: Option<BTreeSet<TopicName>>,
+}
+
+/// The member's epoch, its assignment and the heartbeat interval.
+type Outcome = Result<(i32, Option<BTreeSet<TopicIdPartition>>, u32), MemberRefusal>;
+
+fn payload(value: &impl Serialize) -> Result<Payload, Error> {
+    let bytes = Some(versioned::encode(value)).filter(|it| it.len() <= RELAYED_BYTES_MAX);
+    bytes
+        .map(|it| Payload(it.into()))
+        .ok_or(Error::NotCoordinator(None))
+}
+
+impl Queues {
+    /// Sends a heartbeat to the node `coordinator`. Every failure but a refusal by the group makes the consumer look for its
+    /// coordinator again.
+    pub(crate) async fn relay_heartbeat(
+        &self,
+        coordinator: NodeId,
+        group: GroupName,
+        beat: Heartbeat,
+    ) -> Result<(HeartbeatReply, u32), Error> {
+        if self.core.feature_level() < Level::SCHEMAS {
+            return Err(Error::NotCoordinator(None));
+        }
+        let request = ClusterRequest::ShareHeartbeat(payload(&Relayed {
+            group,
+            member_id: beat.member_id,
+            member_epoch: beat.member_epoch,
+            client_id: beat.client.client_id,
+            client_host: beat.client.client_host,
+            rack: beat.rack,
+            topics: beat.topics,
+        })?);
+        let reply = self
+            .core
+            .raft
+            .cluster_call(coordinator, request, RELAY_TIMEOUT)
+            .await;
+        let Ok(ClusterReply::ShareHeartbeat(reply)) = reply else {
+            return Err(Error::NotCoordinator(None));
+        };
+        let outcome = versioned::decode::<Outcome, RELAYED_BYTES_MAX>(&reply.0);
+        let (member_epoch, assignment, interval_ms) = outcome
+            .map_err(|_| Error::Internal)?
+            .map_err(Error::Group)?;
+        Ok((
+            HeartbeatReply {
+                member_epoch,
+                assignment,
+            },
+            interval_ms,
+        ))
+    }
+
+    /// Serves a relayed heartbeat, which its sender has authorized.
+    pub(crate) async fn serve_relayed(&self, request: &Payload) -> Result<Payload, Error> {
+        let relayed = versioned::decode::<Relayed, RELAYED_BYTES_MAX>(&request.0);
+        let relayed = relayed.map_err(|_| Error::InvalidRequest(None))?;
+        let beat = Heartbeat {
+            member_id: relayed.member_id,
+            member_epoch: relayed.member_epoch,
+            client: Client {
+                client_id: relayed.client_id,
+                client_host: relayed.client_host,
+                ..Client::default()
+            },
+            rack: relayed.rack,
+            topics: relayed.topics,
+        };
+        let outcome: Outcome = match self.heartbeat(relayed.group, beat).await {
+            Ok((reply, interval_ms)) => Ok((reply.member_epoch, reply.assignment, interval_ms)),
+            Err(Error::Group(refusal)) => Err(refusal),
+            Err(Error::OverBudget(_)) => Err(MemberRefusal::GroupFull),
+            Err(error) => return Err(error),
+        };
+        payload(&outcome)
+    }
+}
