@@ -17,7 +17,7 @@ use std::path::Path;
 use floe_env::{Bucket, Env, OpenMode};
 use floe_journal::{Journal, JournalConfig, LogKind, OpenError, RaftGroupLog, StoreError};
 use floe_metadata::State;
-use floe_model::{ClusterId, Level, NodeId, Offset, PartitionIndex, RaftGroupId, Term, TopicName};
+use floe_model::{ClusterId, Level, NodeId, Offset, PartitionIndex, RaftGroupId, TopicName};
 use floe_raft::survivor::{create_empty, create_empty_metadata, make_only_member_with_state};
 use floe_remote::{BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, GroupBackup, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -380,7 +380,9 @@ impl<'a> Restore<'a> {
         }
         journal.set_cluster(cluster, self.cluster_name()).await?;
         let log = create_empty_metadata(journal, metadata_replica).await?;
-        make_only_member_with_state(journal, &log, Term(0), state.snapshot().into()).await?;
+        // After an earlier recovery, the metadata knows a high term of its own group, and refuses reports from lower ones.
+        let term = newest_term(state, RaftGroupId::METADATA);
+        make_only_member_with_state(journal, &log, term, state.snapshot().into()).await?;
         Ok(reset)
     }
 }

@@ -101,6 +101,13 @@ async fn survive_takes_from_the_backup_what_the_disk_lacks_and_a_takeover_resume
     write(&cluster, key, 5..40).await;
     put_keys(&cluster, state, 5..80).await;
     create(&cluster.broker(1), "newer", &[]).await;
+    let anyone = floe_access::Principal::anonymous([127, 0, 0, 1].into());
+    let level = floe_rpc::SchemaChange::SetCompatibility(None, Some(Default::default()));
+    cluster
+        .broker(1)
+        .schema_registry(&anyone, level.into())
+        .await
+        .unwrap();
     backup_with(&cluster, &[("orders", 80), ("state", 80)]).await;
     let expected = table(&cluster, state).await;
     survival::restore(&mut cluster, old_disk.path()).await;
@@ -122,6 +129,14 @@ async fn survive_takes_from_the_backup_what_the_disk_lacks_and_a_takeover_resume
     survival::start(&mut cluster).await;
     let broker = cluster.broker(1);
     assert_eq!(table(&cluster, state).await, expected);
+    assert!(
+        broker
+            .metadata_state()
+            .schemas()
+            .settings(None)
+            .compatibility
+            .is_some()
+    );
     let committed = stored(&cluster).await.remove(0).1;
     assert_eq!(
         (committed.offset, committed.leader_epoch),
@@ -453,4 +468,42 @@ async fn a_restored_node_names_an_old_node_and_stops_when_most_old_nodes_return(
     drop(broker);
     cluster.kill_node(NODE).await;
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_backup_of_a_restored_cluster_restores_a_metadata_group_that_can_report_its_members() {
+    let mut original = Cluster::start_with(1, backed_up).await;
+    let first = backup_with(&original, &[]).await;
+    original.stop_node(NODE).await;
+    let mut heir = restored(&original, first, 1, backed_up).await;
+    // Each restart raises the term, beyond the one in which a restored metadata group would start by itself.
+    for _ in 0..3 {
+        heir.stop_node(NODE).await;
+        heir.start_node(NODE).await;
+        heir.ready().await;
+    }
+    let (bucket, after_ms) = (bucket_of(&heir), Env::real().unwrap().clock.wall_ms());
+    let mut second = None;
+    eventually("a backup of the restored cluster", async || {
+        let backups = floe_broker::list_backups(&bucket).await.unwrap();
+        second = backups.into_iter().find(|it| it.at_ms() > after_ms + 800);
+        second.is_some()
+    })
+    .await;
+    heir.stop_node(NODE).await;
+    let last = restored(&original, second.unwrap(), 1, backed_up).await;
+    let membership = |cluster: &Cluster| {
+        let state = cluster.broker(1).metadata_state();
+        state
+            .replica_set(floe_model::RaftGroupId::METADATA)
+            .unwrap()
+            .membership
+            .clone()
+    };
+    eventually(
+        "an accepted report of the metadata's membership",
+        async || membership(&last).is_some_and(|it| it.log_index.0 > 0),
+    )
+    .await;
+    last.stop().await;
 }
