@@ -1,8 +1,10 @@
 # Three Floe nodes for development. They accept any client, so their ports are published only on the loopback interface.
 #
-#                     Kafka                 floe command          web console
-# from the host       127.0.0.1:9092-9094   127.0.0.1:9192-9194   http://127.0.0.1:9392
-# from a container    floe-N:9092           floe-N:9192           http://floe-N:9392
+#                     Kafka                 floe command          web console             schema registry
+# from the host       127.0.0.1:9092-9094   127.0.0.1:9192-9194   http://127.0.0.1:9392   http://127.0.0.1:9492
+# from a container    floe-N:9092           floe-N:9192           http://floe-N:9392      http://floe-N:8081
+#
+# On the host, the schema registry avoids its usual port 8081, which another registry may use.
 #
 # Create the cluster once with `docker compose run --rm init`, which also starts the nodes.
 name: floe-cluster
@@ -32,6 +34,7 @@ x-settings: &settings
   FLOE_LISTENERS__CLIENT: 0.0.0.0:9192
   FLOE_LISTENERS__PEER: 0.0.0.0:9292
   FLOE_LISTENERS__HTTP: 0.0.0.0:9392
+  FLOE_LISTENERS__SCHEMAS: 0.0.0.0:8081
   FLOE_LISTENERS__HOST__KAFKA: 0.0.0.0:19092
   FLOE_LISTENERS__HOST__CLIENT: 0.0.0.0:19192
   FLOE_HTTP__HOSTS: floe-1,floe-2,floe-3
@@ -54,6 +57,7 @@ services:
       - 127.0.0.1:9092:19092
       - 127.0.0.1:9192:19192
       - 127.0.0.1:9392:9392
+      - 127.0.0.1:9492:8081
     volumes:
       - data-1:/var/lib/floe
 
@@ -72,6 +76,7 @@ services:
       - 127.0.0.1:9093:19092
       - 127.0.0.1:9193:19192
       - 127.0.0.1:9393:9392
+      - 127.0.0.1:9493:8081
     volumes:
       - data-2:/var/lib/floe
 
@@ -90,6 +95,7 @@ services:
       - 127.0.0.1:9094:19092
       - 127.0.0.1:9194:19192
       - 127.0.0.1:9394:9392
+      - 127.0.0.1:9494:8081
     volumes:
       - data-3:/var/lib/floe
 

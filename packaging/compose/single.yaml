@@ -1,8 +1,10 @@
 # One Floe node for development. It accepts any client, so its ports are published only on the loopback interface.
 #
-#                     Kafka            floe command     web console
-# from the host       127.0.0.1:9092   127.0.0.1:9192   http://127.0.0.1:9392
-# from a container    floe:9092        floe:9192        http://floe:9392
+#                     Kafka            floe command     web console             schema registry
+# from the host       127.0.0.1:9092   127.0.0.1:9192   http://127.0.0.1:9392   http://127.0.0.1:9492
+# from a container    floe:9092        floe:9192        http://floe:9392        http://floe:8081
+#
+# On the host, the schema registry avoids its usual port 8081, which another registry may use.
 name: floe
 
 services:
@@ -23,6 +25,7 @@ services:
       FLOE_LISTENERS__HOST__CLIENT_ADVERTISED: 127.0.0.1:9192
       FLOE_LISTENERS__HTTP: 0.0.0.0:9392
       FLOE_LISTENERS__HTTP_ADVERTISED: 127.0.0.1:9392
+      FLOE_LISTENERS__SCHEMAS: 0.0.0.0:8081
       FLOE_HTTP__HOSTS: floe
       FLOE_HTTP__RECORDS: "true"
       FLOE_HTTP__CHANGES: "true"
@@ -30,6 +33,7 @@ services:
       - 127.0.0.1:9092:19092
       - 127.0.0.1:9192:19192
       - 127.0.0.1:9392:9392
+      - 127.0.0.1:9492:8081
     volumes:
       - data:/var/lib/floe
     read_only: true

@@ -15,6 +15,7 @@ IMAGE = {"image": {"repository": "floe", "tag": "current"}}
 Values = dict[str, Any]
 
 SECURED: Values = {"tls": {"secretName": "floe-tls"}, "access": {"closed": True, "firstUserSecretName": "floe-admin"}}
+REGISTRY: Values = {"schemaRegistry": {"enabled": True}}
 # Together with BUCKETS, these values reach every branch of the templates.
 VARIANTS: dict[str, Values] = {
     "default": {},
@@ -22,6 +23,7 @@ VARIANTS: dict[str, Values] = {
     "node-port": {"external": {"enabled": True, "authentication": ["anonymous"]}},
     "load-balancer": {
         **SECURED,
+        **REGISTRY,
         "image": {**IMAGE["image"], "pullSecrets": ["registry"]},
         "external": {
             "enabled": True,

@@ -133,7 +133,9 @@ class Kubernetes:
         self.dns_delay_s = 0
         self.stateful_set: Any = None
         self._services: dict[str, Any] = {}
-        self._forwarders: dict[str, ExitStack] = {}
+        self._addresses: dict[str, str] = {}
+        # The keys are the names of a Service and of its port.
+        self._forwarders: dict[tuple[str, str], ExitStack] = {}
 
     def apply(self, values: Values) -> None:
         """Does what `helm upgrade --install --wait` does."""
@@ -172,10 +174,11 @@ class Kubernetes:
         objects = render(values, is_upgrade=self.stateful_set is not None)
         [self.stateful_set] = of_kind(objects, "StatefulSet")
         self._services = {service["metadata"]["name"]: service["spec"] for service in of_kind(objects, "Service")}
-        for name in self._forwarders.keys() - self._services.keys():
-            self._forwarders.pop(name).close()
-        for name in self._services.keys() - self._forwarders.keys():
-            self._expose(name)
+        ports = {(name, port["name"]): port for name, service in self._services.items() if service.get("clusterIP") != "None" for port in service["ports"]}
+        for key in self._forwarders.keys() - ports.keys():
+            self._forwarders.pop(key).close()
+        for key in ports.keys() - self._forwarders.keys():
+            self._forwarders[key] = self._expose(key[0], ports[key])
         return objects
 
     def replace(self, ordinal: int, deletes_claim: bool = False) -> tuple[float, float]:
@@ -265,17 +268,15 @@ class Kubernetes:
         return [pod for pod in selected if service.get("publishNotReadyAddresses") or (pod.is_ready and not pod.is_terminating)]
 
     def _target(self, service: str, port: str) -> Address | None:
-        pods = self._endpoints(service)
+        # A pod without a port of that name is no endpoint for it.
+        pods = [pod for pod in self._endpoints(service) if any(one["name"] == port for one in pod.spec["ports"])]
         return random.choice(pods).port(port) if pods else None
 
-    def _expose(self, name: str) -> None:
-        service = self._services[name]
-        forwarders = self._forwarders[name] = ExitStack()
-        if service.get("clusterIP") == "None":
-            return
-        address = self.network.virtual_address()
-        self.network.name(f"{name}.{DOMAIN}", address)
-        for port in service["ports"]:
-            fronts = [(address, port["port"])] + ([(HOST_ADDRESS, port["nodePort"])] if "nodePort" in port else [])
-            for front in fronts:
-                forwarders.callback(Forwarder(front, partial(self._target, name, port["targetPort"])).close)
+    def _expose(self, name: str, port: Any) -> ExitStack:
+        if name not in self._addresses:
+            self._addresses[name] = self.network.virtual_address()
+            self.network.name(f"{name}.{DOMAIN}", self._addresses[name])
+        forwarders = ExitStack()
+        for front in [(self._addresses[name], port["port"])] + ([(HOST_ADDRESS, port["nodePort"])] if "nodePort" in port else []):
+            forwarders.callback(Forwarder(front, partial(self._target, name, port["targetPort"])).close)
+        return forwarders

@@ -5,7 +5,7 @@ import re
 import unittest
 from typing import Any
 
-from .chart import BUCKETS, CHART, IMAGE, ROLE, S3, SECURED, VARIANTS, Values, of_kind, render
+from .chart import BUCKETS, CHART, IMAGE, REGISTRY, ROLE, S3, SECURED, VARIANTS, Values, of_kind, render
 from .tools import ROOT, run
 
 NODE_PORT = {"enabled": True, "authentication": ["scram"]}
@@ -41,6 +41,8 @@ WRONG: list[tuple[Values, str]] = [
     ({"settings": {"tls.peer": True}}, "is not a boolean"),
     ({"settings": {"node.id": 1}}, "the chart sets it"),
     ({"settings": {"listeners.kafka": "0.0.0.0:1"}}, "the chart sets it"),
+    ({**REGISTRY, "settings": {"listeners.schemas": "0.0.0.0:1"}}, "the chart sets it"),
+    ({"schemaRegistry": {"port": 8081}}, "port"),
     ({"settings": {"auto_create": False}}, "is not a whole key"),
     ({"settings": {"topics": {"auto_create": False}}}, "is not a whole key"),
     ({"remote": {"url": "orders"}}, "url"),
@@ -61,10 +63,13 @@ WRONG: list[tuple[Values, str]] = [
 ]
 
 
+def notes(values: Values) -> str:
+    """Returns what Helm prints after an installation."""
+    return run("helm", "install", "floe", CHART, "--dry-run=client", "--values", "-", text=json.dumps(IMAGE | values)).partition("\nNOTES:")[2]
+
+
 def warnings(values: Values) -> list[str]:
-    """Returns the warnings that Helm prints after an installation."""
-    output = run("helm", "install", "floe", CHART, "--dry-run=client", "--values", "-", text=json.dumps(IMAGE | values))
-    return re.findall(r"WARNING: .*\n.*", output)
+    return re.findall(r"WARNING: .*\n.*", notes(values))
 
 
 def pod_of(objects: list[Any], kind: str = "StatefulSet") -> Any:
@@ -150,7 +155,7 @@ class Chart(unittest.TestCase):
 
     def test_every_listener_can_bind_ipv6(self) -> None:
         ipv4, ipv6 = (json.dumps(render({**VARIANTS["load-balancer"], "bindAddress": address})) for address in ("0.0.0.0", "::"))
-        self.assertEqual(ipv6.count("[::]:"), 6)
+        self.assertEqual(ipv6.count("[::]:"), 7)
         self.assertEqual(ipv6, ipv4.replace("0.0.0.0:", "[::]:"))
         # With `helm upgrade --reuse-values`, an older release has no such value.
         self.assertEqual(render({"bindAddress": None}), render({}))
@@ -185,6 +190,24 @@ class Chart(unittest.TestCase):
         services = [one for one in of_kind(render(VARIANTS["load-balancer"]), "Service") if one["spec"].get("type") == "LoadBalancer"]
         hosts = {one["spec"]["selector"]["statefulset.kubernetes.io/pod-name"]: one["metadata"]["annotations"]["example.com/host"] for one in services}
         self.assertEqual(hosts, {f"floe-{ordinal}": f"floe-{ordinal}.example.com" for ordinal in range(3)})
+
+
+class SchemaRegistry(unittest.TestCase):
+    def test_it_is_off_by_default_because_an_older_image_refuses_its_setting(self) -> None:
+        objects = render({})
+        self.assertNotRegex(json.dumps(objects) + notes({}), "(?i)schema|8081")
+        # With `helm upgrade --reuse-values`, an older release has no such value.
+        self.assertEqual(render({"schemaRegistry": None}), objects)
+
+    def test_only_the_services_inside_kubernetes_have_its_port(self) -> None:
+        for variant in ("node-port", "load-balancer"):
+            services = of_kind(render(VARIANTS[variant] | REGISTRY), "Service")
+            targets = {one["metadata"]["name"]: port["targetPort"] for one in services for port in one["spec"]["ports"] if port["port"] == 8081}
+            self.assertEqual(targets, {"floe": "schemas", "floe-headless": "schemas"})
+
+    def test_the_notes_have_its_url(self) -> None:
+        for values, scheme in (({}, "http"), (SECURED, "https"), ({**SECURED, "settings": {"tls.http": False}}, "http")):
+            self.assertRegex(notes(values | REGISTRY), rf"schema.registry.url is {scheme}://floe\.\S+:8081")
 
 
 class Bucket(unittest.TestCase):

@@ -2,6 +2,7 @@
 
 import json
 import os
+import socket
 import urllib.request
 from collections.abc import Sequence
 from functools import partial
@@ -11,6 +12,7 @@ from drills.cluster import until
 
 from .container import ENTRYPOINT, IMAGE_USER_ID, Container, Mount, Spec, build_image
 from .network import Address, Forwarder, Network
+from .registry import Registry
 from .tools import PACKAGING, DeployTest, floe_binary, run
 from .traffic import writing, writing_natively
 
@@ -25,6 +27,8 @@ class Compose(DeployTest):
         self.image = build_image(floe_binary(), self.directory / "image")
         self.network = Network(self.directory)
         self.addCleanup(self.network.close)
+        # The user's own schema registry must not keep a file from starting.
+        self.enterContext(socket.create_server(("127.0.0.1", 8081)))
         self.services: dict[str, Any] = {}
         self.containers: dict[str, Container] = {}
 
@@ -63,6 +67,7 @@ class Compose(DeployTest):
         self.addCleanup(container.remove)
         self.network.name(name, container.address)
         for port in service["ports"]:
+            self.assertEqual(port["host_ip"], "127.0.0.1", "the nodes accept any client")
             self.addCleanup(Forwarder((port["host_ip"], int(port["published"])), partial(self.target, name, port["target"])).close)
 
     def target(self, name: str, port: int) -> Address:
@@ -106,10 +111,20 @@ class Compose(DeployTest):
         self.assertEqual(native_addresses("--server", f"{first}:9192", prefix=in_container), {f"{name}:9192" for name in self.services})
         self.containers[first].execute("floe", "doctor")
 
+    def check_registry(self) -> None:
+        """Registers a schema at each address of docs/deploy/compose.md, and reads it at all of them."""
+        in_container = self.network.inside()
+        registries = [Registry(f"http://127.0.0.1:{9492 + index}") for index in range(len(self.services))]
+        registries += [Registry(f"http://{name}:8081", in_container) for name in self.services]
+        for index, writer in enumerate(registries):
+            schema_id = writer.register(f"orders{index}")
+            self.assertEqual({reader.name_of(schema_id) for reader in registries}, {f"orders{index}"})
+
     def test_one_node(self) -> None:
         self.up("single.yaml")
         self.await_healthy()
         self.check_clients({"127.0.0.1:9092"})
+        self.check_registry()
 
     def test_three_nodes(self) -> None:
         self.up("cluster.yaml")
@@ -119,3 +134,4 @@ class Compose(DeployTest):
         with self.assertRaisesRegex(AssertionError, "already belongs to a cluster"):
             self.run_init("cluster.yaml")
         self.check_clients({"127.0.0.1:9092", "127.0.0.1:9093", "127.0.0.1:9094"})
+        self.check_registry()

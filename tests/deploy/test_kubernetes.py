@@ -11,10 +11,11 @@ from typing import Any
 
 from drills.cluster import until
 
-from .chart import SECURED, VARIANTS, Values
+from .chart import REGISTRY, SECURED, VARIANTS, Values
 from .container import build_image
 from .kubernetes import DOMAIN, Kubernetes, Pod
 from .network import HOST_ADDRESS
+from .registry import Registry
 from .tools import DeployTest, floe_binary, run
 from .traffic import writing, writing_natively
 
@@ -88,13 +89,17 @@ class Pods(DeployTest):
                     pod.container.remove()
 
     def test_pods_start_in_parallel_and_serve_clients_inside_and_outside(self) -> None:
-        self.install(OPEN)
+        self.install(OPEN | REGISTRY)
         self.assertEqual({node: row["rack"] for node, row in self.nodes().items()}, {1: "zone-0", 2: "zone-1", 3: "zone-2"})
         self.assertEqual({pod.container.user_id() for pod in self.cluster.pods.values()}, {10001})
         with self.clients() as (inside, outside):
             self.cluster.pods[0].container.execute("floe", "doctor")
         self.assertEqual(inside, {f"floe-{ordinal}.floe-headless.{DOMAIN}:9092" for ordinal in range(3)})
         self.assertEqual(outside, set(OUTSIDE["bootstrap.servers"].split(",")))
+        in_pod = self.cluster.network.inside()
+        schema_id = Registry(f"http://floe.{DOMAIN}:8081", in_pod).register("orders")
+        for ordinal in range(3):
+            self.assertEqual(Registry(f"http://floe-{ordinal}.floe-headless.{DOMAIN}:8081", in_pod).name_of(schema_id), "orders")
 
     def test_a_single_pod_restarts_without_waiting_for_a_turn(self) -> None:
         self.cluster.has_zone_labels = False
@@ -113,10 +118,17 @@ class Pods(DeployTest):
             run(floe_binary(), "topic", "list", "--server", f"{HOST_ADDRESS}:30192", "--ca", ca)
         before = {pod.container.address for pod in self.cluster.pods.values()}
         with self.clients(is_closed=True):
-            self.cluster.apply(values)
+            # The previous image may have no schema registry.
+            self.cluster.apply(values | REGISTRY)
         self.assertFalse(before & {pod.container.address for pod in self.cluster.pods.values()})
         login = ["--server", f"floe.{DOMAIN}:9192", "--ca", "/etc/floe/tls/ca.crt", "--user", "admin", "--password-file", "-"]
         self.cluster.pods[0].container.execute("floe", "doctor", *login, text=PASSWORD)
+        self.floe("cluster", "upgrade")
+        url, in_pod = f"https://floe.{DOMAIN}:8081", self.cluster.network.inside()
+        with self.assertRaisesRegex(AssertionError, "status 401"):
+            Registry(url, in_pod, ca).register("orders")
+        registry = Registry(url, in_pod, ca, f"admin:{PASSWORD}")
+        self.assertEqual(registry.name_of(registry.register("orders")), "orders")
 
     def test_pods_that_are_deleted_together_stop_one_at_a_time(self) -> None:
         self.install(OPEN)

@@ -20,6 +20,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, Producer
+from drills.cluster import until
 
 from .tools import LIMIT_S, floe_binary, run
 
@@ -73,7 +74,13 @@ def writing_natively(topic: str, options: Sequence[str], prefix: Sequence[str] =
     with subprocess.Popen(produce, stdin=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as client, ThreadPoolExecutor(1) as pool:
         try:
             writer = pool.submit(write, client)
-            run(*floe, "consume", topic, "--grep", name, "--number", 1, *options)
+            with subprocess.Popen([*floe, "consume", topic, "--grep", name, "--number", "1", *options], stdout=subprocess.DEVNULL) as reader:
+                try:
+                    until(lambda: reader.poll() is not None or client.poll() is not None, "the first record is read")
+                finally:
+                    reader.kill()
+            assert client.poll() is None, f"{produce} failed: {client.communicate()[1].decode()}"
+            assert reader.returncode == 0, "the first record was not read"
             yield
             ended.set()
             writer.exception(LIMIT_S)

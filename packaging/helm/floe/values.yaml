@@ -71,6 +71,10 @@ serviceAccount:
   # The annotations of the created one, such as eks.amazonaws.com/role-arn.
   annotations: {}
 
+# The REST API of the schema registry, on port 8081 inside Kubernetes. An image without the registry does not start with it.
+schemaRegistry:
+  enabled: false
+
 # A listener and a Service per node for clients outside Kubernetes.
 external:
   enabled: false

@@ -6,6 +6,11 @@ Invariants:
 - No setting depends on `replicas`, so scaling restarts no pod.
 */}}
 
+{{/* Not empty if the schema registry has a listener. With `helm upgrade --reuse-values`, an older release has no such value. */}}
+{{- define "floe.hasRegistry" -}}
+{{- if (.Values.schemaRegistry | default dict).enabled }}true{{ end -}}
+{{- end -}}
+
 {{/* The settings that the chart's objects depend on. */}}
 {{- define "floe.managedSettings" -}}
 {{- $name := include "floe.name" . -}}
@@ -22,6 +27,9 @@ access.closed: {{ .Values.access.closed }}
 {{- range $listener, $port := dict "kafka" 9092 "client" 9192 "peer" 9292 "http" 9392 }}
 listeners.{{ $listener }}: "{{ $any }}:{{ $port }}"
 listeners.{{ $listener }}_advertised: "{host}.{{ $domain }}:{{ $port }}"
+{{- end }}
+{{- if include "floe.hasRegistry" . }}
+listeners.schemas: "{{ $any }}:8081"
 {{- end }}
 {{- if .Values.tls.secretName }}
 tls.cert: /etc/floe/tls/tls.crt

@@ -16,6 +16,9 @@ spec:
     - {name: client, port: 9192, targetPort: client}
     - {name: peer, port: 9292, targetPort: peer}
     - {name: http, port: 9392, targetPort: http}
+    {{- if include "floe.hasRegistry" . }}
+    - {name: schemas, port: 8081, targetPort: schemas}
+    {{- end }}
 ---
 # The bootstrap address of clients inside Kubernetes, and the web console.
 apiVersion: v1
@@ -32,3 +35,7 @@ spec:
     - {name: kafka, port: 9092, targetPort: kafka}
     - {name: client, port: 9192, targetPort: client}
     - {name: http, port: 9392, targetPort: http}
+    {{- if include "floe.hasRegistry" . }}
+    # The target is a name, so that during a rolling restart only the pods that have the port receive requests.
+    - {name: schemas, port: 8081, targetPort: schemas}
+    {{- end }}

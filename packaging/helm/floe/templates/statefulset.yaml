@@ -69,6 +69,9 @@ spec:
             - {name: client, containerPort: 9192}
             - {name: peer, containerPort: 9292}
             - {name: http, containerPort: 9392}
+            {{- if include "floe.hasRegistry" . }}
+            - {name: schemas, containerPort: 8081}
+            {{- end }}
             {{- if .Values.external.enabled }}
             - {name: kafka-external, containerPort: 9094}
             - {name: client-external, containerPort: 9194}
