@@ -22,6 +22,7 @@ PAGES = [
     "/topics/orders?tab=groups",
     "/topics/orders?tab=settings",
     "/groups",
+    "/schemas",
     "/transactions",
     "/group?name=analytics",
     "/users",

@@ -110,7 +110,7 @@ class LatestValuesTest(unittest.TestCase):
         self.await_values({"a": "earlier"})
 
     def test_a_refused_stream_is_reported(self) -> None:
-        self.page.route("**/latest?key_hex=*", lambda route: route.fulfill(status=503))
+        self.page.route("**/latest?decode=1&key_hex=*", lambda route: route.fulfill(status=503))
         self.open("couriers")
         self.assertIn("Live updates have stopped", self.visitor.text(".refusal"))
         self.assertEqual(len(values(self.visitor)), 50)
