@@ -1,0 +1,1 @@
+"""Acceptance tests and the benchmark of the schema registry, with real nodes and clients. scripts/test-schemas runs them."""
