@@ -6,6 +6,7 @@
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint, encode_varint};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
+use serde_json::Value;
 
 use super::decode::{self, ANY, packed_type};
 use crate::error::Invalid;
@@ -15,7 +16,11 @@ pub(crate) fn encode(descriptor: &MessageDescriptor, document: &str) -> Result<V
     json_text::compact(document.as_bytes())?;
     let mut deserializer = serde_json::Deserializer::from_str(document);
     let message = DynamicMessage::deserialize(descriptor.clone(), &mut deserializer);
-    let message = message.map_err(|error| json_text::syntax_error(&error))?;
+    let message = message.map_err(|error| {
+        let json = serde_json::from_str(document).unwrap_or_default();
+        let mismatch = mismatched_field(descriptor, json).map(Invalid::in_document);
+        mismatch.unwrap_or_else(|| json_text::syntax_error(&error))
+    })?;
     let body = message.encode_to_vec();
     // The library checks neither required fields nor the nesting that decoders accept.
     let decoded = DynamicMessage::decode(descriptor.clone(), body.as_slice());
@@ -23,6 +28,23 @@ pub(crate) fn encode(descriptor: &MessageDescriptor, document: &str) -> Result<V
     let sorted = with_sorted_maps(descriptor, &mut body.as_slice());
     let sorted = sorted.ok_or_else(|| Invalid::new("the encoded record is malformed"))?;
     Ok([indexes(descriptor), sorted].concat())
+}
+
+/// Finds the field that does not match by trying each alone, because the library names only a column.
+fn mismatched_field(descriptor: &MessageDescriptor, json: Value) -> Option<Invalid> {
+    let Value::Object(fields) = json else {
+        return None;
+    };
+    fields.into_iter().find_map(|(name, value)| {
+        let alone = Value::from_iter([(name.clone(), value.clone())]);
+        let error = DynamicMessage::deserialize(descriptor.clone(), alone).err()?;
+        let field = descriptor.get_field_by_name(&name);
+        let field = field.or_else(|| descriptor.get_field_by_json_name(&name));
+        let inner = field
+            .filter(|it| !it.is_map())
+            .and_then(|it| mismatched_field(it.kind().as_message()?, value));
+        Some(inner.unwrap_or_else(|| Invalid::new(error)).in_field(&name))
+    })
 }
 
 fn indexes(message: &MessageDescriptor) -> Vec<u8> {

@@ -261,7 +261,7 @@ fn records_that_do_not_match_are_errors() {
     }
     assert_has(
         &encode(&proto(PROTO3), "{'x':1}").unwrap_err(),
-        "line 1, column 4: unrecognized field name 'x'",
+        "$.x: unrecognized field name 'x'",
     );
     assert!(encode(&proto(PROTO3), "{'item_count':3000000000}").is_err());
     assert_has(
