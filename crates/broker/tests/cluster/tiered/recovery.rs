@@ -471,39 +471,28 @@ async fn a_restored_node_names_an_old_node_and_stops_when_most_old_nodes_return(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_backup_of_a_restored_cluster_restores_a_metadata_group_that_can_report_its_members() {
-    let mut original = Cluster::start_with(1, backed_up).await;
-    let first = backup_with(&original, &[]).await;
-    original.stop_node(NODE).await;
-    let mut heir = restored(&original, first, 1, backed_up).await;
-    // Each restart raises the term, beyond the one in which a restored metadata group would start by itself.
-    for _ in 0..3 {
-        heir.stop_node(NODE).await;
-        heir.start_node(NODE).await;
-        heir.ready().await;
+async fn all_nodes_become_ready_after_the_restore_of_a_cluster_that_was_recovered_before() {
+    let mut original = Cluster::start_with(3, backed_up).await;
+    for node in original.ids() {
+        original.stop_node(node).await;
     }
-    let (bucket, after_ms) = (bucket_of(&heir), Env::real().unwrap().clock.wall_ms());
-    let mut second = None;
-    eventually("a backup of the restored cluster", async || {
-        let backups = floe_broker::list_backups(&bucket).await.unwrap();
-        second = backups.into_iter().find(|it| it.at_ms() > after_ms + 800);
-        second.is_some()
-    })
-    .await;
-    heir.stop_node(NODE).await;
-    let last = restored(&original, second.unwrap(), 1, backed_up).await;
-    let membership = |cluster: &Cluster| {
-        let state = cluster.broker(1).metadata_state();
-        state
-            .replica_set(floe_model::RaftGroupId::METADATA)
-            .unwrap()
-            .membership
-            .clone()
-    };
-    eventually(
-        "an accepted report of the metadata's membership",
-        async || membership(&last).is_some_and(|it| it.log_index.0 > 0),
-    )
-    .await;
-    last.stop().await;
+    let (dir, env) = (original.data_dir(NODE), Env::real().unwrap());
+    survive_with(&dir, &env, None, false).await.unwrap();
+    original.start_node(NODE).await;
+    for node in [NodeId(2), NodeId(3)] {
+        original.wipe(node);
+        original.start_node(node).await;
+    }
+    original.ready().await;
+    let backup = backup_with(&original, &[]).await;
+    for node in original.ids() {
+        original.stop_node(node).await;
+    }
+    let heir = restored(&original, backup, 3, backed_up).await;
+    assert!(
+        heir.brokers()
+            .iter()
+            .all(|it| it.metadata_state().version() > 2 << 32)
+    );
+    heir.stop().await;
 }
