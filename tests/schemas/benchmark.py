@@ -84,7 +84,7 @@ def measure_registry(floe: Floe, imported: Sequence[Any], new: Sequence[Any], re
     yield ["request", "count", "p50 ms", "p99 ms", "max ms"]
     registrations = ((f"/subjects/{one['subject']}/versions", "POST", {"schema": one["schema"], "schemaType": one["schemaType"]}) for one in new)
     yield latency_row("new version", latencies_ms(floe, registrations))
-    check(floe.registry().ask(f"/subjects/{new[-1]['subject']}/versions/latest")["id"] == new[-1]["id"], "each registration must create a version")
+    check(floe.registry().ask(f"/subjects/{new[-1]['subject']}/versions/latest")["version"] == new[-1]["version"], "each registration must create a version")
     for what, schema_type, query in (("known id, Avro", "AVRO", ""), ("known id, Protobuf, format=serialized", "PROTOBUF", "?format=serialized")):
         ids = [one["id"] for one in imported if one["schemaType"] == schema_type][:HOT_IDS]
         reads = [(f"/schemas/ids/{schema_id}{query}", "GET", None) for schema_id in ids for _ in NODES]
