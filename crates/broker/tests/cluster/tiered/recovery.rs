@@ -473,6 +473,7 @@ async fn a_restored_node_names_an_old_node_and_stops_when_most_old_nodes_return(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_nodes_become_ready_after_the_restore_of_a_cluster_that_was_recovered_before() {
     let mut original = Cluster::start_with(3, backed_up).await;
+    backup_with(&original, &[]).await;
     for node in original.ids() {
         original.stop_node(node).await;
     }
