@@ -296,6 +296,19 @@ class Import(OtherRegistryTest):
         self.assertEqual(self.registry.ask(f"/schemas/ids/{taken}")["schema"], '"long"')
         self.assertEqual([row for row in self.registry.listing() if not row["subject"].startswith("own-")], [row for row in self.other.listing() if row["subject"] not in kept_out])
 
+    def test_a_taken_version_keeps_its_id_and_a_skipped_id_is_never_allocated(self) -> None:
+        self.registry.register("part-value", '"string"')
+        listing = [
+            {"subject": "part-value", "version": 1, "id": 5, "schema": ORDER},
+            {"subject": "whole-value", "version": 1, "id": 6, "schema": '["Order"]', "references": [{"name": "Order", "subject": "part-value", "version": 1}]},
+            {"subject": "contract-value", "version": 1, "id": 9000, "schema": '"int"', "ruleSet": {"domainRules": [{"name": "encrypt"}]}},
+        ]
+        for _ in range(2):
+            self.assertIn("data contracts", self.refusal(PARTIAL, "schema", "import", self.file("schemas.json", json.dumps(listing))))
+        exported = {row["id"]: row for row in json.loads(self.output("schema", "export"))}
+        self.assertEqual((exported[5]["version"], exported[5]["deleted"], exported[6]["references"][0]["version"]), (2, True, 2))
+        self.assertGreater(self.registry.register("new-value", '"long"'), 9000)
+
     def test_a_schema_that_the_parsers_reject_keeps_its_id(self) -> None:
         invalid = avro_record("Order", item="strng")
         self.output("schema", "import", self.file("schemas.json", json.dumps([{"subject": "old-value", "version": 3, "id": 70, "schema": invalid}])))
