@@ -82,6 +82,16 @@ async fn a_manifest_that_a_repair_has_lost_is_rebuilt_from_the_bucket_or_reporte
     cluster.stop().await;
 }
 
+async fn change_registry(cluster: &Cluster) {
+    let anyone = floe_access::Principal::anonymous([127, 0, 0, 1].into());
+    let level = floe_rpc::SchemaChange::SetCompatibility(None, Some(Default::default()));
+    cluster
+        .broker(1)
+        .schema_registry(&anyone, level.into())
+        .await
+        .unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survive_takes_from_the_backup_what_the_disk_lacks_and_a_takeover_resumes_the_sweeper() {
     let mut cluster = Cluster::start_with(1, swept).await;
@@ -101,13 +111,7 @@ async fn survive_takes_from_the_backup_what_the_disk_lacks_and_a_takeover_resume
     write(&cluster, key, 5..40).await;
     put_keys(&cluster, state, 5..80).await;
     create(&cluster.broker(1), "newer", &[]).await;
-    let anyone = floe_access::Principal::anonymous([127, 0, 0, 1].into());
-    let level = floe_rpc::SchemaChange::SetCompatibility(None, Some(Default::default()));
-    cluster
-        .broker(1)
-        .schema_registry(&anyone, level.into())
-        .await
-        .unwrap();
+    change_registry(&cluster).await;
     backup_with(&cluster, &[("orders", 80), ("state", 80)]).await;
     let expected = table(&cluster, state).await;
     survival::restore(&mut cluster, old_disk.path()).await;
@@ -129,14 +133,8 @@ async fn survive_takes_from_the_backup_what_the_disk_lacks_and_a_takeover_resume
     survival::start(&mut cluster).await;
     let broker = cluster.broker(1);
     assert_eq!(table(&cluster, state).await, expected);
-    assert!(
-        broker
-            .metadata_state()
-            .schemas()
-            .settings(None)
-            .compatibility
-            .is_some()
-    );
+    let schemas = broker.metadata_state().schemas().settings(None);
+    assert!(schemas.compatibility.is_some());
     let committed = stored(&cluster).await.remove(0).1;
     assert_eq!(
         (committed.offset, committed.leader_epoch),
