@@ -203,12 +203,12 @@ async fn a_consumer_whose_only_leader_is_its_coordinator_gets_another_node_that_
     .await;
     let (leader, relay, beat) = found.unwrap();
     let mut client = connect(&cluster, relay, LIBRDKAFKA).await;
-    let stranger = ShareGroupHeartbeatRequest {
+    let unknown = ShareGroupHeartbeatRequest {
         member_id: "other".to_owned(),
         ..beat.clone()
     };
     eventually("a relayed refusal", async || {
-        client.call(1, &stranger).await.error_code == KafkaError::UNKNOWN_MEMBER_ID
+        client.call(1, &unknown).await.error_code == KafkaError::UNKNOWN_MEMBER_ID
     })
     .await;
     cluster.kill_node(leader).await;

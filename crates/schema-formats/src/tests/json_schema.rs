@@ -63,7 +63,7 @@ fn references_resolve_by_relative_or_absolute_name() {
     for (id, target, name) in [
         ("", "item.json", "item.json"),
         ("", "./item.json", "item.json"),
-        ("", "../shared/item.json", "../shared/item.json"),
+        ("", "../common/item.json", "../common/item.json"),
         ("", "https://shop.invalid/item", "https://shop.invalid/item"),
         ("", "https://shop.invalid/own-id", "item"),
         (id, "item.json", "item.json"),
