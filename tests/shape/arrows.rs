@@ -15,7 +15,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("access", &["model"]),
     ("env", &["model"]),
     ("tls", &["env", "model"]),
-    ("token", &["access", "tls", "env"]),
+    ("token", &["access", "tls", "web", "env"]),
     ("record", &["model"]),
     ("journal", &["env", "record", "model"]),
     ("remote", &["record", "model"]),
@@ -228,7 +228,7 @@ fn replaceable_libraries_have_one_home() {
     let homes: &[(&str, &[&str])] = &[
         ("openraft", &["raft"]),
         ("openraft-rt-tokio", &["raft"]),
-        ("hyper", &["web", "token", "s3", "registry"]),
+        ("hyper", &["web", "s3"]),
         ("apache-avro", &["schema-formats"]),
         ("jsonschema", &["schema-formats"]),
         ("prost-reflect", &["schema-formats"]),

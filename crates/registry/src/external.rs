@@ -15,10 +15,8 @@ use floe_client::schema::{
     Subject,
 };
 use floe_env::{Env, Port, Stream};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::header::{ACCEPT, AUTHORIZATION, HOST, USER_AGENT};
-use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
+use floe_web::client::{Get, Origin};
+use floe_web::{StatusCode, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -57,11 +55,7 @@ pub enum InvalidRegistry {
 /// Another registry, such as Confluent's or Karapace.
 pub struct ExternalRegistry {
     env: Env,
-    is_https: bool,
-    /// The host and the port, if the URL has one.
-    authority: String,
-    /// The address to connect to.
-    addr: String,
+    origin: Origin,
     /// What precedes every path.
     base: String,
     authorization: Option<String>,
@@ -69,8 +63,7 @@ pub struct ExternalRegistry {
 
 impl fmt::Display for ExternalRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.is_https { "https" } else { "http" };
-        write!(f, "{scheme}://{}{}", self.authority, self.base)
+        write!(f, "{}{}", self.origin, self.base)
     }
 }
 
@@ -97,44 +90,30 @@ impl ExternalRegistry {
         env: &Env,
     ) -> Result<Self, InvalidRegistry> {
         let uri: Uri = url.parse().map_err(|_| InvalidRegistry::Url)?;
-        let (is_https, default_port) = match uri.scheme_str() {
-            Some("https") => (true, 443),
-            Some("http") => (false, 80),
-            _ => return Err(InvalidRegistry::Url),
-        };
-        let whole = uri
-            .authority()
-            .filter(|_| uri.query().is_none())
-            .ok_or(InvalidRegistry::Url)?;
-        let (user_info, authority) = whole
-            .as_str()
-            .rsplit_once('@')
-            .unwrap_or(("", whole.as_str()));
-        let (host, port) = (whole.host(), whole.port_u16());
-        if host.is_empty() || (port.is_none() && authority != host) {
-            return Err(InvalidRegistry::Url);
-        }
-        let in_url = (!user_info.is_empty()).then(|| percent_decode_str(user_info).collect());
+        let origin = Origin::of(&uri).filter(|_| uri.query().is_none());
+        let origin = origin.ok_or(InvalidRegistry::Url)?;
+        let user_info = uri.authority().and_then(|it| it.as_str().rsplit_once('@'));
+        let in_url = user_info
+            .filter(|(login, _)| !login.is_empty())
+            .map(|(login, _)| percent_decode_str(login).collect());
         let login: Option<Vec<u8>> = in_url.or(login.map(Vec::from));
         Ok(Self {
             env: match ca {
-                _ if !is_https => env.clone(),
+                _ if !origin.is_https => env.clone(),
                 Some(ca) => floe_tls::external_env(env, ca)?,
                 None => floe_tls::public_env(env).ok_or(InvalidRegistry::NoSystemCas)?,
             },
-            is_https,
-            authority: authority.to_owned(),
-            addr: format!("{host}:{}", port.unwrap_or(default_port)),
+            origin,
             base: uri.path().trim_end_matches('/').to_owned(),
             authorization: login.map(|login| format!("Basic {}", BASE64_STANDARD.encode(login))),
         })
     }
 
     async fn connect(&self) -> Result<Stream, BoxError> {
-        let (net, addr) = (&self.env.net, self.addr.as_str());
+        let (net, addr) = (&self.env.net, self.origin.addr.as_str());
         net.resolve(addr).await?;
         let stream = net.connect(addr).await?.stream;
-        match (self.is_https, net.tls(Port::Client)) {
+        match (self.origin.is_https, net.tls(Port::Client)) {
             (true, Some(tls)) => Ok(tls.connect(addr, stream).await?.stream),
             (true, None) => Err("TLS is not available".into()),
             (false, _) => Ok(stream),
@@ -142,23 +121,15 @@ impl ExternalRegistry {
     }
 
     async fn exchange(&self, path: &str) -> Result<(StatusCode, Bytes), BoxError> {
-        let mut request = Request::get(format!("{}{path}", self.base))
-            .header(HOST, self.authority.as_str())
-            .header(ACCEPT, MEDIA_TYPE)
-            .header(USER_AGENT, "floe");
-        if let Some(value) = &self.authorization {
-            request = request.header(AUTHORIZATION, value);
-        }
-        let request = request.body(Empty::<Bytes>::new())?;
-        let stream = TokioIo::new(self.connect().await?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-        let exchange = async move {
-            let (head, body) = sender.send_request(request).await?.into_parts();
-            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?;
-            Ok((head.status, body.to_bytes()))
+        let authorization = self.authorization.as_deref().map(str::parse);
+        let request = Get {
+            origin: &self.origin,
+            path: &format!("{}{path}", self.base),
+            accept: MEDIA_TYPE,
+            authorization: authorization.transpose()?,
+            body_bytes_max: |_| Some(RESPONSE_BYTES_MAX),
         };
-        // The connection ends after the exchange has dropped its sender, and the exchange reports its errors.
-        tokio::join!(exchange, connection).0
+        Ok(request.send(self.connect().await?).await?)
     }
 
     fn unusable(&self, why: impl fmt::Display) -> RegistryFault {

@@ -14,10 +14,9 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use floe_env::{Env, Port, Stream};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::header::{ACCEPT, AUTHORIZATION, HOST, HeaderValue, USER_AGENT};
-use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
+use floe_web::client::{Get, Origin};
+use floe_web::header::HeaderValue;
+use floe_web::{StatusCode, Uri};
 
 use crate::source::{KEY_SET_BYTES_MAX, LoadError};
 
@@ -38,11 +37,7 @@ pub enum InvalidUrl {
 /// The URL of a key set: HTTPS, or HTTP on a loopback address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JwksUrl {
-    is_https: bool,
-    /// The host and the port, if the URL has one.
-    authority: String,
-    /// The address to connect to, as `host:port`.
-    addr: String,
+    origin: Origin,
     path_and_query: String,
 }
 
@@ -51,29 +46,19 @@ impl FromStr for JwksUrl {
 
     fn from_str(text: &str) -> Result<Self, InvalidUrl> {
         let uri: Uri = text.parse().map_err(|_| InvalidUrl::Syntax)?;
-        let (is_https, default_port) = match uri.scheme_str() {
-            Some("https") => (true, 443),
-            Some("http") => (false, 80),
-            _ => return Err(InvalidUrl::Syntax),
-        };
-        let authority = uri.authority().ok_or(InvalidUrl::Syntax)?;
-        let (host, port) = (authority.host(), authority.port_u16());
-        if authority.as_str().contains('@') {
+        let origin = Origin::of(&uri).ok_or(InvalidUrl::Syntax)?;
+        if uri.authority().is_some_and(|it| it.as_str().contains('@')) {
             return Err(InvalidUrl::Credentials);
         }
-        if host.is_empty() || (port.is_none() && authority.as_str() != host) {
-            return Err(InvalidUrl::Syntax);
-        }
+        let host = uri.host().unwrap_or_default();
         let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
         let is_loopback = host == "localhost" || address.is_ok_and(|ip| ip.is_loopback());
-        if !is_https && !is_loopback {
+        if !origin.is_https && !is_loopback {
             return Err(InvalidUrl::Insecure);
         }
         let query = uri.query().map(|query| format!("?{query}"));
         Ok(Self {
-            is_https,
-            authority: authority.as_str().to_owned(),
-            addr: format!("{host}:{}", port.unwrap_or(default_port)),
+            origin,
             path_and_query: format!("{}{}", uri.path(), query.unwrap_or_default()),
         })
     }
@@ -82,8 +67,7 @@ impl FromStr for JwksUrl {
 /// Omits the query, because it can contain an access token and the URL appears in the log.
 impl fmt::Display for JwksUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.is_https { "https" } else { "http" };
-        write!(f, "{scheme}://{}", self.authority)?;
+        self.origin.fmt(f)?;
         match self.path_and_query.split_once('?') {
             Some((path, _)) => write!(f, "{path}?(hidden)"),
             None => f.write_str(&self.path_and_query),
@@ -94,13 +78,13 @@ impl fmt::Display for JwksUrl {
 impl JwksUrl {
     /// The parts that identify the document, including the query.
     pub(crate) fn parts(&self) -> [&str; 2] {
-        [&self.addr, &self.path_and_query]
+        [&self.origin.addr, &self.path_and_query]
     }
 
     /// Returns the environment for one download. For HTTPS, it trusts the CAs in the file `ca`, or else those of the
     /// system. This reads a file, so it blocks.
     pub(crate) fn environment(&self, env: &Env, ca: Option<&Path>) -> Result<Env, LoadError> {
-        if !self.is_https {
+        if !self.origin.is_https {
             return Ok(env.clone());
         }
         if let Some(ca) = ca {
@@ -115,54 +99,32 @@ impl JwksUrl {
         env: &Env,
         authorization: Option<HeaderValue>,
     ) -> Result<Bytes, LoadError> {
-        let stream = TokioIo::new(self.connect(env).await?);
-        let mut request = Request::get(self.path_and_query.as_str())
-            .header(HOST, self.authority.as_str())
-            .header(ACCEPT, "application/jwk-set+json, application/json")
-            .header(USER_AGENT, "floe")
-            .body(Empty::<Bytes>::new())
-            .map_err(http_error)?;
-        if let Some(value) = authorization {
-            request.headers_mut().insert(AUTHORIZATION, value);
-        }
-        let handshake = hyper::client::conn::http1::handshake(stream).await;
-        let (mut sender, connection) = handshake.map_err(http_error)?;
-        let exchange = async move {
-            let response = sender.send_request(request).await.map_err(http_error)?;
-            if response.status() != StatusCode::OK {
-                return Err(LoadError::Status(response.status().as_u16()));
-            }
-            let body = Limited::new(response.into_body(), KEY_SET_BYTES_MAX);
-            Ok(body.collect().await.map_err(http_error)?.to_bytes())
+        let request = Get {
+            origin: &self.origin,
+            path: &self.path_and_query,
+            accept: "application/jwk-set+json, application/json",
+            authorization,
+            body_bytes_max: |status| (status == StatusCode::OK).then_some(KEY_SET_BYTES_MAX),
         };
-        let driver = async move {
-            // If the connection fails, the exchange reports the error.
-            drop(connection.await);
-            std::future::pending::<Result<Bytes, LoadError>>().await
-        };
-        tokio::select! {
-            biased;
-            downloaded = exchange => downloaded,
-            never = driver => never,
+        match request.send(self.connect(env).await?).await {
+            Ok((StatusCode::OK, body)) => Ok(body),
+            Ok((status, _)) => Err(LoadError::Status(status.as_u16())),
+            Err(error) => Err(LoadError::Http(error.to_string())),
         }
     }
 
     async fn connect(&self, env: &Env) -> Result<Stream, LoadError> {
-        let addr = self.addr.as_str();
+        let addr = self.origin.addr.as_str();
         env.net.resolve(addr).await.map_err(LoadError::Connect)?;
         let connection = env.net.connect(addr).await.map_err(LoadError::Connect)?;
         // The name `localhost` is checked here, because a resolver can map it to any address.
         let is_loopback = connection.peer_addr.ip().to_canonical().is_loopback();
-        match (self.is_https, env.net.tls(Port::Client)) {
+        match (self.origin.is_https, env.net.tls(Port::Client)) {
             (true, Some(tls)) => Ok(tls.connect(addr, connection.stream).await?.stream),
             (false, _) if is_loopback => Ok(connection.stream),
             _ => Err(LoadError::NotLoopback),
         }
     }
-}
-
-fn http_error(error: impl fmt::Display) -> LoadError {
-    LoadError::Http(error.to_string())
 }
 
 #[cfg(test)]
@@ -186,7 +148,10 @@ mod tests {
             ("http://[::1]:8080/keys", "[::1]:8080"),
         ] {
             let url: JwksUrl = text.parse().unwrap();
-            assert_eq!((url.to_string().as_str(), url.addr.as_str()), (text, addr));
+            assert_eq!(
+                (url.to_string().as_str(), url.origin.addr.as_str()),
+                (text, addr)
+            );
         }
         for (text, error) in [
             ("http://id.example/keys", InvalidUrl::Insecure),

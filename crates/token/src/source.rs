@@ -9,7 +9,7 @@ use std::{fmt, io};
 use floe_access::credential_in;
 use floe_env::{CertificateFault, Env, OpenMode, TlsError, Vfs};
 use floe_tls::FileFault;
-use hyper::header::HeaderValue;
+use floe_web::header::HeaderValue;
 
 use crate::download::JwksUrl;
 use crate::key_set::KeySet;

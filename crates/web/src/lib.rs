@@ -1,5 +1,5 @@
 //! The HTTP server behind the console, the schema registry and the demo, with limits, cross-origin protection, embedded assets and
-//! server-sent events.
+//! server-sent events. The module [`client`] downloads documents from other servers.
 //!
 //! It is independent of the rest of Floe. A [`Handler`] answers each [`Request`] with a [`Document`], a page
 //! from its [`Assets`], or a stream of [`Event`]s. Pages are plain ES modules without a build step, and share
@@ -12,6 +12,7 @@
 
 mod answer;
 mod assets;
+pub mod client;
 mod events;
 mod guards;
 mod request;
@@ -23,6 +24,6 @@ pub use assets::Assets;
 pub use events::{Event, EventStream};
 pub use guards::Guards;
 pub use hyper::header;
-pub use hyper::{Method, StatusCode};
+pub use hyper::{Method, StatusCode, Uri};
 pub use request::{Peer, Request};
 pub use server::{Handler, Server};

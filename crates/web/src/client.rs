@@ -1,0 +1,109 @@
+//! Sends one `GET` request on an HTTP/1.1 connection that the caller has opened and authenticated.
+//!
+//! Invariant: redirects are not followed, and the size of a body is bounded. The caller bounds the time.
+
+use std::fmt;
+
+use bytes::Bytes;
+use floe_env::Stream;
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper::header::{ACCEPT, AUTHORIZATION, HOST, HeaderValue, USER_AGENT};
+use hyper::{Request, StatusCode, Uri};
+use hyper_util::rt::TokioIo;
+
+/// The server that an HTTP or HTTPS URL names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// Whether the connection must use TLS.
+    pub is_https: bool,
+    /// The address to connect to, as `host:port`.
+    pub addr: String,
+    /// The host, and the port if the URL has one.
+    authority: String,
+}
+
+impl Origin {
+    /// Returns `None` if the scheme, the host or the port is invalid. A user name and password are left out.
+    #[must_use]
+    pub fn of(uri: &Uri) -> Option<Self> {
+        let (is_https, default_port) = match uri.scheme_str()? {
+            "https" => (true, 443),
+            "http" => (false, 80),
+            _ => return None,
+        };
+        let whole = uri.authority()?;
+        let (host, port) = (whole.host(), whole.port_u16());
+        let authority = whole.as_str().rsplit('@').next()?;
+        (!host.is_empty() && (port.is_some() || authority == host)).then(|| Self {
+            is_https,
+            addr: format!("{host}:{}", port.unwrap_or(default_port)),
+            authority: authority.to_owned(),
+        })
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.is_https { "https" } else { "http" };
+        write!(f, "{scheme}://{}", self.authority)
+    }
+}
+
+/// Why a request could not be sent, or its response could not be read.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct ExchangeError(Box<dyn std::error::Error + Send + Sync>);
+
+/// A `GET` request.
+pub struct Get<'a> {
+    /// The server.
+    pub origin: &'a Origin,
+    /// The path with the query.
+    pub path: &'a str,
+    /// The acceptable media types.
+    pub accept: &'a str,
+    /// The value of the `Authorization` header.
+    pub authorization: Option<HeaderValue>,
+    /// The size limit of the body for each status. With `None`, the body is not read.
+    pub body_bytes_max: fn(StatusCode) -> Option<usize>,
+}
+
+impl Get<'_> {
+    /// Returns the status and the body of the response.
+    ///
+    /// # Errors
+    /// The connection has failed, the response is malformed, or its body is too large.
+    pub async fn send(self, stream: Stream) -> Result<(StatusCode, Bytes), ExchangeError> {
+        let exchange = async move {
+            let mut request = Request::get(self.path)
+                .header(HOST, self.origin.authority.as_str())
+                .header(ACCEPT, self.accept)
+                .header(USER_AGENT, "floe");
+            if let Some(value) = self.authorization {
+                request = request.header(AUTHORIZATION, value);
+            }
+            let request = request.body(Empty::<Bytes>::new())?;
+            let (mut sender, connection) =
+                hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+            let response = async move {
+                let (head, body) = sender.send_request(request).await?.into_parts();
+                let Some(bytes_max) = (self.body_bytes_max)(head.status) else {
+                    return Ok((head.status, Bytes::new()));
+                };
+                let body = Limited::new(body, bytes_max).collect().await?;
+                Ok((head.status, body.to_bytes()))
+            };
+            let driver = async move {
+                // If the connection fails, the response reports the error.
+                drop(connection.await);
+                std::future::pending().await
+            };
+            tokio::select! {
+                biased;
+                response = response => response,
+                never = driver => never,
+            }
+        };
+        exchange.await.map_err(ExchangeError)
+    }
+}
