@@ -75,6 +75,13 @@ impl Core {
         self.metadata.state().level()
     }
 
+    /// Like [`Self::await_level`], but returns at once if this node keeps the cluster from reaching the level by itself.
+    pub(crate) async fn await_automatic_level(&self, level: Level) {
+        if self.config.level_newest >= level && !self.config.is_upgrade_manual {
+            self.await_level(level).await;
+        }
+    }
+
     /// Waits briefly for a feature level if the cluster is new, because a new cluster raises its level within
     /// moments.
     pub(crate) async fn await_level(&self, level: Level) {

@@ -155,10 +155,7 @@ impl Mirroring {
 
     /// Confirmed metadata of a cluster whose feature level has mirrors.
     pub(super) async fn at_level(&self) -> Result<std::sync::Arc<State>, Error> {
-        let config = &self.core.config;
-        if config.level_newest >= Level::MIRRORS && !config.is_upgrade_manual {
-            self.core.await_level(Level::MIRRORS).await;
-        }
+        self.core.await_automatic_level(Level::MIRRORS).await;
         let state = self.core.confirmed_metadata().await?;
         match state.level() >= Level::MIRRORS {
             true => Ok(state),

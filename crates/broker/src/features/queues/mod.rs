@@ -94,11 +94,8 @@ impl Queues {
 
     /// Fails unless the cluster's feature level has share groups. A new cluster gets a moment to reach it.
     async fn check_level(&self) -> Result<(), Error> {
-        let (core, config) = (&self.core, &self.core.config);
-        if config.level_newest >= Level::QUEUES && !config.is_upgrade_manual {
-            core.await_level(Level::QUEUES).await;
-        }
-        match core.metadata.state().level() >= Level::QUEUES {
+        self.core.await_automatic_level(Level::QUEUES).await;
+        match self.core.metadata.state().level() >= Level::QUEUES {
             true => Ok(()),
             false => Err(ShareError::BelowLevel.into()),
         }

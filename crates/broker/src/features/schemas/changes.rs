@@ -91,10 +91,7 @@ impl Registry {
             _ => (Operation::Alter, None),
         };
         self.authorize(principal, operation, subject).await?;
-        let config = &self.core.config;
-        if config.level_newest >= Level::SCHEMAS && !config.is_upgrade_manual {
-            self.core.await_level(Level::SCHEMAS).await;
-        }
+        self.core.await_automatic_level(Level::SCHEMAS).await;
         let clock = &self.core.env.clock;
         let deadline = clock.now() + CONTENTION_LIMIT;
         loop {

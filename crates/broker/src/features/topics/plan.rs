@@ -45,9 +45,7 @@ impl TopicCatalog {
             _ => row.since,
         });
         let needed = levels.max().unwrap_or(Level::FIRST);
-        if needed <= config.level_newest && !config.is_upgrade_manual {
-            self.core.await_level(needed).await;
-        }
+        self.core.await_automatic_level(needed).await;
     }
 
     /// Refuses `remote.storage.enable=true` if this node has no bucket. Local retention would silently have no effect.
