@@ -36,7 +36,8 @@ const LOSSY: &str = "lossy";
 struct FaultyBucket {
     folder: FolderBucket,
     faults: PathBuf,
-    lossy_uploads: AtomicU32,
+    /// Records and backups are counted separately, or the backups could take all the successes.
+    lossy_uploads: [AtomicU32; 2],
 }
 
 impl FaultyBucket {
@@ -60,12 +61,14 @@ impl fmt::Display for FaultyBucket {
 impl Bucket for FaultyBucket {
     fn put(&self, name: &str, parts: Vec<Bytes>) -> BoxFuture<'_, Result<(), BucketError>> {
         let (stored, is_marker) = (self.folder.put(name, parts), name.contains("cluster"));
+        let is_backup = name.contains("/backups/") || name.contains("/chunks/");
         Box::pin(async move {
             self.suffer().await?;
             stored.await?;
             let is_lost = self.faults.join(LOSSY).exists()
                 && !is_marker
-                && self.lossy_uploads.fetch_add(1, Ordering::Relaxed) % 4 < 2;
+                && self.lossy_uploads[usize::from(is_backup)].fetch_add(1, Ordering::Relaxed) % 4
+                    < 2;
             (!is_lost).then_some(()).ok_or(BucketError::TimedOut)
         })
     }
@@ -101,7 +104,7 @@ fn use_folder(config: &mut NodeConfig, name: &str) {
     config.remote.bucket = Some(Arc::new(FaultyBucket {
         folder,
         faults,
-        lossy_uploads: AtomicU32::new(0),
+        lossy_uploads: Default::default(),
     }));
 }
 
