@@ -12,7 +12,7 @@ use floe_model::TopicName;
 use super::consumer_group_heartbeat::by_topic;
 use crate::context::RequestContext;
 use crate::errors::group::{group_error, joined_group, member_id};
-use crate::share::hung_nodes::{self, HURRIED_INTERVAL_MS, Steering};
+use crate::share::hung_nodes::{self, Steering};
 
 type ErrorReply = (KafkaError, Option<String>);
 
@@ -106,11 +106,7 @@ async fn beat(
     Ok(ShareGroupHeartbeatResponse {
         member_id: Some(request.member_id),
         member_epoch: reply.member_epoch,
-        heartbeat_interval_ms: match steering {
-            Steering::Hurry => HURRIED_INTERVAL_MS,
-            Steering::Stay | Steering::Redirect => interval_ms,
-        }
-        .cast_signed(),
+        heartbeat_interval_ms: steering.interval_ms(interval_ms).cast_signed(),
         assignment: topics.map(|topic_partitions| MemberAssignment { topic_partitions }),
         ..ShareGroupHeartbeatResponse::default()
     })

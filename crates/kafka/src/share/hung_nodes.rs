@@ -6,7 +6,8 @@
 //! - Because the coordinator may be the node that hangs, the others also close the consumer's idle connections. The client then
 //!   asks any node, possibly the hung one, so its new connections are closed too until it uses them.
 //! - That takes two other leaders. If the coordinator leads a part of a queue that has fewer, the consumer is given a node that
-//!   leads none of it as its coordinator, and that node relays the heartbeats.
+//!   leads none of it as its coordinator, and that node relays the heartbeats. Either node can become a leader, and can only send
+//!   the consumer away in a response, so the consumers of such a queue send heartbeats often.
 //!
 //! Invariant: a connection is closed only if it has no request in progress, holds no lock and has served nothing but a queue.
 
@@ -28,7 +29,9 @@ pub(crate) const UNKNOWN_TOPIC: TopicId = TopicId(*b"floe-refresh-ids");
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(60);
 /// A consumer that is not stuck fetches from each node more often than this.
 const IDLE_MIN: Duration = Duration::from_millis(1500);
-pub(crate) const HURRIED_INTERVAL_MS: u32 = 100;
+const HURRIED_INTERVAL_MS: u32 = 100;
+/// This is how often an idle consumer fetches anyway.
+const WATCHFUL_INTERVAL_MS: u32 = 500;
 const HURRIED_BEATS_MAX: u32 = 40;
 /// A topic with more partitions has enough leaders, and looking at each for every heartbeat would be slow.
 const RELAYED_PARTITIONS_MAX: usize = 64;
@@ -42,37 +45,53 @@ fn failure_ages(cx: &RequestContext) -> impl Iterator<Item = Duration> {
         .filter(|age| *age < SOCKET_TIMEOUT)
 }
 
-/// The live nodes that lead no partition of a queue, if `node` leads some and fewer than two other nodes do.
-fn relays_for(cx: &RequestContext, group: &GroupName, node: NodeId) -> Vec<NodeId> {
-    let broker = cx.broker();
-    if !cx.is_librdkafka() || broker.feature_level() < Level::SCHEMAS {
-        return Vec::new();
-    }
-    let (state, mut leaders) = (broker.metadata_state(), BTreeSet::new());
-    for id in state.shares().topics_of(group) {
-        if state
-            .topic(&id)
-            .is_some_and(|it| it.partitions.len() > RELAYED_PARTITIONS_MAX)
-        {
-            return Vec::new();
+/// The nodes of a queue that has one or two leaders. Both are empty for other queues, and for other clients than librdkafka.
+#[derive(Default)]
+struct Placement {
+    leaders: BTreeSet<NodeId>,
+    /// The live nodes that lead no partition of the queue.
+    relays: Vec<NodeId>,
+}
+
+impl Placement {
+    fn of(cx: &RequestContext, group: &GroupName) -> Self {
+        let broker = cx.broker();
+        if !cx.is_librdkafka() || broker.feature_level() < Level::SCHEMAS {
+            return Self::default();
         }
-        let partitions = broker
-            .topic_with_id(&id)
+        let (state, mut leaders) = (broker.metadata_state(), BTreeSet::new());
+        for id in state.shares().topics_of(group) {
+            let topic = state.topic(&id);
+            if topic.is_some_and(|it| it.partitions.len() > RELAYED_PARTITIONS_MAX) {
+                return Self::default();
+            }
+            let partitions = broker
+                .topic_with_id(&id)
+                .into_iter()
+                .flat_map(|it| it.partitions);
+            leaders.extend(partitions.filter_map(|it| it.leader));
+            if leaders.len() > 2 {
+                return Self::default();
+            }
+        }
+        let reachable = cx
+            .nodes()
             .into_iter()
-            .flat_map(|it| it.partitions);
-        leaders.extend(partitions.filter_map(|it| it.leader));
-        if leaders.len() > 2 {
-            return Vec::new();
+            .filter(|it| it.is_alive && it.advertised.is_some());
+        let others = reachable
+            .map(|it| it.node_id)
+            .filter(|it| !leaders.is_empty() && !leaders.contains(it));
+        Self {
+            relays: others.collect(),
+            leaders,
         }
     }
-    let reachable = cx
-        .nodes()
-        .into_iter()
-        .filter(|it| it.is_alive && it.advertised.is_some());
-    let others = reachable
-        .map(|it| it.node_id)
-        .filter(|it| !leaders.contains(it));
-    others.filter(|_| leaders.contains(&node)).collect()
+
+    /// The node that should receive the heartbeats instead of `node`, if any.
+    fn relay_for(&self, node: NodeId) -> Option<NodeId> {
+        let relay = self.relays.first().copied();
+        relay.filter(|_| self.leaders.contains(&node))
+    }
 }
 
 /// The node that FindCoordinator names. Only a share consumer is given a relay, because no other request is relayed.
@@ -84,18 +103,31 @@ pub(crate) fn heartbeat_node(
     if !cx.connection.share_sessions.has_group(group) {
         return coordinator;
     }
-    let relays = relays_for(cx, group, coordinator);
-    relays.first().copied().unwrap_or(coordinator)
+    let relay = Placement::of(cx, group).relay_for(coordinator);
+    relay.unwrap_or(coordinator)
 }
 
 /// How a heartbeat is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Steering {
     Stay,
+    /// The member is asked to send its next heartbeat within [`WATCHFUL_INTERVAL_MS`].
+    Watch,
     /// The member is asked to send its next heartbeat after [`HURRIED_INTERVAL_MS`].
     Hurry,
     /// The heartbeat is refused, so that the member looks for a relay.
     Redirect,
+}
+
+impl Steering {
+    /// The interval that the member is told, given that of its group.
+    pub(crate) fn interval_ms(self, configured_ms: u32) -> u32 {
+        match self {
+            Self::Hurry => HURRIED_INTERVAL_MS,
+            Self::Watch => configured_ms.min(WATCHFUL_INTERVAL_MS),
+            Self::Stay | Self::Redirect => configured_ms,
+        }
+    }
 }
 
 /// Steers a member toward a relay. Its lookup succeeds only if it happens to ask a leader, so this takes a few attempts.
@@ -103,9 +135,9 @@ pub(crate) enum Steering {
 /// Two heartbeats in a row are never refused, so a member that is always sent back here stays in its group. After a failure, none
 /// is refused, because it must carry the prompt.
 pub(crate) fn steer(cx: &RequestContext, group: &GroupName, may_redirect: bool) -> Steering {
-    let broker = cx.broker();
+    let (broker, placement) = (cx.broker(), Placement::of(cx, group));
     let is_due = failure_ages(cx).all(|age| age > 2 * RECENT_FAILURE)
-        && !relays_for(cx, group, broker.node_id()).is_empty();
+        && placement.relay_for(broker.node_id()).is_some();
     // The leaders of a new queue are known only after its first fetch.
     let is_new = cx.is_librdkafka()
         && broker
@@ -123,6 +155,7 @@ pub(crate) fn steer(cx: &RequestContext, group: &GroupName, may_redirect: bool) 
     match *beats {
         count if is_due && may_redirect && count.is_multiple_of(2) => Steering::Redirect,
         1..=HURRIED_BEATS_MAX => Steering::Hurry,
+        _ if !placement.relays.is_empty() => Steering::Watch,
         _ => Steering::Stay,
     }
 }

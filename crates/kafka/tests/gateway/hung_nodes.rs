@@ -217,3 +217,24 @@ async fn a_consumer_whose_only_leader_is_its_coordinator_gets_another_node_that_
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn librdkafka_sends_heartbeats_often_while_its_queue_has_one_leader() {
+    let cluster = Cluster::start(3).await;
+    cluster.at_newest_level().await;
+    cluster.make("emails", 1).await;
+    for (software, expected_ms) in [(LIBRDKAFKA, 500), (JAVA, 5000)] {
+        let (mut beat, mut nodes) = (join(software, "emails"), [1, 2, 3].into_iter().cycle());
+        eventually("the interval", async || {
+            let (key, leader) = cluster.leader("emails", 0).await;
+            let open = fetch(software, 0, ranges(key.topic_id, &[]));
+            let mut fetcher = connect(&cluster, leader, software).await;
+            fetcher.call(2, &open).await;
+            let mut client = connect(&cluster, nodes.next().unwrap(), software).await;
+            let response = client.call(1, &beat).await;
+            beat.member_epoch = response.member_epoch;
+            response.heartbeat_interval_ms == expected_ms
+        })
+        .await;
+    }
+}
