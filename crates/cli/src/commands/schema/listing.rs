@@ -8,6 +8,7 @@ use floe_console::documents::SubjectRow;
 use floe_registry::{Registry, RegistryFault, VersionDocument};
 
 use super::ask;
+use super::pages::Pages;
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::schemas::registry::explain;
@@ -59,28 +60,34 @@ pub(crate) struct ExportArgs {
 
 pub(super) async fn export(args: &ExportArgs) -> Result<(), CommandError> {
     let (connection, mut out) = (Connection::open(&args.connect).await?, Stdout::new());
-    let (admin, mut versions, mut limit) = (connection.working_admin(), Vec::new(), PAGE_VERSIONS);
-    loop {
-        let offset = u32::try_from(versions.len()).unwrap_or(u32::MAX);
+    let (admin, mut pages) = (connection.working_admin(), Pages::default());
+    let mut limit = PAGE_VERSIONS;
+    while !pages.is_complete {
         let query = SchemaQuery::List {
             prefix: String::new(),
             liveness: Liveness::Any,
             latest_only: false,
-            offset,
+            offset: u32::try_from(pages.offset).unwrap_or(u32::MAX),
             limit,
         };
         match Registry::ask(&admin, query, SchemaReply::into_versions).await {
-            Ok(page) if page.is_empty() => break,
-            Ok(page) => versions.extend(page),
+            Ok(page) => {
+                let keyed = page
+                    .into_iter()
+                    .map(|it| ((it.subject.clone(), it.version), it));
+                pages.add(keyed.collect(), limit as usize);
+            }
             Err(RegistryFault::Refused(why))
-                if why.kind == RegistryErrorKind::TooLarge && limit > 1 =>
+                if why.kind == RegistryErrorKind::TooLarge && limit > 2 =>
             {
                 limit /= 2
             }
             Err(fault) => return Err(explain(&fault, Some(&connection))),
         }
     }
-    out.json(&Vec::from_iter(versions.iter().map(VersionDocument::from)))?;
+    out.json(&Vec::from_iter(
+        pages.items.values().map(VersionDocument::from),
+    ))?;
     connection.note_hidden(OutputForm::Table, "subjects");
     out.flush()
 }

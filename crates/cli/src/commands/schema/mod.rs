@@ -2,6 +2,7 @@
 
 mod import;
 mod listing;
+mod pages;
 mod source;
 
 use clap::{Args, Subcommand};
