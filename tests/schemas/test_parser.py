@@ -95,6 +95,20 @@ class Failures(ParserTest):
         self.assertEqual(self.register_new(), 2)
 
 
+class Memory(ParserTest):
+    def more_settings(self) -> list[str]:
+        return ["limits.memory=256 MiB"]
+
+    def test_a_schema_beyond_the_memory_limit_fails_one_request(self) -> None:
+        """Each pattern is within its own limit, and together they need far more than a quarter of the node's memory."""
+        first, patterns = self.parser(), [{"pattern": f"{number}(a{{100}}){{100}}"} for number in range(1000)]
+        status, error = self.registry.send("POST", "/subjects/large/versions", {"schema": json.dumps({"allOf": patterns}), "schemaType": "JSON"})
+        self.assertEqual((status, error.get("error_code")), (422, INVALID), error)
+        self.assertIn("more than 64 MiB", error["message"])
+        self.assertIsNone(parent_of(first))
+        self.assertNotEqual(self.parser(), first)
+
+
 class Hostile(ParserTest):
     def setUp(self) -> None:
         super().setUp()
