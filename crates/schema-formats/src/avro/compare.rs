@@ -6,6 +6,8 @@
 
 use std::mem::discriminant;
 
+use serde_json::Value;
+
 use super::{Field, Kind, Schema, Type, TypeId, split_name};
 use crate::findings::{Findings, Memo};
 use crate::limits::Limit;
@@ -87,6 +89,22 @@ impl Comparison<'_> {
         }))
     }
 
+    /// Whether a default has the kind of JSON value that its type needs. Readers differ in what else they check.
+    fn fits(&self, id: TypeId, default: &Value) -> bool {
+        match &self.reader[id].kind {
+            Kind::Null => default.is_null(),
+            Kind::Boolean => default.is_boolean(),
+            Kind::Int | Kind::Long => default.is_number(),
+            // NaN and the infinities are strings.
+            Kind::Float | Kind::Double => default.is_number() || default.is_string(),
+            Kind::Bytes | Kind::String | Kind::Fixed(_) | Kind::Enum { .. } => default.is_string(),
+            Kind::Array(_) => default.is_array(),
+            Kind::Map(_) | Kind::Record(_) => default.is_object(),
+            // A union cannot directly contain another, so this ends.
+            Kind::Union(branches) => branches.iter().any(|it| self.fits(*it, default)),
+        }
+    }
+
     fn fields(
         &mut self,
         (reader, read): (&Type, &[Field]),
@@ -102,7 +120,11 @@ impl Comparison<'_> {
                     let inner = self.check(field.type_id, written[*position].type_id)?;
                     findings.merge(inner.or_at(&place));
                 }
-                None if field.default.is_some() => {}
+                None if (field.default.as_ref()).is_some_and(|it| self.fits(field.type_id, it)) => {}
+                None if field.default.is_some() => findings.add(
+                    place,
+                    "the writer's schema lacks this field, and its default in the reader's schema does not have the field's type",
+                ),
                 None => findings.add(
                     place,
                     "the writer's schema lacks this field, and the reader's schema has no default for it",

@@ -130,7 +130,7 @@ fn compatibility_follows_schema_resolution_also_behind_a_reference() {
         ))
     };
     #[rustfmt::skip]
-    let table: [(String, String, &str); 22] = [
+    let table: [(String, String, &str); 25] = [
         ("'long'".into(), "'int'".into(), ""),
         ("'double'".into(), "['int','float']".into(), ""),
         ("'bytes'".into(), "'string'".into(), ""),
@@ -144,6 +144,9 @@ fn compatibility_follows_schema_resolution_also_behind_a_reference() {
         (record(""), record(a), ""),
         (record(a), record(""), "R.a: the writer's schema lacks this field"),
         (record("{'name':'a','type':'int','default':1}"), record(""), ""),
+        (record("{'name':'a','type':'int','default':'one'}"), record(""), "does not have the field's type"),
+        (record("{'name':'a','type':'int','default':'one'}"), record(a), ""),
+        (record("{'name':'a','type':['int','null'],'default':null}"), record(""), ""),
         (record("{'name':'b','aliases':['a'],'type':'int'}"), record(a), ""),
         (record("").replace("'R'", "'S'"), record(""), "keep its old name in 'aliases'"),
         (record("").replace("'R'", "'S','aliases':['R']"), record(""), ""),
