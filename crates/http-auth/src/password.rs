@@ -71,7 +71,7 @@ impl Passwords {
                 StatusCode::FORBIDDEN,
                 "tls_required",
                 "this cluster requires authentication: use https:// instead of http:// to log \
-                 in; the node needs tls.cert and tls.key",
+                 in; a node offers it only if it has tls.cert and tls.key",
             ));
         }
         if candidates.is_empty() {

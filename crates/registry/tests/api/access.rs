@@ -198,3 +198,42 @@ async fn a_subject_has_the_acls_of_its_topic() {
     api.server.shutdown().await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_node_serves_no_schema_until_it_knows_that_its_acls_are_current() {
+    let mut cluster = cluster(3).await;
+    let register =
+        SchemaChange::Register("orders-value".parse().unwrap(), schema(&record("O", &[])));
+    let (reader, broker) = (user("read"), cluster.broker(1));
+    eventually("a registration", async || {
+        let request = register.clone().into();
+        broker.schema_registry(&reader, request).await.is_ok()
+    })
+    .await;
+    drop(broker);
+    close(&cluster).await;
+    let read = async |cluster: &Cluster| {
+        let query = SchemaQuery::Schema(SchemaKey::Id(SchemaId(1)));
+        cluster
+            .broker(1)
+            .schema_registry(&reader, query.into())
+            .await
+    };
+    read(&cluster).await.unwrap();
+    for node in cluster.ids() {
+        cluster.stop_node(node).await;
+    }
+    cluster.start_node(NodeId(1)).await;
+    eventually("the stored schema", async || {
+        cluster.broker(1).metadata_state().schemas().version_count() == 1
+    })
+    .await;
+    let refused = read(&cluster).await;
+    assert!(
+        matches!(refused, Err(RegistryFailure::Node(Error::NotController(_)))),
+        "{refused:?}"
+    );
+    cluster.start_node(NodeId(2)).await;
+    eventually("the schema", async || read(&cluster).await.is_ok()).await;
+    cluster.stop().await;
+}

@@ -5,6 +5,7 @@
 //!
 //! Invariants:
 //! - A known id or GUID is served from the local metadata, also without a controller, because its meaning never changes.
+//!   A node that enforces ACLs must have reached a controller since its start.
 //! - Every other reply, especially "not found", is based on metadata that the controller has confirmed.
 
 mod access;
