@@ -84,7 +84,7 @@ class Subjects(FloeTest):
         self.add("orders-value", ORDER)
         self.add("orders-value", WIDER_ORDER)
         self.produce_bytes(self.topic("orders"), framed(1, ESPRESSO_BYTES))
-        self.refusal(FAILED, "schema", "delete", "orders-value", "--permanent")
+        self.assertIn("without --permanent", self.refusal(FAILED, "schema", "delete", "orders-value", "--permanent"))
         self.assertEqual(self.floe.ask("schema", "delete", "orders-value", "--version", 2)["versions"], [2])
         self.assertEqual(self.listed(), [("orders-value", 1, False)])
         self.assertEqual(self.floe.ask("schema", "delete", "orders-value")["versions"], [1])
@@ -308,6 +308,23 @@ class Import(OtherRegistryTest):
         exported = {row["id"]: row for row in json.loads(self.output("schema", "export"))}
         self.assertEqual((exported[5]["version"], exported[5]["deleted"], exported[6]["references"][0]["version"]), (2, True, 2))
         self.assertGreater(self.registry.register("new-value", '"long"'), 9000)
+
+    def test_a_version_that_references_a_skipped_one_is_not_bound_to_a_local_version(self) -> None:
+        self.registry.register("part-value", avro_record("Order", password="string"))
+        listing = [
+            {"subject": "part-value", "version": 1, "id": 5, "schema": ORDER, "metadata": {"properties": {"owner": "shop"}}},
+            {"subject": "whole-value", "version": 1, "id": 6, "schema": '["Order"]', "references": [{"name": "Order", "subject": "part-value", "version": 1}]},
+        ]
+        self.assertIn("one of its references", self.refusal(PARTIAL, "schema", "import", self.file("schemas.json", json.dumps(listing))))
+        self.assertEqual(self.registry.send("GET", "/schemas/ids/6")[0], 404)
+
+    def test_a_live_version_whose_number_is_taken_is_a_problem_until_producers_can_use_it(self) -> None:
+        self.registry.register("orders-value", '"string"')
+        source = self.file("schemas.json", json.dumps([{"subject": "orders-value", "version": 1, "id": 5, "schema": ORDER}]))
+        self.assertIn("producers cannot use", self.refusal(PARTIAL, "schema", "import", source))
+        self.output("schema", "delete", "orders-value")
+        self.assertEqual(self.registry.register("orders-value", ORDER), 5)
+        self.output("schema", "import", source)
 
     def test_a_schema_that_the_parsers_reject_keeps_its_id(self) -> None:
         invalid = avro_record("Order", item="strng")

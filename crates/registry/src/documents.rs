@@ -151,6 +151,8 @@ impl SentSchema {
 pub struct SkippedVersion {
     /// Its id, which must not be given to another schema.
     pub id: Option<SchemaId>,
+    /// Its subject and number, if they are valid.
+    pub place: Option<(Subject, u32)>,
     /// Which version it is, and why it is skipped.
     pub problem: String,
 }
@@ -164,6 +166,7 @@ impl SentSchema {
         );
         version.map_err(|why| SkippedVersion {
             id: self.id(),
+            place: subject.parse().ok().zip(self.version()),
             problem: format!("version {number} of '{}': {why}", subject.escape_debug()),
         })
     }

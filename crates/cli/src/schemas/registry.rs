@@ -115,5 +115,17 @@ pub(crate) fn explain(fault: &RegistryFault, connection: Option<&Connection>) ->
             _ => ExitStatus::Failed,
         },
     };
-    CommandError::new(status, fault.to_string())
+    let failure = CommandError::new(status, fault.to_string());
+    match fault {
+        RegistryFault::Refused(error) => match error.kind {
+            Kind::UnknownSubject => failure.next(
+                "a topic's subjects are usually TOPIC-value and TOPIC-key:  floe schema list",
+            ),
+            Kind::SubjectNotDeleted | Kind::VersionNotDeleted => {
+                failure.next("run the command without --permanent first")
+            }
+            _ => failure,
+        },
+        RegistryFault::Cluster(_) | RegistryFault::External(_) => failure,
+    }
 }

@@ -177,7 +177,8 @@ impl Encoder {
                 outcome = Err(CommandError::usage(format!(
                     "line {line}: the {part} does not match the schema {}: {why}",
                     target.id
-                )));
+                ))
+                .next("write each one as complete JSON on a single line, with the fields of:  floe schema show SUBJECT"));
                 records.truncate(index);
             }
         }

@@ -4,6 +4,7 @@
 //! - The source is read completely before anything is changed.
 //! - The source's ids are reserved first, so no new schema gets the id of a version that was not imported.
 //! - A version is imported after those that it references, and one that fails keeps only its own referrers out.
+//!   They would otherwise reference whichever version has that number in this cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -55,6 +56,8 @@ struct Source {
     levels: Vec<(Option<Subject>, Compatibility)>,
     /// What cannot be imported, and why.
     problems: Vec<String>,
+    /// The subjects and numbers of the versions among them.
+    skipped: Vec<(Subject, u32)>,
     /// The highest id of a version, also of one that cannot be imported.
     highest_id: Option<SchemaId>,
 }
@@ -67,7 +70,10 @@ impl Source {
         self.highest_id = self.highest_id.max(id);
         match version {
             Ok(version) => self.versions.push(version),
-            Err(skipped) => self.problems.push(skipped.problem),
+            Err(skipped) => {
+                self.skipped.extend(skipped.place);
+                self.problems.push(skipped.problem);
+            }
         }
     }
 }
@@ -99,9 +105,11 @@ async fn read_subject(registry: &ExternalRegistry, name: String) -> Result<Sourc
                 is_deleted: !live.contains(&number),
                 ..version
             })),
-            Err(RegistryFault::Refused(why)) => source
-                .problems
-                .push(format!("version {number} of '{subject}': {why}")),
+            Err(RegistryFault::Refused(why)) => source.add(Err(SkippedVersion {
+                id: None,
+                place: Some((subject.clone(), number)),
+                problem: format!("version {number} of '{subject}': {why}"),
+            })),
             Err(fault) => return Err(fault),
         }
     }
@@ -128,6 +136,7 @@ async fn read_registry(registry: &ExternalRegistry) -> Result<Source, RegistryFa
         source.levels.extend(one.levels);
         source.highest_id = source.highest_id.max(one.highest_id);
         source.problems.extend(one.problems);
+        source.skipped.extend(one.skipped);
     }
     Ok(source)
 }
@@ -139,10 +148,15 @@ async fn read(args: &ImportArgs) -> Result<Source, CommandError> {
             .await
             .map_err(|fault| explain(&fault, None).at("nothing was imported"));
     }
-    let versions = read_listing(read_text(Path::new(&args.source), FILE_BYTES_MAX)?.as_bytes()).map_err(|error| {
+    let text = read_text(Path::new(&args.source), FILE_BYTES_MAX).map_err(|error| {
+        error.next("pass a file, or a URL that starts with http:// or https://")
+    })?;
+    let versions = read_listing(text.as_bytes()).map_err(|error| {
         CommandError::usage(format!("{} is not a list of schemas: {error}", args.source))
             .at("nothing was imported")
-            .next("pass the URL of the other registry, or its response to GET /schemas?deleted=true")
+            .next(
+                "pass the URL of the other registry, or its response to GET /schemas?deleted=true",
+            )
     })?;
     let mut source = Source::default();
     versions.into_iter().for_each(|version| source.add(version));
@@ -162,12 +176,19 @@ async fn change(
     }
 }
 
-/// Imports a version, and returns its number in this cluster. If its own number is taken, it becomes a soft-deleted version
-/// with another number, so that its id resolves all the same.
-async fn import(
-    admin: &Admin,
-    version: SchemaVersion,
-) -> Result<Result<u32, String>, RegistryFault> {
+/// What has become of a version.
+enum Imported {
+    AsItIs,
+    /// Its own number is taken, so it is a soft-deleted version with another number, and its id resolves all the same.
+    Renumbered {
+        number: u32,
+        /// Whether the source's producers may use a schema that no live version of this cluster has.
+        fails_producers: bool,
+    },
+    Refused(String),
+}
+
+async fn import(admin: &Admin, version: SchemaVersion) -> Result<Imported, RegistryFault> {
     let import = SchemaImport {
         subject: version.subject,
         version: Some(version.version),
@@ -182,30 +203,74 @@ async fn import(
         .await?
         .is_ok()
     {
-        return Ok(Ok(version.version));
+        return Ok(Imported::AsItIs);
     }
+    let live = SchemaQuery::LookUp {
+        subject: import.subject.clone(),
+        schema: import.schema.clone(),
+        deleted: false,
+    };
     let renumbered = SchemaImport {
         version: None,
         is_deleted: true,
         ..import
     };
-    let reply = change(admin, SchemaChange::Import(renumbered)).await?;
-    Ok(reply.map(|reply| {
-        reply
-            .into_version()
-            .map_or(version.version, |it| it.version)
-    }))
+    Ok(
+        match change(admin, SchemaChange::Import(renumbered)).await? {
+            Ok(reply) => Imported::Renumbered {
+                number: reply
+                    .into_version()
+                    .map_or(version.version, |it| it.version),
+                fails_producers: !version.is_deleted
+                    && Registry::ask(admin, live, Some).await.is_err(),
+            },
+            Err(why) => Imported::Refused(why),
+        },
+    )
+}
+
+impl Report {
+    /// Counts a version, and returns its number in this cluster.
+    fn add(&mut self, subject: &Subject, version: u32, imported: Imported) -> Option<u32> {
+        let name = format!("version {version} of '{subject}'");
+        let number = match imported {
+            Imported::AsItIs => version,
+            Imported::Renumbered {
+                number,
+                fails_producers,
+            } => {
+                let what = format!(
+                    "{name} exists with another id; the imported id is in the soft-deleted version {number}"
+                );
+                match fails_producers {
+                    true => self.problems.push(format!(
+                        "{what}, which producers cannot use; add its schema with floe schema add, after floe schema delete if it is incompatible"
+                    )),
+                    false => say(format_args!("warning: {what}")),
+                }
+                number
+            }
+            Imported::Refused(why) => {
+                self.problems.push(format!("{name}: {why}"));
+                return None;
+            }
+        };
+        self.versions += 1;
+        Some(number)
+    }
 }
 
 async fn write_versions(
     admin: &Admin,
     mut waiting: Vec<SchemaVersion>,
+    skipped: Vec<(Subject, u32)>,
     report: &mut Report,
 ) -> Result<(), RegistryFault> {
     let place = |it: &SchemaVersion| (it.subject.clone(), it.version);
     let progress = progress::bar("imported", Some(waiting.len() as u64));
     // The number that each of the source's versions has in this cluster, once it is imported.
-    let mut numbers = BTreeMap::from_iter(waiting.iter().map(|it| (place(it), None)));
+    let places = waiting.iter().map(place).chain(skipped);
+    let mut numbers = BTreeMap::from_iter(places.map(|it| (it, None)));
     while !waiting.is_empty() {
         let number_of = |it: &SchemaReference| {
             numbers
@@ -241,20 +306,8 @@ async fn write_versions(
             stream::iter(ready).map(|it| Box::pin(async { (place(&it), import(admin, it).await) }));
         let mut imports = imports.buffered(WRITES_AT_ONCE);
         while let Some(((subject, version), outcome)) = imports.next().await {
-            match outcome? {
-                Ok(number) => {
-                    if number != version {
-                        say(format_args!(
-                            "warning: version {version} of '{subject}' exists with another id; the imported id is in version {number}"
-                        ));
-                    }
-                    report.versions += 1;
-                    numbers.insert((subject, version), Some(number));
-                }
-                Err(why) => report
-                    .problems
-                    .push(format!("version {version} of '{subject}': {why}")),
-            }
+            let number = report.add(&subject, version, outcome?);
+            numbers.insert((subject, version), number);
             progress.inc(1);
         }
         waiting = later;
@@ -272,7 +325,13 @@ async fn write(admin: &Admin, source: Source) -> Result<Report, RegistryFault> {
         let reserved = SchemaChange::ReserveIds(SchemaId(highest.0.saturating_add(IDS_RESERVED)));
         Registry::ask(admin, reserved, Some).await?;
     }
-    Box::pin(write_versions(admin, source.versions, &mut report)).await?;
+    Box::pin(write_versions(
+        admin,
+        source.versions,
+        source.skipped,
+        &mut report,
+    ))
+    .await?;
     // The global level comes first. Some registries report it for subjects without their own, which then need none.
     for (subject, level) in BTreeMap::from_iter(source.levels) {
         let settings = Registry::ask(
@@ -314,6 +373,6 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
     match report.problems.len() {
         0 => Ok(()),
         count => Err(CommandError::new(ExitStatus::Partial, format!("the import is incomplete; problems: {count}"))
-            .at("records with these schemas do not decode in this cluster, or decode with another schema")),
+            .at("records with these schemas may fail to be written or decoded in this cluster, or decode with another schema")),
     }
 }
