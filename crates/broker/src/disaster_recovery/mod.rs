@@ -51,8 +51,12 @@ pub struct Survival {
     pub coordinators_restored: usize,
     /// The topics in the newest backup that the disk does not know. They are lost, although a restore would have them.
     pub only_in_backup: Vec<TopicName>,
-    /// Whether the cluster has used a bucket.
+    /// Whether the cluster has used a bucket, according to the disk or to the bucket.
     pub has_bucket: bool,
+    /// The number of versions that the schema registry keeps.
+    pub schema_versions: usize,
+    /// The number of versions in the newest backup, if that is newer than the disk.
+    pub backup_schema_versions: usize,
     /// The partitions without a readable replica on the disk or in the backup. Their records are lost, and they restart empty.
     pub lost: Vec<(TopicName, PartitionIndex)>,
     /// The number of lost offsets partitions. The committed offsets stored in those partitions are lost too.
@@ -145,13 +149,7 @@ pub async fn survive_with(
         true => open_stopped(dir, env).await?,
         false => reopen_with_recorded_damage(|| open_stopped(dir, env)).await?,
     };
-    let mut survived = Box::pin(survive_in(
-        &journal,
-        bucket,
-        env.clock.wall_ms(),
-        is_dry_run,
-    ))
-    .await;
+    let mut survived = Box::pin(survive_in(&journal, bucket, env, is_dry_run)).await;
     if survived.is_ok()
         && !is_dry_run
         && let Err(error) = stop_relying_on_peers(&journal).await
@@ -187,9 +185,10 @@ async fn reopen_with_recorded_damage<F: Future<Output = Result<Journal, OpenErro
 async fn survive_in(
     journal: &Journal,
     bucket: Option<&dyn Bucket>,
-    now_ms: i64,
+    env: &Env,
     is_dry_run: bool,
 ) -> Result<Survival, SurvivalError> {
+    let now_ms = env.clock.wall_ms();
     let metadata_log =
         readable(journal, RaftGroupId::METADATA).ok_or(SurvivalError::WithoutMetadata)?;
     let metadata = read_metadata(&metadata_log).await?;
@@ -200,7 +199,9 @@ async fn survive_in(
     if let Some(newer) = &backup.newer {
         state.take_schemas_of(newer);
     }
+    survival.schema_versions = state.schemas().version_count();
     state.skip_lost_ids();
+    state.skip_random_schema_ids(env.rng.next_u64());
     state.evict_all_members(&generations(&stored));
     let mut aborts = transactions::doubtful_commits(journal, &metadata, &stored).await?;
     aborts.retain(|abort| backup.end_of(abort.group).is_none());
@@ -278,7 +279,9 @@ fn inventory(journal: &Journal, state: &State, backup: &BackupParts<'_>) -> Surv
     let mut survival = Survival {
         node_id: journal.identity().node_id,
         only_in_backup: backup.unknown_topics.clone(),
-        has_bucket: state.bucket_marker().is_some(),
+        has_bucket: state.bucket_marker().is_some() || backup.newer.is_some(),
+        backup_schema_versions: (backup.newer.as_ref())
+            .map_or(0, |it| it.schemas().version_count()),
         subscriptions: (state.level() >= floe_model::Level::QUEUES).then(|| subscriptions(state)),
         ..Survival::default()
     };

@@ -404,7 +404,7 @@ async fn reconcile(journal: &Journal, env: &Env, repair: &mut Repair) -> Result<
     for one in &repair.groups {
         forget_former_end(journal, one).await?;
     }
-    let survival = Box::pin(survive_in(journal, None, env.clock.wall_ms(), false)).await?;
+    let survival = Box::pin(survive_in(journal, None, env, false)).await?;
     repair.is_reconciled = true;
     repair.reset_offsets = survival.reset_offsets;
     for one in &mut repair.groups {

@@ -52,6 +52,14 @@ impl State {
         }
     }
 
+    /// Skips a random number of schema ids. A recovery cannot know which ids another one has allocated, whether that started
+    /// from the same backup, from another disk, or in a cluster whose schemas were imported and lost.
+    pub fn skip_random_schema_ids(&mut self, random: u64) {
+        if self.level() >= Level::SCHEMAS {
+            Arc::make_mut(&mut self.schemas).skip_random_ids(random);
+        }
+    }
+
     /// Replaces the schema registry by that of a newer state, because records from a backup need that backup's schemas.
     pub fn take_schemas_of(&mut self, newer: &Self) {
         if self.level() >= Level::SCHEMAS {
@@ -124,9 +132,6 @@ impl State {
             (node.kafka_addr, node.http_addr) = (None, None);
         }
         (self.listeners, self.answered) = Default::default();
-        if self.level() >= Level::SCHEMAS {
-            Arc::make_mut(&mut self.schemas).choose_ids_of(cluster_id);
-        }
         if let Some(formation) = &mut self.formation {
             let former = std::mem::replace(&mut formation.cluster_id, cluster_id);
             self.descend_from(former);

@@ -7,7 +7,6 @@
 
 use std::sync::Arc;
 
-use floe_model::ClusterId;
 use floe_model::schema::{
     Compatibility, RegistryError, RegistryMode, RegistrySettings, Schema, SchemaGuid, SchemaId,
     SchemaReference, Subject,
@@ -23,9 +22,8 @@ const ENTRY_BYTES: usize = 32;
 const RETIRED_MAX: usize = 10_000;
 /// The ids that disaster recovery skips.
 const IDS_AHEAD: u32 = 100_000;
-/// A restored cluster starts in one of this many blocks of ids.
-const RESTORE_BLOCKS: u32 = 2_000;
-const RESTORE_BLOCK_IDS: u32 = 5_000;
+/// A recovery skips fewer than this many further ids at random. A wider range would use up the ids after fewer recoveries.
+const SPREAD_IDS: u32 = 10_000_000;
 /// A recovered cluster allocates ids above this one. A lost import can have brought ids that lie far beyond the
 /// counter, such as those of Confluent Cloud, which start at 100,001.
 pub(crate) const RECOVERED_IDS_FROM: u32 = 100_000_000;
@@ -334,10 +332,9 @@ impl Schemas {
             .saturating_add(IDS_AHEAD);
     }
 
-    /// Skips a random number of ids, so that two clusters that are restored from one backup do not allocate the same ones.
-    pub(crate) fn choose_ids_of(&mut self, cluster: ClusterId) {
-        let block = u32::from(u16::from_be_bytes([cluster.0[0], cluster.0[1]])) % RESTORE_BLOCKS;
-        self.last_id = self.last_id.saturating_add(block * RESTORE_BLOCK_IDS);
+    pub(crate) fn skip_random_ids(&mut self, random: u64) {
+        let skipped = (random % u64::from(SPREAD_IDS)) as u32;
+        self.last_id = self.last_id.saturating_add(skipped);
     }
 
     /// Rebuilds the index after a snapshot was decoded.

@@ -345,6 +345,7 @@ impl<'a> Restore<'a> {
         journal.seal(self.state.level()).await?;
         let committed = self.committed_offsets().await?;
         self.state.skip_lost_ids();
+        self.state.skip_random_schema_ids(env.rng.next_u64());
         self.state.evict_all_members(&generations(&committed));
         let metadata_replica = self
             .state

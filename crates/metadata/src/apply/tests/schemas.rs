@@ -190,26 +190,20 @@ fn a_recovery_skips_the_ids_of_lost_imports_even_below_the_feature_level() {
 }
 
 #[test]
-fn reserved_ids_stay_unused_and_two_restores_of_one_backup_allocate_different_ones() {
+fn reserved_ids_stay_unused_and_recoveries_of_one_state_allocate_different_ones() {
     let mut state = at_level(Level::SCHEMAS);
     for highest in [50, 7] {
         edit(&mut state, SchemaEdit::ReserveIds(SchemaId(highest))).unwrap();
     }
     assert_eq!(register(&mut state, new(0, 1)), Ok(51));
     assert_eq!(import(&mut state, new(1, 2), 9), Ok(9));
-    let first_id = |cluster| {
-        let (mut state, disk) = (state.clone(), (NodeId(1), NodeUuid([9; 16])));
-        state
-            .move_to_new_cluster(
-                floe_model::ClusterId([cluster; 16]),
-                disk,
-                floe_model::Incarnation(9),
-                2,
-            )
-            .unwrap();
+    let first_id = |number: u64| {
+        let mut state = state.clone();
+        state.skip_random_schema_ids(number * 2_000);
         register(&mut state, new(2, 3)).unwrap()
     };
-    assert!(first_id(1).abs_diff(first_id(2)) >= 5_000);
+    let first_ids = std::collections::BTreeSet::from_iter((0..2_500).map(first_id));
+    assert_eq!(first_ids.len(), 2_500);
 }
 
 #[test]

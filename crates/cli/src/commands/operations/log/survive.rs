@@ -87,7 +87,7 @@ fn explain_failure(error: SurvivalError, dir: &Path) -> CommandError {
     }
 }
 
-/// Reads the settings only for a cluster that has used a bucket.
+/// The settings are required only if the disk knows of a bucket. It may have stopped before the cluster got one.
 async fn run(args: &SurviveArgs) -> Result<Survival, CommandError> {
     let env = real_env()?;
     let attempt = async |bucket: Option<&dyn Bucket>, is_dry_run| {
@@ -95,22 +95,29 @@ async fn run(args: &SurviveArgs) -> Result<Survival, CommandError> {
         survived.map_err(|error| explain_failure(error, &args.dir))
     };
     let planned = attempt(None, true).await?;
-    if !planned.has_bucket || args.without_bucket {
-        return match args.accept_loss {
-            true => attempt(None, false).await,
-            false => Ok(planned),
-        };
-    }
     let settings = SettingArgs {
         config: args.config.clone(),
         set: args.set.clone(),
         data_dir: None,
     };
-    let bucket = remote::bucket(&load(&settings)?, &env)?.ok_or_else(|| {
-        CommandError::usage("the cluster has backups, which may hold records that this disk lacks")
-            .at("name the node's configuration with --config, or add --without-bucket if the bucket is lost too")
-    })?;
-    attempt(Some(&*bucket), !args.accept_loss).await
+    let configured = || remote::bucket(&load(&settings)?, &env);
+    let bucket = match (args.without_bucket, planned.has_bucket) {
+        (true, _) => None,
+        (false, true) => Some(configured()?.ok_or_else(|| {
+            CommandError::usage("the cluster has backups, which may hold records that this disk lacks")
+                .at("name the node's configuration with --config, or add --without-bucket if the bucket is lost too")
+        })?),
+        (false, false) => configured().ok().flatten(),
+    };
+    if bucket.is_none() && !args.without_bucket {
+        say(
+            "no backup is used; if the cluster has a bucket, name a valid configuration with --config",
+        );
+    }
+    match bucket.is_some() || args.accept_loss {
+        true => attempt(bucket.as_deref(), !args.accept_loss).await,
+        false => Ok(planned),
+    }
 }
 
 /// Runs `floe log survive`.
@@ -166,6 +173,7 @@ fn report_losses(survival: &Survival) {
             "the topic '{topic}' in the newest backup is newer than this disk, and is lost; floe restore would bring it back"
         ));
     }
+    report_schemas(survival);
     if survival.coordinators_restored > 0 {
         say(format_args!(
             "offsets partitions whose groups continue with the offsets of the newest backup: {}",
@@ -197,6 +205,24 @@ fn report_losses(survival: &Survival) {
             "a queue that is not listed here with its topics is lost; create it before its consumers start, or Kafka \
              clients skip the existing records:  floe queue create",
         );
+    }
+}
+
+fn report_schemas(survival: &Survival) {
+    match (survival.schema_versions, survival.backup_schema_versions) {
+        (0, 0) => {}
+        (0, _) => say(
+            "the schemas in the newest backup are lost, because this disk has an older feature level; floe restore would \
+             bring them back",
+        ),
+        (kept, in_backup) => say(format_args!(
+            "schema versions that are kept from {}: {kept}; records with later schemas decode only after:  floe schema import",
+            if in_backup > 0 {
+                "the newest backup"
+            } else {
+                "this disk"
+            }
+        )),
     }
 }
 

@@ -1,0 +1,49 @@
+"""`floe log survive` on a disk that has missed schemas."""
+
+import shutil
+import subprocess
+
+from drills.cluster import until
+
+from .case import FloeTest, avro_record
+from .nodes import LIMIT_S
+
+
+class Survive(FloeTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.register("Kept")
+        self.floe.stop(1)
+        self.data, self.stale = self.floe.data_directory(1), self.directory / "stale"
+        shutil.copytree(self.data, self.stale)
+
+    def register(self, name: str) -> int:
+        return self.registry.register(name, avro_record(name))
+
+    def survive(self, *options: str) -> str:
+        """Starts the node from the stale disk, and returns the command's messages."""
+        shutil.rmtree(self.data)
+        shutil.copytree(self.stale, self.data)
+        done = subprocess.run([self.floe.binary, "log", "survive", self.data, "--accept-loss", *options], capture_output=True, text=True, check=False, timeout=LIMIT_S)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.floe.start(1, seeds=self.nodes)
+        return done.stderr
+
+    def test_two_attempts_allocate_different_ids(self) -> None:
+        self.survive()
+        first = self.register("First")
+        self.floe.stop(1)
+        self.survive()
+        self.assertNotEqual(self.register("Second"), first)
+
+    def test_a_disk_from_before_the_first_backup_gets_the_schemas_of_the_bucket(self) -> None:
+        bucket = self.directory / "bucket"
+        bucket.mkdir()
+        self.floe.settings += [f"remote.url={bucket}", "remote.backup_interval=5s"]
+        self.floe.start(1, seeds=self.nodes)
+        missed = self.register("Missed")
+        until(lambda: any(b"Missed" in path.read_bytes() for path in bucket.glob("*/backups/*") if not path.suffix), "a backup has the schema", LIMIT_S)
+        self.floe.stop(1)
+        messages = self.survive(*(f"--set={setting}" for setting in self.floe.settings_of(1, self.nodes)))
+        self.assertEqual(self.registry.ask(f"/schemas/ids/{missed}")["schema"], avro_record("Missed"))
+        self.assertIn("kept from the newest backup: 2", messages)
