@@ -27,7 +27,7 @@ use crate::errors::admin::AdminError;
 use crate::lookup::endpoints::Endpoints;
 use crate::lookup::missing_topics::MissingTopics;
 use crate::security::pattern_subscription::PatternSubscription;
-use crate::share::hung_nodes::{AssignmentPrompt, DisconnectedConsumers};
+use crate::share::hung_nodes::{AssignmentPrompt, CoordinatorLookups, DisconnectedConsumers};
 use crate::share::sessions::ShareSessions;
 
 /// What all connections of a gateway share.
@@ -114,6 +114,7 @@ pub(crate) struct ConnectionMemory {
     pub(crate) reading_ended: CancellationToken,
     pub(crate) share_sessions: ShareSessions,
     pub(crate) assignment_prompt: parking_lot::Mutex<AssignmentPrompt>,
+    pub(crate) coordinator_lookups: CoordinatorLookups,
     pub(crate) standalone_commits: StandaloneCommits,
     pub(crate) early_commits: EarlyCommits,
     pub(crate) is_java: AtomicBool,

@@ -35,6 +35,9 @@ const WATCHFUL_INTERVAL_MS: u32 = 500;
 const HURRIED_BEATS_MAX: u32 = 40;
 /// A topic with more partitions has enough leaders, and looking at each for every heartbeat would be slow.
 const RELAYED_PARTITIONS_MAX: usize = 64;
+/// A consumer that was sent away repeats its lookup several times a second. An administrative client caches the result.
+const LOOKUP_GAP_MAX: Duration = Duration::from_secs(2);
+const CONSUMER_LOOKUPS_MIN: u32 = 3;
 const ADDRESSES_MAX: usize = 10_000;
 
 /// How long each node has been down that a client may still be waiting for.
@@ -94,17 +97,37 @@ impl Placement {
     }
 }
 
-/// The node that FindCoordinator names. Only a share consumer is given a relay, because no other request is relayed.
+/// The latest lookups of one group's coordinator on a connection: the group, the time of the last one, and their number.
+#[derive(Debug, Default)]
+pub(crate) struct CoordinatorLookups(Mutex<Option<(GroupName, Duration, u32)>>);
+
+impl CoordinatorLookups {
+    /// Counts a lookup, and returns how many have followed each other closely.
+    fn note(&self, group: &GroupName, now: Duration) -> u32 {
+        let mut last = self.0.lock();
+        let recent = last
+            .take()
+            .filter(|(of, at, _)| of == group && now < *at + LOOKUP_GAP_MAX);
+        let count = recent.map_or(1, |(.., count)| count.saturating_add(1));
+        *last = Some((group.clone(), now, count));
+        count
+    }
+}
+
+/// The node that FindCoordinator names. Only a share consumer is given a relay, because no other request is relayed. It is
+/// recognized by its session, or on a node from which it does not fetch, by its repeated lookups.
 pub(crate) fn heartbeat_node(
     cx: &RequestContext,
     group: &GroupName,
     coordinator: NodeId,
 ) -> NodeId {
-    if !cx.connection.share_sessions.has_group(group) {
+    let Some(relay) = Placement::of(cx, group).relay_for(coordinator) else {
         return coordinator;
-    }
-    let relay = Placement::of(cx, group).relay_for(coordinator);
-    relay.unwrap_or(coordinator)
+    };
+    let (memory, now) = (&cx.connection, cx.env().clock.now());
+    let is_consumer = memory.share_sessions.has_group(group)
+        || memory.coordinator_lookups.note(group, now) >= CONSUMER_LOOKUPS_MIN;
+    if is_consumer { relay } else { coordinator }
 }
 
 /// How a heartbeat is answered.
@@ -130,7 +153,7 @@ impl Steering {
     }
 }
 
-/// Steers a member toward a relay. Its lookup succeeds only if it happens to ask a leader, so this takes a few attempts.
+/// Steers a member toward a relay. Unless its lookup happens to reach a leader, this takes a few attempts.
 ///
 /// Two heartbeats in a row are never refused, so a member that is always sent back here stays in its group. After a failure, none
 /// is refused, because it must carry the prompt.

@@ -203,6 +203,10 @@ async fn a_consumer_whose_only_leader_is_its_coordinator_gets_another_node_that_
     .await;
     let (leader, relay, beat) = found.unwrap();
     let mut client = connect(&cluster, relay, LIBRDKAFKA).await;
+    eventually("the relay, from a node without a session", async || {
+        coordinator(&mut client, &beat.group_id).await == Some(relay)
+    })
+    .await;
     let unknown = ShareGroupHeartbeatRequest {
         member_id: "other".to_owned(),
         ..beat.clone()
