@@ -152,6 +152,12 @@ fn report_consequences(repair: &Repair) {
                   fenced; restart those producers, and check after the node has started:  floe doctor"
         }
     });
+    let is_metadata = |it: &RepairedGroup| it.group == floe_model::RaftGroupId::METADATA;
+    if !repair.has_peers && repair.groups.iter().any(is_metadata) {
+        say(
+            "the newest schemas may be lost; to bring them back from an export:  floe schema import",
+        );
+    }
 }
 
 impl RepairRow {
