@@ -34,8 +34,10 @@ pub(crate) struct Signals {
     applied_term: AtomicU64,
     /// Grows with every applied entry.
     applied_count: AtomicU64,
-    /// Whether the group is registered as having unanswered proposals.
+    /// Whether the group's progress is being checked.
     pub(crate) watched: AtomicBool,
+    /// Whether the replica leads, fenced or not, and has not applied an entry of its own term.
+    pub(crate) is_unready: AtomicBool,
     damaged: AtomicBool,
     stopped: AtomicBool,
     /// Whether the leader's log contradicts an entry that this replica has applied.

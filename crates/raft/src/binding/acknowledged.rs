@@ -55,6 +55,8 @@ struct Acknowledgement {
     /// Identifies the newest append for which the replica accepted this node as leader: the append's term, and its
     /// round (a counter that each linearizable read increments).
     followed: (Term, u64),
+    /// The newest term in which the replica accepted a part of a snapshot, and the most bytes of one transfer in it.
+    transferred: (Term, u64),
 }
 
 impl Acknowledgements {
@@ -163,6 +165,32 @@ impl Acknowledgements {
         known.end.max(known.voted_at)
     }
 
+    /// Records that `replica` has accepted the first `sent_bytes` of a snapshot, including its compacted segments.
+    pub(crate) fn note_transferred(&self, replica: ReplicaId, term: Term, sent_bytes: u64) {
+        let mut replicas = self.replicas.lock();
+        let acknowledgement = entry(&mut replicas, replica);
+        acknowledgement.transferred = acknowledgement.transferred.max((term, sent_bytes));
+    }
+
+    /// A number that grows whenever a replica gets further in `term`. Repeating a failed transfer does not change it.
+    pub(crate) fn caught_up(&self, term: Term) -> u64 {
+        let reached = |known: &Acknowledgement| {
+            let end = known.end.filter(|_| known.term == term);
+            let (transferred_in, sent_bytes) = known.transferred;
+            let sent_bytes = if transferred_in == term {
+                sent_bytes
+            } else {
+                0
+            };
+            end.map_or(0, |end| end.index.0).saturating_add(sent_bytes)
+        };
+        self.replicas
+            .lock()
+            .iter()
+            .map(reached)
+            .fold(0, u64::saturating_add)
+    }
+
     /// Whether a restarted replica has lost a vote or entries that it acknowledged to this node.
     pub(crate) fn is_lost(&self, restarted: &LogEnd) -> bool {
         let mut replicas = self.replicas.lock();
@@ -186,6 +214,7 @@ fn entry(replicas: &mut Vec<Acknowledgement>, replica: ReplicaId) -> &mut Acknow
             voted_at: None,
             checks: 0,
             followed: (Term(0), 0),
+            transferred: (Term(0), 0),
         });
         replicas.len() - 1
     });
@@ -219,6 +248,33 @@ mod tests {
     fn noted(acknowledged: &Acknowledgements, term: u64, end: Option<LogId>) -> bool {
         let asked = acknowledged.ask(REPLICA);
         acknowledged.note(REPLICA, asked, Term(term), end)
+    }
+
+    #[test]
+    fn only_new_entries_and_the_longest_transfer_count_as_catching_up() {
+        let acknowledged = Acknowledgements::default();
+        let mut before = 0;
+        let mut has_grown = || {
+            let now = acknowledged.caught_up(Term(2));
+            now > std::mem::replace(&mut before, now)
+        };
+        noted(&acknowledged, 1, Some(id(1, 50)));
+        acknowledged.note_transferred(REPLICA, Term(1), 900);
+        assert!(!has_grown(), "an earlier term");
+        for (sent_bytes, is_further) in [
+            (100, true),
+            (200, true),
+            (100, false),
+            (200, false),
+            (300, true),
+        ] {
+            acknowledged.note_transferred(REPLICA, Term(2), sent_bytes);
+            assert_eq!(has_grown(), is_further, "{sent_bytes} bytes");
+        }
+        for (index, is_further) in [(5, true), (5, false), (6, true)] {
+            noted(&acknowledged, 2, Some(id(1, index)));
+            assert_eq!(has_grown(), is_further, "index {index}");
+        }
     }
 
     #[test]

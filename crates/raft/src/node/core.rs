@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use floe_env::Env;
@@ -225,6 +225,14 @@ impl NodeCore {
         let metrics = replica.raft.server_metrics();
         let reading = replica.read(&metrics.borrow_watched(), self.config.node_id);
         let (mut role, group) = (reading.role, replica.spec.group);
+        let is_unready = role.state == RoleState::Leader { ready: false };
+        replica
+            .signals
+            .is_unready
+            .store(is_unready, Ordering::SeqCst);
+        if is_unready {
+            self.note_waiting(replica);
+        }
         let now = self.now();
         let fenced = self.liveness.lock().update(group, reading.facts, now);
         if fenced && matches!(role.state, RoleState::Leader { .. }) {

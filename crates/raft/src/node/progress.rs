@@ -1,15 +1,18 @@
-//! Fences leaders whose proposals make no progress, so that they stop serving.
+//! Fences leaders whose entries make no progress, so that they stop serving.
 //!
-//! A leader's replication connection or write-ahead log can hang while its liveness messages still get through. Its
-//! peers would then keep treating it as a healthy leader although nothing commits. Only groups with unanswered
-//! proposals are checked, so idle groups cost nothing.
+//! A leader's replication connection or write-ahead log can hang while its liveness messages still get through, and it
+//! may be unable to read what a follower lacks. Its peers would then keep treating it as a healthy leader although
+//! nothing commits. Only groups with unanswered proposals or an *unready* leader, which has not committed its first entry,
+//! are checked, so idle groups cost nothing.
+//!
+//! Invariant: an unready leader is not fenced while a follower catches up, because its successor would begin again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use floe_model::RaftGroupId;
+use floe_model::{LeaderEpoch, RaftGroupId};
 
 use super::core::NodeCore;
 use crate::replica::Replica;
@@ -18,6 +21,8 @@ use crate::replica::Replica;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A leader counts as stuck if it has unanswered proposals and applies nothing for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
+/// Replaces `STUCK_AFTER` for an unready leader, because thousands of elections can end at once.
+const STUCK_AFTER_ELECTION: Duration = Duration::from_secs(5);
 /// Replaces `STUCK_AFTER` while the disk or a network link to a peer is saturated. Appends then wait in queues for
 /// many seconds, and an election would only discard that work.
 const STUCK_AFTER_SATURATED: Duration = Duration::from_secs(30);
@@ -35,7 +40,7 @@ fn patience(now: Duration, saturated_at: Option<Duration>) -> Duration {
 }
 
 impl NodeCore {
-    /// Registers a group as having unanswered proposals.
+    /// Registers a group as having unanswered proposals or an unready leader.
     pub(crate) fn note_waiting(&self, replica: &Replica) {
         if !replica.signals.watched.swap(true, Ordering::AcqRel) {
             self.waiting.lock().insert(replica.spec.group);
@@ -43,16 +48,38 @@ impl NodeCore {
         }
     }
 
-    /// Whether every proposal of the replica was answered.
+    /// Whether the replica waits for no commit.
     fn is_quiet(&self, replica: &Replica) -> bool {
         replica.budget.available_permits() >= self.config.group_proposal_bytes
+            && !replica.signals.is_unready.load(Ordering::SeqCst)
     }
 }
 
-/// A group's count of applied entries, and the time when it last made progress.
+/// The values that change when a leader makes progress.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Progress {
+    epoch: LeaderEpoch,
+    applied: u64,
+    /// How far the followers have caught up, if the leader is unready.
+    caught_up: Option<u64>,
+}
+
+impl Progress {
+    fn of(replica: &Replica) -> Self {
+        let epoch = replica.role.borrow().epoch;
+        let is_unready = replica.signals.is_unready.load(Ordering::SeqCst);
+        Self {
+            epoch,
+            applied: replica.signals.applied_count(),
+            caught_up: is_unready.then(|| replica.acknowledged.caught_up(epoch.term())),
+        }
+    }
+}
+
+/// A group's progress, and the time when it last changed.
 #[derive(Clone, Copy)]
 struct ProgressMark {
-    applied: u64,
+    progress: Progress,
     since: Duration,
     /// When slow disks last explained the lack of progress.
     excused_at: Duration,
@@ -100,18 +127,22 @@ fn check_progress(
         marks.remove(&group);
         return;
     };
-    let applied = replica.signals.applied_count();
+    let progress = Progress::of(&replica);
     let mark = marks.entry(group).or_insert(ProgressMark {
-        applied,
+        progress,
         since: now,
         excused_at: now,
         stuck: false,
     });
     let quiet = core.is_quiet(&replica);
-    if quiet || mark.applied != applied {
-        (mark.applied, mark.since) = (applied, now);
+    if quiet || mark.progress != progress {
+        (mark.progress, mark.since) = (progress, now);
     }
-    let limit = limit.max(STUCK_AFTER + core.liveness.lock().disk_patience(group));
+    let usual = match progress.caught_up {
+        Some(_) => STUCK_AFTER_ELECTION,
+        None => STUCK_AFTER,
+    };
+    let limit = limit.max(usual + core.liveness.lock().disk_patience(group));
     let waited = now.saturating_sub(mark.since);
     if !waited.is_zero() && core.liveness.lock().is_waiting_for_disks(group, waited) {
         mark.excused_at = now;
@@ -119,7 +150,7 @@ fn check_progress(
     let stuck = waited >= limit && now >= mark.excused_at + STUCK_AFTER;
     if stuck != std::mem::replace(&mut mark.stuck, stuck) {
         if stuck {
-            tracing::warn!(%group, "proposals are not being committed; suspending leadership");
+            tracing::warn!(%group, "entries are not being committed; suspending leadership");
         }
         let effects = core.liveness.lock().set_stuck(group, stuck, now);
         core.carry_out(&effects);
@@ -129,8 +160,8 @@ fn check_progress(
         marks.remove(&group);
         core.waiting.lock().remove(&group);
         replica.signals.watched.store(false, Ordering::Release);
-        // A proposal may have arrived after the last check but before `watched` was cleared above, so check for
-        // unanswered proposals again.
+        // A proposal or an election may have come after the last check but before `watched` was cleared above, so
+        // check again.
         if !core.is_quiet(&replica) {
             core.note_waiting(&replica);
         }

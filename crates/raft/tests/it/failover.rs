@@ -241,6 +241,44 @@ async fn a_leader_whose_proposals_hang_in_the_journals_withdraws() {
     assert!(end.is_some());
 }
 
+/// Such a leader accepts no proposal, so no proposal can reveal that it is stuck.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_that_cannot_update_its_only_follower_is_replaced() {
+    let mut cluster = TestCluster::start_with(3, patient).await;
+    let machines = cluster.open(GROUP, LogKind::Data).await;
+    cluster.propose(GROUP, "before").await;
+    let (healthy, epoch) = cluster.leader(GROUP).await;
+    let (hindered, lagging) = (others(healthy)[0], others(healthy)[1]);
+    until("all applied", || {
+        machines[&lagging].has("before").then_some(())
+    })
+    .await;
+    cluster.stop(lagging).await;
+    let large = Proposal::Data(vec![crate::replication::batch(200_000)]);
+    cluster
+        .group(healthy, GROUP)
+        .propose(epoch, large)
+        .await
+        .unwrap();
+    cluster.kill(healthy);
+    cluster.cuts.stall_large_writes(hindered);
+    cluster.cuts.cut_both(healthy, hindered);
+
+    let group = cluster.group(hindered, GROUP);
+    for node in [lagging, healthy] {
+        cluster.start_node(node).await;
+        cluster.connect();
+        cluster.open_on(node, GROUP, LogKind::Data).await;
+        let is_elected =
+            || (group.role().state == RoleState::Leader { ready: false }).then_some(());
+        if node == lagging {
+            until("the hindered node to be elected", is_elected).await;
+        }
+    }
+    cluster.propose(GROUP, "after").await;
+    assert_ne!(cluster.leader(GROUP).await.0, hindered);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_on_a_saturated_disk_waits_longer_for_its_followers() {
     let cluster = TestCluster::start_with(3, patient).await;

@@ -3,7 +3,7 @@
 //! Invariant: a snapshot is sent only after the replica has durably stored compacted segments that reach the start of
 //! the log after that snapshot. Otherwise the replica would lack the records below that start.
 
-use floe_journal::OutgoingSegments;
+use floe_journal::{OutgoingSegments, SegmentChunk};
 use floe_model::Offset;
 use floe_rpc::{CompactedReply, CompactedStep, CompactedTransfer, PeerLink};
 use openraft::RPCTypes;
@@ -17,12 +17,14 @@ use crate::liveness::QuorumRole;
 use crate::recovery::{CommitStall, LogGrowth};
 
 impl ReplicaClient {
-    /// Makes sure that the replica has the records below `log_start`, if they are in compacted segments.
+    /// Makes sure that the replica has the records below `log_start`, if they are in compacted segments. Adds what
+    /// the replica accepts to `sent_bytes`.
     pub(super) async fn send_compacted(
         &self,
         link: &PeerLink,
         transfer_id: u64,
         log_start: Offset,
+        sent_bytes: &mut u64,
     ) -> RpcResult<()> {
         let log = self.store.log();
         if let Some(damage) = log.is_damaged() {
@@ -47,7 +49,14 @@ impl ReplicaClient {
             .next_chunk(&mut segments, &mut stall, &mut growth)
             .await?
         {
-            self.call(link, transfer_id, chunk).await?;
+            let size_bytes = chunk.data.len();
+            let step = CompactedStep::Chunk {
+                segment: chunk.segment,
+                offset_bytes: chunk.position,
+                data: chunk.data.into(),
+            };
+            self.call(link, transfer_id, step).await?;
+            self.note_transferred(sent_bytes, size_bytes);
         }
         self.call(link, transfer_id, CompactedStep::Commit)
             .await
@@ -62,7 +71,7 @@ impl ReplicaClient {
         segments: &mut OutgoingSegments,
         stall: &mut CommitStall,
         growth: &mut LogGrowth,
-    ) -> RpcResult<Option<CompactedStep>> {
+    ) -> RpcResult<Option<SegmentChunk>> {
         let chunk = segments.next_chunk(CHUNK_BYTES).await;
         let Some(chunk) = chunk.map_err(|error| unreachable(&error))? else {
             return Ok(None);
@@ -81,11 +90,7 @@ impl ReplicaClient {
                 break;
             }
         }
-        Ok(Some(CompactedStep::Chunk {
-            segment: chunk.segment,
-            offset_bytes: chunk.position,
-            data: chunk.data.into(),
-        }))
+        Ok(Some(chunk))
     }
 
     /// Whether the leader can commit without the replica, so that its recovery must wait for the throttle.

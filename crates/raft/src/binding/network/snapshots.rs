@@ -21,6 +21,13 @@ pub(super) const CHUNK_BYTES: usize = 512 << 10;
 pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl ReplicaClient {
+    /// Adds an accepted chunk to a transfer's `sent_bytes`, and records the replica's progress.
+    pub(super) fn note_transferred(&self, sent_bytes: &mut u64, chunk_bytes: usize) {
+        *sent_bytes += chunk_bytes as u64;
+        self.acknowledged
+            .note_transferred(self.route.to, self.term, *sent_bytes);
+    }
+
     pub(super) async fn send_snapshot(
         &self,
         vote: &RaftVote,
@@ -34,7 +41,9 @@ impl ReplicaClient {
         let link = self.links.up(self.location.node_id).await;
         let transfer_id = self.transfers.fetch_add(1, Ordering::Relaxed);
         let state = layout::decode_state(&data).map_err(|error| unreachable(&error))?;
-        Box::pin(self.send_compacted(&link, transfer_id, state.next_offset)).await?;
+        let mut sent_bytes = 0;
+        Box::pin(self.send_compacted(&link, transfer_id, state.next_offset, &mut sent_bytes))
+            .await?;
         let term = Term(vote.leader_id.term);
         let (to, asked) = (self.route.to, self.acknowledged.ask(self.route.to));
         let mut offset = 0;
@@ -65,7 +74,10 @@ impl ReplicaClient {
                     }
                     return Ok(vote);
                 }
-                SnapshotReply::Accepted(_) => offset = end,
+                SnapshotReply::Accepted(_) => {
+                    self.note_transferred(&mut sent_bytes, end - offset);
+                    offset = end;
+                }
                 SnapshotReply::Restart | SnapshotReply::UnknownReplica | SnapshotReply::Failed => {
                     return Err(unreachable(&AnyError::error(format!("{reply:?}"))));
                 }

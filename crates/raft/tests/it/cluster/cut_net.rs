@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const LARGE_BYTES: usize = 16 << 10;
 
 /// Which directions are cut. Clones share it.
 #[derive(Clone, Default)]
@@ -28,6 +29,7 @@ pub(crate) struct Cuts {
 #[derive(Default)]
 struct State {
     cut: BTreeSet<(NodeId, NodeId)>,
+    without_large_writes: BTreeSet<NodeId>,
     nodes_by_addr: BTreeMap<String, NodeId>,
 }
 
@@ -40,6 +42,11 @@ impl Cuts {
     pub(crate) fn cut_both(&self, a: NodeId, b: NodeId) {
         self.cut(a, b);
         self.cut(b, a);
+    }
+
+    /// Stalls each connection of `from` at its first large write, as a wrong MTU does. Liveness messages and votes pass.
+    pub(crate) fn stall_large_writes(&self, from: NodeId) {
+        self.state.lock().unwrap().without_large_writes.insert(from);
     }
 
     pub(crate) fn heal(&self) {
@@ -155,6 +162,17 @@ impl AsyncWrite for CutStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
+        if bytes.len() >= LARGE_BYTES
+            && this
+                .cuts
+                .state
+                .lock()
+                .unwrap()
+                .without_large_writes
+                .contains(&this.me)
+        {
+            return Poll::Pending;
+        }
         ready!(wait_for_heal(
             &this.cuts,
             this.me,
