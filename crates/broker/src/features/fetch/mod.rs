@@ -15,6 +15,7 @@ mod range;
 mod read_leases;
 mod read_pass;
 pub(crate) mod redirect;
+mod tiers;
 
 use std::sync::Arc;
 use std::time::Duration;

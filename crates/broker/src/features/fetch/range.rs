@@ -27,7 +27,7 @@ impl Fetching {
         let StoredRecords {
             mut batches,
             aborted,
-        } = match bounds.remote_at(&self.core, partition, wanted.start) {
+        } = match bounds.remote_at(&self.core, partition, wanted.start).await {
             Some(manifest) => {
                 let log = RemoteLog::new(&self.core, partition.group(), manifest);
                 let read = log.read(wanted.start, bytes_max);
@@ -53,7 +53,7 @@ impl Fetching {
                 }
                 let batches = read.map_err(|error| read_failure(partition, &error))?;
                 StoredRecords {
-                    batches,
+                    batches: bounds.before_uploaded_gap(partition, wanted.start, batches),
                     aborted: bounds.view.aborted.clone(),
                 }
             }

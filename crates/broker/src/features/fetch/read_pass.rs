@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use floe_model::{LeaderEpoch, Offset};
 use floe_record::StampedBatch;
-use floe_remote::Manifest;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Fetch, FetchPart, Fetching, Isolation, PartitionRead, Source, follower};
@@ -43,7 +42,7 @@ pub(super) struct ReadPass {
 
 /// The range of offsets that a replica may currently return from one partition.
 pub(super) struct ReadBounds {
-    leader_epoch: LeaderEpoch,
+    pub(super) leader_epoch: LeaderEpoch,
     /// On a follower, the leader's high watermark at the last renewal of the read lease. `None` on the leader.
     leader_end: Option<Offset>,
     /// Records are returned up to this offset, exclusive. It is at most the high watermark.
@@ -54,23 +53,6 @@ pub(super) struct ReadBounds {
 }
 
 impl ReadBounds {
-    /// The manifest, if `offset` is to be read from the bucket. Records that were uploaded before a repair are intact
-    /// there, while the log may have gaps in their place.
-    pub(super) fn remote_at(
-        &self,
-        core: &Core,
-        partition: &Partition,
-        offset: Offset,
-    ) -> Option<&Manifest> {
-        let is_intact_there = |manifest: &&Manifest| {
-            (self.view.log_start_offset..manifest.uploaded_offset()).contains(&offset)
-                && partition.recovered_at(self.leader_epoch) > Some(offset)
-                && core.remote.is_working()
-        };
-        let uploaded = || self.view.remote.as_deref().filter(is_intact_there);
-        self.view.remote_at(offset).or_else(uploaded)
-    }
-
     pub(super) fn of(
         fetching: &Fetching,
         partition: &Partition,
@@ -150,7 +132,7 @@ impl ReadPass {
                         false => None,
                     };
                     let asked = if permit.is_some() { asked } else { 0 };
-                    let remote = bounds.remote_at(core, partition, part.offset);
+                    let remote = bounds.remote_at(core, partition, part.offset).await;
                     let mut reply = match remote.filter(|_| asked > 0) {
                         Some(manifest) => {
                             let log = RemoteLog::new(core, partition.group(), manifest);
@@ -316,6 +298,7 @@ async fn read(
         Ok(Vec::new())
     } else {
         let read = partition.read(part.offset, asked, bounds.end).await;
+        let read = read.map(|batches| bounds.before_uploaded_gap(partition, part.offset, batches));
         read.map_err(|error| {
             // Retention may have removed the records in the meantime, so report the current log start offset.
             log_start_offset = partition.log_start_offset();

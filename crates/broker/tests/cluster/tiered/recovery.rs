@@ -13,6 +13,7 @@ use crate::compaction::EAGER;
 use crate::findings::{finding, found};
 use crate::members::{commit, stored};
 use crate::survival;
+use crate::transactions::repair::{PARTITION, damage, repaired, start_all, stop_all};
 
 const NODE: NodeId = NodeId(1);
 
@@ -79,6 +80,50 @@ async fn a_manifest_that_a_repair_has_lost_is_rebuilt_from_the_bucket_or_reporte
     write(&cluster, key, 40..45).await;
     all_remote(&cluster, key).await;
     assert_serves(&broker, key, 0..90).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readers_wait_at_a_gap_whose_records_are_in_a_failing_bucket() {
+    let in_both_tiers = [("remote.storage.enable", "true"), ("retention.ms", "-1")];
+    let (mut cluster, key) = start(1, &in_both_tiers).await;
+    write(&cluster, key, 0..40).await;
+    eventually("the first batches to be uploaded", async || {
+        offset(&cluster, key, OffsetSought::LastUploaded).await >= Some(20)
+    })
+    .await;
+    stop_all(&mut cluster).await;
+    damage(&cluster, NODE, PARTITION, format!("{:500}", 3).as_bytes());
+    assert_eq!(repaired(&cluster, NODE).await.groups[0].gaps.len(), 1);
+    // Unlike an outage, a missing object counts as a failure at once.
+    let stored = objects(&cluster);
+    for object in &stored {
+        std::fs::rename(object, object.with_extension("away")).unwrap();
+    }
+    start_all(&mut cluster, &[NODE]).await;
+
+    let broker = cluster.broker(1);
+    let end_of_read = async |from| {
+        let batches = read(&broker, key, from, 100).await.ok()?;
+        Some(batches.last()?.next_offset())
+    };
+    eventually("the log to serve instead of the bucket", async || {
+        end_of_read(0).await.is_some()
+    })
+    .await;
+    assert_eq!(
+        (end_of_read(0).await, end_of_read(6).await),
+        (Some(Offset(6)), None)
+    );
+    assert!(end_of_read(8).await > Some(Offset(8)));
+    for object in &stored {
+        std::fs::rename(object.with_extension("away"), object).unwrap();
+    }
+    eventually("the bucket to serve the gap", async || {
+        end_of_read(6).await.is_some()
+    })
+    .await;
+    assert_serves(&broker, key, 0..80).await;
     cluster.stop().await;
 }
 
