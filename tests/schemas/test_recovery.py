@@ -36,6 +36,14 @@ class Survive(FloeTest):
         self.survive()
         self.assertNotEqual(self.register("Second"), first)
 
+    def test_invalid_settings_stop_a_recovery_that_they_could_provide_with_backups(self) -> None:
+        command = [self.floe.binary, "log", "survive", str(self.stale), "--accept-loss"]
+        for invalid, code in ((f"--config={self.directory / 'missing.toml'}", 3), ("--set=remote.ulr=/bucket", 2), ("--set=remote.url=relative", 2)):
+            done = subprocess.run([*command, invalid], capture_output=True, text=True, check=False, timeout=LIMIT_S)
+            self.assertEqual((done.returncode, done.stdout), (code, ""), done.stderr)
+            self.assertIn("--without-bucket", done.stderr)
+        self.survive(invalid, "--without-bucket")
+
     def test_a_disk_from_before_the_first_backup_gets_the_schemas_of_the_bucket(self) -> None:
         bucket = self.directory / "bucket"
         bucket.mkdir()

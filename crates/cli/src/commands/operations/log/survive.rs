@@ -87,7 +87,8 @@ fn explain_failure(error: SurvivalError, dir: &Path) -> CommandError {
     }
 }
 
-/// The settings are required only if the disk knows of a bucket. It may have stopped before the cluster got one.
+/// A bucket is required only if the disk knows of one. It may have stopped before the cluster got one, so invalid settings
+/// are never ignored.
 async fn run(args: &SurviveArgs) -> Result<Survival, CommandError> {
     let env = real_env()?;
     let attempt = async |bucket: Option<&dyn Bucket>, is_dry_run| {
@@ -100,18 +101,23 @@ async fn run(args: &SurviveArgs) -> Result<Survival, CommandError> {
         set: args.set.clone(),
         data_dir: None,
     };
-    let configured = || remote::bucket(&load(&settings)?, &env);
+    let configured = || {
+        let bucket = load(&settings).and_then(|settings| remote::bucket(&settings, &env));
+        bucket.map_err(|error| {
+            error.also("if the cluster has no bucket or has lost it, add --without-bucket")
+        })
+    };
     let bucket = match (args.without_bucket, planned.has_bucket) {
         (true, _) => None,
         (false, true) => Some(configured()?.ok_or_else(|| {
             CommandError::usage("the cluster has backups, which may hold records that this disk lacks")
                 .at("name the node's configuration with --config, or add --without-bucket if the bucket is lost too")
         })?),
-        (false, false) => configured().ok().flatten(),
+        (false, false) => configured()?,
     };
     if bucket.is_none() && !args.without_bucket {
         say(
-            "no backup is used; if the cluster has a bucket, name a valid configuration with --config",
+            "no backup is used; if the cluster has a bucket, name the node's configuration with --config",
         );
     }
     match bucket.is_some() || args.accept_loss {
