@@ -167,8 +167,9 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
     args.check_input()?;
     let env = real_env()?;
     let connection = Connection::open_within(&args.connect, args.delivery_timeout).await?;
-    let connection = connection.needing(NeededAcls::to_produce(&args.topic));
+    // A schema can need an ACL on another topic.
     let encoder = Box::pin(Encoder::open(&args.encode, &connection, &env)).await?;
+    let connection = connection.needing(NeededAcls::to_produce(&args.topic));
     let building = connection
         .client
         .producer(args.topic.as_str())
