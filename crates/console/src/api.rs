@@ -23,6 +23,7 @@ use floe_broker::Broker;
 use floe_client::{Admin, ClientBuilder, NodeId, NodeInfo, PieceReader};
 use floe_env::Env;
 use floe_web::{Answer, Document, Request, StatusCode};
+use futures::FutureExt as _;
 use serde_json::{Value, json};
 use tokio::sync::{OnceCell, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -148,24 +149,24 @@ impl Api {
         request: &Request,
         path: &[&str],
     ) -> Result<Answer, ApiError> {
+        // Trait objects keep the compiler from merging all routes into one function, which it optimizes slowly.
         if !request.is_read_only() {
             self.check_changes()?;
             crate::changes::check_preview(request)?;
             if let Some(route) = access_changes::Route::of(request.method(), path) {
-                let changed = Box::pin(self.change_access(principal, request, route));
+                let changed = self.change_access(principal, request, route).boxed();
                 return changed.await.map(Answer::from);
             }
-            return Box::pin(self.change(request, path)).await.map(Answer::from);
+            return self.change(request, path).boxed().await.map(Answer::from);
         }
         if let ["topics", topic, "records", place @ ..] = path {
             self.check_records()?;
             return match place {
-                [] if request.wants_events() => Ok(Box::pin(self.live(request, topic)).await),
-                [] => Box::pin(self.records(request, topic))
-                    .await
-                    .map(Answer::from),
+                [] if request.wants_events() => Ok(self.live(request, topic).boxed().await),
+                [] => self.records(request, topic).boxed().await.map(Answer::from),
                 [partition, offset] => self
                     .record(request, topic, partition, offset)
+                    .boxed()
                     .await
                     .map(Answer::from),
                 _ => Err(no_such_path(path)),
@@ -173,30 +174,34 @@ impl Api {
         }
         if let ["topics", topic, "latest"] = path {
             self.check_records()?;
-            return Box::pin(self.latest(principal, request, topic)).await;
+            return self.latest(principal, request, topic).boxed().await;
         }
         let document = match path {
             [] | [""] => Document::json(StatusCode::OK, &json!({ "paths": PATHS[..] })),
-            ["cluster"] => self.cluster().await?,
-            ["traffic"] => self.traffic().await?,
-            ["nodes", node] => self.node(node).await?,
-            ["nodes", node, "partitions"] => self.node_partitions(request, node).await?,
-            ["nodes", node, "settings"] => Box::pin(self.node_settings(node)).await?,
-            ["topics"] => self.topics(request).await?,
-            ["topics", topic] => Box::pin(self.topic(topic)).await?,
-            ["topic-defaults"] => Box::pin(self.topic_defaults()).await?,
-            ["groups"] => self.groups(request).await?,
-            ["group"] => Box::pin(self.group(request, &parameter(request, "name")?)).await?,
-            ["transactions"] => self.transactions().await?,
-            ["queues"] => Box::pin(self.queues(request)).await?,
-            ["queue"] => Box::pin(self.queue(&parameter(request, "name")?)).await?,
-            ["mirrors"] => Box::pin(self.mirrors()).await?,
-            ["schemas"] => Box::pin(self.subjects(request)).await?,
-            ["schema"] => Box::pin(self.subject(request)).await?,
-            ["backups"] => Box::pin(self.backups(request)).await?,
-            ["users"] => self.users(request).await?,
-            ["acls"] => Box::pin(self.acls(request)).await?,
-            ["quotas"] => self.quotas(request).await?,
+            ["cluster"] => self.cluster().boxed().await?,
+            ["traffic"] => self.traffic().boxed().await?,
+            ["nodes", node] => self.node(node).boxed().await?,
+            ["nodes", node, "partitions"] => self.node_partitions(request, node).boxed().await?,
+            ["nodes", node, "settings"] => self.node_settings(node).boxed().await?,
+            ["topics"] => self.topics(request).boxed().await?,
+            ["topics", topic] => self.topic(topic).boxed().await?,
+            ["topic-defaults"] => self.topic_defaults().boxed().await?,
+            ["groups"] => self.groups(request).boxed().await?,
+            ["group"] => {
+                self.group(request, &parameter(request, "name")?)
+                    .boxed()
+                    .await?
+            }
+            ["transactions"] => self.transactions().boxed().await?,
+            ["queues"] => self.queues(request).boxed().await?,
+            ["queue"] => self.queue(&parameter(request, "name")?).boxed().await?,
+            ["mirrors"] => self.mirrors().boxed().await?,
+            ["schemas"] => self.subjects(request).boxed().await?,
+            ["schema"] => self.subject(request).boxed().await?,
+            ["backups"] => self.backups(request).boxed().await?,
+            ["users"] => self.users(request).boxed().await?,
+            ["acls"] => self.acls(request).boxed().await?,
+            ["quotas"] => self.quotas(request).boxed().await?,
             _ => return Err(no_such_path(path)),
         };
         Ok(document.into())

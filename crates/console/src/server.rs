@@ -6,6 +6,7 @@ use floe_access::{Operation, Phase, Protocol};
 use floe_broker::{Broker, GatewayBudget};
 use floe_env::{Env, Listener, TlsError};
 use floe_web::{Answer, Assets, Document, Guards, Handler, Request, Server, StatusCode, assets};
+use futures::future::BoxFuture;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -87,7 +88,8 @@ impl Console {
             broker,
         };
         let (assets, descriptors) = (Assets::new(files), node.config().client_descriptors.clone());
-        let server = Server::start_sharing(listener, pages, assets, guards, descriptors, env);
+        let server =
+            Server::start_sharing(listener, Box::new(pages), assets, guards, descriptors, env);
         node.report_budget(GatewayBudget::HttpWatches, server.watch_usage());
         Self {
             server,
@@ -173,11 +175,13 @@ impl Pages {
 }
 
 impl Handler for Pages {
-    async fn admit(&self, head: &Request) -> Result<(), Document> {
-        match self.broker.seems_closed() {
-            true => self.viewers.api(head).await.map(drop),
-            false => Ok(()),
-        }
+    fn admit<'a>(&'a self, head: &'a Request) -> BoxFuture<'a, Result<(), Document>> {
+        Box::pin(async move {
+            match self.broker.seems_closed() {
+                true => self.viewers.api(head).await.map(drop),
+                false => Ok(()),
+            }
+        })
     }
 
     fn note_refused_certificate(&self, address: IpAddr, error: &TlsError) {
@@ -185,13 +189,15 @@ impl Handler for Pages {
         broker.audit_failed_authentication(Protocol::Http, address, None, &reason);
     }
 
-    async fn answer(&self, request: Request) -> Answer {
-        if HEALTH.contains(&request.path()) {
-            let answer = self.health(&request).await;
-            return answer.unwrap_or_else(|refusal| refusal).into();
-        }
-        let answer = Box::pin(self.page(&request)).await;
-        answer.unwrap_or_else(Answer::from)
+    fn answer(&self, request: Request) -> BoxFuture<'_, Answer> {
+        Box::pin(async move {
+            if HEALTH.contains(&request.path()) {
+                let answer = self.health(&request).await;
+                return answer.unwrap_or_else(|refusal| refusal).into();
+            }
+            let answer = Box::pin(self.page(&request)).await;
+            answer.unwrap_or_else(Answer::from)
+        })
     }
 }
 

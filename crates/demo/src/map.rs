@@ -16,6 +16,7 @@ use floe_client::Client;
 use floe_env::{Env, Listener};
 use floe_web::{Answer, Assets, Document, Event, Guards, Handler, Method, Request, Server};
 use floe_web::{StatusCode, assets};
+use futures::future::BoxFuture;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -157,39 +158,41 @@ struct Pages {
 }
 
 impl Handler for Pages {
-    async fn answer(&self, request: Request) -> Answer {
-        let parts = request.parts();
-        let action = match parts.as_slice() {
-            [""] if request.is_read_only() => return Answer::Asset("index.html"),
-            ["api", "events"] if request.is_read_only() => return self.events().await,
-            ["api", "couriers", courier] if request.is_read_only() => {
-                return self.follow(courier).await;
+    fn answer(&self, request: Request) -> BoxFuture<'_, Answer> {
+        Box::pin(async move {
+            let parts = request.parts();
+            let action = match parts.as_slice() {
+                [""] if request.is_read_only() => return Answer::Asset("index.html"),
+                ["api", "events"] if request.is_read_only() => return self.events().await,
+                ["api", "couriers", courier] if request.is_read_only() => {
+                    return self.follow(courier).await;
+                }
+                [""] | ["api", "events"] | ["api", "couriers", _] => {
+                    return Document::not_allowed("GET, HEAD").into();
+                }
+                ["api", "nodes", node, "kill"] => match node.parse() {
+                    Ok(node) => Action::Kill { node },
+                    Err(_) => return not_found(),
+                },
+                ["api", "groups", group, what @ ("pause" | "resume")] => Action::Pause {
+                    group: (*group).to_owned(),
+                    is_paused: *what == "pause",
+                },
+                _ => return not_found(),
+            };
+            if request.method() != Method::POST {
+                return Document::not_allowed("POST").into();
             }
-            [""] | ["api", "events"] | ["api", "couriers", _] => {
-                return Document::not_allowed("GET, HEAD").into();
+            match self.order(action).await {
+                Ok(()) => Document::json(StatusCode::OK, &json!({})).into(),
+                Err(refusal @ (ControlError::NoNode(_) | ControlError::NoGroup(_))) => {
+                    Document::error(StatusCode::NOT_FOUND, "not_found", refusal).into()
+                }
+                Err(refusal @ (ControlError::NodeAway(_) | ControlError::Over)) => {
+                    Document::error(StatusCode::CONFLICT, "not_now", refusal).into()
+                }
             }
-            ["api", "nodes", node, "kill"] => match node.parse() {
-                Ok(node) => Action::Kill { node },
-                Err(_) => return not_found(),
-            },
-            ["api", "groups", group, what @ ("pause" | "resume")] => Action::Pause {
-                group: (*group).to_owned(),
-                is_paused: *what == "pause",
-            },
-            _ => return not_found(),
-        };
-        if request.method() != Method::POST {
-            return Document::not_allowed("POST").into();
-        }
-        match self.order(action).await {
-            Ok(()) => Document::json(StatusCode::OK, &json!({})).into(),
-            Err(refusal @ (ControlError::NoNode(_) | ControlError::NoGroup(_))) => {
-                Document::error(StatusCode::NOT_FOUND, "not_found", refusal).into()
-            }
-            Err(refusal @ (ControlError::NodeAway(_) | ControlError::Over)) => {
-                Document::error(StatusCode::CONFLICT, "not_now", refusal).into()
-            }
-        }
+        })
     }
 }
 

@@ -15,6 +15,7 @@ use floe_access::{Credential, Phase, Principal, Protocol, Secret, TokenError, Us
 use floe_broker::Broker;
 use floe_env::Env;
 use floe_web::{Document, Request, StatusCode, header};
+use futures::future::BoxFuture;
 
 use self::password::Passwords;
 
@@ -59,25 +60,30 @@ impl Authenticator {
     ///
     /// # Errors
     /// The response that refuses the request.
-    pub async fn authenticate(&self, request: &Request) -> Result<(Principal, Proof), Document> {
-        let proof = match (bearer(request), self.certified_user(request)) {
-            _ if !self.is_closed().await => Proof::Anonymous,
-            (Some(token), _) => {
-                return Ok((
-                    self.verify_token(request, &token).await?,
-                    Proof::Token(token),
-                ));
-            }
-            (None, Some(user)) if request.header("authorization").is_none() => {
-                Proof::Certificate(user)
-            }
-            (None, _) => self.passwords.log_in(request).await?,
-        };
-        let user = match &proof {
-            Proof::Certificate(user) | Proof::Password(user, ..) => Some(user.clone()),
-            Proof::Anonymous | Proof::Token(_) => None,
-        };
-        Ok((principal_of(request, user), proof))
+    pub fn authenticate<'a>(
+        &'a self,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<(Principal, Proof), Document>> {
+        Box::pin(async move {
+            let proof = match (bearer(request), self.certified_user(request)) {
+                _ if !self.is_closed().await => Proof::Anonymous,
+                (Some(token), _) => {
+                    return Ok((
+                        self.verify_token(request, &token).await?,
+                        Proof::Token(token),
+                    ));
+                }
+                (None, Some(user)) if request.header("authorization").is_none() => {
+                    Proof::Certificate(user)
+                }
+                (None, _) => self.passwords.log_in(request).await?,
+            };
+            let user = match &proof {
+                Proof::Certificate(user) | Proof::Password(user, ..) => Some(user.clone()),
+                Proof::Anonymous | Proof::Token(_) => None,
+            };
+            Ok((principal_of(request, user), proof))
+        })
     }
 
     /// Like `authenticate`, but the certificate takes precedence, as it does for health checks and metrics.

@@ -9,6 +9,7 @@ use floe_client::schema::{
     SchemaReply, SchemaRequest, SchemaVersion, Subject,
 };
 use floe_model::schema::{ImportFault, ResolvedSchema};
+use futures::future::BoxFuture;
 
 use crate::ExternalRegistry;
 
@@ -64,27 +65,29 @@ impl Registry {
     ///
     /// # Errors
     /// The version does not exist, or the request failed.
-    pub async fn version(
-        &self,
-        subject: &Subject,
+    pub fn version<'a>(
+        &'a self,
+        subject: &'a Subject,
         version: Option<u32>,
-    ) -> Result<SchemaVersion, RegistryFault> {
-        match self {
-            Self::Cluster(admin) => {
-                let (subject, deleted) = (subject.clone(), version.is_some());
-                Self::ask(
-                    admin,
-                    SchemaQuery::Version {
-                        subject,
-                        version,
-                        deleted,
-                    },
-                    SchemaReply::into_version,
-                )
-                .await
+    ) -> BoxFuture<'a, Result<SchemaVersion, RegistryFault>> {
+        Box::pin(async move {
+            match self {
+                Self::Cluster(admin) => {
+                    let (subject, deleted) = (subject.clone(), version.is_some());
+                    Self::ask(
+                        admin,
+                        SchemaQuery::Version {
+                            subject,
+                            version,
+                            deleted,
+                        },
+                        SchemaReply::into_version,
+                    )
+                    .await
+                }
+                Self::External(external) => external.version(subject, version).await,
             }
-            Self::External(external) => external.version(subject, version).await,
-        }
+        })
     }
 
     /// Fetches everything that a schema imports.

@@ -14,6 +14,7 @@ use floe_client::Message;
 use floe_client::schema::{SchemaGuid, SchemaId, SchemaKey};
 use floe_env::Clock;
 use floe_model::schema::{JobError, JobOutput, ResolvedSchema, SchemaJob, unframe};
+use futures::future::BoxFuture;
 
 use crate::{Registry, RegistryFault};
 
@@ -133,43 +134,45 @@ impl Decoder {
     ///
     /// # Errors
     /// Only with [`Effort::Thorough`]: the registry is unavailable.
-    pub async fn decode(
-        &mut self,
-        messages: &[Message],
-    ) -> Result<Vec<DecodedRecord>, RegistryFault> {
-        let mut records = vec![DecodedRecord::default(); messages.len()];
-        let mut room_bytes = match self.effort {
-            Effort::Bounded => BOUNDED_BYTES_MAX,
-            Effort::Thorough => usize::MAX,
-        };
-        for part in [Part::Value, Part::Key] {
-            let mut by_schema = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
-            for (index, message) in messages.iter().enumerate() {
-                if let Some((key, payload)) = split(message, part) {
-                    by_schema.entry(key).or_default().extend([(index, payload)]);
-                }
-            }
-            for (key, (indexes, payloads)) in by_schema {
-                let (id, texts) = match (self.find(key, part).await?, key) {
-                    (Ok((id, schema)), _) => {
-                        (Some(id), self.run(&schema, payloads, &mut room_bytes).await)
-                    }
-                    (Err(why), SchemaKey::Id(id)) => (Some(id), vec![Err(why); indexes.len()]),
-                    (Err(why), SchemaKey::Guid(_)) => (None, vec![Err(why); indexes.len()]),
-                };
-                for (index, json) in indexes.into_iter().zip(texts) {
-                    let decoded = Some(Decoded {
-                        id: id.filter(|id| id.0 > 0),
-                        json,
-                    });
-                    match part {
-                        Part::Key => records[index].key = decoded,
-                        Part::Value => records[index].value = decoded,
+    pub fn decode<'a>(
+        &'a mut self,
+        messages: &'a [Message],
+    ) -> BoxFuture<'a, Result<Vec<DecodedRecord>, RegistryFault>> {
+        Box::pin(async move {
+            let mut records = vec![DecodedRecord::default(); messages.len()];
+            let mut room_bytes = match self.effort {
+                Effort::Bounded => BOUNDED_BYTES_MAX,
+                Effort::Thorough => usize::MAX,
+            };
+            for part in [Part::Value, Part::Key] {
+                let mut by_schema = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
+                for (index, message) in messages.iter().enumerate() {
+                    if let Some((key, payload)) = split(message, part) {
+                        by_schema.entry(key).or_default().extend([(index, payload)]);
                     }
                 }
+                for (key, (indexes, payloads)) in by_schema {
+                    let (id, texts) = match (self.find(key, part).await?, key) {
+                        (Ok((id, schema)), _) => {
+                            (Some(id), self.run(&schema, payloads, &mut room_bytes).await)
+                        }
+                        (Err(why), SchemaKey::Id(id)) => (Some(id), vec![Err(why); indexes.len()]),
+                        (Err(why), SchemaKey::Guid(_)) => (None, vec![Err(why); indexes.len()]),
+                    };
+                    for (index, json) in indexes.into_iter().zip(texts) {
+                        let decoded = Some(Decoded {
+                            id: id.filter(|id| id.0 > 0),
+                            json,
+                        });
+                        match part {
+                            Part::Key => records[index].key = decoded,
+                            Part::Value => records[index].value = decoded,
+                        }
+                    }
+                }
             }
-        }
-        Ok(records)
+            Ok(records)
+        })
     }
 
     /// The schema with its id, or the reason why it is not available.

@@ -17,6 +17,7 @@ use floe_client::schema::{
 use floe_env::{Env, Port, Stream};
 use floe_web::client::{Get, Origin};
 use floe_web::{StatusCode, Uri};
+use futures::future::BoxFuture;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -142,34 +143,44 @@ impl ExternalRegistry {
         path: &str,
         missing: Kind,
     ) -> Result<T, RegistryFault> {
-        let attempts = async {
-            for _ in 1..ATTEMPTS {
-                match self.exchange(path).await? {
-                    (status, _) if status.is_server_error() => {
-                        tokio::time::sleep(RETRY_PAUSE).await
+        let body = self.body(path, missing).await?;
+        serde_json::from_slice(&body).map_err(|error| {
+            self.unusable(format_args!("its response to {path} is invalid: {error}"))
+        })
+    }
+
+    fn body<'a>(
+        &'a self,
+        path: &'a str,
+        missing: Kind,
+    ) -> BoxFuture<'a, Result<Bytes, RegistryFault>> {
+        Box::pin(async move {
+            let attempts = async {
+                for _ in 1..ATTEMPTS {
+                    match self.exchange(path).await? {
+                        (status, _) if status.is_server_error() => {
+                            tokio::time::sleep(RETRY_PAUSE).await
+                        }
+                        response => return Ok(response),
                     }
-                    response => return Ok(response),
                 }
+                self.exchange(path).await
+            };
+            let exchanged = tokio::time::timeout(REQUEST_TIMEOUT, attempts).await;
+            let exchanged = exchanged.map_err(|_| self.unusable("it did not respond in time"))?;
+            let (status, body) = exchanged.map_err(|error| self.unusable(error))?;
+            if status == StatusCode::OK {
+                return Ok(body);
             }
-            self.exchange(path).await
-        };
-        let exchanged = tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(attempts)).await;
-        let exchanged = exchanged.map_err(|_| self.unusable("it did not respond in time"))?;
-        let (status, body) = exchanged.map_err(|error| self.unusable(error))?;
-        if status == StatusCode::OK {
-            let parsed = serde_json::from_slice(&body);
-            return parsed.map_err(|error| {
-                self.unusable(format_args!("its response to {path} is invalid: {error}"))
+            let error: Value = serde_json::from_slice(&body).unwrap_or_default();
+            let message = error["message"].as_str().map(|text| {
+                String::from_iter(text.chars().take(300).filter(|it| !it.is_control()))
             });
-        }
-        let error: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let message = error["message"]
-            .as_str()
-            .map(|text| String::from_iter(text.chars().take(300).filter(|it| !it.is_control())));
-        Err(match message {
-            Some(message) if status == StatusCode::NOT_FOUND => missing.because(message).into(),
-            Some(message) => self.unusable(format_args!("{path}: {status}: {message}")),
-            None => self.unusable(format_args!("{path}: {status}")),
+            Err(match message {
+                Some(message) if status == StatusCode::NOT_FOUND => missing.because(message).into(),
+                Some(message) => self.unusable(format_args!("{path}: {status}: {message}")),
+                None => self.unusable(format_args!("{path}: {status}")),
+            })
         })
     }
 

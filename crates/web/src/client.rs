@@ -6,6 +6,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use floe_env::Stream;
+use futures::future::BoxFuture;
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::header::{ACCEPT, AUTHORIZATION, HOST, HeaderValue, USER_AGENT};
 use hyper::{Request, StatusCode, Uri};
@@ -68,12 +69,12 @@ pub struct Get<'a> {
     pub body_bytes_max: fn(StatusCode) -> Option<usize>,
 }
 
-impl Get<'_> {
+impl<'a> Get<'a> {
     /// Returns the status and the body of the response.
     ///
     /// # Errors
     /// The connection has failed, the response is malformed, or its body is too large.
-    pub async fn send(self, stream: Stream) -> Result<(StatusCode, Bytes), ExchangeError> {
+    pub fn send(self, stream: Stream) -> BoxFuture<'a, Result<(StatusCode, Bytes), ExchangeError>> {
         let exchange = async move {
             let mut request = Request::get(self.path)
                 .header(HOST, self.origin.authority.as_str())
@@ -104,6 +105,6 @@ impl Get<'_> {
                 never = driver => never,
             }
         };
-        exchange.await.map_err(ExchangeError)
+        Box::pin(async move { exchange.await.map_err(ExchangeError) })
     }
 }

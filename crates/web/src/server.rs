@@ -1,7 +1,6 @@
 //! The server: one acceptor task that owns all its connections.
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,6 +11,7 @@ use floe_env::{
     Listener, Net, Port, SecuredStream, Stream, TlsError, UnauthenticatedConnections,
     UnauthenticatedSlot, Vfs, open_files_limit,
 };
+use futures::future::BoxFuture;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{ACCEPT_ENCODING, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue};
@@ -66,10 +66,14 @@ const TLS_ONLY: &[u8] =
     This port requires TLS: use https:// instead of http://.\n";
 
 /// Answers the HTTP requests that a server receives. The server calls the handler for several requests concurrently.
+///
+/// The server holds it as a trait object, so that Hyper is compiled once instead of once per handler.
 pub trait Handler: Send + Sync + 'static {
     /// Whether the clients are applications instead of browsers. All paths then belong to the API, requests wait
     /// instead of being refused when the server is busy, and idle connections stay open while there is room.
-    const SERVES_APPLICATIONS: bool = false;
+    fn serves_applications(&self) -> bool {
+        false
+    }
 
     /// Converts an error that the server itself has found to the handler's format.
     fn restate(&self, refusal: Document) -> Document {
@@ -78,15 +82,15 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Decides from its headers whether to accept an `/api` request. A refused request uses no concurrency
     /// slot, and its body is not read.
-    fn admit(&self, _head: &Request) -> impl Future<Output = Result<(), Document>> + Send {
-        std::future::ready(Ok(()))
+    fn admit<'a>(&'a self, _head: &'a Request) -> BoxFuture<'a, Result<(), Document>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 
     /// Called when the TLS handshake fails because the client's certificate is refused.
     fn note_refused_certificate(&self, _address: IpAddr, _error: &TlsError) {}
 
     /// Answers one request that has passed the server's host and origin checks and its limits.
-    fn answer(&self, request: Request) -> impl Future<Output = Answer> + Send;
+    fn answer(&self, request: Request) -> BoxFuture<'_, Answer>;
 }
 
 /// A running HTTP server.
@@ -101,22 +105,22 @@ pub struct Server {
 impl Server {
     /// Serves on a bound listener.
     #[must_use]
-    pub fn start<H: Handler>(
+    pub fn start(
         listener: Box<dyn Listener>,
-        handler: H,
+        handler: impl Handler,
         assets: Assets,
         guards: Guards,
         env: &Env,
     ) -> Self {
         let unlimited = ClientDescriptors::default();
-        Self::start_sharing(listener, handler, assets, guards, unlimited, env)
+        Self::start_sharing(listener, Box::new(handler), assets, guards, unlimited, env)
     }
 
     /// Like `start`, but shares `descriptors` with the node's other clients.
     #[must_use]
-    pub fn start_sharing<H: Handler>(
+    pub fn start_sharing(
         mut listener: Box<dyn Listener>,
-        handler: H,
+        handler: Box<dyn Handler>,
         assets: Assets,
         guards: Guards,
         descriptors: ClientDescriptors,
@@ -178,15 +182,11 @@ impl std::fmt::Debug for Server {
     }
 }
 
-async fn accept<H: Handler>(
-    mut listener: Box<dyn Listener>,
-    site: Arc<Site<H>>,
-    stop: CancellationToken,
-) {
+async fn accept(mut listener: Box<dyn Listener>, site: Arc<Site>, stop: CancellationToken) {
     let mut connections = JoinSet::new();
     let unauthenticated = UnauthenticatedConnections::new(UNADMITTED_MAX);
     // The reserve is for probes.
-    let reserved = (!H::SERVES_APPLICATIONS).then(|| site.descriptors.http_reserve());
+    let reserved = (!site.handler.serves_applications()).then(|| site.descriptors.http_reserve());
     loop {
         while connections.try_join_next().is_some() {}
         let next = async {
@@ -243,10 +243,10 @@ struct ConnectionSlots {
 }
 
 /// Serves one connection. Errors are not reported, because they affect only that client.
-async fn serve<H: Handler>(
+async fn serve(
     connection: Connection,
     place: ConnectionSlots,
-    site: Arc<Site<H>>,
+    site: Arc<Site>,
     stop: CancellationToken,
 ) {
     let address = connection.peer_addr.ip();
@@ -261,6 +261,10 @@ async fn serve<H: Handler>(
         user,
     };
     let place = Arc::new(place);
+    let head_timeout = match site.handler.serves_applications() {
+        true => APPLICATION_IDLE_TIMEOUT,
+        false => HEAD_TIMEOUT,
+    };
     let service = service_fn(move |request| {
         let (site, peer, place) = (Arc::clone(&site), peer.clone(), Arc::clone(&place));
         async move { Ok::<_, Infallible>(site.respond(request, peer, &place).await) }
@@ -268,10 +272,7 @@ async fn serve<H: Handler>(
     let stream = TokioIo::new(TimedWrites::new(stream));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(match H::SERVES_APPLICATIONS {
-            true => APPLICATION_IDLE_TIMEOUT,
-            false => HEAD_TIMEOUT,
-        })
+        .header_read_timeout(head_timeout)
         .max_buf_size(HEAD_BYTES_MAX)
         .serve_connection(stream, service);
     tokio::pin!(connection);
@@ -285,11 +286,7 @@ async fn serve<H: Handler>(
 }
 
 /// Performs the TLS handshake, if the port uses TLS.
-async fn secure<H: Handler>(
-    site: &Site<H>,
-    address: IpAddr,
-    stream: Stream,
-) -> Option<SecuredStream> {
+async fn secure(site: &Site, address: IpAddr, stream: Stream) -> Option<SecuredStream> {
     let Some(tls) = site.net.tls(Port::Http) else {
         return Some(stream.into());
     };
@@ -316,8 +313,8 @@ async fn secure<H: Handler>(
     }
 }
 
-struct Site<H> {
-    handler: H,
+struct Site {
+    handler: Box<dyn Handler>,
     assets: Assets,
     guards: Guards,
     connections: Arc<Semaphore>,
@@ -328,7 +325,7 @@ struct Site<H> {
     vfs: Arc<dyn Vfs>,
 }
 
-impl<H: Handler> Site<H> {
+impl Site {
     async fn respond(
         &self,
         request: hyper::Request<Incoming>,
@@ -363,7 +360,7 @@ impl<H: Handler> Site<H> {
         let limit = self.descriptors.limit(ClientPriority::Application);
         // Half of the places stay free of idle applications, so that new ones never wait for a timeout.
         let is_crowded = self.connections.available_permits() < CONNECTIONS_MAX / 2;
-        (H::SERVES_APPLICATIONS && is_crowded)
+        (self.handler.serves_applications() && is_crowded)
             || limit.is_some_and(|limit| self.descriptors.used() >= limit)
     }
 
@@ -402,7 +399,7 @@ impl<H: Handler> Site<H> {
     ) -> Result<Option<Answer>, Document> {
         let (head, body) = request.into_parts();
         let request = Request::new(head, peer)?;
-        if H::SERVES_APPLICATIONS {
+        if self.handler.serves_applications() {
             self.guards.check_application(&request)?;
             self.handler.admit(&request).await?;
             place.unadmitted.leave();

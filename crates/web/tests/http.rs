@@ -8,6 +8,7 @@ use floe_tls::{
     Authority, ClientPorts, Mode, NodeTls, NodeTlsSettings, PrincipalRules, TlsFiles, Validity,
 };
 use floe_web::{Answer, Assets, Document, Event, Guards, Handler, Request, Server, StatusCode};
+use futures::future::BoxFuture;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -20,25 +21,27 @@ static UNANSWERED: Semaphore = Semaphore::const_new(0);
 struct Site;
 
 impl Handler for Site {
-    async fn answer(&self, request: Request) -> Answer {
-        match request.parts().as_slice() {
-            [""] => Answer::Asset("index.html"),
-            ["api", "length"] => Document::json(StatusCode::OK, &request.body().len()).into(),
-            ["api", "never"] => {
-                UNANSWERED.add_permits(1);
-                std::future::pending().await
+    fn answer(&self, request: Request) -> BoxFuture<'_, Answer> {
+        Box::pin(async move {
+            match request.parts().as_slice() {
+                [""] => Answer::Asset("index.html"),
+                ["api", "length"] => Document::json(StatusCode::OK, &request.body().len()).into(),
+                ["api", "never"] => {
+                    UNANSWERED.add_permits(1);
+                    std::future::pending().await
+                }
+                ["api", "watch"] => {
+                    let events = futures::stream::iter([Event::json("count", &1)]);
+                    Answer::Watch(floe_web::EventStream::new(events))
+                }
+                ["api", "events"] => {
+                    let (sender, events) = mpsc::channel(4);
+                    sender.send(Event::json("count", &[1, 2])).await.unwrap();
+                    Answer::Events(events)
+                }
+                _ => Document::not_allowed("GET").into(),
             }
-            ["api", "watch"] => {
-                let events = futures::stream::iter([Event::json("count", &1)]);
-                Answer::Watch(floe_web::EventStream::new(events))
-            }
-            ["api", "events"] => {
-                let (sender, events) = mpsc::channel(4);
-                sender.send(Event::json("count", &[1, 2])).await.unwrap();
-                Answer::Events(events)
-            }
-            _ => Document::not_allowed("GET").into(),
-        }
+        })
     }
 }
 
@@ -59,7 +62,7 @@ async fn serve_sharing(env: &Env, descriptors: ClientDescriptors) -> Server {
         hosts_advice: "open it by its address",
         takes_any_host: |_| false,
     };
-    Server::start_sharing(listener, Site, assets, guards, descriptors, env)
+    Server::start_sharing(listener, Box::new(Site), assets, guards, descriptors, env)
 }
 
 async fn send(server: &Server, env: &Env, head: &str, body: &[u8]) -> Stream {

@@ -18,6 +18,7 @@ use floe_broker::api::{Error, RegistryFailure};
 use floe_env::{Env, Listener, TlsError};
 use floe_http_auth::Authenticator;
 use floe_web::{Answer, Assets, Document, Guards, Handler, Request, Server, StatusCode};
+use futures::future::BoxFuture;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -57,7 +58,7 @@ impl RegistryServer {
         };
         Self(Server::start_sharing(
             listener,
-            site,
+            Box::new(site),
             Assets::new(&[]),
             guards,
             descriptors,
@@ -162,14 +163,16 @@ impl Site {
 }
 
 impl Handler for Site {
-    const SERVES_APPLICATIONS: bool = true;
+    fn serves_applications(&self) -> bool {
+        true
+    }
 
     fn restate(&self, refusal: Document) -> Document {
         refusal.restated(|status, message| Refusal::new(status.as_u16(), message).into())
     }
 
-    async fn admit(&self, head: &Request) -> Result<(), Document> {
-        self.authenticator.authenticate(head).await.map(drop)
+    fn admit<'a>(&'a self, head: &'a Request) -> BoxFuture<'a, Result<(), Document>> {
+        Box::pin(async move { self.authenticator.authenticate(head).await.map(drop) })
     }
 
     fn note_refused_certificate(&self, address: IpAddr, error: &TlsError) {
@@ -177,22 +180,24 @@ impl Handler for Site {
         broker.audit_failed_authentication(Protocol::Http, address, None, &reason);
     }
 
-    async fn answer(&self, request: Request) -> Answer {
-        // The user may have been deleted while the body arrived.
-        let principal = match self.authenticator.authenticate(&request).await {
-            Ok((principal, _)) => principal,
-            Err(refusal) => return self.restate(refusal).into(),
-        };
-        let call = Call {
-            broker: &self.broker,
-            principal: &principal,
-            request: &request,
-            lists: &self.lists,
-        };
-        let body = Box::pin(call.route())
-            .await
-            .and_then(|body| self.counted(body));
-        let document = body.map(|body| Document::new(StatusCode::OK, MEDIA_TYPE, body));
-        document.unwrap_or_else(Document::from).into()
+    fn answer(&self, request: Request) -> BoxFuture<'_, Answer> {
+        Box::pin(async move {
+            // The user may have been deleted while the body arrived.
+            let principal = match self.authenticator.authenticate(&request).await {
+                Ok((principal, _)) => principal,
+                Err(refusal) => return self.restate(refusal).into(),
+            };
+            let call = Call {
+                broker: &self.broker,
+                principal: &principal,
+                request: &request,
+                lists: &self.lists,
+            };
+            let body = Box::pin(call.route())
+                .await
+                .and_then(|body| self.counted(body));
+            let document = body.map(|body| Document::new(StatusCode::OK, MEDIA_TYPE, body));
+            document.unwrap_or_else(Document::from).into()
+        })
     }
 }
