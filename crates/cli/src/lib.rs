@@ -1,0 +1,123 @@
+//! The `floe` command. It is the only binary, and the only crate that prints.
+//!
+//! Invariants:
+//! - Stdout carries only data. With `-o json` that is one document, or one per line for `produce`,
+//!   `consume`, `get` and `watch`. All messages go to stderr.
+//! - Every failure becomes a [`CommandError`], which determines the exit code.
+//! - If stdout is closed, a command that only prints exits successfully. Any other command continues.
+
+mod arguments;
+mod commands;
+mod connect;
+mod help;
+mod process;
+mod reference;
+mod schemas;
+mod server;
+mod ui;
+mod whole_file;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, FromArgMatches as _};
+use futures::FutureExt as _;
+
+use crate::arguments::OutputForm;
+use crate::commands::operations::{cluster, doctor, log, node};
+use crate::commands::security::{access, acl, cert, quota, user};
+use crate::commands::{
+    Cli, Command, bench, chaos, completions, consume, demo, dev, group, latest, produce, serve,
+    topic, transaction, version,
+};
+use crate::server::config;
+use crate::ui::failure::CommandError;
+use crate::ui::stderr::say;
+
+/// With the system allocator, fragmentation would keep the memory of deleted Raft groups resident (ADR 20).
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Runs the command that the process's arguments name.
+#[must_use]
+pub fn main() -> ExitCode {
+    let matches = help::command_tree().get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let outcome = run(cli);
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            if let Some(text) = error.message() {
+                say(text);
+            }
+            error.exit_code()
+        }
+    }
+}
+
+fn run(cli: Cli) -> Result<(), CommandError> {
+    if cli.version {
+        return version::print(OutputForm::Table);
+    }
+    let Some(command) = cli.command else {
+        return commands::print_help();
+    };
+    match command {
+        Command::Completions(args) => return completions::run(&args, Cli::command()),
+        Command::Cert(command) => return cert::run(&command),
+        Command::Config(command) => return config::run(command),
+        Command::Reference(command) => return reference::run(&command, help::command_tree()),
+        Command::SchemaParser => return schemas::parser::serve(),
+        Command::Version(args) => return version::print(args.output.output),
+        _ => {}
+    }
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if matches!(command, Command::Serve(_)) {
+        runtime.worker_threads(serve::worker_threads());
+    }
+    let runtime = runtime.enable_all().build().map_err(|error| {
+        CommandError::failed(format!("cannot start the async runtime: {error}"))
+    })?;
+    // Erase the future's type. Otherwise all commands are compiled again for each place where Tokio can poll it.
+    let outcome = runtime.block_on(run_async(command).boxed_local());
+    // Do not wait for a blocking read of stdin, which would keep the process alive.
+    runtime.shutdown_background();
+    outcome
+}
+
+async fn run_async(command: Command) -> Result<(), CommandError> {
+    match command {
+        Command::Serve(args) => serve::run(args).await,
+        Command::Dev(args) => dev::run(args).await,
+        Command::Demo(args) => demo::run(args).await,
+        Command::Topic(command) => topic::run(command).await,
+        Command::Produce(args) => produce::run(args).await,
+        Command::Consume(args) => consume::run(args).await,
+        Command::Get(args) => latest::get(args).await,
+        Command::Watch(args) => latest::watch(args).await,
+        Command::Group(command) => group::run(command).await,
+        Command::Queue(command) => commands::queue::run(command).await,
+        Command::Schema(command) => Box::pin(commands::schema::run(command)).await,
+        Command::Transaction(command) => transaction::run(command).await,
+        Command::Cluster(command) => cluster::run(command).await,
+        Command::Doctor(args) => doctor::run(args).await,
+        Command::Node(command) => node::run(command).await,
+        Command::User(command) => user::run(command).await,
+        Command::Acl(command) => acl::run(command).await,
+        Command::Access(command) => access::run(command).await,
+        Command::Quota(command) => quota::run(command).await,
+        Command::Bench(command) => bench::run(command).await,
+        Command::Chaos(args) => chaos::run(args).await,
+        Command::Log(command) => log::run(command).await,
+        Command::Mirror(command) => Box::pin(commands::operations::mirror::run(command)).await,
+        Command::Remote(command) => commands::operations::remote::run(command).await,
+        Command::Restore(args) => commands::operations::restore::run(args).await,
+        Command::Cert(_)
+        | Command::Completions(_)
+        | Command::Config(_)
+        | Command::Reference(_)
+        | Command::SchemaParser
+        | Command::Version(_) => {
+            unreachable!("handled without a runtime")
+        }
+    }
+}
