@@ -2,7 +2,8 @@
 //! been sent before.
 //!
 //! A record that was sent after a response must lie beyond the log end in that response. A whole log with dense
-//! offsets also cannot have more records than were sent to it.
+//! offsets also cannot have more records than were sent to it, apart from a repair's gaps: a producer may have repeated
+//! an unacknowledged batch that lay there.
 
 use std::collections::BTreeMap;
 
@@ -39,12 +40,13 @@ impl Growth {
         Self(sent)
     }
 
-    /// The highest end offset that the log can have had at event `index`.
-    fn end_at(&self, index: u64, is_counted: bool) -> Offset {
+    /// The highest end offset that the log can have had at event `index`. `lost` is the number of offsets in gaps, if
+    /// the records can be counted.
+    fn end_at(&self, index: u64, lost: Option<i64>) -> Offset {
         let count = self.0.partition_point(|(sent, _)| *sent < index);
         let later = self.0.get(count).map_or(ANYWHERE, |(_, offset)| *offset);
-        let all = i64::try_from(count).map_or(ANYWHERE, Offset);
-        if is_counted { later.min(all) } else { later }
+        let all = lost.and_then(|lost| i64::try_from(count).ok()?.checked_add(lost));
+        later.min(all.map_or(ANYWHERE, Offset))
     }
 }
 
@@ -57,10 +59,18 @@ pub(super) fn check(
 ) {
     let is_counted = plan.whole_logs && plan.dense_offsets;
     let mut growths: BTreeMap<&Key, Growth> = BTreeMap::new();
+    let mut lost: BTreeMap<&Key, i64> = BTreeMap::new();
     for operation in operations {
         let Some(completed) = operation.acknowledged() else {
             continue;
         };
+        if let Action::Loss(loss) = &operation.action {
+            for (key, gaps) in &loss.gaps {
+                let sizes = gaps.iter().map(|(from, to)| to.0.saturating_sub(from.0));
+                let total = lost.entry(key).or_default();
+                *total = sizes.fold(*total, i64::saturating_add);
+            }
+        }
         for (key, end) in ends(&operation.action) {
             // A transaction is recorded after its records were appended, so its invocation bounds nothing.
             if plan.is_transactional(key) {
@@ -69,7 +79,8 @@ pub(super) fn check(
             let growth = growths
                 .entry(key)
                 .or_insert_with(|| logs.get(key).map(Growth::of).unwrap_or_default());
-            let possible = growth.end_at(completed, is_counted);
+            let lost = is_counted.then(|| lost.get(key).copied().unwrap_or(0));
+            let possible = growth.end_at(completed, lost);
             if end > possible {
                 found.add(Anomaly::BeyondTheEnd {
                     key: key.clone(),

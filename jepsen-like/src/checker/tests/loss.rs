@@ -54,6 +54,16 @@ fn offsets_may_be_missing_only_in_a_reported_gap() {
 }
 
 #[test]
+fn a_log_is_longer_than_its_sends_by_at_most_its_gaps() {
+    let retried = |high| {
+        let story = lose(written(), gap(4, 5)).send(14, 5);
+        let report = check(&story.watermarks(watermarks(0, high, None)).history());
+        report.anomalies.contains_key(&AnomalyKind::BeyondTheEnd)
+    };
+    assert!(!retried(6) && retried(7));
+}
+
+#[test]
 fn a_truncated_log_may_reuse_only_the_reported_offsets() {
     let reuse = |loss| {
         let story = lose(written(), loss).send(14, 2);
