@@ -79,7 +79,7 @@ pub enum OpenRaftGroupError {
         /// Openraft's error message.
         reason: std::sync::Arc<str>,
     },
-    /// The node is shutting down.
+    /// The node is shutting down, or it is stopping its replicas because its disk was restored.
     #[error("shutting down")]
     ShuttingDown,
 }

@@ -128,6 +128,14 @@ impl NodeCore {
         }
         let started = self.start_raft(spec, log.clone(), machine).await;
         let replica = Arc::new(started.inspect_err(|_| log.note_failed_opening())?);
+        // A restore may have been detected during the replay. The metadata replica is needed to report it (ADR 63).
+        if group != RaftGroupId::METADATA
+            && self.journal.starts().is_outdated(replica.spec.replica_id)
+        {
+            replica.closed.cancel();
+            stop_raft(&replica).await;
+            return Err(OpenRaftGroupError::ShuttingDown);
+        }
         self.liveness.lock().open(group, restarted_with);
         self.insert(replica.clone());
         self.refresh(&replica);

@@ -10,7 +10,7 @@ use floe_raft::{Proposal, RaftConfig, RoleState};
 use floe_record::{BatchBuilder, Compression, Record, StampedBatch};
 use tempfile::TempDir;
 
-use crate::cluster::{TestCluster, until};
+use crate::cluster::{AppliedLog, TestCluster, until};
 
 const GROUP: RaftGroupId = RaftGroupId(1000);
 
@@ -407,4 +407,27 @@ async fn a_follower_that_does_not_know_its_leader_yet_is_not_taken_for_damaged()
         cluster.group(follower, GROUP).role().state,
         RoleState::Stopped
     );
+}
+
+/// Its caller may be cancelled before it can close the replica, which would then vote without its forgotten entries.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_a_restore_has_outdated_never_starts() {
+    let cluster = TestCluster::start(1).await;
+    cluster.open(GROUP, LogKind::Data).await;
+    cluster.propose(GROUP, "before").await;
+    let node = &cluster.nodes[&NodeId(1)];
+    let (raft, journal) = (node.raft.clone(), node.journal.clone());
+    let spec = cluster.spec(GROUP, node.id, LogKind::Data);
+    let reopen = async move {
+        raft.close_group(GROUP).await;
+        journal
+            .change_starts(|starts| starts.note_restore(None))
+            .await
+            .unwrap();
+        raft.open_group(spec, Box::new(AppliedLog::default()))
+            .await
+            .is_ok()
+    };
+    assert!(!node.run(reopen).await);
+    assert!(node.raft.groups().is_empty());
 }

@@ -165,7 +165,7 @@ impl Reconciler {
         let mut openings = stream::iter(wanted)
             .map(|assigned| async move { (assigned, open(replicas, state, assigned).await) })
             .buffer_unordered(CONCURRENT);
-        let mut damaged = Vec::new();
+        let (mut damaged, mut is_stopping) = (Vec::new(), false);
         while let Some((assigned, opened)) = openings.next().await {
             match opened {
                 Ok(()) => {
@@ -177,7 +177,8 @@ impl Reconciler {
                     // the meantime need to connect.
                     follow_peers(&self.replicas);
                 }
-                Err(OpenRaftGroupError::ShuttingDown) => return false,
+                // The other openings must finish, because one may be about to stop an outdated replica.
+                Err(OpenRaftGroupError::ShuttingDown) => is_stopping = true,
                 Err(OpenRaftGroupError::Damaged { group, damage }) => {
                     let replica = assigned.replica;
                     tracing::error!(%group, %replica, %damage, "the replica is damaged and will be rebuilt from the other replicas");
@@ -193,6 +194,9 @@ impl Reconciler {
             }
         }
         drop(openings);
+        if is_stopping {
+            return false;
+        }
         remaining -= self.report_damaged(damaged).await;
         self.replicas.unopened.send_replace(Some(remaining));
         self.delete_dead(state, &groups).await && all_left && remaining == 0
