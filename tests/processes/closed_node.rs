@@ -147,6 +147,22 @@ fn deleting_records_requires_the_permission_to_check_for_compaction() {
 }
 
 #[test]
+fn a_denied_schema_is_not_blamed_on_the_producers_topic() {
+    let closed = ClosedNode::start(&[]);
+    let file = closed.secrets.path().join("password");
+    let (ca, file) = (ca(closed.secrets.path()), file.to_str().unwrap());
+    closed.as_root(&format!("user create ann --new-password-file {file}"), b"");
+    closed.as_root("acl add --allow ann --operation write --topic ledger", b"");
+    closed.as_root("schema add hidden-value - --type avro", b"\"int\"");
+    let mut arguments = vec!["produce", "ledger", "--schema", "hidden-value"];
+    arguments.extend(["--ca", &ca, "--user", "ann", "--password-file", file]);
+    let output = closed.node.floe(&arguments, b"1\n");
+    refused(&output, 1, &["hidden"]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!said.contains("ledger"), "{said}");
+}
+
+#[test]
 fn revoking_superuser_status_without_a_flag_prints_a_warning() {
     let closed = ClosedNode::start(&[]);
     closed.as_root("user create bob", b"");
