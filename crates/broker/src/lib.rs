@@ -40,7 +40,7 @@ pub use self::core::{GatewayMetrics, WarningLimit};
 pub use self::disaster_recovery::{
     BackupId, HiddenTransaction, KeptPartition, RESTORE_UNFINISHED, Repair, RepairError,
     RepairedGroup, ResetOffset, Restore, RestoreError, RestoredPartition, Survival, SurvivalError,
-    begin_repair, list_backups, repair, survive, survive_with,
+    accept_restore, begin_repair, list_backups, repair, survive, survive_with,
 };
 pub use self::error::{NodeFailure, ShutdownError, StartError};
 pub use self::features::produce::ProduceAdmission;

@@ -224,6 +224,23 @@ pub async fn make_only_member_with_state(
     reset.map(drop).map_err(io::Error::other)
 }
 
+/// Makes every state machine of the group learn that committed entries may be lost, once this replica has met a leader.
+///
+/// # Errors
+/// The log cannot be read or written.
+pub async fn announce_loss(log: &RaftGroupLog) -> io::Result<()> {
+    vote_for_itself(log, term_of(log).0 + TERMS_AFTER_LOSS).await
+}
+
+async fn vote_for_itself(log: &RaftGroupLog, term: u64) -> io::Result<()> {
+    let (done, voted) = oneshot::channel();
+    let vote = layout::encode_vote(&RaftVote::new(term, replica_of(log)?.0));
+    log.save_vote(vote, Box::new(move |result| drop(done.send(result))))
+        .map_err(io::Error::other)?;
+    let written = voted.await.map_err(io::Error::other)?;
+    written.map(drop).map_err(io::Error::other)
+}
+
 /// Votes for this replica in a much later term. Returns the next log id and the new membership.
 async fn take_over(
     journal: &Journal,
@@ -251,12 +268,7 @@ async fn take_over(
     let locations = BTreeMap::from([(me, location)]);
     let membership = RaftMembership::new(vec![BTreeSet::from([me])], locations);
     let membership = membership.map_err(invalid_data)?;
-    let (done, voted) = oneshot::channel();
-    let vote = layout::encode_vote(&RaftVote::new(term, me));
-    log.save_vote(vote, Box::new(move |result| drop(done.send(result))))
-        .map_err(io::Error::other)?;
-    let written = voted.await.map_err(io::Error::other)?;
-    written.map_err(io::Error::other)?;
+    vote_for_itself(log, term).await?;
     Ok((id, membership))
 }
 

@@ -6,9 +6,11 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cluster;
+mod files;
 mod requests;
 
 pub use cluster::{Cluster, PATIENCE};
+pub use files::copy_dir;
 pub use floe_testkit::eventually;
 pub use requests::{
     admit, batch, batch_of, code, create_topic, end_of, fetch, fetch_request, key_of, no_epoch,

@@ -13,6 +13,7 @@ mod gaps;
 mod offsets;
 pub(crate) mod repair;
 mod restore;
+mod restored_disk;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ use self::restore::survivor::BackupParts;
 pub use self::restore::{
     BackupId, RESTORE_UNFINISHED, Restore, RestoreError, RestoredPartition, list_backups,
 };
+pub use self::restored_disk::accept_restore;
 use crate::metadata::terms::newest_term;
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::{OffsetsMachine, OffsetsPartitionState};

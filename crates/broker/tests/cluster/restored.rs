@@ -11,9 +11,8 @@ use tempfile::TempDir;
 
 use crate::findings::{finding, found};
 use crate::harness::{
-    Cluster, PATIENCE, batch, create_topic, eventually, key_of, read_all, topic_name,
+    Cluster, PATIENCE, batch, copy_dir, create_topic, eventually, key_of, read_all, topic_name,
 };
-use crate::survival::copy_dir;
 
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
@@ -82,7 +81,7 @@ async fn accept_restore(cluster: &Cluster, id: NodeId) {
     let journal = floe_journal::repair::open_stopped(&dir, &env)
         .await
         .unwrap();
-    journal.accept_restore().await.unwrap();
+    floe_broker::accept_restore(&journal).await.unwrap();
     journal.shutdown().await.unwrap();
 }
 

@@ -9,22 +9,10 @@ use floe_env::Env;
 use floe_model::{GroupName, NodeId, Offset, RaftGroupId};
 use floe_rpc::{CreateTopic, TopicInfo};
 
-use crate::harness::{Cluster, batch, create_topic, key_of, read_all, topic_name};
+use crate::harness::{Cluster, batch, copy_dir, create_topic, key_of, read_all, topic_name};
 use crate::members::{claim, commit, commit_to, join, joined, stored, synced};
 
 const NODE: NodeId = NodeId(1);
-
-pub(crate) fn copy_dir(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        if entry.file_type().unwrap().is_dir() {
-            copy_dir(&entry.path(), &to.join(entry.file_name()));
-        } else {
-            std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
-        }
-    }
-}
 
 pub(crate) async fn start(cluster: &mut Cluster) {
     cluster.start_node(NODE).await;

@@ -1,10 +1,12 @@
 //! Lost controllers, disks and clusters, a full registry, and time.
 
 use floe_broker::{Restore, list_backups};
+use floe_journal::repair::open_stopped;
+use floe_test_cluster::copy_dir;
 
 use super::*;
 
-async fn register_eventually(api: &Api, subject: &str, body: &Value) -> u64 {
+pub(crate) async fn register_eventually(api: &Api, subject: &str, body: &Value) -> u64 {
     let mut id = Err(0);
     eventually("a registration", async || {
         id = api.register(subject, body).await;
@@ -79,6 +81,37 @@ async fn a_survivor_does_not_allocate_an_id_that_it_has_missed() {
     assert_eq!(api.ask("GET /subjects").await, Ok(json!(["kept", "new"])));
     api.server.shutdown().await;
     cluster.kill_node(NodeId(3)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_accepted_restore_skips_the_ids_that_the_disk_has_forgotten() {
+    let mut cluster = cluster(3).await;
+    let (restored, api) = (NodeId(3), Api::of(&cluster, 1).await);
+    register_eventually(&api, "kept", &record("A", &[])).await;
+    cluster.stop_node(NodeId(2)).await;
+    cluster.stop_node(restored).await;
+    let dir = cluster.data_dir(restored);
+    let snapshot = dir.with_file_name("snapshot");
+    copy_dir(&dir, &snapshot);
+    cluster.start_node(restored).await;
+    let lost = register_eventually(&api, "lost", &record("B", &[])).await;
+    api.server.shutdown().await;
+    cluster.kill_node(NodeId(1)).await;
+    cluster.kill_node(restored).await;
+    cluster.wipe(restored);
+    copy_dir(&snapshot, &dir);
+    let journal = open_stopped(&dir, &api.env).await.unwrap();
+    floe_broker::accept_restore(&journal).await.unwrap();
+    journal.shutdown().await.unwrap();
+
+    cluster.start_node(NodeId(2)).await;
+    cluster.start_node(restored).await;
+    let api = Api::of(&cluster, 2).await;
+    assert!(register_eventually(&api, "new", &record("C", &[])).await > lost);
+    assert_eq!(api.ask("GET /subjects").await, Ok(json!(["kept", "new"])));
+    api.server.shutdown().await;
+    cluster.kill_node(NodeId(2)).await;
+    cluster.kill_node(restored).await;
 }
 
 fn bucket_beside(data_dir: &std::path::Path) -> FolderBucket {

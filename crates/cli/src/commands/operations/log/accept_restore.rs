@@ -30,12 +30,13 @@ pub(super) async fn accept_restore(args: AcceptRestoreArgs) -> Result<(), Comman
     }
     let opened = open_stopped(&args.dir, &real_env()?).await;
     let journal = opened.map_err(|error| explain(&error, &args.dir))?;
-    let accepted = journal.accept_restore().await;
-    let accepted = accepted.and(journal.shutdown().await);
+    let accepted = floe_broker::accept_restore(&journal).await;
+    let accepted = accepted.and(journal.shutdown().await.map_err(std::io::Error::other));
     accepted.map_err(|error| CommandError::failed(error.to_string()))?;
     say("the replicas in this directory may vote again");
     say(
         "restart the other nodes before you start this one; otherwise they report its missing entries as damage",
     );
+    say("restart all producers, because they cache schema ids that may be lost");
     Ok(())
 }
