@@ -58,6 +58,13 @@ impl Core {
         self.confirmer.confirm(METADATA_TIMEOUT / 4).await
     }
 
+    /// Fails soon if this node is cut off from the controller, so that a client with a long timeout tries another node.
+    pub(crate) async fn check_controller(&self) -> Result<(), Error> {
+        self.check_serving_metadata()?;
+        let confirmed = self.controller.confirm(METADATA_TIMEOUT / 4).await;
+        confirmed.map(drop).map_err(|_| Error::NotController(None))
+    }
+
     /// Proposes a metadata command under a new request id, so that it takes effect at most once. Without
     /// the id, a delayed retry could undo a later change.
     pub(crate) async fn propose_once(

@@ -38,6 +38,7 @@ impl ClientApi for ClientService {
 
     async fn create_topic(self, _: Context, request: CreateTopic) -> Result<TopicInfo, Failure> {
         let broker = self.with_one(&to_create(&request.name)).await?;
+        broker.core().check_controller().await?;
         Ok(self.shown(self.admin(broker).create_topic(request).await?))
     }
 

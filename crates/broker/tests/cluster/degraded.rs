@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use floe_model::{NodeId, Offset};
-use floe_rpc::PartitionKey;
+use floe_model::{ErrorCode, NodeId, Offset};
+use floe_rpc::{CreateTopic, PartitionKey};
 
-use crate::harness::{Cluster, batch, create_topic, eventually, key_of, topic_name};
+use crate::harness::{Cluster, PATIENCE, batch, create_topic, eventually, key_of, topic_name};
 
 /// Several times what a follower may hold in memory without applying it.
 const BACKLOG_RECORDS: i64 = 60;
@@ -125,4 +125,29 @@ async fn the_controller_moves_to_the_only_well_connected_node_although_its_disk_
     // The node stays unfit to lead for minutes after its disk has space again.
     cluster.heal();
     assert_controller_moves(cluster, [controller, cut_off, between]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_a_controller_sends_a_topics_creator_elsewhere() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.kill_node(NodeId(2)).await;
+    cluster.kill_node(NodeId(3)).await;
+    let request = CreateTopic {
+        name: topic_name("orders"),
+        partitions: 1,
+        replication: Some(3),
+        configs: [].into(),
+        if_not_exists: false,
+        timeout_ms: 8_000,
+        topic_id: None,
+    };
+    let connection = cluster.connect(NodeId(1)).await;
+    let reply = connection.call(PATIENCE, |api, context| async move {
+        api.create_topic(context, request).await
+    });
+    assert_eq!(
+        reply.await.unwrap().unwrap_err().code,
+        ErrorCode::NotController
+    );
+    cluster.kill_node(NodeId(1)).await;
 }
