@@ -72,7 +72,7 @@ macro_rules! served {
             }
         }
 
-        async fn answer(api: ApiKey, cx: &RequestContext, received: &RawRequest) -> Answer {
+        async fn handle(api: ApiKey, cx: &RequestContext, received: &RawRequest) -> Answer {
             match api {
                 $(ApiKey::$key => {
                     let request = match decode::<$request>(cx, received) {
@@ -158,6 +158,10 @@ served! {
     DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest describe_share_group_offsets;
     AlterShareGroupOffsets AlterShareGroupOffsetsRequest alter_share_group_offsets;
     DeleteShareGroupOffsets DeleteShareGroupOffsetsRequest delete_share_group_offsets;
+}
+
+fn answer(api: ApiKey, cx: &RequestContext, received: &RawRequest) -> impl Future<Output = Answer> {
+    cx.broker().for_client(handle(api, cx, received))
 }
 
 /// Updates the request metrics for a request that is answered without a call to [`begin`].

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use floe_access::Phase;
 use floe_metadata::{Command, MetadataEffect, MetadataRefusal};
 use floe_model::{LogId, LogIndex, NodeId, RaftGroupId, RequestId};
 use floe_raft::{
@@ -21,8 +22,8 @@ use floe_rpc::{
 };
 use parking_lot::RwLock;
 
-use super::Admission;
 use super::view::{MetadataView, MetadataWatch};
+use super::{Admission, closing_fence};
 use crate::error::{Error, timed_out};
 
 /// The timeout of one attempt, after which the controller is looked up again.
@@ -151,6 +152,12 @@ impl ControllerClient {
         timeout: Duration,
     ) -> Result<MetadataEffect, ProposalError> {
         let attempts = async {
+            if closing_fence::applies()
+                && self.confirm(timeout).await?.state.access().phase() == Phase::Closed
+            {
+                // The client retries, and is then authorized against the current ACLs.
+                return Err(Error::NotController(None));
+            }
             let (index, outcome) = self.propose_bytes(&bytes).await?;
             self.view.applied(Some(index)).await;
             Ok::<_, Error>(outcome)

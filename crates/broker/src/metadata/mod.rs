@@ -3,6 +3,7 @@
 
 mod admission;
 mod budget;
+pub(crate) mod closing_fence;
 mod confirmer;
 mod controller_client;
 mod machine;

@@ -149,19 +149,19 @@ impl MetadataWatch {
         self.1.has_quotas()
     }
 
-    /// Marks the local copy of the users and ACLs as current. From then on, `access_phase` returns the cluster's access
-    /// control mode instead of `None`.
-    pub(crate) fn trust_access(&self) {
-        self.1.is_trusted_flag.store(true, Ordering::Release);
-        self.1.is_trusted.send_replace(true);
+    /// Marks the local copy of the users and ACLs as current or not. While it is, `access_phase` returns the cluster's
+    /// access control mode instead of `None`.
+    pub(crate) fn trust_access(&self, is_trusted: bool) {
+        self.1.is_trusted_flag.store(is_trusted, Ordering::Release);
+        self.1.is_trusted.send_replace(is_trusted);
     }
 
     /// Waits until the [`access_phase`](Self::access_phase) is known. Callers must apply a timeout.
     pub(crate) async fn known_access_phase(&self) -> Phase {
         let mut is_trusted = self.1.is_trusted.subscribe();
-        // The channel cannot close, because this reader shares ownership of the sender.
-        drop(is_trusted.wait_for(|&is_trusted| is_trusted).await);
         loop {
+            // The channel cannot close, because this reader shares ownership of the sender.
+            drop(is_trusted.wait_for(|&is_trusted| is_trusted).await);
             if let Some(phase) = self.access_phase() {
                 return phase;
             }

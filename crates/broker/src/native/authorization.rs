@@ -225,7 +225,15 @@ impl ClientService {
 
     /// Returns the broker for an `action` that only superusers may take once ACLs are enforced.
     pub(crate) fn as_superuser(&self, action: &'static str) -> Result<&Broker, Error> {
-        let is_closed = !self.is_free() && self.broker.access_phase() != Some(Phase::Prepared);
+        let phase = self.broker.access_phase();
+        // After a restart, the local metadata may still have a superuser who was deleted.
+        if phase.is_none()
+            && self.principal.user.is_some()
+            && !self.principal.is_local_administrator
+        {
+            return Err(Error::NotController(None));
+        }
+        let is_closed = !matches!(phase, Some(Phase::Open | Phase::Prepared));
         if is_closed && !self.broker.access().is_superuser(&self.principal) {
             let reason = format!("{} is not a superuser", self.principal);
             let broker = &self.broker;
@@ -260,6 +268,14 @@ impl ClientService {
             Some(_) => true,
             None => self.broker.access_phase() != Some(Phase::Closed),
         }
+    }
+
+    /// See [`Broker::for_client`].
+    pub(crate) fn for_client<F: Future>(
+        &self,
+        serving: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        self.broker.for_client(serving)
     }
 
     /// Whether the cluster has no access control at all, so that every request is allowed.

@@ -153,6 +153,7 @@ fn answer(
             .serve(context, request)
             .right_future(),
     };
+    let answered = service.for_client(answered);
     let frame_limit = service.frame_limit.clone();
     async move {
         let answer = answered.await.map(|answer| frame_limit.fit(answer));

@@ -9,7 +9,10 @@ use floe_access::{
 use floe_broker::api::{Error, RegistryFailure};
 use floe_client::schema::*;
 
+use floe_journal::repair::open_stopped;
+
 use super::*;
+use crate::failures::register_eventually;
 
 fn user(name: &str) -> Principal {
     Principal::user(UserName::new(name).unwrap(), Ipv4Addr::LOCALHOST.into())
@@ -197,6 +200,71 @@ async fn a_subject_has_the_acls_of_its_topic() {
     }
     api.server.shutdown().await;
     cluster.stop().await;
+}
+
+/// Returns a stopped cluster with one schema, whose node 3 was down when the ACLs came into force.
+async fn closed_without_node_3() -> Cluster {
+    let mut cluster = cluster(3).await;
+    let api = Api::of(&cluster, 3).await;
+    register_eventually(&api, "orders-value", &record("O", &[])).await;
+    api.server.shutdown().await;
+    cluster.stop_node(NodeId(3)).await;
+    close(&cluster).await;
+    // This waits until node 2 has applied all committed metadata.
+    cluster.broker(2).node_states().await.unwrap();
+    cluster.stop_node(NodeId(1)).await;
+    cluster.stop_node(NodeId(2)).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_a_lagging_node_has_admitted_without_acls_is_not_made() {
+    let mut cluster = closed_without_node_3().await;
+    cluster.start_node(NodeId(3)).await;
+    let broker = cluster.broker(3);
+    eventually("an open node", async || broker.access_phase().is_some()).await;
+    let anonymous = Principal::anonymous(Ipv4Addr::LOCALHOST.into());
+    let register = SchemaChange::Register("new-value".parse().unwrap(), schema(&record("N", &[])));
+    let mut request = Box::pin(broker.schema_registry(&anonymous, register.into()));
+    assert!(futures::poll!(&mut request).is_pending());
+    cluster.start_node(NodeId(1)).await;
+    eventually("a controller", async || broker.node_states().await.is_ok()).await;
+    let refused = request.await;
+    assert!(
+        matches!(refused, Err(RegistryFailure::Node(Error::NotController(_)))),
+        "{refused:?}"
+    );
+    assert_eq!(broker.metadata_state().schemas().version_count(), 1);
+    drop(broker);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_node_serves_nothing_once_a_peer_reports_newer_acls() {
+    let mut cluster = closed_without_node_3().await;
+    let env = Env::real().unwrap();
+    let journal = open_stopped(&cluster.data_dir(NodeId(3)), &env)
+        .await
+        .unwrap();
+    let restored = journal.change_starts(|starts| starts.note_restore(None));
+    restored.await.unwrap();
+    journal.shutdown().await.unwrap();
+    cluster.start_node(NodeId(3)).await;
+    let broker = cluster.broker(3);
+    eventually("an open node", async || broker.access_phase().is_some()).await;
+    // The restored node does not vote, so there is no controller.
+    cluster.start_node(NodeId(1)).await;
+    eventually("the doubt", async || broker.access_phase().is_none()).await;
+    let anonymous = Principal::anonymous(Ipv4Addr::LOCALHOST.into());
+    for principal in [anonymous, user("read")] {
+        let query = SchemaQuery::Schema(SchemaKey::Id(SchemaId(1)));
+        let refused = broker.schema_registry(&principal, query.into()).await;
+        assert!(refused.is_err(), "{refused:?}");
+    }
+    assert!(!broker.allows_anonymous_describe());
+    drop(broker);
+    cluster.kill_node(NodeId(1)).await;
+    cluster.kill_node(NodeId(3)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -48,6 +48,8 @@ pub struct NodeFacts {
     pub console_record: Option<ScramRecord>,
     /// The node's single sign-on state, or `None` if its release does not report it.
     pub tokens: Option<TokenFacts>,
+    /// The version of the users and ACLs that the node enforces, or 0 if it enforces none.
+    pub enforced_access_version: u64,
     /// How much of its budgets for partition state the node uses.
     pub partition_state: PartitionStateUsage,
     /// How long ago the node last reached the cluster's bucket, if it has.
@@ -149,6 +151,7 @@ const SEGMENT_US_PER_MIB: u16 = 31;
 const IS_DISK_BEHIND: u16 = 32;
 const IS_DISK_SLOW: u16 = 33;
 const TOKENS: u16 = 40;
+const ENFORCED_ACCESS_VERSION: u16 = 41;
 const REPLICAS: u16 = 60;
 const PRODUCERS: u16 = 61;
 const PRODUCERS_MAX: u16 = 62;
@@ -184,6 +187,7 @@ impl NodeFacts {
             (RUNNING_MS, self.running_ms),
             (IS_UPGRADE_MANUAL, u64::from(self.is_upgrade_manual)),
             (PEER_GUARD, self.peer_guard as u64),
+            (ENFORCED_ACCESS_VERSION, self.enforced_access_version),
             (IS_DISK_BEHIND, u64::from(self.disk_speed.is_behind)),
             (IS_DISK_SLOW, u64::from(self.disk_speed.is_slow)),
         ];
@@ -267,6 +271,7 @@ impl NodeFacts {
                 ABORTS_MAX => found.partition_state.aborts_max = value,
                 IS_FIT => found.is_fit = value != 0,
                 IS_FALLBACK_CONTROLLER => found.is_fallback_controller = value != 0,
+                ENFORCED_ACCESS_VERSION => found.enforced_access_version = value,
                 RUNNING_MS => found.running_ms = value,
                 IS_UPGRADE_MANUAL => found.is_upgrade_manual = value != 0,
                 PEER_GUARD => {
@@ -321,6 +326,7 @@ mod tests {
             running_ms: 60_000,
             is_upgrade_manual: true,
             peer_guard: PeerGuard::Network,
+            enforced_access_version: 9,
             partition_state: PartitionStateUsage {
                 replicas: 1,
                 producers: 2,

@@ -20,7 +20,10 @@ impl Broker {
         let registry = &self.features.registry;
         match request {
             SchemaRequest::Query(query) => Box::pin(registry.query(principal, query)).await,
-            SchemaRequest::Change(change) => Box::pin(registry.change(principal, change)).await,
+            SchemaRequest::Change(change) => {
+                self.for_client(Box::pin(registry.change(principal, change)))
+                    .await
+            }
         }
     }
 }

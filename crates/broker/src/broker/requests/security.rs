@@ -19,6 +19,7 @@ use crate::features::security::access_log::LetThroughRequest;
 use crate::features::security::authentication::LoginRefusal;
 use crate::features::security::authorization::{Authorization, Denial};
 use crate::features::security::sessions::OpenSession;
+use crate::metadata::closing_fence;
 
 impl Broker {
     /// Logs that a principal was denied an action.
@@ -188,6 +189,12 @@ impl Broker {
     #[must_use]
     pub fn seems_closed(&self) -> bool {
         self.features.security.seems_closed()
+    }
+
+    /// Wraps the handler of a client's request, including its authorization. If the request arrived before this node
+    /// enforced ACLs and the cluster turns out to enforce them, its metadata changes fail with a retriable error.
+    pub fn for_client<F: Future>(&self, serving: F) -> impl Future<Output = F::Output> + use<F> {
+        closing_fence::around(self.seems_closed(), serving)
     }
 
     /// The requests since this node started that the ACLs would have denied.

@@ -117,6 +117,7 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
         partition_state: core.state_budgets.usage(),
         console_record: None,
         tokens: None,
+        enforced_access_version: 0,
         bucket_worked_ago: None,
     };
     for feature in core.hooks.features() {

@@ -80,6 +80,13 @@ impl PeerFacts {
         self.heard.lock().get(&node).cloned()
     }
 
+    /// The newest version of the users and ACLs that any other node has reported to enforce.
+    pub(crate) fn enforced_access_version(&self) -> u64 {
+        let heard = self.heard.lock();
+        let versions = heard.values().map(|one| one.facts.enforced_access_version);
+        versions.max().unwrap_or(0)
+    }
+
     /// How far the wall clock of each other node is ahead of this node's, according to recent reports.
     pub(crate) fn clock_offsets_ms(&self, now: Duration) -> Vec<i64> {
         let heard = self.heard.lock();

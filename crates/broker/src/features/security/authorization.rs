@@ -259,11 +259,18 @@ impl Security {
     }
 
     fn was_closed(&self) -> bool {
-        self.core.config.starts_closed || self.access().phase() == Phase::Closed
+        self.core.config.starts_closed
+            || self.access().phase() == Phase::Closed
+            || self.is_access_outdated()
+    }
+
+    /// Whether another node enforces newer users and ACLs than this one has.
+    pub(crate) fn is_access_outdated(&self) -> bool {
+        self.core.cluster.peer_facts.enforced_access_version() > self.access().version()
     }
 
     /// Whether the local metadata grants a permission. After a restart, users and ACLs may be stale until the node
-    /// has reached the controller, so only describe operations are allowed until then.
+    /// has reached the controller, so only describe operations are allowed until then, and none if a peer has newer ones.
     fn is_granted_locally(
         &self,
         access: &Access,
@@ -278,6 +285,7 @@ impl Security {
             Some(_) => is_granted(access, principal, required),
             None => {
                 is_describe
+                    && (principal.is_local_administrator || !self.is_access_outdated())
                     && (is_granted(access, principal, required) || self.allows_anonymous_describe())
             }
         }

@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - Until a restarted node has current metadata, anonymous clients can at most describe the cluster, and only if
-//!   it was not closed before.
+//!   it was not closed before and no peer reports that it is now.
 //! - In a closed cluster every peer port is protected, because peers have full access. Closing is refused while a
 //!   node's peer port is unprotected, and such a node stops if it joins later.
 
@@ -45,13 +45,13 @@ pub(crate) async fn run(security: Arc<Security>) {
         .metadata
         .wait_for(|view| view.state.formation().is_some());
     formed.await;
-    catch_up(core).await;
+    catch_up(&security).await;
 
     if is_founding(core) {
         set_up(&security, true).await;
-        core.metadata.trust_access();
+        core.metadata.trust_access(true);
     } else {
-        core.metadata.trust_access();
+        core.metadata.trust_access(true);
         if !core.config.first_user.is_empty() {
             set_up(&security, false).await;
         }
@@ -62,15 +62,17 @@ pub(crate) async fn run(security: Arc<Security>) {
     }
 }
 
-/// Waits until the controller has confirmed the local metadata. Gives up after `PATIENCE` if the cluster has never
-/// had users.
-async fn catch_up(core: &Core) {
+/// Waits until the controller has confirmed the local metadata. After `PATIENCE`, the node serves as an open one
+/// meanwhile, for as long as nothing suggests that the cluster has users.
+async fn catch_up(security: &Security) {
+    let core = &security.core;
     let begun = core.env.clock.now();
     while core.confirmer.confirm(PATIENCE).await.is_err() {
         let waited = core.env.clock.now().saturating_sub(begun);
-        if waited >= PATIENCE && !core.metadata.state().access().had_users() {
-            return;
-        }
+        let may_have_users =
+            security.access().had_users() || security.is_access_outdated() || is_founding(core);
+        core.metadata
+            .trust_access(waited >= PATIENCE && !may_have_users);
         tokio::time::sleep(RETRY).await;
     }
 }

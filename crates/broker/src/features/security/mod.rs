@@ -75,6 +75,10 @@ impl Feature for Security {
         facts.peer_guard = self.peer_guard();
         facts.console_record = self.logins.console.get().map(|(_, record)| record.clone());
         facts.tokens = Some(self.token_facts());
+        let access = self.access();
+        if access.phase() == floe_access::Phase::Closed {
+            facts.enforced_access_version = access.version();
+        }
     }
 
     fn metrics(&self, scrape: &mut Scrape<'_>) {

@@ -1,6 +1,7 @@
 //! What a closed cluster answers to a user without rights, request by request.
 
 mod queues;
+mod stale_users;
 mod transactions;
 
 use std::collections::BTreeMap;
