@@ -58,7 +58,7 @@ pub(crate) struct Core {
     pub(crate) layouts: Layouts,
     pub(crate) retries: AtomicU64,
     pub(crate) dialler: Arc<Dialler>,
-    /// The address of the node that responded most recently. Requests that any node can serve are sent there first.
+    /// The address to which requests that any node can serve are sent first. Usually, its node responded most recently.
     pub(crate) preferred: Mutex<Option<String>>,
     /// The address of a node to ask before `preferred`, whose metadata may be stale. Applies only to the next
     /// metadata request.

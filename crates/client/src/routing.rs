@@ -361,7 +361,8 @@ impl Client {
         }
     }
 
-    /// Tries each node once, until one succeeds or returns a non-retriable error.
+    /// Tries each node once, until one succeeds or returns a non-retriable error. If the time runs out, the next request
+    /// begins with the first node that was not tried.
     async fn round(
         &self,
         retry: &mut RetryState<'_>,
@@ -370,7 +371,12 @@ impl Client {
     ) -> Result<Answer, Error> {
         let mut attempts = Vec::new();
         let mut other = None;
-        for addr in self.addrs_to_ask(None) {
+        for (tried, addr) in self.addrs_to_ask(None).into_iter().enumerate() {
+            // Otherwise, one slow node would use up the time of every request.
+            if tried > 0 && retry.left().is_zero() {
+                *self.core.preferred.lock() = Some(addr);
+                break;
+            }
             match self.attempt(retry, &addr, attempt_timeout, request).await {
                 Err(error) if !is_final(&error) || is_unreachable(&error) => match error.cause() {
                     Cause::Unreachable { attempts: one } => attempts.extend(one.iter().cloned()),

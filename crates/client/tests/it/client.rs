@@ -122,6 +122,18 @@ async fn administration_goes_on_when_a_node_is_gone() {
 }
 
 #[tokio::test]
+async fn a_node_that_has_used_up_one_request_does_not_get_the_next() {
+    let cluster = Cluster::start(2).await;
+    let client = cluster.client().await;
+    cluster.pause(1, true);
+    let hasty = client.admin().timeout(Duration::from_millis(200));
+    assert!(hasty.cluster().await.is_err());
+    cluster.pause(1, false);
+    let described = client.admin().cluster().await.unwrap();
+    assert_eq!(described.answered_by, NodeId(2));
+}
+
+#[tokio::test]
 async fn a_node_that_does_not_know_a_question_is_told_from_one_that_is_away() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
