@@ -153,8 +153,8 @@ fn add_around(digest: &mut Fnv64, mut state: &[u8], gaps: &[(Offset, Offset)]) {
     }
 }
 
-/// Adds the transactions, except for aborted ones that lie entirely within a gap. Only a replica that had saved its
-/// state after the gap knows those, and no fetch lists them, because they have neither records nor a marker.
+/// Adds the transactions, except for aborted ones whose records lie entirely within a gap. Only a replica that had saved
+/// its state after the gap knows those, and they leave a consumer nothing to skip.
 fn add_transactions(digest: &mut Fnv64, mut body: &[u8], gaps: &[(Offset, Offset)]) {
     // The open transactions, and each producer's last marker.
     for entry_bytes in [24, 20] {
@@ -165,7 +165,7 @@ fn add_transactions(digest: &mut Fnv64, mut body: &[u8], gaps: &[(Offset, Offset
     for _ in 0..body.get_u32_le() {
         let aborted = body.copy_to_bytes(24);
         let [first, marker] = [8, 16].map(|at| Offset((&aborted[at..]).get_i64_le()));
-        if !gaps.iter().any(|gap| gap.0 <= first && marker < gap.1) {
+        if !gaps.iter().any(|gap| gap.0 <= first && marker <= gap.1) {
             digest.add(&aborted);
         }
     }
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_aborted_transaction_that_is_entirely_lost_may_differ() {
+    fn only_an_aborted_transaction_whose_records_are_all_lost_may_differ() {
         let digest = |aborted: &[[i64; 3]]| {
             let counts = [0, 0, aborted.len() as u32].map(u32::to_le_bytes).concat();
             let entries = aborted.iter().flatten().flat_map(|it| it.to_le_bytes());
@@ -188,6 +188,7 @@ mod tests {
         };
         assert_eq!(digest(&[[7, 10, 19]]), digest(&[]));
         assert_ne!(digest(&[[7, 9, 19]]), digest(&[]));
-        assert_ne!(digest(&[[7, 10, 20]]), digest(&[]));
+        assert_eq!(digest(&[[7, 10, 20]]), digest(&[]));
+        assert_ne!(digest(&[[7, 10, 21]]), digest(&[]));
     }
 }
