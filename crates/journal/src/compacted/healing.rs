@@ -427,6 +427,23 @@ impl Healer<'_> {
         }
     }
 
+    /// Takes the compacted segments of the peer that has compacted most of `lost`, whose entries no replica has. The
+    /// records would otherwise be readable only on that peer, and only until it takes another replica's segments.
+    pub(crate) async fn cover_lost_entries(
+        &mut self,
+        lost: &[Range<Offset>],
+    ) -> Result<(), CompactionError> {
+        for peer in self.holders.clone() {
+            let own_end = self.group.compacted_end().unwrap_or_default();
+            let mut uncovered = lost.iter().map(|it| it.start.max(own_end)..it.end);
+            let Some(first) = uncovered.find(|it| !it.is_empty()) else {
+                break;
+            };
+            self.adopt_set(peer, first.start + 1).await?;
+        }
+        Ok(())
+    }
+
     /// Replaces this replica's compacted segments with those of `peer`, if they hold what is left of the records below
     /// `end`.
     async fn adopt_set(&mut self, peer: NodeId, end: Offset) -> Result<bool, CompactionError> {

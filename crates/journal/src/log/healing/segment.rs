@@ -2,9 +2,10 @@
 //!
 //! Invariant: a segment counts as healed only after its new file has been read back.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use floe_model::LogIndex;
+use floe_model::{LogIndex, Offset};
 
 use crate::background::queue::FileWork;
 use crate::log::healing::check::{Check, SegmentReport};
@@ -63,6 +64,11 @@ impl Healer<'_> {
         if report.has_read_errors && is_rewritten {
             self.note_failed_rewrite(first_index);
         }
+        // A peer that has purged the entries provides its compacted segments with its snapshot.
+        if self.ahead.is_empty() {
+            let lost = self.lost_offsets(first_index, &report);
+            self.cover_lost_entries(&lost).await?;
+        }
         if report.has_read_errors || report.is_malformed || self.needs(&report.contents.holes) {
             return Ok(Outcome::Unhealed);
         }
@@ -118,6 +124,17 @@ impl Healer<'_> {
             offsets: start.next_offset..hole.offsets.end,
             bytes: hole.bytes.end..hole.bytes.end,
         })
+    }
+
+    /// The offsets of the holes, and of the gaps that the key index has not passed yet, in ascending order.
+    fn lost_offsets(&self, first_index: LogIndex, report: &SegmentReport) -> Vec<Range<Offset>> {
+        let is_settling = self.is_settling(first_index);
+        let gaps = report.contents.gaps.iter().filter(|_| is_settling);
+        let lost = report.contents.holes.iter().chain(gaps);
+        let needed = lost.filter_map(|hole| self.needed_part(hole));
+        let mut offsets: Vec<_> = needed.map(|hole| hole.offsets).collect();
+        offsets.sort_by_key(|it| it.start);
+        offsets
     }
 
     fn needs(&self, holes: &[Hole]) -> bool {

@@ -6,7 +6,9 @@ use floe_model::Offset;
 
 use super::repaired::repair_with_gaps;
 use super::replicas::{Replica, healing};
-use crate::compaction::history::{check_no_leftovers, check_table, clean, everything, fill, purge};
+use crate::compaction::history::{
+    check_no_leftovers, check_table, clean, everything, fill, purge, read,
+};
 use crate::{disk, life, until};
 
 /// A replica with `count` entries, of which it has compacted the first `cleaned`.
@@ -172,4 +174,40 @@ fn a_gap_that_the_peer_has_compacted_is_gone_before_the_repaired_replica_opens()
         fill(&replica.log, 60).await.unwrap();
         check_table(&replica.log, "after the repair").await;
     });
+}
+
+#[test]
+fn records_that_only_one_replica_has_compacted_outlast_the_loss_of_their_entries() {
+    for is_repaired in [true, false] {
+        life(&disk(), async |env| {
+            let mut all = Vec::new();
+            for has_compacted in [false, true] {
+                let vfs = disk();
+                let replica = Replica::open(env, &vfs, LogKind::Data, 8).await.unwrap();
+                fill(&replica.log, 30).await.unwrap();
+                if has_compacted {
+                    clean(&replica.log, everything(&replica.log)).await.unwrap();
+                }
+                replica.journal.clone().shutdown().await.unwrap();
+                replica.flip(".log", 1, 100);
+                drop(replica);
+                if is_repaired {
+                    repair_with_gaps(env, &vfs).await;
+                }
+                all.push(Replica::open(env, &vfs, LogKind::Data, 8).await.unwrap());
+            }
+            let has_given_up = |one: &Replica| match is_repaired {
+                true => one.log.gaps_settled(),
+                false => !one.journal.unreadable_files().is_empty(),
+            };
+            healing(&[&all[0], &all[1]], until(|| all.iter().all(has_given_up))).await;
+            let mut records = Vec::new();
+            for replica in &all {
+                fill(&replica.log, 30).await.unwrap();
+                records.push(read(&replica.log, Offset::ZERO).await);
+            }
+            assert!(records[0] == records[1], "repaired: {is_repaired}");
+            check_table(&all[0].log, "").await;
+        });
+    }
 }
