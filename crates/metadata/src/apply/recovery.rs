@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use floe_model::schema::SchemaId;
 use floe_model::{
     ClusterId, FencingToken, Generation, GroupName, Incarnation, LeaderEpoch, Level, LogIndex,
     NodeId, NodeUuid, RaftGroupId, ReplicaId,
@@ -58,6 +59,14 @@ impl State {
         if self.level() >= Level::SCHEMAS {
             Arc::make_mut(&mut self.schemas).skip_random_ids(random);
         }
+    }
+
+    /// A random id to reserve, if the next schema id would be the first since a recovery. The state machine skips the
+    /// same ids each time that the same data directories are restored.
+    #[must_use]
+    pub fn schema_id_to_reserve(&self, random: u64) -> Option<SchemaId> {
+        (self.was_recovered() && !self.schemas.has_used_last_id())
+            .then(|| self.schemas.random_later_id(random))
     }
 
     /// Replaces the schema registry by that of a newer state, because records from a backup need that backup's schemas.

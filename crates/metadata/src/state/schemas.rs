@@ -333,8 +333,18 @@ impl Schemas {
     }
 
     pub(crate) fn skip_random_ids(&mut self, random: u64) {
+        self.last_id = self.random_later_id(random).0;
+    }
+
+    pub(crate) fn random_later_id(&self, random: u64) -> SchemaId {
         let skipped = (random % u64::from(SPREAD_IDS)) as u32;
-        self.last_id = self.last_id.saturating_add(skipped);
+        SchemaId(self.last_id.max(RECOVERED_IDS_FROM).saturating_add(skipped))
+    }
+
+    /// Whether the highest id has had a schema, as opposed to being skipped or reserved.
+    pub(crate) fn has_used_last_id(&self) -> bool {
+        let id = SchemaId(self.last_id);
+        self.schemas.contains_key(&id) || self.retired.contains_key(&id)
     }
 
     /// Rebuilds the index after a snapshot was decoded.

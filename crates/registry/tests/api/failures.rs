@@ -114,6 +114,34 @@ async fn an_accepted_restore_skips_the_ids_that_the_disk_has_forgotten() {
     cluster.kill_node(restored).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_directory_that_is_restored_twice_allocates_different_ids() {
+    let mut cluster = cluster(1).await;
+    let (node, api) = (NodeId(1), Api::of(&cluster, 1).await);
+    register_eventually(&api, "kept", &record("A", &[])).await;
+    api.server.shutdown().await;
+    cluster.stop_node(node).await;
+    let dir = cluster.data_dir(node);
+    let snapshot = dir.with_file_name("snapshot");
+    copy_dir(&dir, &snapshot);
+    let mut ids = Vec::new();
+    for name in ["B", "C"] {
+        cluster.wipe(node);
+        copy_dir(&snapshot, &dir);
+        let journal = open_stopped(&dir, &api.env).await.unwrap();
+        floe_broker::accept_restore(&journal).await.unwrap();
+        journal.shutdown().await.unwrap();
+        cluster.start_node(node).await;
+        let api = Api::of(&cluster, 1).await;
+        let first = register_eventually(&api, "new", &record(name, &[])).await;
+        assert_eq!(api.register("next", &record("D", &[])).await, Ok(first + 1));
+        ids.push(first);
+        api.server.shutdown().await;
+        cluster.stop_node(node).await;
+    }
+    assert_ne!(ids[0], ids[1]);
+}
+
 fn bucket_beside(data_dir: &std::path::Path) -> FolderBucket {
     let folder = data_dir.with_file_name("bucket");
     std::fs::create_dir_all(&folder).unwrap();

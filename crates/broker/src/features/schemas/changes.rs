@@ -4,6 +4,7 @@
 //! - A change that the state machine refuses as outdated is checked again from the start.
 //! - The audit log gets one line for each change that was proposed, and never the text of a schema.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use floe_access::{Operation, Principal};
@@ -264,6 +265,7 @@ impl Registry {
             );
             return Err(Kind::Incompatible.because(why).into());
         }
+        self.spread_ids(principal).await?;
         let edit = |new| SchemaEdit::Register {
             new,
             revision,
@@ -271,6 +273,19 @@ impl Registry {
         };
         self.add(principal, new_version(schemas, subject, stored), edit)
             .await
+    }
+
+    /// Makes the first id after a recovery random, because another recovery of the same data may have allocated ids.
+    async fn spread_ids(&self, principal: &Principal) -> Result<(), RegistryFailure> {
+        let random = self.core.env.rng.next_u64();
+        let reserved = self.core.metadata.state().schema_id_to_reserve(random);
+        if let Some(id) = reserved
+            && !self.has_spread_ids.load(Ordering::Relaxed)
+        {
+            self.propose(principal, SchemaEdit::ReserveIds(id)).await?;
+            self.has_spread_ids.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     async fn import(

@@ -15,6 +15,7 @@ mod queries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use floe_metadata::{MetadataRefusal, Schemas, State};
@@ -89,6 +90,8 @@ pub(crate) struct Registry {
     descriptors: Mutex<(BTreeMap<SchemaId, Arc<str>>, usize)>,
     /// Lets one request at a time go through all subjects.
     listing: Arc<Semaphore>,
+    /// Whether this process has reserved a random number of ids, so that failing registrations cannot use them all up.
+    has_spread_ids: AtomicBool,
 }
 
 impl Registry {
@@ -98,6 +101,7 @@ impl Registry {
             security: Arc::clone(security),
             descriptors: Mutex::default(),
             listing: Arc::new(Semaphore::new(1)),
+            has_spread_ids: AtomicBool::new(false),
         })
     }
 
