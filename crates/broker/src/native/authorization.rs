@@ -6,6 +6,8 @@
 //! - ACLs are checked before anything is looked up or validated.
 //! - A client cannot learn whether a topic exists unless it may describe that topic.
 
+mod visibility;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,13 +15,11 @@ use std::time::Duration;
 
 use floe_access::{Credential, Operation, Phase, Principal, RequiredPermission, Resource};
 use floe_env::Tls;
-use floe_metadata::State;
-use floe_model::limits::LEGACY_BATCH_BYTES_MAX;
 use floe_model::schema::RegistryError;
-use floe_model::{GroupName, TopicId, TopicName};
+use floe_model::{TopicId, TopicName};
 use floe_rpc::{
-    Caller, CommittedOffset, Failure, FetchPartReply, GroupDescription, GroupPositions,
-    PartitionKey, ReadGate, SchemaReply, SchemaRequest, TopicInfo, TopicsRequest, TransactionInfo,
+    Caller, Failure, FetchPartReply, PartitionKey, ReadGate, SchemaReply, SchemaRequest,
+    TopicsRequest,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -227,10 +227,9 @@ impl ClientService {
     pub(crate) fn as_superuser(&self, action: &'static str) -> Result<&Broker, Error> {
         let phase = self.broker.access_phase();
         // After a restart, the local metadata may still have a superuser who was deleted.
-        if phase.is_none()
-            && self.principal.user.is_some()
-            && !self.principal.is_local_administrator
-        {
+        // An anonymous client may still be allowed.
+        let may_be_allowed = || self.principal.user.is_some() || !self.broker.seems_closed();
+        if phase.is_none() && !self.principal.is_local_administrator && may_be_allowed() {
             return Err(Error::NotController(None));
         }
         let is_closed = !matches!(phase, Some(Phase::Open | Phase::Prepared));
@@ -422,89 +421,6 @@ impl ClientService {
             is_certain,
         }
         .into()
-    }
-
-    pub(crate) fn sees(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.is_free() || self.broker.sees(&self.principal, operation, resource)
-    }
-
-    pub(crate) fn sees_topic(&self, name: &TopicName) -> bool {
-        self.sees(Operation::Describe, Resource::Topic(name.as_str()))
-    }
-
-    pub(crate) fn sees_group(&self, name: &GroupName) -> bool {
-        self.sees_cluster() || self.sees_into_group(name)
-    }
-
-    pub(crate) fn sees_cluster(&self) -> bool {
-        self.sees(Operation::Describe, Resource::Cluster)
-    }
-
-    pub(crate) fn sees_transaction(&self, id: &str) -> bool {
-        self.sees_cluster() || self.sees(Operation::Describe, Resource::TransactionalId(id))
-    }
-
-    /// Removes the partitions of topics that the client may not describe, unless it may describe the cluster.
-    pub(crate) fn hide_partitions(&self, transaction: &mut TransactionInfo) {
-        if !transaction.partitions.is_empty() && !self.sees_cluster() {
-            let state = self.broker.core().metadata.state();
-            let partitions = &mut transaction.partitions;
-            partitions.retain(|key| self.sees_id(&state, key.topic_id));
-        }
-    }
-
-    /// Whether the client may see a group's members and offsets, and not only its name in a list.
-    pub(crate) fn sees_into_group(&self, name: &GroupName) -> bool {
-        self.sees(Operation::Describe, Resource::Group(name.as_str()))
-    }
-
-    /// Removes the topic's settings unless the client may describe them.
-    pub(crate) fn shown(&self, mut topic: TopicInfo) -> TopicInfo {
-        let name = Resource::Topic(topic.name.as_str());
-        if !self.sees(Operation::DescribeConfigs, name) {
-            // A producer sends a record above the limit of older nodes only if it knows that the topic allows it.
-            let is_large = |bytes: usize| bytes > LEGACY_BATCH_BYTES_MAX;
-            topic.configs.retain(|key, value| {
-                key == "max.message.bytes" && value.parse().is_ok_and(is_large)
-            });
-        }
-        topic
-    }
-
-    /// Removes the offsets of topics that the client may not describe.
-    pub(crate) fn shown_offsets(&self, mut offsets: Vec<CommittedOffset>) -> Vec<CommittedOffset> {
-        if !self.is_free() {
-            let state = self.broker.core().metadata.state();
-            offsets.retain(|offset| self.sees_id(&state, offset.key.topic_id));
-        }
-        offsets
-    }
-
-    pub(crate) fn shown_positions(&self, group: GroupPositions) -> GroupPositions {
-        let offsets = self.shown_offsets(group.offsets);
-        GroupPositions { offsets, ..group }
-    }
-
-    /// Removes the members and offsets that would reveal topics that the client may not describe.
-    pub(crate) fn shown_group(&self, mut group: GroupDescription) -> GroupDescription {
-        if self.is_free() {
-            return group;
-        }
-        let state = self.broker.core().metadata.state();
-        let mut read = group.members.iter().flat_map(|member| &member.partitions);
-        let mut named = group.members.iter().flat_map(|member| &member.topics);
-        let sees_all = read.all(|key| self.sees_id(&state, key.topic_id))
-            && named.all(|topic| self.sees_topic(topic));
-        if !sees_all {
-            group.members.clear();
-        }
-        let offsets = self.shown_offsets(group.offsets);
-        GroupDescription { offsets, ..group }
-    }
-
-    fn sees_id(&self, state: &State, id: TopicId) -> bool {
-        let topic = state.topic(&id);
-        topic.is_none_or(|topic| self.sees_topic(&topic.name))
     }
 }
 

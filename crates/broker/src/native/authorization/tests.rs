@@ -12,7 +12,9 @@ use floe_access::{
     password_edits,
 };
 use floe_env::Env;
-use floe_model::{Acks, Generation, NodeId, Offset, PartitionIndex, RequestId, TopicId, TopicName};
+use floe_model::{
+    Acks, Generation, GroupName, NodeId, Offset, PartitionIndex, RequestId, TopicId, TopicName,
+};
 use floe_rpc::{
     AccessEdits, AccessQuestion, AlterTopic, Assignor, ChaosRequest, ClientApi as _,
     ClientApiRequest as Request, ClientApiResponse as Response, CommitOffsets, CommittedOffset,

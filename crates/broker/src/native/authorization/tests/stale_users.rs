@@ -17,7 +17,9 @@ async fn a_stored_superuser_must_retry_until_the_node_has_reached_the_controller
     let admin = client(&broker, Caller::User(name));
     assert!(admin.as_superuser("change_mirror").is_ok());
     broker.core().metadata.trust_access(false);
-    let refused = admin.as_superuser("change_mirror").err();
-    assert!(matches!(refused, Some(Error::NotController(_))));
+    for caller in [admin, client(&broker, Caller::Anonymous)] {
+        let refused = caller.as_superuser("change_mirror").err();
+        assert!(matches!(refused, Some(Error::NotController(_))));
+    }
     node.shutdown(Duration::from_secs(5)).await.unwrap();
 }
