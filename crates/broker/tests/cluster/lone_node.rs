@@ -6,6 +6,8 @@ use floe_model::NodeId;
 
 use crate::harness::{Cluster, create_topic, eventually};
 
+const DAY_MS: i64 = 86_400_000;
+
 fn begins_closed(config: &mut NodeConfig) {
     config.starts_closed = true;
 }
@@ -61,4 +63,42 @@ async fn a_node_that_restarted_alone_tells_everybody_how_the_cluster_is_and_serv
     assert!(!broker.sees(&anonymous, Operation::Describe, orders));
     drop(broker);
     cluster.kill_node(NodeId(1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_configured_as_closed_never_guesses_that_its_cluster_is_open() {
+    let mut clusters = [Cluster::start(3).await, Cluster::start(3).await];
+    clusters[0].tune(begins_closed);
+    for cluster in &mut clusters {
+        create_topic(&cluster.broker(1), "orders", 1).await;
+        for id in cluster.ids() {
+            cluster.stop_node(id).await;
+        }
+        cluster.start_node_with_clock(NodeId(1), DAY_MS).await;
+    }
+    eventually("the guess of the node that started later", || async {
+        clusters[1].broker(1).access_phase() == Some(Phase::Open)
+    })
+    .await;
+    assert_eq!(clusters[0].broker(1).access_phase(), None);
+    for cluster in &mut clusters {
+        cluster.kill_node(NodeId(1)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unfinished_setup_closes_the_cluster_a_day_later_unless_it_is_in_use() {
+    for (is_in_use, expected) in [(false, Phase::Closed), (true, Phase::Open)] {
+        let mut cluster = Cluster::start(1).await;
+        if is_in_use {
+            create_topic(&cluster.broker(1), "orders", 1).await;
+        }
+        cluster.stop_node(NodeId(1)).await;
+        cluster.tune(begins_closed);
+        cluster.start_node_with_clock(NodeId(1), DAY_MS).await;
+        let is_known = || async { cluster.broker(1).access_phase().is_some() };
+        eventually("the phase", is_known).await;
+        assert_eq!(cluster.broker(1).access_phase(), Some(expected));
+        cluster.stop().await;
+    }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use floe_access::{Access, AccessEdit, Acl, Phase, Principal, UserName};
 use floe_env::Port;
-use floe_model::{Level, NodeId};
+use floe_model::{Level, NodeId, RaftGroupId};
 use floe_rpc::{
     AccessQuestion, AccessReport, AclListing, LetThroughInfo, PeerGuard, QuotaInfo, UserInfo,
 };
@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The interval between attempts.
 const RETRY: Duration = Duration::from_millis(200);
 /// A node that restarts within this time after the cluster was created still completes the initial setup of
-/// authentication.
+/// authentication, even if there are topics already.
 const FOUNDING_MS: i64 = 600_000;
 /// An `AccessReport` cannot represent an address range. Omitting such an ACL, or showing only its network address,
 /// would misstate who has access, so the request fails instead.
@@ -69,8 +69,9 @@ async fn catch_up(security: &Security) {
     let begun = core.env.clock.now();
     while core.confirmer.confirm(PATIENCE).await.is_err() {
         let waited = core.env.clock.now().saturating_sub(begun);
-        let may_have_users =
-            security.access().had_users() || security.is_access_outdated() || is_founding(core);
+        let may_have_users = security.access().had_users()
+            || security.is_access_outdated()
+            || core.config.starts_closed;
         core.metadata
             .trust_access(waited >= PATIENCE && !may_have_users);
         tokio::time::sleep(RETRY).await;
@@ -81,7 +82,9 @@ fn is_founding(core: &Core) -> bool {
     let state = core.metadata.state();
     let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);
     let is_new = core.env.clock.wall_ms().saturating_sub(formed_at_ms) < FOUNDING_MS;
-    core.config.starts_closed && is_new && state.access().version() == 0
+    // The setup waits for every node, so an outage can interrupt it for any length of time.
+    let is_unused = state.next_raft_group() == RaftGroupId::PARTITIONS_FIRST;
+    core.config.starts_closed && (is_new || is_unused) && state.access().version() == 0
 }
 
 /// Creates the first superuser. If `closes` is set, also turns on mandatory authentication and ACL enforcement.

@@ -95,6 +95,8 @@ struct AccessDocument {
     would_refuse: Vec<RefusalRow>,
     /// Nodes that did not tell.
     silent_nodes: Vec<u32>,
+    #[serde(skip)]
+    down_nodes: Vec<u32>,
 }
 
 #[derive(Serialize)]
@@ -156,6 +158,12 @@ async fn close(args: CloseArgs) -> Result<(), CommandError> {
             "warning: a closed cluster requires HTTPS for /metrics, /stopz, the HTTP API and the console; \
              on a node without a certificate (tls.cert and tls.key), they will answer 403 tls_required",
         );
+    }
+    for node in &document.down_nodes {
+        say(format_args!(
+            "warning: node {node} is down or cut off, and may serve anonymous clients until it has reached the \
+             controller; stop it, and set access.closed = true on it before you start it"
+        ));
     }
     if args.yes {
         document.plaintext_warning().into_iter().for_each(say);
@@ -223,11 +231,13 @@ async fn ask(connection: &Connection) -> Result<AccessDocument, CommandError> {
             Err(_) => silent_nodes.push(node),
         }
     }
-    Ok(AccessDocument::new(&reports, silent_nodes))
+    let down = nodes.iter().filter(|node| !node.alive);
+    let down_nodes = down.map(|node| node.node.0).collect();
+    Ok(AccessDocument::new(&reports, silent_nodes, down_nodes))
 }
 
 impl AccessDocument {
-    fn new(reports: &[AccessReport], silent_nodes: Vec<u32>) -> Self {
+    fn new(reports: &[AccessReport], silent_nodes: Vec<u32>, down_nodes: Vec<u32>) -> Self {
         let first = &reports[0];
         let mut refused: BTreeMap<_, (u64, i64)> = BTreeMap::new();
         for one in reports.iter().flat_map(|report| &report.let_through) {
@@ -262,6 +272,7 @@ impl AccessDocument {
             unguarded_nodes: first.unguarded.iter().map(|node| node.0).collect(),
             would_refuse: refused.into_iter().map(row).collect(),
             silent_nodes,
+            down_nodes,
         }
     }
 

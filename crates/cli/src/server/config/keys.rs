@@ -173,7 +173,9 @@ keys! {
          and that `optional` also becomes `required` when the cluster requires authentication.";
     ACCESS_CLOSED = "access.closed", Kind::Bool, "false",
         "Whether a new cluster requires authentication and enforces ACLs from the start. Set it \
-         on all seed nodes. It has no effect on an existing cluster; use `floe access` for that.";
+         on all seed nodes. It does not close a cluster that has had topics or users; use \
+         `floe access` for that. A restarted node with this setting refuses anonymous clients \
+         until it has reached the controller.";
     FIRST_USER_FILE = "access.first_user_file", Kind::OptionalText, "",
         "A file that contains NAME:PASSWORD of the first superuser. It is used only if the \
          cluster has never had a user.";
