@@ -16,6 +16,7 @@ pub mod client;
 mod events;
 mod guards;
 mod request;
+mod request_body;
 mod server;
 mod timed_writes;
 

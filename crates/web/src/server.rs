@@ -5,14 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
 use floe_env::{
     AcceptedConnection, ClientDescriptors, ClientPriority, Connection, DescriptorPermit, Env,
     Listener, Net, Port, SecuredStream, Stream, TlsError, UnauthenticatedConnections,
     UnauthenticatedSlot, Vfs, open_files_limit,
 };
 use futures::future::BoxFuture;
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{ACCEPT_ENCODING, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
@@ -25,9 +23,9 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::answer::{Body, protect};
-use crate::events;
 use crate::timed_writes::TimedWrites;
 use crate::{Answer, Assets, Document, Event, EventStream, Guards, Peer, Request};
+use crate::{events, request_body};
 
 /// The maximum number of connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 512;
@@ -52,8 +50,6 @@ const APPLICATION_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const SMALL_BODY_BYTES: u64 = 32 << 10;
 /// The size of a connection's read buffer, which limits the size of the request headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// The maximum size of a request body. Bodies are read only for `/api` requests.
-const BODY_BYTES_MAX: usize = 4 << 20;
 /// The timeout for reading a request's body, and again for handling the request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after a failed accept, so that running out of descriptors does not spin.
@@ -407,7 +403,9 @@ impl Site {
                 Some(..=SMALL_BODY_BYTES) => None,
                 Some(_) | None => self.api_requests.acquire().await.ok(),
             };
-            return self.handle(request.with_body(read(body).await?)).await;
+            return self
+                .handle(request.with_body(request_body::read(body, REQUEST_TIMEOUT).await?))
+                .await;
         }
         self.guards.check(&request)?;
         let turn = match request.parts().first() {
@@ -425,7 +423,7 @@ impl Site {
             _ => None,
         };
         let request = match turn.is_some() {
-            true => request.with_body(read(body).await?),
+            true => request.with_body(request_body::read(body, REQUEST_TIMEOUT).await?),
             false => request,
         };
         self.handle(request).await
@@ -455,23 +453,6 @@ fn event_stream(events: EventStream) -> Response<Body> {
     // Without this header, an nginx proxy holds events back until its buffer is full.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     response
-}
-
-async fn read(body: Incoming) -> Result<Bytes, Document> {
-    let body = Limited::new(body, BODY_BYTES_MAX).collect();
-    let Ok(body) = tokio::time::timeout(REQUEST_TIMEOUT, body).await else {
-        let error = "the request did not arrive in time";
-        let status = StatusCode::REQUEST_TIMEOUT;
-        return Err(Document::error(status, "timed_out", error));
-    };
-    body.map(|body| body.to_bytes()).map_err(|error| {
-        if error.is::<LengthLimitError>() {
-            let error = format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes");
-            Document::error(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error)
-        } else {
-            Document::error(StatusCode::BAD_REQUEST, "bad_request", error)
-        }
-    })
 }
 
 fn busy() -> Document {

@@ -71,8 +71,7 @@ async fn send(server: &Server, env: &Env, head: &str, body: &[u8]) -> Stream {
     let length = body.len();
     let head = format!("{head}\r\nHost: {addr}\r\nContent-Length: {length}\r\n\r\n");
     stream.write_all(head.as_bytes()).await.unwrap();
-    // The server may refuse before it has read everything.
-    drop(stream.write_all(body).await);
+    stream.write_all(body).await.unwrap();
     stream
 }
 
@@ -167,7 +166,7 @@ async fn a_body_arrives_whole_or_is_refused() {
     let post = "POST /api/length HTTP/1.1\r\nContent-Type: application/json";
     let (_, length) = ask(&server, &env, post, &vec![b'x'; 1 << 20]).await;
     assert_eq!(length, b"1048576");
-    let (head, _) = ask(&server, &env, post, &vec![b'x'; 5 << 20]).await;
+    let (head, _) = ask(&server, &env, post, &vec![b'x'; 20 << 20]).await;
     assert!(head.starts_with("http/1.1 413"), "{head}");
     server.shutdown().await;
 }
