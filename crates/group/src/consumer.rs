@@ -32,4 +32,4 @@ pub use group::{ConsumerGroup, Limits};
 pub use heartbeat::{Heartbeat, HeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 pub use native::{NativeHeartbeat, NativeHeartbeatReply, NativeJoin, NativeJoinReply};
 pub use pattern::{InvalidPattern, TopicPattern};
-pub use profile::held_partitions;
+pub use profile::{held_partitions, stored_pattern};

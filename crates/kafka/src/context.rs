@@ -26,7 +26,7 @@ use crate::connection::throttle::Pause;
 use crate::errors::admin::AdminError;
 use crate::lookup::endpoints::Endpoints;
 use crate::lookup::missing_topics::MissingTopics;
-use crate::security::pattern_subscription::PatternSubscription;
+use crate::security::pattern_subscription::PatternCache;
 use crate::share::hung_nodes::{AssignmentPrompt, CoordinatorLookups, DisconnectedConsumers};
 use crate::share::sessions::ShareSessions;
 
@@ -106,7 +106,7 @@ pub(crate) struct RequestContext {
 pub(crate) struct ConnectionMemory {
     /// The quota throttle of the connection.
     pub(crate) pause: Pause,
-    pub(crate) pattern: PatternSubscription,
+    pub(crate) pattern: PatternCache,
     pub(crate) redirects: Redirects,
     /// Cancelled when the connection's user is deleted, or its token expires.
     pub(crate) session_ended: CancellationToken,

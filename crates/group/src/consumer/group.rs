@@ -456,7 +456,7 @@ impl Membership for ConsumerGroup {
             rack: member.rack.clone(),
             epoch: member.epoch,
             topics: member.topics.clone(),
-            pattern: member.pattern.as_ref().map(|one| one.as_str().to_owned()),
+            pattern: member.pattern.as_ref().map(|one| one.original().to_owned()),
             assigned: member.assigned.clone(),
             target: member.target.clone(),
             ..MemberDescription::new(member_id, &member.client)

@@ -3,6 +3,9 @@
 //! As in Kafka, the pattern must match the whole topic name. Topic names are ASCII, so classes such
 //! as `\w` match ASCII only.
 //!
+//! A *dormant* pattern is stored with its member, but matches nothing. It is wrapped in a regular expression that no name
+//! satisfies, so older releases treat it in the same way.
+//!
 //! Invariant: no pattern can stall the coordinator. Matching takes linear time, and both the
 //! pattern's length and its compiled size are limited.
 
@@ -16,12 +19,15 @@ const PATTERN_BYTES_MAX: usize = 1024;
 const PROGRAM_BYTES_MAX: usize = 64 << 10;
 /// Deepest nesting of groups.
 const NESTING_MAX: u32 = 32;
+/// The wrapper of a dormant pattern, which requires a character after the end of the name.
+const DORMANT: (&str, &str) = (r"\z.(?:", ")");
 
 /// A regular expression of names of topics.
 #[derive(Clone)]
 pub struct TopicPattern {
     text: String,
-    program: Regex,
+    /// `None` if the pattern is dormant.
+    program: Option<Regex>,
 }
 
 /// The pattern is not a valid regular expression or exceeds the size limits.
@@ -35,6 +41,21 @@ impl TopicPattern {
     /// # Errors
     /// Fails if the text is not a valid regular expression or is too large.
     pub fn new(text: &str) -> Result<Self, InvalidPattern> {
+        // The limits apply without the wrapper, so that every valid pattern can be dormant.
+        match Self::inside_dormant(text).map(Self::active) {
+            Some(Ok(_)) => Ok(Self {
+                text: text.to_owned(),
+                program: None,
+            }),
+            Some(Err(_)) | None => Self::active(text),
+        }
+    }
+
+    /// Like [`Self::new`], but applies the limits to the whole text.
+    ///
+    /// # Errors
+    /// See [`Self::new`].
+    pub fn active(text: &str) -> Result<Self, InvalidPattern> {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(InvalidPattern);
         }
@@ -43,7 +64,7 @@ impl TopicPattern {
         compile(text)?;
         Ok(Self {
             text: text.to_owned(),
-            program: compile(&format!(r"\A(?:{text})\z"))?,
+            program: Some(compile(&format!(r"\A(?:{text})\z"))?),
         })
     }
 
@@ -53,10 +74,29 @@ impl TopicPattern {
         &self.text
     }
 
+    /// The text of this pattern's dormant form.
+    #[must_use]
+    pub fn to_dormant(&self) -> String {
+        [DORMANT.0, &self.text, DORMANT.1].concat()
+    }
+
+    /// The original text, if `text` has the form of a dormant pattern.
+    #[must_use]
+    pub fn inside_dormant(text: &str) -> Option<&str> {
+        text.strip_prefix(DORMANT.0)?.strip_suffix(DORMANT.1)
+    }
+
+    /// The pattern as the member gave it.
+    pub(super) fn original(&self) -> &str {
+        let inside = Self::inside_dormant(&self.text).filter(|_| self.program.is_none());
+        inside.unwrap_or(&self.text)
+    }
+
     /// Whether the whole name matches.
     #[must_use]
     pub fn matches(&self, topic: &str) -> bool {
-        self.program.is_match(topic.as_bytes())
+        let program = self.program.as_ref();
+        program.is_some_and(|it| it.is_match(topic.as_bytes()))
     }
 }
 
@@ -99,6 +139,17 @@ mod tests {
             assert!(!pattern.matches(name), "{name}");
         }
         assert!(TopicPattern::new("(?i)ORDERS").unwrap().matches("orders"));
+    }
+
+    #[test]
+    fn a_dormant_pattern_matches_nothing_in_any_release() {
+        for text in ["a|.*".to_owned(), "a".repeat(PATTERN_BYTES_MAX)] {
+            let dormant = TopicPattern::new(&text).unwrap().to_dormant();
+            let dormant = TopicPattern::new(&dormant).unwrap();
+            assert!(dormant.original() == text && !dormant.matches(&text));
+        }
+        let dormant = TopicPattern::new("a|.*").unwrap().to_dormant();
+        assert!(!TopicPattern::active(&dormant).unwrap().matches("a"));
     }
 
     #[test]

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::limits::ENTRY_BYTES_MAX;
-use floe_model::{PartitionIndex, TopicId, TopicIdPartition, TopicName};
+use floe_model::{MemberRecord, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use serde::{Deserialize, Serialize};
 
 use crate::Assignor;
@@ -78,6 +78,13 @@ impl Profile {
 pub fn held_partitions(subscription: &[u8]) -> BTreeSet<TopicIdPartition> {
     let held = |profile: Profile| &profile.assigned.partitions() | &profile.revoking.partitions();
     Profile::decode(subscription).map(held).unwrap_or_default()
+}
+
+/// The pattern in a member's record, if it has one, and the topics that the record names.
+#[must_use]
+pub fn stored_pattern(record: &MemberRecord) -> Option<(String, BTreeSet<TopicName>)> {
+    let profile = Profile::decode(&record.subscription).ok()?;
+    Some((profile.pattern?, profile.topics))
 }
 
 #[cfg(test)]

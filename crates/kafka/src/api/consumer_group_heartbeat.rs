@@ -79,7 +79,7 @@ async fn beat(
     }
     let group = joined_group(&request.group_id).map_err(|error| (error, None))?;
     let mut beat = heartbeat(cx, request)?;
-    cx.name_topics(&mut beat);
+    cx.name_topics(&group, &mut beat);
     let reply = cx.broker().consumer_heartbeat(group, beat).await;
     reply.map_err(|failure| {
         let why = match failure {

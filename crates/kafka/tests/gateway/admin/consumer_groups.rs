@@ -1,6 +1,7 @@
 //! Groups of the new protocol as their clients ask for them, and what older requests say of them.
 
 use bytes::Bytes;
+use floe_access::{AccessEdit, Operation, Resource};
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
@@ -11,7 +12,9 @@ use floe_kafka_codec::messages::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, TopicIdPartitions,
 };
 
+use crate::access::allow;
 use crate::cluster::{Client, Cluster};
+use crate::server::Server;
 
 const GROUP: &str = "billing";
 
@@ -283,6 +286,52 @@ async fn a_pattern_is_a_subscription() {
         }
     }
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pattern_follows_the_acls_and_outlasts_connections_and_restarts() {
+    let mut server = Server::start().await;
+    server.close(&["reader"]).await;
+    let topics = ["named", "orders-1", "orders-2", "orders-3"].map(Resource::Topic);
+    let readable = topics.into_iter().chain([Resource::Group(GROUP)]);
+    let acls = readable.map(|it| allow("reader", Operation::Read, it));
+    server.alter(acls.collect()).await;
+    let mut expected = vec![server.topic("named", 1, &[]).await];
+    let secret = server.topic("orders-secret", 1, &[]).await;
+    let mut request = ConsumerGroupHeartbeatRequest {
+        subscribed_topic_names: Some(vec!["named".to_owned()]),
+        subscribed_topic_regex: Some("orders-.*".to_owned()),
+        ..join("a")
+    };
+    for step in ["orders-1", "orders-2", "restart", "open"] {
+        match step {
+            "restart" => {
+                server = server.restart().await;
+                expected.push(server.topic("orders-3", 1, &[]).await);
+            }
+            "open" => {
+                let open = AccessEdit::SetClosed { is_closed: false };
+                server.alter(vec![open]).await;
+                expected.push(secret);
+            }
+            name => expected.push(server.topic(name, 1, &[]).await),
+        }
+        expected.sort();
+        let mut client = server.connect_as("reader").await;
+        floe_testkit::eventually(step, async || {
+            let response = client.call(1, &request).await;
+            if response.error_code == KafkaError::NONE {
+                request = beat("a", response.member_epoch);
+            }
+            let assigned = response
+                .assignment
+                .iter()
+                .flat_map(|it| &it.topic_partitions);
+            assigned.map(|it| it.topic_id).eq(expected.iter().copied())
+        })
+        .await;
+    }
+    server.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
