@@ -2,7 +2,7 @@
 
 use floe_access::{AccessEdit, Operation, Phase, Principal, Resource, UserName};
 use floe_broker::NodeConfig;
-use floe_model::NodeId;
+use floe_model::{Level, NodeId};
 
 use crate::harness::{Cluster, create_topic, eventually};
 
@@ -89,7 +89,7 @@ async fn a_node_that_is_configured_as_closed_never_guesses_that_its_cluster_is_o
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unfinished_setup_closes_the_cluster_a_day_later_unless_it_is_in_use() {
     for (is_in_use, expected) in [(false, Phase::Closed), (true, Phase::Open)] {
-        let mut cluster = Cluster::start(1).await;
+        let mut cluster = Cluster::start_with(1, |it| it.level_newest = Level::FIRST).await;
         if is_in_use {
             create_topic(&cluster.broker(1), "orders", 1).await;
         }

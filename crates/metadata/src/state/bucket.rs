@@ -65,6 +65,12 @@ impl State {
         self.next_raft_group
     }
 
+    /// Whether the cluster may ever have had a topic.
+    #[must_use]
+    pub fn had_topics(&self) -> bool {
+        self.next_raft_group != RaftGroupId::PARTITIONS_FIRST
+    }
+
     /// The first marker wins, and its proposer learns that from the state.
     pub(crate) fn record_bucket(&mut self, marker: u64) {
         Arc::make_mut(&mut self.bucket).marker.get_or_insert(marker);

@@ -18,23 +18,35 @@ pub(super) struct AutoUpgrade {
     /// The reasons preventing an upgrade that were logged most recently. They are kept so that the same reasons are not
     /// logged again.
     logged: upgrade::Obstacles,
+    /// Whether this process has seen the cluster wait for its initial setup, without which nobody can log in.
+    has_seen_setup: bool,
 }
 
 impl AutoUpgrade {
     /// Raises the level by one if it is time. A new cluster goes on to the newest level, because clients may be waiting.
     pub(super) async fn step(&mut self, core: &Core, state: &State) {
         let mut level = state.level();
+        self.has_seen_setup |=
+            core.config.starts_closed && state.access().version() == 0 && !state.had_topics();
         self.raise_by_one(core, state).await;
-        while core.has_just_founded() && core.metadata.state().level() > level {
+        while self.is_new(core) && core.metadata.state().level() > level {
             let state = core.metadata.state();
             level = state.level();
             self.raise_by_one(core, &state).await;
         }
     }
 
+    fn is_new(&self, core: &Core) -> bool {
+        self.has_seen_setup || core.has_just_founded()
+    }
+
     async fn raise_by_one(&mut self, core: &Core, state: &State) {
         let next = Level(state.level().0 + 1);
-        if next > core.config.level_newest || !is_time(core, state) {
+        let is_due = || match self.is_new(core) {
+            true => !core.config.is_upgrade_manual,
+            false => has_waited(core, state),
+        };
+        if next > core.config.level_newest || !is_due() {
             return;
         }
         let Err(obstacles) = upgrade::raise(core, next, &gone(core, state)).await else {
@@ -56,11 +68,8 @@ fn gone(core: &Core, state: &State) -> BTreeSet<NodeId> {
         .collect()
 }
 
-fn is_time(core: &Core, state: &State) -> bool {
+fn has_waited(core: &Core, state: &State) -> bool {
     let upgrade_after = core.config.controller.upgrade_after;
-    if core.has_just_founded() {
-        return !core.config.is_upgrade_manual;
-    }
     let own = crate::core::cluster::node_facts::own(core);
     let reports = core.cluster.peer_facts.all();
     let others = state.nodes().map(|node| node.registration.node_id);

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use floe_access::{Access, AccessEdit, Acl, Phase, Principal, UserName};
 use floe_env::Port;
-use floe_model::{Level, NodeId, RaftGroupId};
+use floe_model::{Level, NodeId};
 use floe_rpc::{
     AccessQuestion, AccessReport, AclListing, LetThroughInfo, PeerGuard, QuotaInfo, UserInfo,
 };
@@ -83,8 +83,7 @@ fn is_founding(core: &Core) -> bool {
     let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);
     let is_new = core.env.clock.wall_ms().saturating_sub(formed_at_ms) < FOUNDING_MS;
     // The setup waits for every node, so an outage can interrupt it for any length of time.
-    let is_unused = state.next_raft_group() == RaftGroupId::PARTITIONS_FIRST;
-    core.config.starts_closed && (is_new || is_unused) && state.access().version() == 0
+    core.config.starts_closed && (is_new || !state.had_topics()) && state.access().version() == 0
 }
 
 /// Creates the first superuser. If `closes` is set, also turns on mandatory authentication and ACL enforcement.
