@@ -22,7 +22,9 @@ pub(crate) async fn read(mut body: Incoming, timeout: Duration) -> Result<Bytes,
             // Most clients read the response only after they have sent the body, and would report a closed connection.
             let rest = async { while let Some(Ok(_)) = body.frame().await {} };
             drop(tokio::time::timeout(DISCARD_TIMEOUT, rest).await);
-            let error = format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes");
+            let error = format!(
+                "the request body exceeds the limit of {BODY_BYTES_MAX} bytes; send a smaller one"
+            );
             Err(Document::error(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "too_large",

@@ -35,7 +35,7 @@ pub(super) async fn accept_restore(args: AcceptRestoreArgs) -> Result<(), Comman
     accepted.map_err(|error| CommandError::failed(error.to_string()))?;
     say("the replicas in this directory may vote again");
     say(
-        "restart the other nodes before you start this one; otherwise they report its missing entries as damage",
+        "if other nodes are running, restart them before you start this one; otherwise they report its missing entries as damage",
     );
     say("restart all producers, because they cache schema ids that may be lost");
     Ok(())
