@@ -86,9 +86,13 @@ impl TopicPattern {
         text.strip_prefix(DORMANT.0)?.strip_suffix(DORMANT.1)
     }
 
+    pub(super) fn is_dormant(&self) -> bool {
+        self.program.is_none()
+    }
+
     /// The pattern as the member gave it.
     pub(super) fn original(&self) -> &str {
-        let inside = Self::inside_dormant(&self.text).filter(|_| self.program.is_none());
+        let inside = Self::inside_dormant(&self.text).filter(|_| self.is_dormant());
         inside.unwrap_or(&self.text)
     }
 

@@ -72,7 +72,7 @@ impl ConsumerGroup {
             + beat.client_host.len()
             + texts.map(str::len).sum::<usize>()
             + topics.map_or(0, topics_bytes);
-        let has_pattern = pattern.is_some_and(|pattern| !pattern.is_empty());
+        let has_pattern = pattern.is_some_and(is_compiled);
         let added = estimate(&beat.member_id, record, has_pattern);
         self.net_bytes(added, former, topics)
     }
@@ -140,11 +140,36 @@ impl ConsumerGroup {
 }
 
 fn member_bytes(id: &MemberId, member: &Member) -> usize {
-    estimate(id, member.size_bytes(), member.pattern.is_some())
+    let pattern = member.pattern.as_ref().filter(|it| !it.is_dormant());
+    estimate(id, member.size_bytes(), pattern.is_some())
+}
+
+/// Whether the coordinator keeps a compiled form of a heartbeat's pattern.
+fn is_compiled(pattern: &str) -> bool {
+    !pattern.is_empty() && super::TopicPattern::inside_dormant(pattern).is_none()
 }
 
 fn estimate(id: &MemberId, record_bytes: usize, has_pattern: bool) -> usize {
     size::of_member(id.as_str().len(), record_bytes)
         + SETS_BYTES
         + usize::from(has_pattern) * PATTERN_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::consumer::TopicPattern;
+
+    #[test]
+    fn a_dormant_pattern_counts_only_with_its_text() {
+        let dormant = TopicPattern::new("a.*").unwrap().to_dormant();
+        for (text, is_counted) in [("a.*", true), (dormant.as_str(), false)] {
+            let mut member = Member::new(0);
+            member.pattern = TopicPattern::new(text).ok();
+            let bytes = member_bytes(&MemberId::new("m").unwrap(), &member);
+            assert_eq!(bytes > PATTERN_BYTES, is_counted, "{text}");
+            assert_eq!(is_compiled(text), is_counted, "{text}");
+        }
+    }
 }
