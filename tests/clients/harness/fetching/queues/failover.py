@@ -1,4 +1,8 @@
-"""A leader is killed while share consumers of all clients accept records."""
+"""A leader is killed while share consumers of all clients accept records.
+
+A record is identified by its partition and offset. The harness's producer is not idempotent, so the topic contains a batch
+twice if the kill comes between its commit and its response.
+"""
 
 import threading
 import time
@@ -28,7 +32,7 @@ class Crew:
         self.group, self.workers = Group(run, client), list[Worker]()
         self.written: set[str] = set()
         # The state before the kill: the confirmed accepts, and the number of each worker's deliveries.
-        self.accepted_before: set[str] = set()
+        self.accepted_before: set[tuple[int, int]] = set()
         self.seen_before: list[int] = []
         self.failure: Exception | None = None
 
@@ -59,15 +63,19 @@ class Crew:
             self.write(BATCH)
 
     def note_state(self) -> None:
-        self.accepted_before = {one.value for worker in self.workers for one in worker.confirmed}
+        self.accepted_before = {one.position for worker in self.workers for one in worker.confirmed}
         self.seen_before = [len(worker.received) for worker in self.workers]
 
     def await_delivery(self) -> None:
+        wire, topic = self.group.wire, self.group.topic
+        stored = {(partition, offset, value.decode()) for partition in range(PARTITIONS) for offset, value in wire.values(topic, partition)}
+        lost = self.written - {value for _, _, value in stored}
+        check(not lost, f"{len(lost)} acknowledged records are not in the topic: {sorted(lost)[:5]}")
         deadline = time.monotonic() + 2 * LIMIT_S
-        while missing := self.written - {one.value for worker in self.workers for one in worker.received}:
+        while missing := stored - {(*one.position, one.value) for worker in self.workers for one in worker.received}:
             for worker in self.workers:
                 worker.check()
-            check(time.monotonic() < deadline, f"{len(missing)} of {len(self.written)} records were not delivered, such as {min(missing)}")
+            check(time.monotonic() < deadline, f"{len(missing)} of {len(stored)} records were not delivered, such as {min(missing)}")
             time.sleep(0.05)
 
     def verify(self) -> None:
@@ -76,12 +84,12 @@ class Crew:
         self.await_delivery()
         for worker in self.workers:
             worker.stop()
-        again = sorted(self.accepted_before & {one.value for worker, seen in zip(self.workers, self.seen_before) for one in worker.received[seen:]})
+        again = sorted(self.accepted_before & {one.position for worker, seen in zip(self.workers, self.seen_before) for one in worker.received[seen:]})
         check(not again, f"{len(again)} records that were accepted before the kill were delivered again: {again[:5]}")
         # Kafka also confirms the accept of a consumer whose lock has expired, if another one has finished the record since.
         if self.group.run.cluster.native:
-            accepts = Counter(one.value for worker in self.workers for one in worker.confirmed)
-            twice = sorted(value for value, count in accepts.items() if count > 1)
+            accepts = Counter(one.position for worker in self.workers for one in worker.confirmed)
+            twice = sorted(position for position, count in accepts.items() if count > 1)
             check(not twice, f"{len(twice)} records had two confirmed accepts: {twice[:5]}")
 
 

@@ -29,6 +29,10 @@ class Delivery:
     deliveries: int
     value: str
 
+    @property
+    def position(self) -> tuple[int, int]:
+        return self.partition, self.offset
+
 
 def expect_error(code: int, what: str, action: Callable[[], object]) -> None:
     try:
