@@ -25,6 +25,7 @@ mod rewrite;
 mod salvage;
 mod segment;
 pub(crate) mod segment_file;
+mod serving;
 pub(crate) mod status;
 pub(crate) mod store;
 pub(crate) mod transfer;
