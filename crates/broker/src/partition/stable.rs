@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use floe_model::{Offset, ProducerEpoch, ProducerId, TopicIdPartition, TopicName};
+use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicIdPartition, TopicName};
 use floe_remote::Manifest;
 
 use super::transactions::AbortedList;
@@ -72,6 +72,23 @@ impl StableView {
         self.remote
             .as_deref()
             .filter(|_| (self.log_start_offset..self.local_start_offset).contains(&offset))
+    }
+
+    /// The manifest and the end of the records that were uploaded before a repair, if `offset` is among them. The log may
+    /// have gaps in their place.
+    pub(crate) fn uploaded_before_repair(
+        &self,
+        partition: &Partition,
+        epoch: LeaderEpoch,
+        offset: Offset,
+    ) -> Option<(&Manifest, Offset)> {
+        let manifest = self.remote.as_deref()?;
+        let uploaded = self.log_start_offset..manifest.uploaded_offset();
+        if !uploaded.contains(&offset) {
+            return None;
+        }
+        let end = partition.recovered_at(epoch)?.min(uploaded.end);
+        (offset < end).then_some((manifest, end))
     }
 
     /// The offset at which the next upload begins.

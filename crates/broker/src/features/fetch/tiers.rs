@@ -52,9 +52,7 @@ impl ReadBounds {
     }
 
     fn uploaded_before_repair(&self, partition: &Partition, offset: Offset) -> Option<&Manifest> {
-        self.view.remote.as_deref().filter(|manifest| {
-            (self.view.log_start_offset..manifest.uploaded_offset()).contains(&offset)
-                && partition.recovered_at(self.leader_epoch) > Some(offset)
-        })
+        let (view, epoch) = (&self.view, self.leader_epoch);
+        Some(view.uploaded_before_repair(partition, epoch, offset)?.0)
     }
 }

@@ -1,6 +1,9 @@
 //! Searches the log of a partition for an offset by timestamp.
 //!
 //! Records below the log start offset can still be in the first segment, so every search skips them.
+//!
+//! Invariant: a search by timestamp finds the records that a fetch returns. If a repair has left a gap for records that
+//! the bucket has, it searches the bucket, and fails while that does not work.
 
 use std::ops::Range;
 
@@ -13,7 +16,7 @@ use super::FoundOffset;
 use crate::core::Core;
 use crate::core::remote::{RemoteLog, when_loaded};
 use crate::error::Error;
-use crate::partition::{Partition, read_failure};
+use crate::partition::{Partition, StableView, read_failure};
 
 /// How many bytes are read at a time when records are scanned.
 const READ_BYTES: usize = 1 << 20;
@@ -56,7 +59,11 @@ pub(super) async fn record_at(
         from = view.local_start_offset;
         let local = local_record_at(partition, from, at_ms).await;
         if view.remote.is_none() || partition.local_start_offset() == from {
-            found = local?;
+            let local = local?;
+            let before = from..local.map_or(view.high_watermark, |(offset, _)| offset);
+            found = Box::pin(record_in_gap(core, partition, &view, before, at_ms))
+                .await?
+                .or(local);
             break;
         }
     }
@@ -84,6 +91,47 @@ async fn remote_record_at(
             .map_or(offsets.end, StampedBatch::next_offset);
     }
     Ok(None)
+}
+
+/// Searches the bucket for a record that a repair has removed from the log. The log has no match within `offsets`.
+async fn record_in_gap(
+    core: &Core,
+    partition: &Partition,
+    view: &StableView,
+    offsets: Range<Offset>,
+    at_ms: i64,
+) -> Result<Option<(Offset, i64)>, Error> {
+    let uploaded = view.uploaded_before_repair(partition, partition.role().epoch, offsets.start);
+    let Some((manifest, end)) = uploaded else {
+        return Ok(None);
+    };
+    let mut rows = manifest.rows_from(offsets.start);
+    let Some(row) = rows.find(|row| row.max_timestamp_ms() >= at_ms) else {
+        return Ok(None);
+    };
+    let offsets = offsets.start.max(row.base_offset())..offsets.end.min(end);
+    if offsets.is_empty() || !(core.remote.is_working() || has_gap(partition, &offsets).await?) {
+        return Ok(None);
+    }
+    let log = RemoteLog::new(core, partition.group(), manifest);
+    let found = remote_record_at(log, offsets.clone(), at_ms).await?;
+    Ok(found.filter(|(offset, _)| offsets.contains(offset)))
+}
+
+async fn has_gap(partition: &Partition, offsets: &Range<Offset>) -> Result<bool, Error> {
+    let (mut from, high_watermark) = (offsets.start, partition.log().high_watermark());
+    while from < offsets.end {
+        let batches = partition.read(from, READ_BYTES, high_watermark).await;
+        let batches = batches.map_err(|error| read_failure(partition, &error))?;
+        let mut gaps = batches.iter().filter(|batch| batch.is_gap());
+        if gaps.any(|gap| gap.base_offset() < offsets.end) {
+            return Ok(true);
+        }
+        from = batches
+            .last()
+            .map_or(offsets.end, StampedBatch::next_offset);
+    }
+    Ok(false)
 }
 
 async fn local_record_at(
@@ -211,6 +259,8 @@ pub(super) async fn largest(
         let batches = core.read_any_tier(partition, found.offset, 1).await?;
         let start = partition.log_start_offset();
         let at_ms = batches.first().map(|batch| latest_in(batch, start));
+        // The log has only a gap for a record that was found in the bucket.
+        let at_ms = at_ms.max(found.timestamp_ms);
         if let Some(at_ms) = at_ms.filter(|at_ms| *at_ms > sought_ms) {
             // The batch contains a later timestamp than the record that was found, so search for that one.
             sought_ms = at_ms;
@@ -225,11 +275,13 @@ pub(super) async fn largest(
     Ok(largest)
 }
 
-/// The largest timestamp in the bucket, ignoring records below the log start offset.
+/// The largest timestamp in the bucket, if that may have records which the log lacks. It ignores those below the log start.
 async fn latest_remote(core: &Core, partition: &Partition) -> Result<i64, Error> {
     let view = partition.stable_view();
     let start = view.log_start_offset;
-    let Some(manifest) = view.remote_at(start) else {
+    let repaired = view.uploaded_before_repair(partition, partition.role().epoch, start);
+    let repaired = repaired.filter(|_| core.remote.is_working());
+    let Some(manifest) = view.remote_at(start).or(repaired.map(|it| it.0)) else {
         return Ok(i64::MIN);
     };
     let log = RemoteLog::new(core, partition.group(), manifest);

@@ -163,12 +163,21 @@ fn timestamp_of(batch: i64) -> i64 {
 
 /// Writes the batches with these numbers. Each has two records and about 1 KiB.
 async fn write(cluster: &Cluster, key: PartitionKey, batches: Range<i64>) {
+    write_at(cluster, key, batches, timestamp_of).await;
+}
+
+async fn write_at(
+    cluster: &Cluster,
+    key: PartitionKey,
+    batches: Range<i64>,
+    timestamp_ms: fn(i64) -> i64,
+) {
     for number in batches {
         let value = format!("{number:500}");
         cluster
             .produce(
                 key,
-                &batch_of(timestamp_of(number), &[&value, &value], None),
+                &batch_of(timestamp_ms(number), &[&value, &value], None),
             )
             .await;
     }

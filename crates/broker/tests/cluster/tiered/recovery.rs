@@ -83,11 +83,13 @@ async fn a_manifest_that_a_repair_has_lost_is_rebuilt_from_the_bucket_or_reporte
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_wait_at_a_gap_whose_records_are_in_a_failing_bucket() {
+/// Starts a node whose log has a gap at the offsets 6 and 7, and whose objects are missing. Returns their paths.
+async fn gap_and_missing_objects(
+    timestamp_ms: fn(i64) -> i64,
+) -> (Cluster, PartitionKey, Vec<PathBuf>) {
     let in_both_tiers = [("remote.storage.enable", "true"), ("retention.ms", "-1")];
     let (mut cluster, key) = start(1, &in_both_tiers).await;
-    write(&cluster, key, 0..40).await;
+    write_at(&cluster, key, 0..40, timestamp_ms).await;
     eventually("the first batches to be uploaded", async || {
         offset(&cluster, key, OffsetSought::LastUploaded).await >= Some(20)
     })
@@ -101,7 +103,56 @@ async fn readers_wait_at_a_gap_whose_records_are_in_a_failing_bucket() {
         std::fs::rename(object, object.with_extension("away")).unwrap();
     }
     start_all(&mut cluster, &[NODE]).await;
+    (cluster, key, stored)
+}
 
+fn put_back(objects: &[PathBuf]) {
+    for object in objects {
+        std::fs::rename(object.with_extension("away"), object).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn searches_by_time_find_the_records_of_a_gap_in_the_bucket_or_wait_for_it() {
+    let latest_in_gap = |batch| if batch == 3 { 9_000_000 } else { 1_000 + batch };
+    let (cluster, key, stored) = gap_and_missing_objects(latest_in_gap).await;
+    let before_gap = OffsetSought::Timestamp(1_002);
+    let in_gap = [
+        OffsetSought::Timestamp(1_003),
+        OffsetSought::Timestamp(5_000),
+        OffsetSought::LargestTimestamp,
+    ];
+    assert_eq!(offset(&cluster, key, before_gap).await, Some(4));
+    for sought in in_gap {
+        let request = ListOffset {
+            sought,
+            ..end_of(key)
+        };
+        let found = cluster.broker(1).list_offset(request).await;
+        assert!(found.unwrap_err().is_retriable(), "{sought:?}");
+    }
+    let after_all = OffsetSought::Timestamp(9_000_001);
+    assert_eq!(offset(&cluster, key, after_all).await, None);
+
+    put_back(&stored);
+    for sought in in_gap {
+        assert_eq!(offset(&cluster, key, sought).await, Some(6), "{sought:?}");
+    }
+    assert_eq!(offset(&cluster, key, before_gap).await, Some(4));
+    for (log_start, expected) in [(7, [7, 7]), (8, [8, 78])] {
+        let broker = cluster.broker(1);
+        let trimmed = broker.delete_records(key, Some(Offset(log_start))).await;
+        trimmed.unwrap();
+        let first = offset(&cluster, key, in_gap[0]).await;
+        let largest = offset(&cluster, key, OffsetSought::LargestTimestamp).await;
+        assert_eq!([first, largest], expected.map(Some));
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readers_wait_at_a_gap_whose_records_are_in_a_failing_bucket() {
+    let (cluster, key, stored) = gap_and_missing_objects(timestamp_of).await;
     let broker = cluster.broker(1);
     let end_of_read = async |from| {
         let batches = read(&broker, key, from, 100).await.ok()?;
@@ -116,9 +167,7 @@ async fn readers_wait_at_a_gap_whose_records_are_in_a_failing_bucket() {
         (Some(Offset(6)), None)
     );
     assert!(end_of_read(8).await > Some(Offset(8)));
-    for object in &stored {
-        std::fs::rename(object.with_extension("away"), object).unwrap();
-    }
+    put_back(&stored);
     eventually("the bucket to serve the gap", async || {
         end_of_read(6).await.is_some()
     })
