@@ -1,5 +1,6 @@
 //! What a closed cluster answers to a user without rights, request by request.
 
+mod groups;
 mod queues;
 mod stale_users;
 mod transactions;

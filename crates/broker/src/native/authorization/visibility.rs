@@ -72,18 +72,16 @@ impl ClientService {
         GroupPositions { offsets, ..group }
     }
 
-    /// Removes the members and offsets that would reveal topics that the client may not describe.
+    /// Removes the subscriptions, assignments and offsets of topics that the client may not describe.
     pub(crate) fn shown_group(&self, mut group: GroupDescription) -> GroupDescription {
         if self.is_free() {
             return group;
         }
         let state = self.broker.core().metadata.state();
-        let mut read = group.members.iter().flat_map(|member| &member.partitions);
-        let mut named = group.members.iter().flat_map(|member| &member.topics);
-        let sees_all = read.all(|key| self.sees_id(&state, key.topic_id))
-            && named.all(|topic| self.sees_topic(topic));
-        if !sees_all {
-            group.members.clear();
+        for member in &mut group.members {
+            member.topics.retain(|topic| self.sees_topic(topic));
+            let partitions = &mut member.partitions;
+            partitions.retain(|key| self.sees_id(&state, key.topic_id));
         }
         let offsets = self.shown_offsets(group.offsets);
         GroupDescription { offsets, ..group }
