@@ -44,6 +44,11 @@ class Survive(FloeTest):
             self.assertIn("--without-bucket", done.stderr)
         self.survive(invalid, "--without-bucket")
 
+    def test_a_bucket_without_a_backup_of_the_cluster_is_reported(self) -> None:
+        bucket = self.directory / "bucket"
+        bucket.mkdir()
+        self.assertIn("has no backup of this cluster", self.survive(f"--set=remote.url={bucket}"))
+
     def test_a_disk_from_before_the_first_backup_gets_the_schemas_of_the_bucket(self) -> None:
         bucket = self.directory / "bucket"
         bucket.mkdir()
@@ -55,3 +60,4 @@ class Survive(FloeTest):
         messages = self.survive(*(f"--set={setting}" for setting in self.floe.settings_of(1, self.nodes)))
         self.assertEqual(self.registry.ask(f"/schemas/ids/{missed}")["schema"], avro_record("Missed"))
         self.assertIn("kept from the newest backup: 2", messages)
+        self.assertNotIn("has no backup of this cluster", messages)

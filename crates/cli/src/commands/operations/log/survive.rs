@@ -120,10 +120,17 @@ async fn run(args: &SurviveArgs) -> Result<Survival, CommandError> {
             "no backup is used; if the cluster has a bucket, name the node's configuration with --config",
         );
     }
-    match bucket.is_some() || args.accept_loss {
-        true => attempt(bucket.as_deref(), !args.accept_loss).await,
-        false => Ok(planned),
+    let survival = match bucket.is_some() || args.accept_loss {
+        true => attempt(bucket.as_deref(), !args.accept_loss).await?,
+        false => planned,
+    };
+    if bucket.is_some() && !survival.has_bucket {
+        say(
+            "warning: the bucket has no backup of this cluster; if the cluster made backups, check remote.url, and that \
+             its folder is mounted",
+        );
     }
+    Ok(survival)
 }
 
 /// Runs `floe log survive`.
