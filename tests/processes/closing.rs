@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use floe_client::{AccessFault, Client};
+use floe_testkit::eventually_blocking;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -261,4 +262,26 @@ fn a_cluster_begins_closed_with_the_user_of_a_file() {
     let users: Value = serde_json::from_slice(&users.stdout).unwrap();
     assert_eq!(users[0]["user"], "other");
     assert_eq!(users.as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn closing_warns_of_a_node_that_is_down() {
+    let (cluster, mut passwords) = (Cluster::up(3), Passwords::new());
+    let data = cluster.data_dir(1);
+    let create = ["user", "create", "admin", "--superuser", "-o", "json"];
+    let local = [&create[..], &["--local", data.to_str().unwrap()]].concat();
+    passwords.keep("admin", &cluster.floe(&local));
+    let file = passwords.file("admin");
+    let login = ["--user", "admin", "--password-file", file.to_str().unwrap()];
+    // Without --yes, the command prints its warnings and changes nothing.
+    let close = || cluster.floe(&[&["access", "close"], &login[..]].concat());
+    let warns = || {
+        let said = String::from_utf8(close().stderr).unwrap();
+        said.contains("node 3 is down") && said.contains("access.closed = true")
+    };
+    eventually_blocking("a run without the warning", || {
+        close().status.code() == Some(2) && !warns()
+    });
+    cluster.kill(3);
+    eventually_blocking("the warning", warns);
 }
