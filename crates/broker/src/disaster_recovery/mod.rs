@@ -55,6 +55,8 @@ pub struct Survival {
     pub only_in_backup: Vec<TopicName>,
     /// Whether the cluster has used a bucket, according to the disk or to the bucket.
     pub has_bucket: bool,
+    /// Whether the bucket has a backup of the cluster.
+    pub has_backup: bool,
     /// The number of versions that the schema registry keeps.
     pub schema_versions: usize,
     /// The number of versions in the newest backup, if that is newer than the disk.
@@ -282,6 +284,7 @@ fn inventory(journal: &Journal, state: &State, backup: &BackupParts<'_>) -> Surv
         node_id: journal.identity().node_id,
         only_in_backup: backup.unknown_topics.clone(),
         has_bucket: state.bucket_marker().is_some() || backup.newer.is_some(),
+        has_backup: backup.is_found,
         backup_schema_versions: (backup.newer.as_ref())
             .map_or(0, |it| it.schemas().version_count()),
         subscriptions: (state.level() >= floe_model::Level::QUEUES).then(|| subscriptions(state)),

@@ -25,6 +25,8 @@ use crate::offsets_partition::OffsetsPartitionState;
 pub(in crate::disaster_recovery) struct BackupParts<'a> {
     store: Option<BackupStore<'a>>,
     groups: BTreeMap<RaftGroupId, GroupBackup>,
+    /// Whether the bucket has a backup of the cluster.
+    pub(in crate::disaster_recovery) is_found: bool,
     /// The topics that were created after the disk had fallen behind.
     pub(in crate::disaster_recovery) unknown_topics: Vec<TopicName>,
     /// The backup's metadata, if it is newer than the disk's.
@@ -48,7 +50,10 @@ impl<'a> BackupParts<'a> {
         if let Some(marker) = state.bucket_marker() {
             store.check_marker_exists(marker).await?;
         }
-        let (backup, mut groups) = (newest_backup(store).await?, BTreeMap::new());
+        let Some(backup) = newest_backup(store).await? else {
+            return Ok(Self::default());
+        };
+        let mut groups = BTreeMap::new();
         for group in state.replica_sets().map(|set| set.raft_group) {
             let Some(saved) = backup.group(group).filter(|saved| saved.has_content()) else {
                 continue;
@@ -80,6 +85,7 @@ impl<'a> BackupParts<'a> {
         Ok(Self {
             store: Some(store),
             groups,
+            is_found: true,
             unknown_topics,
             newer,
         })
@@ -158,10 +164,10 @@ async fn is_better(
 }
 
 /// The surviving metadata may not know the newest backups, so they are listed.
-async fn newest_backup(store: BackupStore<'_>) -> Result<Backup, RestoreError> {
+async fn newest_backup(store: BackupStore<'_>) -> Result<Option<Backup>, RestoreError> {
     Ok(match store.stamps(BACKUPS_FOLDER).await?.pop() {
-        Some(stamp) => store.backup(stamp).await?,
-        None => Backup::default(),
+        Some(stamp) => Some(store.backup(stamp).await?),
+        None => None,
     })
 }
 

@@ -124,7 +124,7 @@ async fn run(args: &SurviveArgs) -> Result<Survival, CommandError> {
         true => attempt(bucket.as_deref(), !args.accept_loss).await?,
         false => planned,
     };
-    if bucket.is_some() && !survival.has_bucket {
+    if bucket.is_some() && !survival.has_backup {
         say(
             "warning: the bucket has no backup of this cluster; if the cluster made backups, check remote.url, and that \
              its folder is mounted",
