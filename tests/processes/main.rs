@@ -46,6 +46,7 @@ mod signal;
 mod slow_disks;
 mod slow_readers;
 mod tables;
+mod tiered;
 mod tls;
 mod topic_defaults;
 mod transactions;

@@ -52,6 +52,8 @@ const DECODED_AT_ONCE: u64 = 256;
 const LAST_MAX: i64 = 100_000;
 /// If no record has arrived this long after the start, the command tells the user what it is waiting for.
 const QUIET_LIMIT: Duration = Duration::from_secs(2);
+/// After this many ticks without a record, a command that has not reached its end offsets warns that it is stalled.
+const STALLED_TICKS: u32 = 50;
 
 /// Arguments of `floe consume`.
 #[derive(Args, Debug)]
@@ -275,7 +277,7 @@ impl ConsumeRun {
     /// Reads and prints records until the command's stop condition is met. The future can be cancelled safely between
     /// two records.
     async fn run(&mut self) -> Result<(), CommandError> {
-        let mut waiting_since = Some(self.clock.now());
+        let (mut waiting_since, mut idle_ticks) = (Some(self.clock.now()), 0_u32);
         while !self.finish.is_done(&self.source).await || Box::pin(self.reads_on()).await? {
             let next = match self.source.consumer.next().now_or_never() {
                 Some(next) => Some(next),
@@ -289,7 +291,7 @@ impl ConsumeRun {
             };
             match next {
                 Some(Some(Ok(message))) => {
-                    waiting_since = None;
+                    (waiting_since, idle_ticks) = (None, 0);
                     self.failing_since = None;
                     match self.decoding.is_on() {
                         true => Box::pin(self.take_decoded(message)).await?,
@@ -309,10 +311,27 @@ impl ConsumeRun {
                         waiting_since = None;
                         self.source.say_what_is_awaited();
                     }
+                    idle_ticks = idle_ticks.saturating_add(1);
+                    if idle_ticks == STALLED_TICKS {
+                        self.warn_of_stall();
+                    }
                 }
             }
         }
         self.printer.finish()
+    }
+
+    /// The client retries a failing fetch without reporting it, so the command would otherwise wait in silence.
+    fn warn_of_stall(&self) {
+        let consumer = &self.source.consumer;
+        let mut unfinished = self.finish.unfinished();
+        if let Some((place, offset)) = unfinished.find_map(|it| Some((it, consumer.position(it)?)))
+        {
+            say(format_args!(
+                "warning: still waiting for offset {offset} of partition {}-{}; to find the cause:  floe doctor{}",
+                place.topic, place.partition, self.here
+            ));
+        }
     }
 
     /// Moves the end offsets that compaction has passed, and returns whether there were any.

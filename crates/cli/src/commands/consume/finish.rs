@@ -38,6 +38,11 @@ impl Finish {
         self.ends.is_none()
     }
 
+    /// The partitions whose end offsets have not been reached.
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.ends.iter().flat_map(|ends| ends.left.keys())
+    }
+
     /// How many more records are to be printed, if that is limited.
     pub(super) fn records_left(&self) -> Option<u64> {
         self.records_left

@@ -1,0 +1,113 @@
+//! What the commands say when the bucket lacks records or backups.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use floe_testkit::eventually_blocking;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::closing::files;
+use crate::cluster::binary;
+use crate::process::{Node, refused};
+
+/// It is larger than the control entries that stay on the disk.
+const RECORD: &[u8] = &[b'x'; 2_000];
+
+fn remote_url(home: &Path) -> String {
+    format!("remote.url={}", home.join("bucket").display())
+}
+
+fn start(home: &Path) -> Node {
+    fs::create_dir_all(home.join("bucket")).unwrap();
+    let intervals = [
+        "remote.backup_interval=5s",
+        "storage.checkpoint_interval=100ms",
+    ];
+    let mut set = Vec::from(intervals.map(str::to_owned));
+    set.push(remote_url(home));
+    Node::start_set(home, &set)
+}
+
+/// Leaves a stopped node with a backup, and with a topic whose record has left the disk.
+fn prepare(home: &Path) {
+    let node = start(home);
+    let create = ["topic", "create", "t", "--partitions=1"];
+    let tiered = [
+        "--set=remote.storage.enable=true",
+        "--set=local.retention.ms=1",
+    ];
+    refused(&node.floe(&[&create[..], &tiered].concat(), b""), 0, &[]);
+    refused(&node.floe(&["produce", "t"], RECORD), 0, &[]);
+    let json = |command: &[&str]| {
+        let printed = node.floe(&[command, &["-o", "json"]].concat(), b"");
+        serde_json::from_slice::<Value>(&printed.stdout).unwrap_or_default()
+    };
+    eventually_blocking("a backup, and the record to leave the disk", || {
+        let disk_bytes = || json(&["topic", "describe", "t"])["disk_bytes"].as_u64();
+        json(&["remote", "status"])["topics"][0]["restorable_offsets"] == 1
+            && disk_bytes().is_some_and(|bytes| bytes < RECORD.len() as u64)
+    });
+    node.signal("TERM");
+    assert_eq!(node.wait(), Some(0));
+}
+
+fn objects(home: &Path, is_wanted: impl Fn(&Path, &[u8]) -> bool) -> Vec<PathBuf> {
+    let all = files(&home.join("bucket")).into_iter();
+    let wanted = all.filter(|(path, bytes)| is_wanted(path, bytes));
+    wanted.map(|(path, _)| path).collect()
+}
+
+#[test]
+fn consume_says_where_it_waits_for_a_missing_object_and_continues_when_that_is_back() {
+    let home = TempDir::new().unwrap();
+    let home = home.path();
+    prepare(home);
+    let holds_record = |_: &Path, bytes: &[u8]| memchr::memmem::find(bytes, RECORD).is_some();
+    let (object, away) = (objects(home, holds_record).remove(0), home.join("away"));
+    fs::rename(&object, &away).unwrap();
+
+    let (node, said) = (start(home), home.join("stderr"));
+    // The command would otherwise outlive a failed test.
+    let mut consume = Command::new("timeout")
+        .arg("150")
+        .arg(binary())
+        .args(["consume", "t", "--until-end"])
+        .env("FLOE_SERVER", node.client_addr())
+        .stdout(Stdio::piped())
+        .stderr(File::create(&said).unwrap())
+        .spawn()
+        .unwrap();
+    eventually_blocking("the warning", || {
+        let said = fs::read_to_string(&said).unwrap();
+        said.contains("offset 0 of partition t-0") && said.contains("floe doctor")
+    });
+    fs::rename(&away, &object).unwrap();
+    eventually_blocking("the end", || consume.try_wait().unwrap().is_some());
+    let ended = consume.wait_with_output().unwrap();
+    assert_eq!(ended.status.code(), Some(0));
+    assert_eq!(ended.stdout.trim_ascii_end(), RECORD);
+}
+
+#[test]
+fn survive_warns_if_the_backups_are_gone_from_the_clusters_bucket() {
+    let home = TempDir::new().unwrap();
+    let home = home.path();
+    prepare(home);
+    let warns = || {
+        let dry_run = Command::new(binary())
+            .args(["log", "survive", "--set", &remote_url(home)])
+            .arg(home.join("data"))
+            .output()
+            .unwrap();
+        refused(&dry_run, 2, &["nothing was changed yet"]);
+        String::from_utf8_lossy(&dry_run.stderr).contains("has no backup of this cluster")
+    };
+    assert!(!warns());
+    let is_backup = |path: &Path, _: &[u8]| path.parent().unwrap().ends_with("backups");
+    for backup in objects(home, is_backup) {
+        fs::remove_file(backup).unwrap();
+    }
+    assert!(warns());
+}
