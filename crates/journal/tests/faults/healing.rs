@@ -379,6 +379,26 @@ fn the_scrub_is_paced_and_resumes_after_a_restart() {
 }
 
 #[test]
+fn the_scrub_does_not_take_a_frozen_process_for_a_slow_disk() {
+    life(&disk(), async |env| {
+        let one = Replica::open(env, &disk(), LogKind::Data, 8).await.unwrap();
+        one.fill(ENTRIES).await;
+        let rounds = || one.journal.metrics().scrub_rounds;
+        let frozen_and_resumed = async {
+            until(|| rounds() > 0).await;
+            // The scrub runs between the jumps, so that some of them fall into a read.
+            for _ in 0..8 {
+                tokio::time::advance(PERIOD).await;
+            }
+            let before = rounds();
+            tokio::time::sleep(PERIOD).await;
+            assert!(rounds() > before && one.journal.scrub_age().unwrap() < PERIOD);
+        };
+        healing(&[&one], frozen_and_resumed).await;
+    });
+}
+
+#[test]
 fn before_feature_level_10_nothing_is_scrubbed_and_damage_stops_the_replica() {
     let vfs = disk();
     life(&vfs, async |env| {

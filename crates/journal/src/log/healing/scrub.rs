@@ -8,7 +8,8 @@
 //! "FSCR" u32 | version u16 | file kind u16 | checked_since_ms i64 | round_at_ms i64 | group u64 | file number u64 |
 //! crc32c u32 of all preceding bytes.
 //!
-//! Invariant: the scrub keeps the disk busy for at most a tenth of the time, even if that makes it overdue.
+//! Invariant: the scrub keeps the disk busy for at most a tenth of the time, even if that makes it overdue. The
+//! exception is a read that takes so long that the process was probably frozen during it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +35,8 @@ const FILE_COST_BYTES: u64 = 16 << 10;
 const BYTES_PER_S_MIN: f64 = (1 << 20) as f64;
 /// After each read, the scrub pauses at least this many times as long as the read took.
 const PAUSE_PER_READ: u32 = 9;
+/// That pause lasts at most the period divided by this number.
+const PAUSES_PER_PERIOD: u32 = 10;
 /// The longest time between two looks at the clock, and between two saves of the progress.
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The interval at which the feature level is checked while it is too low.
@@ -106,6 +109,7 @@ struct Scrub<'a> {
     node: &'a Arc<Node>,
     period_ms: i64,
     interval: Duration,
+    read_pause_max: Duration,
     progress: Progress,
     saved_at: Duration,
     bytes_per_s: f64,
@@ -135,6 +139,7 @@ impl Journal {
             node,
             period_ms,
             interval,
+            read_pause_max: period / PAUSES_PER_PERIOD,
             progress: saved
                 .and_then(|bytes| Progress::decode(&bytes))
                 .unwrap_or(first),
@@ -280,7 +285,8 @@ impl Scrub<'_> {
     async fn pause(&self, began: Duration, cost_bytes: u64) {
         let took = self.node.clock.now().saturating_sub(began);
         let share = Duration::from_secs_f64(cost_bytes as f64 / self.bytes_per_s);
-        tokio::time::sleep(share.saturating_sub(took).max(took * PAUSE_PER_READ)).await;
+        let after_read = self.read_pause_max.min(took * PAUSE_PER_READ);
+        tokio::time::sleep(share.saturating_sub(took).max(after_read)).await;
     }
 
     async fn save(&mut self) {
