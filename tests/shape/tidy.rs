@@ -34,12 +34,17 @@ const BANNED_FILE_NAMES: &[&str] = &[
     "types.rs",
     "manager.rs",
 ];
-/// Lines of one source file before its tests.
+/// Lines of code in one source file before its tests.
 const FILE_LINES_MAX: usize = 600;
 /// Files and subfolders of one source folder. A longer listing no longer shows the structure.
 const FOLDER_ENTRIES_MAX: usize = 25;
-/// This folder has one file per Kafka API, so it is easier to search while it stays flat.
-const FLAT_FOLDER: &str = "crates/kafka/src/api";
+/// These folders have one entry per feature, command or Kafka API, so they are easier to search while they stay flat.
+const LIST_FOLDERS: &[&str] = &[
+    "crates/broker/src/broker/requests",
+    "crates/broker/src/features",
+    "crates/cli/src/commands",
+    "crates/kafka/src/api",
+];
 
 pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
@@ -89,6 +94,20 @@ fn without_tests(text: &str) -> &str {
     &text[..end]
 }
 
+/// Blank lines and comments are free, so that a limit never rewards dense code. Clippy measures functions likewise.
+fn lines_of_code(text: &str) -> usize {
+    text.lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with("//"))
+        .count()
+}
+
+#[test]
+fn blank_lines_and_comments_are_not_counted() {
+    let text = "//! A header.\n\nfn one() {\n    // A reason.\n    \n    two(); // Another.\n}\n";
+    assert_eq!(lines_of_code(text), 3);
+}
+
 #[test]
 fn the_root_holds_only_what_belongs_there() {
     for file in files() {
@@ -118,7 +137,7 @@ fn source_files_are_short_and_named_by_a_noun() {
                 file.display()
             ));
         }
-        let lines = without_tests(&text).lines().count();
+        let lines = lines_of_code(without_tests(&text));
         if !is_test_code(&file) && lines > FILE_LINES_MAX {
             wrong.push(format!("{}: {lines} lines", file.display()));
         }
@@ -144,7 +163,11 @@ fn source_folders_are_small() {
             }
         }
     }
-    assert!(folders.remove(Path::new(FLAT_FOLDER)).is_some());
+
+    for list in LIST_FOLDERS {
+        assert!(folders.remove(Path::new(list)).is_some(), "{list}");
+    }
+
     let too_large: Vec<_> = folders
         .iter()
         .filter(|(_, entries)| entries.len() > FOLDER_ENTRIES_MAX)
