@@ -44,8 +44,10 @@ impl Level {
     pub const MIRRORS: Self = Self(15);
     /// Adds the schema registry, and relayed heartbeats of share consumers.
     pub const SCHEMAS: Self = Self(16);
+    /// Adds consistent backups, the restore of single topics, and stricter checks of a node's files.
+    pub const INTEGRITY: Self = Self(17);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::SCHEMAS;
+    pub const NEWEST: Self = Self::INTEGRITY;
 }
 
 impl Default for Level {
