@@ -34,7 +34,7 @@ mod tls;
 mod unauthenticated;
 mod vfs;
 
-pub use bucket::{Bucket, BucketError, FolderBucket, Listing, UNFINISHED_SUFFIX};
+pub use bucket::{Bucket, BucketError, FolderBucket, Listing, ListingPage, UNFINISHED_SUFFIX};
 pub use cgroup::cgroup_memory_limit_bytes;
 pub use chaos::{
     DiskFault, FaultHits, Faults, ProcessSignal, Supervisor, SupervisorRequest, signal_process,

@@ -15,16 +15,17 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use floe_env::{Bucket, BucketError, Env, Listing, RuntimeThread};
+use floe_env::{Bucket, BucketError, Env, Listing, ListingPage, RuntimeThread};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore as _, PutOptions, RetryConfig};
 
 use self::connector::Connector;
 pub use self::credentials::Credentials;
-use self::explanation::explain;
+use self::explanation::{explain, explain_credentials, is_denied};
 pub use self::settings::{S3Settings, SettingsError};
 
 /// A prefix of an S3 bucket.
@@ -44,16 +45,24 @@ impl S3Bucket {
     pub fn new(settings: &S3Settings, env: &Env) -> Result<Self, SettingsError> {
         let (bucket, prefix) = settings.bucket_and_prefix()?;
         let endpoint = settings.endpoint()?;
-        let builder = AmazonS3Builder::new()
+
+        let mut builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
             .with_region(&settings.region)
             .with_endpoint(endpoint.to_string())
+            .with_virtual_hosted_style_request(settings.is_virtual_hosted)
+            // Object Lock requires a checksum. This one costs nothing, because the signature needs it too.
+            .with_checksum_algorithm(Checksum::SHA256)
             .with_allow_http(true)
             .with_retry(RetryConfig {
                 max_retries: 0,
                 ..RetryConfig::default()
             })
             .with_http_connector(Connector::new(settings, &endpoint, env)?);
+        if let Some(key) = settings.kms_key()? {
+            builder = builder.with_sse_kms_encryption(key);
+        }
+
         let store = settings.credentials.configure(builder, env)?.build();
         Ok(Self {
             url: settings.url.clone(),
@@ -75,11 +84,18 @@ impl S3Bucket {
         &self,
         request: impl Future<Output = object_store::Result<T>> + Send + 'static,
     ) -> BoxFuture<'_, Result<T, BucketError>> {
+        let credentials = Arc::clone(self.store.credentials());
+        let explained = async move {
+            // The request finds these keys in a cache. Its own error would not say which service has failed.
+            let keys = credentials.get_credential().await;
+            keys.map_err(|error| explain_credentials(&error))?;
+
+            request.await.map_err(|error| explain(&error))
+        };
+
         Box::pin(async move {
-            match self.thread.run(request).await {
-                Ok(outcome) => outcome.map_err(|error| explain(&error)),
-                Err(error) => Err(BucketError::Failed(error.to_string())),
-            }
+            let outcome = self.thread.run(explained).await;
+            outcome.map_err(|error| BucketError::Failed(error.to_string()))?
         })
     }
 }
@@ -103,16 +119,50 @@ impl Bucket for S3Bucket {
     ) -> BoxFuture<'_, Result<Bytes, BucketError>> {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
         let options = GetOptions::new().with_range(range);
-        self.run(async move { store.get_opts(&path, options).await?.bytes().await })
+
+        let read = self.run(async move {
+            match store.get_opts(&path, options).await {
+                Ok(found) => found.bytes().await.map(Some),
+                // Under a policy for one prefix, some stores deny the read of a key that does not exist.
+                Err(error) if is_denied(&error) && !is_listed(&store, &path).await? => Ok(None),
+                Err(error) => Err(error),
+            }
+        });
+        Box::pin(async move { read.await?.ok_or(BucketError::NotFound) })
     }
 
     fn list(&self, folder: &str) -> BoxFuture<'_, Result<Listing, BucketError>> {
-        let (store, path) = (Arc::clone(&self.store), self.path(folder));
+        let folder = folder.to_owned();
+        Box::pin(Listing::from_pages(move |token| {
+            self.list_page(&folder, token)
+        }))
+    }
+
+    fn list_page(
+        &self,
+        folder: &str,
+        token: Option<String>,
+    ) -> BoxFuture<'_, Result<ListingPage, BucketError>> {
+        let store = Arc::clone(&self.store);
+        let path = self.path(folder);
+        let prefix = (path != Path::default()).then(|| format!("{path}/"));
+        let options = PaginatedListOptions {
+            delimiter: Some("/".into()),
+            page_token: token,
+            ..PaginatedListOptions::default()
+        };
+
         self.run(async move {
-            let listed = store.list_with_delimiter(Some(&path)).await?;
-            Ok(Listing {
-                objects: sorted_names(listed.objects.iter().map(|object| &object.location)),
-                folders: sorted_names(listed.common_prefixes.iter()),
+            let page = store.list_paginated(prefix.as_deref(), options).await?;
+            let listed = page.result;
+
+            Ok(ListingPage {
+                names: Listing {
+                    objects: sorted_names(listed.objects.iter().map(|object| &object.location)),
+                    folders: sorted_names(listed.common_prefixes.iter()),
+                },
+                // Some stores end a listing with an empty token.
+                next_token: page.page_token.filter(|token| !token.is_empty()),
             })
         })
     }
@@ -131,6 +181,13 @@ impl Bucket for S3Bucket {
             Ok(())
         })
     }
+}
+
+async fn is_listed(store: &AmazonS3, path: &Path) -> object_store::Result<bool> {
+    let options = PaginatedListOptions::default();
+    let page = store.list_paginated(Some(path.as_ref()), options).await?;
+
+    Ok(page.result.objects.iter().any(|it| it.location == *path))
 }
 
 fn sorted_names<'a>(paths: impl Iterator<Item = &'a Path>) -> Vec<String> {

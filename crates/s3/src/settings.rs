@@ -1,6 +1,7 @@
 //! The settings of an S3 bucket, and their validation. The errors name the node's settings.
 
 use std::fmt;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use hyper::Uri;
@@ -15,6 +16,10 @@ pub struct S3Settings {
     pub url: String,
     /// The store's URL. `None` means Amazon S3.
     pub endpoint: Option<String>,
+    /// Whether the bucket's name precedes the endpoint's host name, instead of being part of the path.
+    pub is_virtual_hosted: bool,
+    /// The KMS key with which the store encrypts new objects. `None` means the bucket's default encryption.
+    pub kms_key: Option<String>,
     /// The region for which requests are signed.
     pub region: String,
     /// A PEM file with the CA of the endpoint. `None` means the system's CAs.
@@ -36,6 +41,12 @@ pub enum SettingsError {
         "remote.endpoint must have the form https://HOST[:PORT] or http://HOST[:PORT], without a path or a user name"
     )]
     Endpoint,
+    /// The bucket cannot be a subdomain of the endpoint.
+    #[error("remote.virtual_hosted needs a host name in remote.endpoint, not an IP address")]
+    VirtualHost,
+    /// The KMS key is invalid.
+    #[error("remote.kms_key must be the id, the alias or the ARN of a key")]
+    KmsKey,
     /// The region is invalid.
     #[error("remote.region must consist of letters, digits and '-'")]
     Region,
@@ -120,7 +131,33 @@ impl S3Settings {
         Ok((bucket, Path::from(prefix)))
     }
 
+    pub(crate) fn kms_key(&self) -> Result<Option<&str>, SettingsError> {
+        match self.kms_key.as_deref() {
+            Some(key) if !is_name(key, ":/.-_") => Err(SettingsError::KmsKey),
+            key => Ok(key),
+        }
+    }
+
+    /// The server that receives the requests for the bucket.
     pub(crate) fn endpoint(&self) -> Result<Origin, SettingsError> {
+        let store = self.store_origin()?;
+        if !self.is_virtual_hosted {
+            return Ok(store);
+        }
+
+        let host = store.addr.split(':').next().unwrap_or_default();
+        if host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok() {
+            return Err(SettingsError::VirtualHost);
+        }
+
+        let (bucket, _) = self.bucket_and_prefix()?;
+        Ok(Origin {
+            addr: format!("{}.{}", bucket.to_lowercase(), store.addr),
+            ..store
+        })
+    }
+
+    fn store_origin(&self) -> Result<Origin, SettingsError> {
         if !is_name(&self.region, "-") {
             return Err(SettingsError::Region);
         }

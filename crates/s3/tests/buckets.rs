@@ -19,11 +19,11 @@ async fn a_folder_is_a_bucket_but_is_never_created() {
     let unmounted = FolderBucket::new(dir.path().join("unmounted"), &env);
     assert!(matches!(
         unmounted.put("a", Vec::new()).await,
-        Err(BucketError::Failed(_))
+        Err(BucketError::Refused(_))
     ));
     assert!(matches!(
         unmounted.get("a", None).await,
-        Err(BucketError::Failed(_))
+        Err(BucketError::Refused(_))
     ));
     assert!(!dir.path().join("unmounted").exists());
 }

@@ -51,7 +51,17 @@ impl FolderBucket {
             let (vfs, root) = (Arc::clone(&self.vfs), self.root.clone());
             let done = self.spawn.blocking(move || {
                 let _thread = thread;
-                let failed = |error| BucketError::Failed(format!("{}: {error}", root.display()));
+                let failed = |error: io::Error| {
+                    let cause = format!("{}: {error}", root.display());
+                    match error.kind() {
+                        io::ErrorKind::NotFound
+                        | io::ErrorKind::NotADirectory
+                        | io::ErrorKind::PermissionDenied
+                        | io::ErrorKind::ReadOnlyFilesystem => BucketError::Refused(cause),
+                        _ => BucketError::Failed(cause),
+                    }
+                };
+
                 vfs.list(&root).map_err(failed)?;
                 work(&*vfs, &root).map_err(|error| match error.kind() {
                     io::ErrorKind::NotFound => BucketError::NotFound,

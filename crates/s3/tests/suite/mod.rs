@@ -66,6 +66,8 @@ pub(crate) fn settings(dir: &TempDir, endpoint: &str, id: &str, secret: &str) ->
         url: format!("s3://floe/test/{:x}", Env::real().unwrap().rng.next_u64()),
         endpoint: Some(endpoint.to_owned()),
         region: "us-east-1".to_owned(),
+        is_virtual_hosted: false,
+        kms_key: None,
         ca: None,
         credentials: Credentials::File(path),
     }

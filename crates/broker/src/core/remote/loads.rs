@@ -49,9 +49,12 @@ pub(crate) enum LoadError {
 }
 
 impl LoadError {
-    /// Whether the bucket works, and the object itself is missing or damaged.
+    /// Whether the bucket works, and the object itself is missing, archived or damaged.
     pub(crate) fn is_of_object(&self) -> bool {
-        matches!(self, Self::Format(_) | Self::Bucket(BucketError::NotFound))
+        match self {
+            Self::Bucket(error) => error.is_of_object(),
+            Self::Format(_) => true,
+        }
     }
 }
 

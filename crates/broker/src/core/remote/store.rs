@@ -1,6 +1,7 @@
-//! Reads and writes one cluster's backups in a bucket, with deadlines and checksums. It uses no cache.
+//! Reads and writes one cluster's backups in a bucket, with deadlines, retries and checksums. It uses no cache.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{Bucket, BucketError, Listing};
@@ -10,10 +11,11 @@ use floe_remote::{
     Manifest, ManifestEnd, ObjectName, RemoteObject, Row, Stamp, marker_name,
 };
 
-use super::request_timeout;
+use super::retry::{Size, with_retries};
 
-/// The size that a backup or a listing is assumed to have at most, for its deadline.
-const UNKNOWN_SIZE_BYTES: u64 = 32 << 20;
+/// S3 deletes at most this many objects in one request.
+pub(crate) const DELETE_BATCH_OBJECTS: usize = 1000;
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why an object of a backup cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -52,9 +54,12 @@ impl BackupError {
         )
     }
 
-    /// Whether the bucket works, and the object itself is missing or damaged.
+    /// Whether the bucket works, and the object itself is missing, archived or damaged.
     pub(crate) fn is_of_object(&self) -> bool {
-        matches!(self, Self::Format { .. }) || self.is_not_found()
+        match self {
+            Self::Bucket { source, .. } => source.is_of_object(),
+            Self::Format { .. } => true,
+        }
     }
 }
 
@@ -62,22 +67,26 @@ fn damaged(name: String) -> impl FnOnce(FormatError) -> BackupError {
     |source| BackupError::Format { name, source }
 }
 
-async fn in_time<T>(
+async fn request<T, F: Future<Output = Result<T, BucketError>>>(
     name: &str,
-    size_bytes: u64,
-    request: impl Future<Output = Result<T, BucketError>>,
+    size: Size,
+    send: impl Fn() -> F,
 ) -> Result<T, BackupError> {
-    let outcome = tokio::time::timeout(request_timeout(size_bytes), request).await;
-    outcome
-        .unwrap_or(Err(BucketError::TimedOut))
-        .map_err(|source| BackupError::Bucket {
-            name: name.to_owned(),
-            source,
-        })
+    let outcome = Box::pin(with_retries(name, size, send)).await;
+    outcome.map_err(|source| BackupError::Bucket {
+        name: name.to_owned(),
+        source,
+    })
 }
 
+/// Retries each page separately, because a listing of hundreds of pages would seldom succeed as a whole.
 pub(crate) async fn list(bucket: &dyn Bucket, folder: &str) -> Result<Listing, BackupError> {
-    in_time(folder, UNKNOWN_SIZE_BYTES, bucket.list(folder)).await
+    let page_at = |token: Option<String>| {
+        request(folder, Size::Unknown, move || {
+            bucket.list_page(folder, token.clone())
+        })
+    };
+    Listing::from_pages(page_at).await
 }
 
 /// The folder of one cluster.
@@ -92,9 +101,19 @@ impl BackupStore<'_> {
         &self,
         name: &str,
         range: Option<Range<u64>>,
-        size_bytes: u64,
+        size: Size,
     ) -> Result<Bytes, BackupError> {
-        in_time(name, size_bytes, self.bucket.get(name, range)).await
+        request(name, size, || self.bucket.get(name, range.clone())).await
+    }
+
+    /// Finds out why requests do not complete, for a caller that cannot wait until their retries end.
+    pub(crate) async fn cause_of_delay(&self) -> BucketError {
+        let probe = self.bucket.get(&marker_name(self.cluster, 0), None);
+
+        match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
+            Ok(Err(error)) if !error.is_of_object() => error,
+            Ok(_) | Err(_) => BucketError::TimedOut,
+        }
     }
 
     pub(crate) async fn put(
@@ -104,12 +123,8 @@ impl BackupStore<'_> {
         bytes: Bytes,
     ) -> Result<(), BackupError> {
         let name = stamp.name(self.cluster, folder);
-        in_time(
-            &name,
-            bytes.len() as u64,
-            self.bucket.put(&name, vec![bytes]),
-        )
-        .await
+        let size = Size::Bytes(bytes.len() as u64);
+        request(&name, size, || self.bucket.put(&name, vec![bytes.clone()])).await
     }
 
     pub(crate) async fn list(&self, folder: &str) -> Result<Listing, BackupError> {
@@ -128,12 +143,10 @@ impl BackupStore<'_> {
     }
 
     pub(crate) async fn delete(&self, names: &[String]) -> Result<(), BackupError> {
-        for names in names.chunks(1000) {
-            in_time(
-                &names[0],
-                UNKNOWN_SIZE_BYTES,
-                self.bucket.delete(names.to_vec()),
-            )
+        for names in names.chunks(DELETE_BATCH_OBJECTS) {
+            request(&names[0], Size::Unknown, || {
+                self.bucket.delete(names.to_vec())
+            })
             .await?;
         }
         Ok(())
@@ -141,23 +154,25 @@ impl BackupStore<'_> {
 
     pub(crate) async fn backup(&self, stamp: Stamp) -> Result<Backup, BackupError> {
         let name = stamp.name(self.cluster, BACKUPS_FOLDER);
-        Backup::decode(&self.get(&name, None, UNKNOWN_SIZE_BYTES).await?).map_err(damaged(name))
+        Backup::decode(&self.get(&name, None, Size::Unknown).await?).map_err(damaged(name))
     }
 
     pub(crate) async fn check_backup_exists(&self, stamp: Stamp) -> Result<(), BackupError> {
         let name = stamp.name(self.cluster, BACKUPS_FOLDER);
-        self.get(&name, Some(0..1), 1).await.map(drop)
+        self.get(&name, Some(0..1), Size::Bytes(1)).await.map(drop)
     }
 
     pub(crate) async fn check_marker_exists(&self, marker: u64) -> Result<(), BackupError> {
-        self.get(&marker_name(self.cluster, marker), None, 0)
+        self.get(&marker_name(self.cluster, marker), None, Size::Bytes(0))
             .await
             .map(drop)
     }
 
     pub(crate) async fn chunk(&self, chunk: &Chunk) -> Result<Bytes, BackupError> {
         let name = chunk.stamp.name(self.cluster, CHUNKS_FOLDER);
-        let bytes = self.get(&name, None, chunk.size_bytes.into()).await?;
+        let bytes = self
+            .get(&name, None, Size::Bytes(chunk.size_bytes.into()))
+            .await?;
         chunk
             .holds(&bytes)
             .then_some(bytes)
@@ -198,7 +213,7 @@ impl BackupStore<'_> {
             .get(
                 &name,
                 Some(object.footer_range()),
-                object.footer_bytes.into(),
+                Size::Bytes(object.footer_bytes.into()),
             )
             .await?;
         Footer::decode_of(group, object, &bytes).map_err(damaged(name))
@@ -211,7 +226,7 @@ impl BackupStore<'_> {
         object: &ObjectName,
     ) -> Result<Footer, BackupError> {
         let name = object.name(self.cluster, group);
-        let footer = Footer::decode(&self.get(&name, None, UNKNOWN_SIZE_BYTES).await?);
+        let footer = Footer::decode(&self.get(&name, None, Size::Unknown).await?);
         let is_named = |it: &Footer| it.object.name(it.group) == name;
         let footer = footer.and_then(|it| Some(it).filter(is_named).ok_or(FormatError::Misplaced));
         footer.map_err(damaged(name))

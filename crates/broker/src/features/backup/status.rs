@@ -150,7 +150,7 @@ impl Backups {
         });
         status.bucket_error = match Box::pin(refreshed).await {
             Ok(refreshed) => refreshed.err().map(|error| error.to_string()),
-            Err(_) => Some("the request timed out".to_owned()),
+            Err(_) => Some(store.cause_of_delay().await.to_string()),
         };
         if status.bucket_error.is_none()
             && let Ok(summary) = tokio::time::timeout(BUCKET_TIMEOUT, self.summary.lock()).await

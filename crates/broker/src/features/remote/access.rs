@@ -124,7 +124,7 @@ async fn probe(core: &Core, name: String) -> Result<(), String> {
     };
     let found = tokio::time::timeout(PROBE_TIMEOUT, bucket.get(&name, None)).await;
     match found.unwrap_or(Err(BucketError::TimedOut)) {
-        Ok(_) => Ok(()),
+        Ok(_) | Err(BucketError::Unreadable(_)) => Ok(()),
         Err(BucketError::NotFound) => Err(UploadError::WithoutMarker(name).to_string()),
         Err(error) => Err(error.to_string()),
     }

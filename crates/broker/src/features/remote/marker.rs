@@ -14,6 +14,7 @@ use floe_remote::marker_name;
 
 use super::uploads::UploadError;
 use crate::core::Core;
+use crate::core::remote::retry::{Size, with_retries};
 use crate::error::Error;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,12 +26,9 @@ pub(crate) async fn check(
 ) -> Result<(), UploadError> {
     if core.metadata.state().bucket_marker().is_none() {
         let random = core.env.rng.next_u64();
-        let stored = tokio::time::timeout(
-            TIMEOUT,
-            bucket.put(&marker_name(cluster, random), Vec::new()),
-        )
-        .await;
-        stored.unwrap_or(Err(BucketError::TimedOut))?;
+        let name = marker_name(cluster, random);
+        with_retries(&name, Size::Bytes(0), || bucket.put(&name, Vec::new())).await?;
+
         let proposed = core
             .propose_once(&Command::RecordBucket { marker: random }, TIMEOUT)
             .await;
@@ -43,11 +41,10 @@ pub(crate) async fn check(
             .bucket_marker()
             .ok_or(Error::Timeout)?,
     );
-    match tokio::time::timeout(TIMEOUT, bucket.get(&name, None))
-        .await
-        .unwrap_or(Err(BucketError::TimedOut))
-    {
-        Ok(_) => Ok(()),
+
+    match with_retries(&name, Size::Bytes(0), || bucket.get(&name, None)).await {
+        // A marker that a lifecycle rule has archived still identifies the bucket.
+        Ok(_) | Err(BucketError::Unreadable(_)) => Ok(()),
         Err(BucketError::NotFound) => Err(UploadError::WithoutMarker(name)),
         Err(error) => Err(error.into()),
     }

@@ -244,6 +244,12 @@ keys! {
          path of a folder that all nodes share. It must be the same on all nodes.";
     REMOTE_ENDPOINT = "remote.endpoint", Kind::OptionalText, "",
         "The URL of an S3-compatible store. If empty, Amazon S3 is used.";
+    REMOTE_VIRTUAL_HOSTED = "remote.virtual_hosted", Kind::Bool, "false",
+        "Whether requests go to `BUCKET.HOST` instead of `HOST/BUCKET`. Leave the bucket's name \
+         out of remote.endpoint in both cases.";
+    REMOTE_KMS_KEY = "remote.kms_key", Kind::OptionalText, "",
+        "The id, alias or ARN of the KMS key with which the store encrypts new objects (SSE-KMS). \
+         If empty, the bucket's default encryption applies.";
     REMOTE_REGION = "remote.region", Kind::Text, "us-east-1",
         "The region of the bucket.";
     REMOTE_CA = "remote.ca", Kind::OptionalText, "",

@@ -15,12 +15,16 @@ use super::keys::{self, Key};
 use crate::ui::failure::CommandError;
 
 /// The settings that only an S3 bucket uses.
-const OF_S3: [&Key; 3] = [
+const OF_S3: [&Key; 4] = [
     &keys::REMOTE_ENDPOINT,
+    &keys::REMOTE_KMS_KEY,
     &keys::REMOTE_CA,
     &keys::REMOTE_KEY_FILE,
 ];
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+/// A store that throttles a request is not misconfigured, but an operator is waiting for the result.
+const CHECK_RETRIES: u32 = 2;
+const CHECK_BACKOFF: Duration = Duration::from_millis(200);
 
 fn refused(what: impl Into<String>) -> CommandError {
     CommandError::usage(what.into()).next("see the settings:  floe config show")
@@ -52,6 +56,8 @@ pub(crate) fn bucket(
         let wanted = S3Settings {
             url: url.to_owned(),
             endpoint: settings.optional(&keys::REMOTE_ENDPOINT),
+            is_virtual_hosted: settings.flag(&keys::REMOTE_VIRTUAL_HOSTED),
+            kms_key: settings.optional(&keys::REMOTE_KMS_KEY),
             region: settings.text(&keys::REMOTE_REGION).to_owned(),
             ca: settings.optional(&keys::REMOTE_CA).map(Into::into),
             credentials: credentials(settings, |name| std::env::var(name).ok())?,
@@ -119,7 +125,49 @@ fn credentials(
     }
 }
 
-/// Stores, reads, lists and deletes one small object. Returns a warning if the bucket has nothing of the node's cluster.
+/// The request of a check that has failed.
+struct FailedStep {
+    /// Completes "cannot ... the bucket".
+    action: &'static str,
+    error: BucketError,
+}
+
+async fn step<T, F: Future<Output = Result<T, BucketError>>>(
+    action: &'static str,
+    send: impl Fn() -> F,
+) -> Result<T, FailedStep> {
+    let mut retries = 0;
+
+    loop {
+        match send().await {
+            Err(error) if error.is_transient() && retries < CHECK_RETRIES => retries += 1,
+            outcome => return outcome.map_err(|error| FailedStep { action, error }),
+        }
+        tokio::time::sleep(CHECK_BACKOFF * retries).await;
+    }
+}
+
+/// Stores, reads, lists and deletes the object `name`, and reads one that does not exist.
+async fn try_requests(bucket: &dyn Bucket, name: &str) -> Result<(), FailedStep> {
+    let content = Bytes::from_static(b"floe");
+    step("write to", || bucket.put(name, vec![content.clone()])).await?;
+    step("read from", || bucket.get(name, Some(1..3))).await?;
+    step("list", || bucket.list("checks")).await?;
+    step("delete from", || bucket.delete(vec![name.to_owned()])).await?;
+
+    // After a failed backup, the next one must be able to tell that it was never stored.
+    let absent = format!("{name}-absent");
+    match step("recognize a missing object in", || {
+        bucket.get(&absent, None)
+    })
+    .await
+    {
+        Err(failed) if failed.error != BucketError::NotFound => Err(failed),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Tries each kind of request. Returns a warning if the bucket has nothing of the node's cluster.
 pub(crate) async fn check(
     settings: &Settings,
     data_dir: &Path,
@@ -134,27 +182,14 @@ pub(crate) async fn check(
     let cluster = stored.await.ok().and_then(|it| it.ok()??.cluster_id);
     let name = format!("checks/{:016x}", env.rng.next_u64());
     let tried = async {
-        bucket
-            .put(&name, vec![Bytes::from_static(b"floe")])
-            .await
-            .map_err(|error| ("write to", error))?;
-        bucket
-            .get(&name, Some(1..3))
-            .await
-            .map_err(|error| ("read from", error))?;
-        bucket
-            .list("checks")
-            .await
-            .map_err(|error| ("list", error))?;
-        bucket
-            .delete(vec![name.clone()])
-            .await
-            .map_err(|error| ("delete from", error))?;
+        try_requests(&*bucket, &name).await?;
+
         let Some(cluster) = cluster else {
             return Ok(None);
         };
-        let listing = bucket.list(&cluster.to_string()).await;
-        let markers = listing.map_err(|error| ("list", error))?.objects;
+        let markers = step("list", || bucket.list(&cluster.to_string()))
+            .await?
+            .objects;
         Ok(markers.is_empty().then(|| {
             format!(
                 "the bucket {bucket} has nothing of this node's cluster {cluster}; unless the cluster has yet to write \
@@ -164,8 +199,11 @@ pub(crate) async fn check(
     };
     let outcome = tokio::time::timeout(CHECK_TIMEOUT, tried).await;
     outcome
-        .unwrap_or(Err(("use", BucketError::TimedOut)))
-        .map_err(|(action, error)| {
+        .unwrap_or(Err(FailedStep {
+            action: "use",
+            error: BucketError::TimedOut,
+        }))
+        .map_err(|FailedStep { action, error }| {
             CommandError::failed(format!("cannot {action} the bucket {bucket}: {error}"))
                 .next("see the settings:  floe config show")
         })
@@ -196,6 +234,7 @@ mod tests {
             ),
             ("remote.url=gs://floe", "must be s3://"),
             ("remote.url=bucket", "absolute path"),
+            ("remote.url=/bucket remote.kms_key=k", "applies only if"),
             ("remote.new_topics=true", "needs remote.url"),
             ("remote.endpoint=http://127.0.0.1:9", "applies only if"),
         ] {
