@@ -51,7 +51,7 @@ pub(super) fn check(backups: &Backups, state: &State) -> Vec<FindingReport> {
             objects.first_name,
             name_of(state, *group)
         );
-        let advice = "restore the objects from the bucket's versions, or trim the partitions beyond them; make sure that no lifecycle rule expires objects";
+        let advice = "restore the objects from the bucket's versions, or trim the partitions beyond them; make sure that no lifecycle rule expires or archives objects";
         found.push(Message::new(what, advice).error("remote_objects_missing", None));
     }
     if let Some(cause) = &progress.sweep_failure {

@@ -6,13 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use floe_env::UNFINISHED_SUFFIX;
+use floe_metadata::State;
 use floe_model::{ClusterId, Offset, RaftGroupId};
 use floe_remote::{
     BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, Chunk, GroupBackup, ObjectName, RemoteObject, Stamp,
     Verdict, group_folder,
 };
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
-use crate::core::remote::store::{BackupError, BackupStore};
+use crate::core::remote::store::{BackupError, BackupStore, DELETE_BATCH_OBJECTS};
+
+/// How many partitions are examined at a time. Each holds its listing in memory.
+const CONCURRENT_PARTITIONS: usize = 8;
+/// How many copy indexes are read at a time. Each kept backup has one for every compacted partition that has changed.
+const CONCURRENT_INDEXES: usize = 32;
 
 /// What the newest backup refers to, and the bucket lacks.
 #[derive(Default)]
@@ -44,13 +51,34 @@ impl MissingObjects {
 pub(super) struct Garbage {
     objects: BTreeMap<(ClusterId, RaftGroupId), Vec<ObjectName>>,
     chunks: BTreeSet<Stamp>,
-    /// The copy indexes whose chunks have been spared.
-    indexes: BTreeSet<Vec<Stamp>>,
+    /// For each partition, the last copy index whose chunks have been spared.
+    indexes: BTreeMap<RaftGroupId, Vec<Chunk>>,
+    /// The partitions that have left tiering, so that none of their old objects can still enter a manifest.
+    untiered: BTreeSet<RaftGroupId>,
     /// The objects that no backup of this cluster can refer to.
     others: Vec<String>,
 }
 
 impl Garbage {
+    pub(super) fn new(state: &State, newest: &Backup, before_ms: i64) -> Self {
+        let has_no_objects = |group: &RaftGroupId| {
+            let saved = newest.partitions.get(group);
+            saved.is_some_and(|it| it.manifest.is_none() && it.at_ms >= before_ms)
+        };
+        let untiered = state
+            .topics()
+            .filter(|topic| !topic.config.is_tiered())
+            .flat_map(|topic| &topic.partitions)
+            .map(|partition| partition.replica_set.raft_group)
+            .filter(has_no_objects)
+            .collect();
+
+        Self {
+            untiered,
+            ..Self::default()
+        }
+    }
+
     /// Nominates the old objects in the cluster's own folder that `newest` does not need.
     pub(super) async fn find(
         &mut self,
@@ -62,18 +90,15 @@ impl Garbage {
         self.list(store, BACKUPS_FOLDER, before_ms).await?;
         let chunks = self.list(store, CHUNKS_FOLDER, before_ms).await?;
         let chunks: BTreeSet<_> = chunks.iter().filter_map(|it| Stamp::parse(it)).collect();
-        for (group, saved) in &newest.partitions {
-            let needed = match chunks_of(store, saved).await {
-                Err(error) if error.is_of_object() => saved.file.clone(),
-                needed => needed?,
-            };
-            for chunk in needed.iter().filter(|it| !chunks.contains(&it.stamp)) {
-                if store.chunk(chunk).await.is_err_and(|it| it.is_of_object()) {
-                    missing.copies.insert(*group);
-                    break;
-                }
-            }
-        }
+
+        let groups: Vec<_> = newest.partitions.keys().copied().collect();
+        let lost: Vec<_> = stream::iter(groups)
+            .map(|group| lost_copy(store, group, &newest.partitions[&group], &chunks))
+            .buffer_unordered(CONCURRENT_INDEXES)
+            .try_collect()
+            .await?;
+        missing.copies.extend(lost.into_iter().flatten());
+
         self.chunks = chunks
             .into_iter()
             .filter(|it| it.at_ms < before_ms)
@@ -105,6 +130,17 @@ impl Garbage {
         before_ms: i64,
     ) -> Result<Vec<String>, BackupError> {
         let names = store.list(folder).await?.objects;
+        self.nominate_unfinished(store.cluster, folder, &names, before_ms);
+        Ok(names)
+    }
+
+    fn nominate_unfinished(
+        &mut self,
+        cluster: ClusterId,
+        folder: &str,
+        names: &[String],
+        before_ms: i64,
+    ) {
         let is_abandoned = |name: &&String| {
             let stem = name.strip_suffix(UNFINISHED_SUFFIX).unwrap_or_default();
             let stamp = Stamp::parse(stem).or_else(|| Some(ObjectName::parse(stem)?.stamp));
@@ -112,8 +148,7 @@ impl Garbage {
         };
         let abandoned = names.iter().filter(is_abandoned);
         self.others
-            .extend(abandoned.map(|name| format!("{}/{folder}/{name}", store.cluster)));
-        Ok(names)
+            .extend(abandoned.map(|name| format!("{cluster}/{folder}/{name}")));
     }
 
     async fn find_objects(
@@ -134,21 +169,30 @@ impl Garbage {
         let groups = groups
             .map(RaftGroupId)
             .chain(tiered.map(|(group, _)| *group));
-        for group in groups.collect::<BTreeSet<_>>() {
-            let names = self.list(store, &group_folder(group), before_ms).await?;
-            let mut stored: Vec<_> = names
-                .iter()
-                .filter_map(|it| ObjectName::parse(it))
-                .collect();
-            stored.sort();
-            let listed = listed_by(store, newest, group, Offset::ZERO..Offset(i64::MAX)).await?;
-            let absent = match &listed {
-                Ok(listed) => absent(store, group, listed, &stored).await,
-                Err(name) => Some(MissingObjects::up_to(name)),
-            };
+        let groups: BTreeSet<_> = groups.collect();
+
+        let mut surveys = stream::iter(groups)
+            .map(|group| Survey::of(store, newest, group))
+            .buffer_unordered(CONCURRENT_PARTITIONS);
+        while let Some(survey) = surveys.try_next().await? {
+            let Survey {
+                group,
+                names,
+                listed,
+                absent,
+            } = survey;
+            self.nominate_unfinished(store.cluster, &group_folder(group), &names, before_ms);
+
+            let mut stored = sorted_objects(&names);
             missing.objects.extend(absent.map(|it| (group, it)));
             stored.retain(|object| object.stamp.at_ms < before_ms);
-            keep_dead(&mut stored, newest, group, listed.as_deref().ok());
+            keep_dead(
+                &mut stored,
+                newest,
+                group,
+                listed.as_deref(),
+                &self.untiered,
+            );
             if !stored.is_empty() {
                 self.objects.insert((store.cluster, group), stored);
             }
@@ -165,28 +209,50 @@ impl Garbage {
         for chunk in backup.offsets.values().flat_map(|saved| &saved.file) {
             self.chunks.remove(&chunk.stamp);
         }
-        for saved in backup.partitions.values() {
-            if self
-                .indexes
-                .insert(saved.file.iter().map(|it| it.stamp).collect())
-            {
-                for chunk in chunks_of(store, saved).await? {
-                    self.chunks.remove(&chunk.stamp);
-                }
+
+        self.spare_copies(store, backup).await?;
+
+        let untiered = &self.untiered;
+        let needless = |((cluster, group), mut objects): (
+            (ClusterId, RaftGroupId),
+            Vec<ObjectName>,
+        )| async move {
+            let listed = listed_among(store, backup, group, &objects).await?;
+            keep_dead(&mut objects, backup, group, listed.as_deref(), untiered);
+            Ok::<_, BackupError>(((cluster, group), objects))
+        };
+        self.objects = stream::iter(std::mem::take(&mut self.objects))
+            .map(needless)
+            .buffer_unordered(CONCURRENT_PARTITIONS)
+            .try_collect()
+            .await?;
+        Ok(())
+    }
+
+    async fn spare_copies(
+        &mut self,
+        store: BackupStore<'_>,
+        backup: &Backup,
+    ) -> Result<(), BackupError> {
+        if self.chunks.is_empty() {
+            return Ok(());
+        }
+
+        let mut changed = Vec::new();
+        for (&group, saved) in &backup.partitions {
+            if self.indexes.get(&group) != Some(&saved.file) {
+                self.indexes.insert(group, saved.file.clone());
+                changed.push(group);
             }
         }
-        for (&(_, group), objects) in &mut self.objects {
-            let doubtful = objects
-                .iter()
-                .filter(|it| backup.judge(group, it) == Verdict::DeadUnlessListed);
-            let bases: BTreeSet<_> = doubtful.map(|it| it.base_offset).collect();
-            let listed = match bases.first().zip(bases.last()) {
-                Some((first, last)) => listed_by(store, backup, group, *first..*last + 1)
-                    .await?
-                    .ok(),
-                None => None,
-            };
-            keep_dead(objects, backup, group, listed.as_deref());
+
+        let mut copies = stream::iter(changed)
+            .map(|group| chunks_of(store, &backup.partitions[&group]))
+            .buffer_unordered(CONCURRENT_INDEXES);
+        while let Some(chunks) = copies.try_next().await? {
+            for chunk in chunks {
+                self.chunks.remove(&chunk.stamp);
+            }
         }
         Ok(())
     }
@@ -196,15 +262,84 @@ impl Garbage {
         let chunks = self.chunks.iter();
         self.others
             .extend(chunks.map(|it| it.name(store.cluster, CHUNKS_FOLDER)));
-        store.delete(&self.others).await?;
-        let mut count = self.others.len();
+
+        // Partitions share requests, but only a few names are built at a time.
+        let mut names = self.others;
+        let mut count = names.len();
         for ((cluster, group), objects) in self.objects {
-            let names: Vec<_> = objects.iter().map(|it| it.name(cluster, group)).collect();
-            store.delete(&names).await?;
-            count += names.len();
+            names.extend(objects.iter().map(|it| it.name(cluster, group)));
+            count += objects.len();
+
+            if names.len() >= DELETE_BATCH_OBJECTS {
+                store.delete(&names).await?;
+                names.clear();
+            }
         }
+
+        store.delete(&names).await?;
         Ok(count)
     }
+}
+
+/// What one cluster's folder and the newest backup have of a partition.
+struct Survey {
+    group: RaftGroupId,
+    /// Everything in the partition's folder.
+    names: Vec<String>,
+    /// The objects that the backup lists, unless a footer is lost.
+    listed: Option<Vec<RemoteObject>>,
+    absent: Option<MissingObjects>,
+}
+
+impl Survey {
+    async fn of(
+        store: BackupStore<'_>,
+        newest: &Backup,
+        group: RaftGroupId,
+    ) -> Result<Self, BackupError> {
+        let names = store.list(&group_folder(group)).await?.objects;
+        let listed = listed_by(store, newest, group, Offset::ZERO..Offset(i64::MAX)).await?;
+        let absent = match &listed {
+            Ok(listed) => absent(store, group, listed, &names).await?,
+            Err(name) => Some(MissingObjects::up_to(name)),
+        };
+
+        Ok(Self {
+            group,
+            names,
+            listed: listed.ok(),
+            absent,
+        })
+    }
+}
+
+fn sorted_objects(names: &[String]) -> Vec<ObjectName> {
+    let mut objects: Vec<_> = names
+        .iter()
+        .filter_map(|it| ObjectName::parse(it))
+        .collect();
+    objects.sort();
+    objects
+}
+
+/// Returns `group` if its copy lacks a chunk. The listing `stored` may be stale, so it asks again.
+async fn lost_copy(
+    store: BackupStore<'_>,
+    group: RaftGroupId,
+    saved: &GroupBackup,
+    stored: &BTreeSet<Stamp>,
+) -> Result<Option<RaftGroupId>, BackupError> {
+    let needed = match chunks_of(store, saved).await {
+        Err(error) if error.is_of_object() => saved.file.clone(),
+        needed => needed?,
+    };
+
+    for chunk in needed.iter().filter(|it| !stored.contains(&it.stamp)) {
+        if store.chunk(chunk).await.is_err_and(|it| it.is_of_object()) {
+            return Ok(Some(group));
+        }
+    }
+    Ok(None)
 }
 
 /// The chunks of a partition's copy, including those of its index.
@@ -229,16 +364,36 @@ async fn listed_by(
     }
 }
 
+/// As much of the backup's list as its verdicts on `objects` depend on. It is `None` if none does, or a footer is lost.
+async fn listed_among(
+    store: BackupStore<'_>,
+    backup: &Backup,
+    group: RaftGroupId,
+    objects: &[ObjectName],
+) -> Result<Option<Vec<RemoteObject>>, BackupError> {
+    let bases: BTreeSet<_> = objects
+        .iter()
+        .filter(|it| backup.judge(group, it) == Verdict::DeadUnlessListed)
+        .map(|it| it.base_offset)
+        .collect();
+    let Some((&first, &last)) = bases.first().zip(bases.last()) else {
+        return Ok(None);
+    };
+
+    Ok(listed_by(store, backup, group, first..last + 1).await?.ok())
+}
+
 /// Removes the objects that `backup` may need. `listed` is `None` if its objects are not known.
 fn keep_dead(
     objects: &mut Vec<ObjectName>,
     backup: &Backup,
     group: RaftGroupId,
     listed: Option<&[RemoteObject]>,
+    untiered: &BTreeSet<RaftGroupId>,
 ) {
     objects.retain(|object| match backup.judge(group, object) {
         Verdict::Dead => true,
-        Verdict::Alive => false,
+        Verdict::Alive => untiered.contains(&group),
         Verdict::DeadUnlessListed => listed.is_some_and(|listed| {
             let place = listed.binary_search_by_key(&object.base_offset, |it| it.base_offset);
             !place.is_ok_and(|place| ObjectName::of(&listed[place]) == *object)
@@ -246,28 +401,45 @@ fn keep_dead(
     });
 }
 
-/// The `listed` objects of this folder that do not exist. A listing may be stale, so it asks again for the first one.
+/// The `listed` objects that do not exist, given the `names` in the folder of `store`. A listing may be stale, so it asks
+/// again for the first one.
 async fn absent(
     store: BackupStore<'_>,
     group: RaftGroupId,
     listed: &[RemoteObject],
-    stored: &[ObjectName],
-) -> Option<MissingObjects> {
+    names: &[String],
+) -> Result<Option<MissingObjects>, BackupError> {
+    // A restored cluster has inherited objects in the folders of its ancestors.
+    let mut stored = BTreeMap::from([(store.cluster, sorted_objects(names))]);
+    let mut others: BTreeSet<_> = listed.iter().map(|it| it.cluster).collect();
+    others.remove(&store.cluster);
+    for cluster in others {
+        let other = BackupStore { cluster, ..store };
+        let listing = other.list(&group_folder(group)).await?;
+        stored.insert(cluster, sorted_objects(&listing.objects));
+    }
+
     let is_absent = |it: &&RemoteObject| {
-        it.cluster == store.cluster && stored.binary_search(&ObjectName::of(it)).is_err()
+        stored[&it.cluster]
+            .binary_search(&ObjectName::of(it))
+            .is_err()
     };
     let absent: Vec<_> = listed.iter().filter(is_absent).collect();
+    let Some(last) = absent.last() else {
+        return Ok(None);
+    };
+
     for object in &absent {
-        if store
-            .footer(group, object)
-            .await
-            .is_err_and(|it| it.is_of_object())
-        {
-            return Some(MissingObjects {
-                first_name: object.name(group),
-                offsets: object.base_offset..absent.last()?.next_offset,
-            });
+        match store.footer(group, object).await {
+            Ok(_) => {}
+            Err(error) if error.is_of_object() => {
+                return Ok(Some(MissingObjects {
+                    first_name: object.name(group),
+                    offsets: object.base_offset..last.next_offset,
+                }));
+            }
+            Err(error) => return Err(error),
         }
     }
-    None
+    Ok(None)
 }

@@ -74,7 +74,8 @@ async fn sweep(
     let stored = store.stamps(BACKUPS_FOLDER).await?;
     // The metadata is read after the listing, so it has every backup of this cluster that is listed.
     let state = backups.core.confirmer.confirm(METADATA_TIMEOUT).await?;
-    let (judge, mut garbage) = (store.backup(newest).await?, Garbage::default());
+    let judge = store.backup(newest).await?;
+    let mut garbage = Garbage::new(&state, &judge, before_ms);
     garbage.find(store, &judge, before_ms, missing).await?;
     check_owner(store, &stored, &state).await?;
     let Some(oldest) = stored.iter().rposition(|stamp| stamp.at_ms < before_ms) else {

@@ -183,6 +183,9 @@ async fn upload(
     .await;
     stored.unwrap_or(Err(BucketError::TimedOut))?;
     uploads.uploaded_bytes.inc_by(size_bytes);
+    if !is_still_tiered(core, partition) {
+        return Ok(false);
+    }
     let unfolded = partition
         .manifest()
         .map_or(0, |manifest| manifest.unfolded_count());
@@ -191,6 +194,13 @@ async fn upload(
         .control(Control::Uploaded { object, ends_fold })
         .await?;
     Ok(true)
+}
+
+/// An upload must not be committed after tiering was turned off, because the sweeper then deletes all unlisted objects.
+fn is_still_tiered(core: &Core, partition: &Partition) -> bool {
+    let state = core.metadata.state();
+    let topic = state.topic(&partition.key.topic_id);
+    topic.is_some_and(|it| it.config.is_tiered())
 }
 
 /// Builds the next object from the records before `end`. Returns `None` if there are none.
