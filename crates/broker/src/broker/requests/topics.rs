@@ -20,7 +20,18 @@ impl Broker {
         &self,
         request: AlterTopic,
     ) -> impl Future<Output = Result<TopicInfo, Error>> {
-        self.features.topics.alter_topic(request)
+        Box::pin(async move {
+            let edits = request
+                .configs
+                .clone()
+                .into_iter()
+                .map(|(key, value)| (key, value.map_or(ConfigEdit::Reset, ConfigEdit::Set)))
+                .collect();
+            let backups = &self.features.backups;
+            backups.await_untiering(&request.name, false, edits).await?;
+
+            self.features.topics.alter_topic(request).await
+        })
     }
 
     /// Increases the number of partitions to `count`, or validates that change.
@@ -44,9 +55,17 @@ impl Broker {
         edits: BTreeMap<String, ConfigEdit>,
         intent: Intent,
     ) -> impl Future<Output = Result<(), Error>> {
-        self.features
-            .topics
-            .edit_topic_config(name, replace, edits, intent)
+        Box::pin(async move {
+            if matches!(intent, Intent::CarryOut { .. }) {
+                let backups = &self.features.backups;
+                backups
+                    .await_untiering(name, replace, edits.clone())
+                    .await?;
+            }
+
+            let topics = &self.features.topics;
+            topics.edit_topic_config(name, replace, edits, intent).await
+        })
     }
 
     /// Deletes a topic and its records.

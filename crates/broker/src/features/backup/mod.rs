@@ -16,6 +16,7 @@ pub(crate) mod reports;
 mod rounds;
 mod status;
 mod sweeper;
+mod untiering;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
