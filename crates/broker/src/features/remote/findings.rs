@@ -1,11 +1,12 @@
-//! Reports a bucket that is missing or failing, objects that cannot be read, and transactions that block uploads.
+//! Reports a bucket that is missing or failing, objects that cannot be read, and transactions or settings that block uploads.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::State;
+use floe_metadata::{State, TopicConfig};
 use floe_rpc::FindingReport;
 
+use super::plan::pending_bytes;
 use super::{Remote, millis};
 use crate::core::Core;
 use crate::partition::Partition;
@@ -27,6 +28,7 @@ pub(super) fn check(remote: &Remote, state: &State) -> Vec<FindingReport> {
         check_reads(core, state),
         check_unlisted(core, state),
         check_transactions(core, state),
+        check_local_retention(core, state),
     ];
     found.into_iter().flatten().collect()
 }
@@ -176,6 +178,34 @@ fn check_transactions(core: &Core, state: &State) -> Option<FindingReport> {
         let message = Message::new(what, "find the transaction, and end or abort it").command("floe transaction list");
         Some(message.warning("remote_uploads_blocked", Some(core.config.node_id)))
     })
+}
+
+/// Kafka refuses this combination of settings. Floe accepts it, so that uploads can be paused.
+fn suspends_local_retention(config: &TopicConfig) -> bool {
+    let local = config.local_retention();
+    let is_shorter =
+        local.age_ms != config.retention_ms() || local.size_bytes != config.retention_bytes();
+
+    is_shorter && !config.uploads()
+}
+
+fn check_local_retention(core: &Core, state: &State) -> Option<FindingReport> {
+    let mut partitions = Names::default();
+    for partition in led_uploading(core, state) {
+        let topic = state.topic(&partition.key.topic_id)?;
+        if suspends_local_retention(&topic.config) && pending_bytes(&partition) > 0 {
+            partitions.add(|| name_of(state, partition.group()));
+        }
+    }
+    if partitions.is_empty() {
+        return None;
+    }
+
+    let what = format!(
+        "local retention cannot delete the new records of {partitions}, because remote.log.copy.disable keeps them out of the bucket"
+    );
+    let advice = "resume the uploads, or set local.retention.ms and local.retention.bytes to -2 if the disks can hold these records";
+    Some(Message::new(what, advice).warning("local_retention_suspended", Some(core.config.node_id)))
 }
 
 #[cfg(test)]
