@@ -16,7 +16,7 @@ Values = dict[str, Any]
 
 SECURED: Values = {"tls": {"secretName": "floe-tls"}, "access": {"closed": True, "firstUserSecretName": "floe-admin"}}
 REGISTRY: Values = {"schemaRegistry": {"enabled": True}}
-# Together with BUCKETS, these values reach every branch of the templates.
+# Together with BUCKETS and a restore, these values reach every branch of the templates.
 VARIANTS: dict[str, Values] = {
     "default": {},
     "single": {"replicas": 1, "seedNodes": 1, "spread": {"hosts": "preferred", "zones": "required"}},
@@ -45,12 +45,14 @@ VARIANTS: dict[str, Values] = {
 }
 S3: Values = {"url": "s3://orders/floe", "region": "eu-west-1", "caSecretName": "floe-s3-ca"}
 ROLE = {"eks.amazonaws.com/role-arn": "arn:aws:iam::111122223333:role/floe"}
-# No test may start a node with these values, because it would contact the store or a service that issues credentials.
+# No test may start a node with an S3 bucket from these values, because it would contact the store or a service that issues credentials.
 BUCKETS: dict[str, Values] = {
     "keys": {
         "remote": {
             **S3,
             "endpoint": "https://s3.example.com:9000",
+            "virtualHosted": True,
+            "kmsKey": "alias/floe",
             "credentials": "file",
             "keySecretName": "floe-s3",
             "newTopics": True,

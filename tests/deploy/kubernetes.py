@@ -27,6 +27,19 @@ DOMAIN = f"{NAMESPACE}.svc.cluster.local"
 Secrets = dict[str, dict[str, str]]
 
 
+def environment_of(container: Any, labels: dict[str, str]) -> dict[str, str]:
+    environment: dict[str, str] = {}
+    for variable in container.get("env", []):
+        if "value" in variable:
+            value = re.sub(r"\$\((\w+)\)", lambda found: environment[found[1]], variable["value"])
+        else:
+            fields = {f"metadata.labels['{key}']": text for key, text in labels.items()} | {"status.hostIP": HOST_ADDRESS}
+            # A label that the pod lacks gives an empty value.
+            value = fields.get(variable["valueFrom"]["fieldRef"]["fieldPath"], "")
+        environment[variable["name"]] = value
+    return environment
+
+
 class Pod:
     """One pod of the StatefulSet. `probe` is the kubelet's loop."""
 
@@ -41,10 +54,10 @@ class Pod:
         self._faults, self._ended = cluster.faults, threading.Event()
         self._kubelet = threading.Thread(target=self._probe)
         security = self.template["spec"]["securityContext"]
-        mounts = [Mount(cluster.volume(self.name, mount["name"]), mount["mountPath"], mount.get("readOnly", False)) for mount in self.spec["volumeMounts"]]
+        mounts = [Mount(cluster.volume(self.name, self.template["spec"], mount["name"]), mount["mountPath"], mount.get("readOnly", False)) for mount in self.spec["volumeMounts"]]
         image, user = cluster.images[self.spec["image"]], f"{security['runAsUser']}:{security['runAsGroup']}"
         is_read_only = self.spec["securityContext"]["readOnlyRootFilesystem"]
-        spec = Spec(image, self.name, user, self._environment(), mounts, is_read_only)
+        spec = Spec(image, self.name, user, environment_of(self.spec, self.labels), mounts, is_read_only)
         self.container = Container(spec, cluster.network, cluster.directory / self.name)
 
     def start(self, logs: Path) -> None:
@@ -72,18 +85,6 @@ class Pod:
         self._ended.set()
         if self._kubelet.is_alive():
             self._kubelet.join()
-
-    def _environment(self) -> dict[str, str]:
-        environment: dict[str, str] = {}
-        for variable in self.spec["env"]:
-            if "value" in variable:
-                value = re.sub(r"\$\((\w+)\)", lambda found: environment[found[1]], variable["value"])
-            else:
-                fields = {f"metadata.labels['{key}']": text for key, text in self.labels.items()} | {"status.hostIP": HOST_ADDRESS}
-                # A label that the pod lacks gives an empty value.
-                value = fields.get(variable["valueFrom"]["fieldRef"]["fieldPath"], "")
-            environment[variable["name"]] = value
-        return environment
 
     def _probe(self) -> None:
         due_at = {"startupProbe": 0.0}
@@ -197,19 +198,20 @@ class Kubernetes:
 
         until(is_ready, "all pods are ready")
 
-    def volume(self, pod: str, name: str) -> Path:
+    def volume(self, pod: str, spec: Any, name: str) -> Path:
         """Returns the directory of a claim or a Secret, with the ownership that fsGroup gives it."""
-        spec = self.stateful_set["spec"]
-        group = spec["template"]["spec"]["securityContext"]["fsGroup"]
-        path = self.directory / f"{name}-{pod}"
+        claims = [claim["metadata"]["name"] for claim in self.stateful_set["spec"]["volumeClaimTemplates"]]
+        volumes: dict[str, Any] = {claim: {} for claim in claims} | {volume["name"]: volume for volume in spec.get("volumes", [])}
+        group = spec["securityContext"]["fsGroup"]
+        path: Path = self.directory / volumes[name].get("persistentVolumeClaim", {}).get("claimName", f"{name}-{pod}")
         path.mkdir(exist_ok=True)
         os.chown(path, 0, group)
         path.chmod(0o2775)
-        if name in [claim["metadata"]["name"] for claim in spec["volumeClaimTemplates"]]:
+        if "secret" not in volumes[name]:
             # A new ext4 volume is not empty.
             (path / "lost+found").mkdir(mode=0o700, exist_ok=True)
         else:
-            [secret] = [volume["secret"] for volume in spec["template"]["spec"]["volumes"] if volume["name"] == name]
+            secret = volumes[name]["secret"]
             for key, text in self._secrets[secret["secretName"]].items():
                 (path / key).write_text(text)
                 (path / key).chmod(secret.get("defaultMode", 0o644))
@@ -231,10 +233,11 @@ class Kubernetes:
         name, pod = job["metadata"]["name"], job["spec"]["template"]["spec"]
         [container] = pod["containers"]
         of_nodes = [volume for volume in self.stateful_set["spec"]["template"]["spec"].get("volumes", []) if volume["name"] == "tls"]
-        assert pod.get("volumes", []) == of_nodes, "the Job shares the nodes' certificate"
-        mounts = [Mount(self.volume(name, mount["name"]), mount["mountPath"], mount["readOnly"]) for mount in container.get("volumeMounts", [])]
+        assert [volume for volume in pod.get("volumes", []) if volume["name"] == "tls"] == of_nodes, "the Job shares the nodes' certificate"
+        mounts = [Mount(self.volume(name, pod, mount["name"]), mount["mountPath"], mount.get("readOnly", False)) for mount in container.get("volumeMounts", [])]
         user = f"{pod['securityContext']['runAsUser']}:{pod['securityContext']['runAsGroup']}"
-        spec = Spec(self.images[container["image"]], name, user, {}, mounts, container["securityContext"]["readOnlyRootFilesystem"])
+        environment = environment_of(container, job["spec"]["template"]["metadata"]["labels"])
+        spec = Spec(self.images[container["image"]], pod.get("hostname", name), user, environment, mounts, container["securityContext"]["readOnlyRootFilesystem"])
         return Container(spec, self.network, self.directory / name)
 
     def _run_job(self, container: Container, job: Any) -> None:

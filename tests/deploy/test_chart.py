@@ -59,6 +59,9 @@ WRONG: list[tuple[Values, str]] = [
     ({**BUCKETS["folder"], "remote": {"url": "/mnt/bucket-2"}}, "that all pods share"),
     ({**BUCKETS["folder"], "remote": {"url": "/mnt/bucket", "keySecretName": "keys"}}, "applies only if remote.url begins with s3://"),
     ({**BUCKETS["keys"], "settings": {"remote.url": "s3://other"}}, "the chart sets it"),
+    ({"restore": {"enabled": True}}, "restore.enabled requires remote.url"),
+    ({**BUCKETS["keys"], "restore": {"cluster": "ab" * 16}}, "would create an empty cluster"),
+    ({**BUCKETS["keys"], "restore": {"enabled": True, "acceptLoss": True}}, "requires restore.cluster"),
     ({"serviceAccount": {"name": "existing", "annotations": ROLE}}, "requires serviceAccount.create"),
 ]
 
@@ -217,6 +220,8 @@ class Bucket(unittest.TestCase):
         expected = {
             "url": "s3://orders/floe",
             "endpoint": "https://s3.example.com:9000",
+            "virtual_hosted": "true",
+            "kms_key": "alias/floe",
             "region": "eu-west-1",
             "ca": "/etc/floe/remote-ca/ca.crt",
             "credentials": "file",
@@ -254,3 +259,31 @@ class Bucket(unittest.TestCase):
         values = BUCKETS["plain-http"]
         missing = dict.fromkeys(BUCKETS["keys"]["remote"])
         self.assertEqual(render({"remote": missing | values["remote"], "serviceAccount": None}), render(values))
+
+
+class Restore(unittest.TestCase):
+    def test_the_job_runs_alone_as_the_first_node_on_a_claim_that_outlives_it(self) -> None:
+        restore = {"enabled": True, "cluster": "ab" * 16, "at": "2026-03-01T12:00:00Z", "dryRun": True, "acceptLoss": True}
+        objects = render({**BUCKETS["web-identity"], **SECURED, "restore": restore})
+        [nodes] = of_kind(objects, "StatefulSet")
+        [claim] = of_kind(objects, "PersistentVolumeClaim")
+        job, node = pod_of(objects, "Job"), pod_of(objects)
+
+        self.assertEqual(nodes["spec"]["replicas"], 0)
+        self.assertEqual(job["containers"][0]["command"][1:], ["restore", f"--cluster={'ab' * 16}", "--at=2026-03-01T12:00:00Z", "--dry-run", "--accept-loss"])
+        self.assertEqual(job["serviceAccountName"], node["serviceAccountName"])
+        self.assertEqual(job["volumes"], [{"name": "data", "persistentVolumeClaim": {"claimName": "data-floe-0"}}, *node["volumes"]])
+        for part in ("env", "volumeMounts"):
+            self.assertEqual(job["containers"][0][part], node["containers"][0][part])
+
+        self.assertEqual(claim["metadata"]["name"], "data-floe-0")
+        self.assertEqual(claim["metadata"]["annotations"], {"helm.sh/resource-policy": "keep"})
+        self.assertEqual(claim["spec"], nodes["spec"]["volumeClaimTemplates"][0]["spec"])
+
+    def test_an_upgrade_never_restores(self) -> None:
+        values = BUCKETS["keys"]
+        with self.assertRaisesRegex(AssertionError, "applies only to helm install"):
+            render({**values, "restore": {"enabled": True}}, is_upgrade=True)
+
+        for restore in (None, {"cluster": "ab" * 16}):
+            self.assertEqual(render({**values, "restore": restore}, is_upgrade=True), render(values, is_upgrade=True))

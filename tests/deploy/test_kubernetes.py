@@ -11,7 +11,7 @@ from typing import Any
 
 from drills.cluster import until
 
-from .chart import REGISTRY, SECURED, VARIANTS, Values
+from .chart import BUCKETS, REGISTRY, SECURED, VARIANTS, Values
 from .container import build_image
 from .kubernetes import DOMAIN, Kubernetes, Pod
 from .network import HOST_ADDRESS
@@ -100,6 +100,28 @@ class Pods(DeployTest):
         schema_id = Registry(f"http://floe.{DOMAIN}:8081", in_pod).register("orders")
         for ordinal in range(3):
             self.assertEqual(Registry(f"http://floe-{ordinal}.floe-headless.{DOMAIN}:8081", in_pod).name_of(schema_id), "orders")
+
+    def test_a_release_that_has_lost_all_volumes_is_restored_from_its_bucket(self) -> None:
+        remote = {"url": "/mnt/bucket", "newTopics": True, "uploadInterval": "1s", "backupInterval": "2s"}
+        values = {**BUCKETS["folder"], "remote": remote, "settings": SMALL}
+        self.install(values)
+        self.cluster.pods[0].container.execute("floe", "produce", "orders", text="espresso\n")
+
+        def is_saved() -> bool:
+            topics = json.loads(self.floe("remote", "status", "-o", "json"))["topics"]
+            return [(topic["restorable_offsets"], topic["lost_offsets"]) for topic in topics] == [(1, 0)]
+
+        until(lambda: len(list(self.directory.glob("bucket/*/backups/*"))) > 1 and is_saved(), "a backup has the record")
+        self.cluster.uninstall()
+        for ordinal in range(3):
+            self.cluster.delete_claim(f"data-floe-{ordinal}")
+
+        [backups] = self.directory.glob("bucket/*/backups")
+        self.cluster.apply({**values, "restore": {"enabled": True, "cluster": backups.parent.name}})
+        self.assertEqual(self.cluster.pods, {})
+
+        self.cluster.apply(values)
+        self.assertIn("espresso", self.cluster.pods[2].container.execute("floe", "consume", "orders", "--offset", "start", "--until-end"))
 
     def test_a_single_pod_restarts_without_waiting_for_a_turn(self) -> None:
         self.cluster.has_zone_labels = False

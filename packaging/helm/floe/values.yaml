@@ -49,6 +49,10 @@ remote:
   url: ""
   # The URL of an S3-compatible store other than Amazon S3.
   endpoint: ""
+  # Whether requests go to BUCKET.HOST instead of HOST/BUCKET.
+  virtualHosted: false
+  # The id, alias or ARN of the key for SSE-KMS.
+  kmsKey: ""
   region: ""
   # file (the default), web-identity, container or instance. web-identity and container require serviceAccount.
   credentials: ""
@@ -62,6 +66,16 @@ remote:
   uploadInterval: ""
   backupInterval: ""
   deleteDelay: ""
+
+# Makes `helm install` run `floe restore` in a Job instead of starting the nodes. See docs/tiered-storage.md.
+restore:
+  enabled: false
+  # The id of the cluster. If it is empty, the Job lists the clusters in the bucket.
+  cluster: ""
+  # Selects an earlier backup, such as "2026-03-01T12:00:00Z".
+  at: ""
+  dryRun: false
+  acceptLoss: false
 
 # The service account of the nodes, for an IAM role. It needs no permissions in Kubernetes.
 serviceAccount:

@@ -19,6 +19,7 @@
 {{- end -}}
 {{- include "floe.memoryChecks" . -}}
 {{- include "floe.remoteChecks" . -}}
+{{- include "floe.restoreChecks" . -}}
 {{- if .Values.external.enabled -}}
 {{- include "floe.externalChecks" . -}}
 {{- end -}}

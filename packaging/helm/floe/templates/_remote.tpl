@@ -9,7 +9,7 @@ Invariants:
 
 {{- define "floe.remoteSettings" -}}
 {{- $remote := .Values.remote | default dict -}}
-{{- range $name := list "url" "endpoint" "region" "credentials" "newTopics" "uploadInterval" "backupInterval" "deleteDelay" }}
+{{- range $name := list "url" "endpoint" "virtualHosted" "kmsKey" "region" "credentials" "newTopics" "uploadInterval" "backupInterval" "deleteDelay" }}
 {{- with get $remote $name }}
 remote.{{ snakecase $name }}: {{ quote . }}
 {{- end }}
@@ -70,7 +70,7 @@ remote.ca: /etc/floe/remote-ca/ca.crt
 
 {{- define "floe.folderChecks" -}}
 {{- $remote := .Values.remote -}}
-{{- range $name := list "endpoint" "region" "credentials" "keySecretName" "caSecretName" -}}
+{{- range $name := list "endpoint" "virtualHosted" "kmsKey" "region" "credentials" "keySecretName" "caSecretName" -}}
 {{- if get $remote $name -}}
 {{- fail (printf "remote.%s applies only if remote.url begins with s3://" $name) -}}
 {{- end -}}
@@ -81,5 +81,23 @@ remote.ca: /etc/floe/remote-ca/ca.crt
 {{- end -}}
 {{- if not $isMounted -}}
 {{- fail (printf "remote.url is the folder %s, which must be on a volume in extraVolumeMounts that all pods share" $remote.url) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "floe.restoreChecks" -}}
+{{- $restore := .Values.restore | default dict -}}
+{{- if and $restore.enabled .Release.IsUpgrade -}}
+{{- fail "restore.enabled applies only to helm install; set it to false to start the restored nodes" -}}
+{{- end -}}
+{{- if and $restore.enabled (not (.Values.remote).url) (not (get .Values.settings "remote.url")) -}}
+{{- fail "restore.enabled requires remote.url" -}}
+{{- end -}}
+{{- if and $restore.cluster (not $restore.enabled) .Release.IsInstall -}}
+{{- fail "restore.cluster requires restore.enabled, or the installation would create an empty cluster" -}}
+{{- end -}}
+{{- range $name := list "at" "dryRun" "acceptLoss" -}}
+{{- if and (get $restore $name) (not $restore.cluster) -}}
+{{- fail (printf "restore.%s requires restore.cluster" $name) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}

@@ -1,6 +1,5 @@
 {{- include "floe.checks" . -}}
 {{- $scheme := eq (get .Values.settings "tls.http" | toString) "required" | ternary "HTTPS" "HTTP" -}}
-{{- $remote := .Values.remote | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -9,7 +8,7 @@ metadata:
   labels:
     {{- include "floe.labels" . | nindent 4 }}
 spec:
-  replicas: {{ int .Values.replicas }}
+  replicas: {{ if (.Values.restore).enabled }}0{{ else }}{{ int .Values.replicas }}{{ end }}
   serviceName: {{ include "floe.name" . }}-headless
   # No node becomes ready before the other seed nodes run.
   podManagementPolicy: Parallel
@@ -108,57 +107,13 @@ spec:
             capabilities:
               drop: [ALL]
           volumeMounts:
-            - {name: data, mountPath: /var/lib/floe}
-            {{- if .Values.tls.secretName }}
-            - {name: tls, mountPath: /etc/floe/tls, readOnly: true}
-            {{- end }}
-            {{- if .Values.access.firstUserSecretName }}
-            - {name: first-user, mountPath: /etc/floe/first-user, readOnly: true}
-            {{- end }}
-            {{- if $remote.keySecretName }}
-            - {name: remote-keys, mountPath: /etc/floe/remote-keys, readOnly: true}
-            {{- end }}
-            {{- if $remote.caSecretName }}
-            - {name: remote-ca, mountPath: /etc/floe/remote-ca, readOnly: true}
-            {{- end }}
-            {{- if eq (toString $remote.credentials) "web-identity" }}
-            # A node verifies AWS STS with the system's CAs, and not with remote.ca.
-            - {name: remote-ca, mountPath: /etc/ssl/certs/ca-certificates.crt, subPath: ca.crt, readOnly: true}
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      {{- if or .Values.tls.secretName .Values.access.firstUserSecretName $remote.keySecretName $remote.caSecretName .Values.extraVolumes }}
-      # The mode 288 is 0440.
+            {{- include "floe.volumeMounts" . | nindent 12 }}
+      {{- with include "floe.volumes" . | trim }}
       volumes:
-        {{- with .Values.tls.secretName }}
-        - name: tls
-          secret: {secretName: {{ quote . }}, defaultMode: 288}
-        {{- end }}
-        {{- with .Values.access.firstUserSecretName }}
-        - name: first-user
-          secret: {secretName: {{ quote . }}, defaultMode: 288}
-        {{- end }}
-        {{- with $remote.keySecretName }}
-        - name: remote-keys
-          secret: {secretName: {{ quote . }}, defaultMode: 288}
-        {{- end }}
-        {{- with $remote.caSecretName }}
-        - name: remote-ca
-          secret: {secretName: {{ quote . }}, defaultMode: 288}
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- nindent 8 . }}
       {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
       spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .Values.storage.size }}
+        {{- include "floe.claim" . | nindent 8 }}
