@@ -4,6 +4,7 @@ mod appending;
 mod beats;
 mod compacted;
 pub(crate) mod core;
+mod corruption;
 mod divergence;
 mod elections;
 pub(crate) mod healing;
@@ -72,6 +73,8 @@ pub struct RaftMetrics {
     pub suspected: usize,
     /// Bytes of proposals that wait for an answer.
     pub proposal_bytes: usize,
+    /// The requests of peers that failed a checksum since the node started.
+    pub corrupt_messages: u64,
 }
 
 impl RaftNode {
@@ -458,7 +461,9 @@ impl RaftNode {
             (liveness.leading(), liveness.healths())
         };
         let free = self.core.budget.available_permits();
+        let corrupt_messages = self.core.corrupt_messages.lock().count();
         RaftMetrics {
+            corrupt_messages,
             replicas: self.core.replica_count(),
             leading,
             suspected: healths.values().filter(|health| health.suspected).count(),

@@ -282,7 +282,7 @@ impl StampedBatch {
     }
 
     pub(crate) fn computed_crc(&self) -> u32 {
-        crc32c::crc32c(&self.body)
+        crc_fast::crc32_iscsi(&self.body)
     }
 
     fn magic(&self) -> i8 {

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::Secret;
-use floe_env::{Env, Port, Stream};
+use floe_env::{Env, Port};
 use floe_model::ClusterId;
 use floe_model::limits::FRAME_BYTES_MAX;
 use tarpc::client::RpcError;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::transport::dial::{ConnectError, dial, dial_with_login, dial_with_token, open};
+use crate::transport::dial::{ConnectError, Dialled, dial, dial_with_login, dial_with_token, open};
 use crate::transport::handshake::Hello;
 use crate::{
     CallError, CallStub, ClientApiClient, ClientApiRequest, ClientApiResponse, ClientLogin,
@@ -109,8 +109,8 @@ pub async fn connect_client_at(
     let hello = Hello::Client {
         cluster_id: cluster,
     };
-    let (stream, server) = dial(env, port, addr, &hello).await?;
-    connected(env, stream, server, cluster)
+    let dialled = dial(env, port, addr, &hello).await?;
+    connected(env, dialled, cluster)
 }
 
 /// Connects as [`connect_client`] does, and authenticates.
@@ -127,8 +127,8 @@ pub async fn connect_client_as(
     let hello = Hello::Client {
         cluster_id: cluster,
     };
-    let (stream, server) = dial_with_login(env, addr, &hello, login).await?;
-    connected(env, stream, server, cluster)
+    let dialled = dial_with_login(env, addr, &hello, login).await?;
+    connected(env, dialled, cluster)
 }
 
 /// Connects as [`connect_client`] does, and authenticates with a bearer token.
@@ -144,8 +144,8 @@ pub async fn connect_client_with_token(
     let hello = Hello::Client {
         cluster_id: cluster,
     };
-    let (stream, server, lifetime) = dial_with_token(env, addr, &hello, token).await?;
-    let mut connection = connected(env, stream, server, cluster)?;
+    let (dialled, lifetime) = dial_with_token(env, addr, &hello, token).await?;
+    let mut connection = connected(env, dialled, cluster)?;
     let delay = lifetime.and_then(renewal_delay);
     connection.renew_at = delay.map(|delay| env.clock.now().saturating_add(delay));
     Ok(connection)
@@ -159,8 +159,11 @@ fn renewal_delay(lifetime: Duration) -> Option<Duration> {
 
 fn connected(
     env: &Env,
-    stream: Stream,
-    server: PeerIdentity,
+    Dialled {
+        stream,
+        server,
+        framing,
+    }: Dialled,
     cluster: Option<ClusterId>,
 ) -> Result<ClientConnection, ConnectError> {
     match (cluster, server.cluster_id) {
@@ -172,7 +175,7 @@ fn connected(
         }
         _ => {}
     }
-    let (stub, driver) = open(stream, FRAME_BYTES_MAX);
+    let (stub, driver) = open(stream, framing, FRAME_BYTES_MAX);
     Ok(ClientConnection {
         stub,
         server,

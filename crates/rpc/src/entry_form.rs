@@ -2,7 +2,8 @@
 //!
 //! An entry is sent as a fixed header and separate parts, so that batch bodies never have to be
 //! concatenated on either side. Decoding validates with `Entry::from_wire`, and a damaged header
-//! closes the connection.
+//! closes the connection. The batch bodies are left to `AppendEntries::has_intact_batches`, so that a
+//! batch that is corrupt in its leader's memory cannot stop the other Raft groups of the connection.
 
 use bytes::Bytes;
 use floe_record::{BATCH_PREFIX_BYTES, BatchError, Entry, EntryBody, StampedBatch};

@@ -71,6 +71,13 @@ pub struct AppendEntries {
 }
 
 impl AppendEntries {
+    /// Whether every record batch matches its CRC. The receiver must check this before it stores the entries, because
+    /// the checksum of a frame leaves large batches out, and older releases send none.
+    #[must_use]
+    pub fn has_intact_batches(&self) -> bool {
+        self.entries.iter().all(|entry| entry.0.verify_bodies())
+    }
+
     /// Returns an upper bound on the encoded size, which is at most a few percent too high.
     #[must_use]
     pub fn size_bytes(&self) -> usize {

@@ -13,7 +13,7 @@ use tarpc::ServerError;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::session::{ReadGate, Session};
-use crate::transport::frame::FrameError;
+use crate::transport::frame::{FrameError, Framing};
 use crate::transport::handshake::{self, HandshakeError, Hello, same_cluster};
 use crate::transport::tls;
 use crate::{
@@ -113,7 +113,14 @@ where
         accepted = handshake::accept_client(&mut stream, me, check_hello, gate, user) => accepted?,
     };
     let handler = make_handler(caller);
-    let session = Session::new(stream, FRAME_BYTES_MAX, limits, handler, memory_wanted);
+    let session = Session::new(
+        stream,
+        Framing::Plain,
+        FRAME_BYTES_MAX,
+        limits,
+        handler,
+        memory_wanted,
+    );
     let session = session.with_read_gate(read_gate.cloned().unwrap_or_default());
     Ok(session.run(&stop).await?)
 }
@@ -170,13 +177,21 @@ where
             _ => Refusal::WrongListener,
         }),
     };
-    let (identity, channel) = tokio::select! {
+    let offer = handshake::offered_framing(me, uris.is_some());
+    let ((identity, channel), framing) = tokio::select! {
         biased;
         () = stop.cancelled() => return Ok(()),
-        accepted = handshake::accept(&mut stream, me, check_hello) => accepted?,
+        accepted = handshake::accept(&mut stream, me, offer, check_hello) => accepted?,
     };
     let handler = make_handler(identity, channel);
     let frame_bytes_max = channel.frame_bytes_max();
-    let session = Session::new(stream, frame_bytes_max, limits, handler, pending::<()>);
+    let session = Session::new(
+        stream,
+        framing,
+        frame_bytes_max,
+        limits,
+        handler,
+        pending::<()>,
+    );
     Ok(session.run(&stop).await?)
 }

@@ -24,7 +24,8 @@ pub(crate) struct Splice {
     pub(crate) bytes: Bytes,
 }
 
-/// Serializes as a byte string that the encoder may turn into a [`Splice`].
+/// Serializes as a byte string that the encoder may turn into a [`Splice`]. The checksum of a frame does not cover
+/// splices, so this is only for bytes whose receiver verifies a checksum of their own.
 pub(crate) struct SharedBytes<'a>(pub(crate) &'a Bytes);
 
 impl Serialize for SharedBytes<'_> {

@@ -1,7 +1,9 @@
 //! Handles the appends that a follower receives from the leaders on another node.
 //!
-//! Invariant: appends reach the journal or openraft in the order in which they arrive on the connection, because
-//! [`begin_appends`] queues them before it returns its future.
+//! Invariants:
+//! - Appends reach the journal or openraft in the order in which they arrive on the connection, because
+//!   [`begin_appends`] queues them before it returns its future.
+//! - No batch is stored unless it matches its CRC, whatever the leader's release.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,9 +107,11 @@ fn begin(
     if replica.signals.restraint.is_held() || !core.liveness.lock().may_accept_from(group, sender) {
         return AppendAttempt::Answered(AppendOutcome::Busy);
     }
-    // When the store has no capacity, drop the entries but still process the term and commit
-    // position. Entries that waited inside openraft would fill the memory.
-    let left_out = !request.entries.is_empty() && !has_capacity(core, &replica, &request);
+    // Drop entries that are corrupt or find no capacity, but still process the term and commit position. The leader
+    // sends them again. Entries that waited inside openraft would fill the memory.
+    let is_storable =
+        || has_capacity(core, &replica, &request) && verify_batches(core, sender, &request);
+    let left_out = !request.entries.is_empty() && !is_storable();
     if left_out {
         request.entries.clear();
     }
@@ -165,7 +169,7 @@ fn append_directly(
     AppendAttempt::Direct(outcome)
 }
 
-/// Queues an append in openraft. `left_out` says that its entries were dropped for lack of capacity.
+/// Queues an append in openraft. `left_out` says that its entries were dropped.
 fn queue(
     replica: Arc<Replica>,
     direct: &mut DirectState,
@@ -203,6 +207,15 @@ fn queue(
             Err(_) => AppendOutcome::Stopped,
         }
     }))
+}
+
+/// Returns whether the batches are intact, and reports the append otherwise.
+fn verify_batches(core: &NodeCore, sender: NodeId, request: &AppendEntries) -> bool {
+    let is_intact = request.has_intact_batches();
+    if !is_intact {
+        core.corrupt_messages.lock().note(&sender, core.now());
+    }
+    is_intact
 }
 
 fn has_capacity(core: &NodeCore, replica: &Replica, request: &AppendEntries) -> bool {

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::ClusterHandler;
+use super::corruption::CorruptMessages;
 use super::peer_listener::PeerConnections;
 use crate::binding::settings::openraft_config;
 use crate::binding::wake_queue::WakeQueue;
@@ -42,6 +43,7 @@ pub(crate) struct NodeCore {
     pub(crate) store_status: watch::Receiver<StoreStatus>,
     pub(crate) links: Arc<Links>,
     pub(crate) connections: PeerConnections,
+    pub(crate) corrupt_messages: Mutex<CorruptMessages>,
     pub(crate) cluster: Arc<dyn ClusterHandler>,
     pub(crate) liveness: Mutex<Liveness>,
     replicas: Mutex<BTreeMap<RaftGroupId, Arc<Replica>>>,
@@ -112,6 +114,7 @@ impl NodeCore {
             repaired: Mutex::new(journal.repair_marks()),
             journal,
             cluster,
+            corrupt_messages: Mutex::default(),
             replicas: Mutex::default(),
             may_refound: AtomicBool::new(false),
             timed: Mutex::default(),

@@ -15,7 +15,8 @@ use std::time::Duration;
 use floe_env::{Connection, Listener, Port, UnauthenticatedConnections, UnauthenticatedSlot};
 use floe_model::{Level, NodeId};
 use floe_rpc::{
-    Channel, ConnectionError, HandshakeError, PeerIdentity, Refusal, ServerLimits, serve_peer,
+    Channel, ConnectionError, FrameError, HandshakeError, PeerIdentity, Refusal, ServerLimits,
+    serve_peer,
 };
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -178,6 +179,9 @@ async fn serve(
             if let Refusal::WrongCluster { theirs, .. } = refusal {
                 core.links.note_seeker(*theirs);
             }
+        }
+        if let ConnectionError::Frame(FrameError::Corrupt) = error {
+            core.corrupt_messages.lock().note(&peer_addr, core.now());
         }
         tracing::debug!(%peer_addr, %error, "peer connection ended");
     }

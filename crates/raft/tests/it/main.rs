@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests")]
 
 mod cluster;
+mod corruption;
 mod direct_appends;
 mod failover;
 mod levels;

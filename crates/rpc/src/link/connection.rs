@@ -11,13 +11,13 @@
 
 use std::time::Duration;
 
-use floe_env::{Env, Port, Stream, TlsError};
+use floe_env::{Env, Port, TlsError};
 use floe_model::{NodeId, NodeUuid};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::call::CallStub;
-use crate::transport::dial::{ConnectError, dial, open};
+use crate::transport::dial::{ConnectError, Dialled, dial, open};
 use crate::transport::handshake::{Hello, same_cluster};
 use crate::{
     Channel, LinkError, LinkState, PeerApiRequest, PeerApiResponse, PeerIdentity, PeerTarget,
@@ -215,9 +215,9 @@ impl LinkConnection {
             ),
             Some((addr, disk)) => (self.dial_elsewhere(env, addr, &hello).await, Some(*disk)),
         };
-        let (stream, identity) = match dialled {
-            Ok((stream, identity)) => match check(&me, target.node_id, disk, &identity) {
-                Ok(()) => (stream, identity),
+        let dialled = match dialled {
+            Ok(dialled) => match check(&me, target.node_id, disk, &dialled.server) {
+                Ok(()) => dialled,
                 Err(refusal) => return Err(self.handshake_refused(target.node_id, refusal)),
             },
             Err(ConnectError::Refused(refusal)) => {
@@ -247,7 +247,13 @@ impl LinkConnection {
                 return Err(LinkError::Down);
             }
         };
-        let (stub, driver) = open(stream, self.channel.frame_bytes_max());
+
+        let identity = dialled.server;
+        let (stub, driver) = open(
+            dialled.stream,
+            dialled.framing,
+            self.channel.frame_bytes_max(),
+        );
         self.status.send_replace(Status::Up(stub));
         let newest = identity.levels.newest;
         self.state.send_replace(LinkState::Up { identity });
@@ -277,7 +283,7 @@ impl LinkConnection {
         env: &Env,
         addr: &str,
         hello: &Hello,
-    ) -> Result<(Stream, PeerIdentity), ConnectError> {
+    ) -> Result<Dialled, ConnectError> {
         let dialled = tokio::select! {
             dialled = dial(env, Port::Peer, addr, hello) => dialled,
             () = self.redial.notified() => {

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tokio_util::codec::Decoder;
 
 use crate::transport::codec::{IncomingMessage, Message, RequestReader};
-use crate::transport::frame::FrameError;
+use crate::transport::frame::{FrameError, Framing};
 
 /// Frames up to this size need no reservation, so heartbeats and fetches never wait behind produce requests.
 pub(super) const SMALL_BYTES_MAX: usize = 16 << 10;
@@ -58,15 +58,16 @@ pub(super) enum Arrival<Req> {
 pub(super) struct BudgetedReader<Req> {
     inner: RequestReader<Req>,
     frame_bytes_max: usize,
+    /// Only clients have a budget, and their frames are plain.
     pub(super) budget: Option<FrameBudget>,
     /// The memory of the frame that is being read, and the time by which the frame must be complete.
     reserved: Option<(OwnedSemaphorePermit, Instant)>,
 }
 
 impl<Req> BudgetedReader<Req> {
-    pub(super) fn new(frame_bytes_max: usize) -> Self {
+    pub(super) fn new(framing: Framing, frame_bytes_max: usize) -> Self {
         Self {
-            inner: RequestReader::new(frame_bytes_max),
+            inner: RequestReader::new(framing, frame_bytes_max),
             frame_bytes_max,
             budget: None,
             reserved: None,
@@ -142,7 +143,6 @@ mod tests {
     use tokio_util::codec::FramedRead;
 
     use super::*;
-    use crate::transport::frame;
     use crate::{Payload, wire};
 
     const FRAME_BYTES_MAX: usize = 1 << 20;
@@ -158,13 +158,13 @@ mod tests {
         let mut sent = BytesMut::new();
         for &size_bytes in sizes_bytes {
             let request = (1_u64, 1000_u32, Payload::from(vec![7; size_bytes]));
-            let put = frame::put(&mut sent, |out| {
+            let put = Framing::Plain.put(&mut sent, |out| {
                 out.put_u8(0);
                 wire::append(&request, out, FRAME_BYTES_MAX)
             });
             put.unwrap();
         }
-        let mut reader = BudgetedReader::new(FRAME_BYTES_MAX);
+        let mut reader = BudgetedReader::new(Framing::Plain, FRAME_BYTES_MAX);
         reader.budget = budget.cloned();
         FramedRead::with_capacity(Cursor::new(sent.to_vec()), reader, SMALL_BYTES_MAX)
     }
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn an_announced_size_alone_asks_for_no_memory() {
-        let mut reader = BudgetedReader::<Payload>::new(FRAME_BYTES_MAX);
+        let mut reader = BudgetedReader::<Payload>::new(Framing::Plain, FRAME_BYTES_MAX);
         reader.budget = Some(FrameBudget::new(FRAME_BYTES_MAX));
         let mut arrived = BytesMut::from(&500_000_u32.to_be_bytes()[..]);
         assert!(reader.decode(&mut arrived).unwrap().is_none());

@@ -30,7 +30,7 @@ use crate::limits::BUFFER_BYTES;
 use crate::server::frame_budget::{Arrival, BudgetedReader, FrameBudget, SMALL_BYTES_MAX};
 use crate::server::in_flight::{self, InFlight};
 use crate::transport::codec::{IncomingMessage, Message, ReplyWriter};
-use crate::transport::frame::FrameError;
+use crate::transport::frame::{FrameError, Framing};
 use crate::{Context, ServerLimits};
 
 /// Lets a request handler pause reading from its connection, so that later requests stay in the socket. All clones
@@ -89,14 +89,15 @@ where
 {
     pub(crate) fn new(
         stream: Stream,
+        framing: Framing,
         frame_bytes_max: usize,
         limits: ServerLimits,
         handler: H,
         memory_wanted: W,
     ) -> Self {
         let (reader, writer) = tokio::io::split(stream);
-        let reading = BudgetedReader::new(frame_bytes_max);
-        let writing = ReplyWriter::new(frame_bytes_max);
+        let reading = BudgetedReader::new(framing, frame_bytes_max);
+        let writing = ReplyWriter::new(framing, frame_bytes_max);
         let mut replies = FramedWrite::new(writer, writing);
         replies.set_backpressure_boundary(BUFFER_BYTES);
         Self {

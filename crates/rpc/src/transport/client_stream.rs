@@ -107,7 +107,11 @@ impl<Req, Resp: Message> futures::Stream for ClientStream<Req, Resp> {
     type Item = Result<Response<Resp>, FrameError>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.get_mut().framed.poll_next_unpin(context)
+        let reply = ready!(self.get_mut().framed.poll_next_unpin(context));
+        if let Some(Err(FrameError::Corrupt)) = reply {
+            tracing::warn!("refused a corrupt reply from a peer; reconnecting");
+        }
+        Poll::Ready(reply)
     }
 }
 
@@ -159,15 +163,18 @@ mod tests {
     use floe_record::{EntryBody, StampedBatch};
     use futures::{FutureExt as _, SinkExt as _};
     use tokio::io::{AsyncReadExt as _, DuplexStream};
+    use tokio_util::codec::Decoder as _;
 
     use super::*;
     use crate::call::Pulse;
+    use crate::transport::codec::{IncomingMessage, RequestReader};
+    use crate::transport::frame::Framing;
     use crate::{PeerApiRequest, PeerApiResponse, samples};
 
     const LIMIT: usize = 1 << 20;
 
     fn codec() -> ClientCodec<PeerApiRequest, PeerApiResponse> {
-        ClientCodec::new(LIMIT, Pulse::default())
+        ClientCodec::new(Framing::Plain, LIMIT, Pulse::default())
     }
 
     /// A connection that holds at most `capacity` unread bytes.
@@ -218,6 +225,49 @@ mod tests {
             assert_eq!(read.unwrap(), expected.len());
             assert!(received == expected, "capacity {capacity}");
         }
+    }
+
+    /// Whether the batches of the append in this frame match their CRCs.
+    fn has_intact_batches(frame: &[u8]) -> Result<bool, FrameError> {
+        let mut reader = RequestReader::new(Framing::Checksummed, LIMIT);
+        match reader.decode(&mut BytesMut::from(frame))? {
+            Some(IncomingMessage::Request {
+                message: PeerApiRequest::Append { requests },
+                ..
+            }) => Ok(requests[0].has_intact_batches()),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn every_bit_of_an_append_is_covered_and_those_of_large_batches_only_once() {
+        let (near, mut far) = tokio::io::duplex(LIMIT);
+        let codec =
+            ClientCodec::<_, PeerApiResponse>::new(Framing::Checksummed, LIMIT, Pulse::default());
+        let mut stream = ClientStream::new(Box::new(near), codec);
+        let batches = [4100, 10, 4200].map(samples::batch);
+        stream.feed(append(batches.to_vec())).await.unwrap();
+        stream.close().await.unwrap();
+
+        let mut frame = Vec::new();
+        far.read_to_end(&mut frame).await.unwrap();
+        assert!(has_intact_batches(&frame).unwrap());
+
+        let mut exempt_bits = 0;
+        for bit in 0..8 * frame.len() {
+            let mut altered = frame.clone();
+            altered[bit / 8] ^= 1 << (bit % 8);
+
+            match has_intact_batches(&altered) {
+                Err(FrameError::Corrupt) => {}
+                Err(FrameError::Wire(_)) | Ok(false) => exempt_bits += 1,
+                outcome => panic!("bit {bit}: {outcome:?}"),
+            }
+        }
+        assert_eq!(
+            exempt_bits,
+            8 * (batches[0].body().len() + batches[2].body().len())
+        );
     }
 
     #[tokio::test]

@@ -31,7 +31,7 @@ use crate::limits::TTL_MAX;
 use crate::payload::PinPolicy;
 use crate::server::in_flight::RequestLoad;
 use crate::splice::Splice;
-use crate::transport::frame::{self, FrameError};
+use crate::transport::frame::{FrameError, Framing, SplicedBody};
 use crate::wire::{self, WireError};
 use crate::{ClientApiRequest, ClientApiResponse, PeerApiRequest, PeerApiResponse};
 
@@ -85,13 +85,15 @@ pub(crate) enum IncomingMessage<Req> {
 
 /// Reads what clients send.
 pub(crate) struct RequestReader<Req> {
+    framing: Framing,
     limit_bytes: usize,
     message: PhantomData<fn() -> Req>,
 }
 
 impl<Req> RequestReader<Req> {
-    pub(crate) fn new(limit_bytes: usize) -> Self {
+    pub(crate) fn new(framing: Framing, limit_bytes: usize) -> Self {
         Self {
+            framing,
             limit_bytes,
             message: PhantomData,
         }
@@ -106,7 +108,7 @@ impl<Req: Message> Decoder for RequestReader<Req> {
         &mut self,
         arrived: &mut BytesMut,
     ) -> Result<Option<IncomingMessage<Req>>, FrameError> {
-        let Some(mut frame) = frame::take(arrived, self.limit_bytes)? else {
+        let Some(mut frame) = self.framing.take(arrived, self.limit_bytes)? else {
             return Ok(None);
         };
         let size_bytes = frame.len();
@@ -131,12 +133,16 @@ impl<Req: Message> Decoder for RequestReader<Req> {
 
 /// Writes what a server answers.
 pub(crate) struct ReplyWriter {
+    framing: Framing,
     limit_bytes: usize,
 }
 
 impl ReplyWriter {
-    pub(crate) fn new(limit_bytes: usize) -> Self {
-        Self { limit_bytes }
+    pub(crate) fn new(framing: Framing, limit_bytes: usize) -> Self {
+        Self {
+            framing,
+            limit_bytes,
+        }
     }
 }
 
@@ -145,13 +151,13 @@ impl<Resp: Serialize> Encoder<&Response<Resp>> for ReplyWriter {
 
     fn encode(&mut self, reply: &Response<Resp>, out: &mut BytesMut) -> Result<(), FrameError> {
         let id = reply.request_id;
-        let written = frame::put(out, |out| {
+        let written = self.framing.put(out, |out| {
             let message = reply.message.as_ref().map_err(|error| &error.detail);
             wire::append(&(id, message), out, self.limit_bytes)
         });
         let Err(error) = written else { return Ok(()) };
         let failed: Result<(), String> = Err(error.to_string());
-        frame::put(out, |out| {
+        self.framing.put(out, |out| {
             wire::append(&(id, failed), out, self.limit_bytes)
         })?;
         Ok(())
@@ -160,6 +166,7 @@ impl<Resp: Serialize> Encoder<&Response<Resp>> for ReplyWriter {
 
 /// Encodes a client's requests and decodes the replies.
 pub(crate) struct ClientCodec<Req, Resp> {
+    framing: Framing,
     limit_bytes: usize,
     pulse: Pulse,
     /// Maps the id of each request that awaits a reply to the method that was called. A method is identified by the
@@ -169,8 +176,9 @@ pub(crate) struct ClientCodec<Req, Resp> {
 }
 
 impl<Req, Resp> ClientCodec<Req, Resp> {
-    pub(crate) fn new(limit_bytes: usize, pulse: Pulse) -> Self {
+    pub(crate) fn new(framing: Framing, limit_bytes: usize, pulse: Pulse) -> Self {
         Self {
+            framing,
             limit_bytes,
             pulse,
             awaited: BTreeMap::new(),
@@ -180,13 +188,13 @@ impl<Req, Resp> ClientCodec<Req, Resp> {
 }
 
 impl<Req: Serialize, Resp> ClientCodec<Req, Resp> {
-    /// Appends the frame of `message` to `out`, except for the parts that it adds to `splices`. After an error, `out`
-    /// is unchanged, and the caller must discard `splices`.
+    /// Appends the frame of `message` to `out`, except for the parts that it adds to the empty `splices`. After an error,
+    /// `out` is unchanged, and the caller must discard `splices`.
     pub(crate) fn encode(
         &mut self,
         message: ClientMessage<TimedRequest<Req>>,
         out: &mut BytesMut,
-        splices: Option<&mut Vec<Splice>>,
+        mut splices: Option<&mut Vec<Splice>>,
     ) -> Result<(), FrameError> {
         let limit_bytes = self.limit_bytes;
         match message {
@@ -194,22 +202,29 @@ impl<Req: Serialize, Resp> ClientCodec<Req, Resp> {
                 let TimedRequest { ttl, request: body } = request.message;
                 let ttl_ms = u32::try_from(ttl.as_millis()).unwrap_or(u32::MAX);
                 let mut method = None;
-                frame::put_sized(out, |out| {
+                self.framing.put_spliced(out, |out| {
                     let start = out.len();
                     out.put_u8(REQUEST);
                     wire::append(&(request.id, ttl_ms), out, limit_bytes)?;
                     let head_bytes = out.len() - start;
-                    let body_bytes =
-                        wire::append_spliced(&body, out, limit_bytes - head_bytes, splices)?;
+                    let body_bytes = wire::append_spliced(
+                        &body,
+                        out,
+                        limit_bytes - head_bytes,
+                        splices.as_deref_mut(),
+                    )?;
                     method = out.get(start + head_bytes).copied();
-                    Ok(head_bytes + body_bytes)
+                    Ok(SplicedBody {
+                        size_bytes: head_bytes + body_bytes,
+                        splices: splices.map_or(&[][..], |splices| splices),
+                    })
                 })?;
                 self.awaited
                     .extend(method.map(|method| (request.id, method)));
             }
             ClientMessage::Cancel { request_id, .. } => {
                 self.awaited.remove(&request_id);
-                frame::put(out, |out| {
+                self.framing.put(out, |out| {
                     out.put_u8(CANCEL);
                     wire::append(&request_id, out, limit_bytes)
                 })?;
@@ -229,7 +244,7 @@ impl<Req, Resp: Message> Decoder for ClientCodec<Req, Resp> {
         if !arrived.is_empty() {
             self.pulse.received.fetch_add(1, Ordering::Relaxed);
         }
-        while let Some(frame) = frame::take(arrived, self.limit_bytes)? {
+        while let Some(frame) = self.framing.take(arrived, self.limit_bytes)? {
             let (request_id, head_bytes) = wire::decode_start::<u64>(&frame)?;
             // A reply to a cancelled request may still come.
             let Some(method) = self.awaited.remove(&request_id) else {

@@ -19,9 +19,10 @@ use tarpc::RequestName;
 use crate::call::{CallStub, Pulse};
 use crate::transport::client_stream::ClientStream;
 use crate::transport::codec::{ClientCodec, Message};
+use crate::transport::frame::Framing;
 use crate::transport::handshake::{self, HandshakeError, Hello};
 use crate::transport::{login, tls, token};
-use crate::{ClientLogin, LoginFault, PeerIdentity, Refusal};
+use crate::{ClientLogin, LoginFault, PROTOCOL_VERSION, PeerIdentity, Refusal};
 
 /// Why a connection could not be established.
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +72,13 @@ impl From<io::Error> for ConnectError {
     }
 }
 
+/// A connection whose handshake is complete.
+pub(crate) struct Dialled {
+    pub(crate) stream: Stream,
+    pub(crate) server: PeerIdentity,
+    pub(crate) framing: Framing,
+}
+
 /// The additional data sent with a hello.
 #[derive(Clone, Copy)]
 enum HelloExtra<'a> {
@@ -80,7 +88,7 @@ enum HelloExtra<'a> {
     Login(&'a ClientLogin),
 }
 
-/// Connects and sends `hello`. Returns the stream and the identity of the other side.
+/// Connects and sends `hello`.
 ///
 /// When a node connects to a peer, the hello also has extension fields, such as the node's feature levels. If the
 /// peer's release does not support extension fields, the node reconnects without them, provided that the node's own
@@ -90,13 +98,15 @@ pub(crate) async fn dial(
     port: Port,
     addr: &str,
     hello: &Hello,
-) -> Result<(Stream, PeerIdentity), ConnectError> {
+) -> Result<Dialled, ConnectError> {
     if let Hello::Peer { identity, .. } = hello
         && identity.levels.newest > Level::FIRST
     {
         match greet(env, port, addr, hello, HelloExtra::Node(identity)).await {
-            Err(ConnectError::Refused(Refusal::UnsupportedVersion { .. }))
-                if identity.levels.sealed == Level::FIRST => {}
+            Err(ConnectError::Refused(Refusal::UnsupportedVersion {
+                theirs: PROTOCOL_VERSION,
+                ..
+            })) if identity.levels.sealed == Level::FIRST => {}
             answered => return answered,
         }
     }
@@ -109,7 +119,7 @@ pub(crate) async fn dial_with_login(
     addr: &str,
     hello: &Hello,
     login: &ClientLogin,
-) -> Result<(Stream, PeerIdentity), ConnectError> {
+) -> Result<Dialled, ConnectError> {
     greet(env, Port::Client, addr, hello, HelloExtra::Login(login)).await
 }
 
@@ -119,11 +129,16 @@ pub(crate) async fn dial_with_token(
     addr: &str,
     hello: &Hello,
     token: &Secret,
-) -> Result<(Stream, PeerIdentity, Option<Duration>), ConnectError> {
+) -> Result<(Dialled, Option<Duration>), ConnectError> {
     let mut stream = tls::connect(env, Port::Client, addr).await?.stream;
     let answered = token::dial(&mut stream, hello, token).await;
     let (server, lifetime) = answered.map_err(|error| explain(env, Port::Client, error))?;
-    Ok((stream, server, lifetime))
+    let dialled = Dialled {
+        stream,
+        server,
+        framing: Framing::Plain,
+    };
+    Ok((dialled, lifetime))
 }
 
 /// Makes one connection.
@@ -133,21 +148,33 @@ fn greet<'a>(
     addr: &'a str,
     hello: &'a Hello,
     beside: HelloExtra<'a>,
-) -> BoxFuture<'a, Result<(Stream, PeerIdentity), ConnectError>> {
+) -> BoxFuture<'a, Result<Dialled, ConnectError>> {
     Box::pin(async move {
         let SecuredStream {
             mut stream, uris, ..
         } = tls::connect(env, port, addr).await?;
+
+        let plain = |server| (server, Framing::Plain);
         let answered = match beside {
-            HelloExtra::Nothing => handshake::dial(&mut stream, hello).await,
-            HelloExtra::Node(me) => handshake::dial_with_fields(&mut stream, hello, me).await,
-            HelloExtra::Login(login) => login::dial(env, &mut stream, hello, login).await,
+            HelloExtra::Nothing => handshake::dial(&mut stream, hello).await.map(plain),
+            HelloExtra::Node(me) => {
+                let offer = handshake::offered_framing(me, uris.is_some());
+                handshake::dial_with_fields(&mut stream, hello, me, offer).await
+            }
+            HelloExtra::Login(login) => {
+                login::dial(env, &mut stream, hello, login).await.map(plain)
+            }
         };
-        let server = answered.map_err(|error| explain(env, port, error))?;
+        let (server, framing) = answered.map_err(|error| explain(env, port, error))?;
+
         if let Hello::Peer { .. } = hello {
             tls::check_node(uris.as_deref(), &server).map_err(ConnectError::Refused)?;
         }
-        Ok((stream, server))
+        Ok(Dialled {
+            stream,
+            server,
+            framing,
+        })
     })
 }
 
@@ -165,6 +192,7 @@ fn explain(env: &Env, port: Port, error: HandshakeError) -> ConnectError {
 /// the connection.
 pub(crate) fn open<Req, Resp>(
     stream: Stream,
+    framing: Framing,
     frame_bytes_max: usize,
 ) -> (
     CallStub<Req, Resp>,
@@ -175,7 +203,7 @@ where
     Resp: Message + Send + 'static,
 {
     let pulse = Pulse::default();
-    let codec = ClientCodec::<Req, Resp>::new(frame_bytes_max, pulse.clone());
+    let codec = ClientCodec::<Req, Resp>::new(framing, frame_bytes_max, pulse.clone());
     let transport = ClientStream::new(stream, codec);
     let mut config = tarpc::client::Config::default();
     config.max_in_flight_requests = crate::limits::CALLS_IN_FLIGHT_MAX;

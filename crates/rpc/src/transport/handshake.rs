@@ -10,6 +10,8 @@
 //! - A node accepts no data from a peer whose data directory is at a feature level (format version) that the node
 //!   does not support.
 
+mod checksum;
+
 use std::future::Future;
 use std::io;
 
@@ -20,8 +22,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+pub(crate) use self::checksum::offered_framing;
 use crate::limits::HANDSHAKE_TIMEOUT;
 use crate::payload::PinPolicy;
+use crate::transport::frame::Framing;
 use crate::transport::login::{self, Caller, ClientGate, LoginFault};
 use crate::{Refusal, wire};
 
@@ -139,10 +143,12 @@ pub(crate) async fn dial_with_fields(
     stream: &mut Stream,
     hello: &Hello,
     me: &PeerIdentity,
-) -> Result<PeerIdentity, HandshakeError> {
+    offer: Framing,
+) -> Result<(PeerIdentity, Framing), HandshakeError> {
     within_limit(async {
-        let (_, server) = send_hello(stream, &fields(me), hello).await?;
-        Ok(server)
+        let ours = checksum::with_offer(fields(me), offer, hello)?;
+        let (theirs, server) = send_hello(stream, &ours, hello).await?;
+        Ok((server, checksum::agreed_framing(offer, &theirs)))
     })
     .await
 }
@@ -155,7 +161,10 @@ pub(crate) async fn send_hello(
     hello: &Hello,
 ) -> Result<(Fields, PeerIdentity), HandshakeError> {
     write_head(stream, FIELDS_VERSION, 0).await?;
-    let (version, _) = read_message(stream).await?;
+    let (version, reply) = read_message(stream).await?;
+    if reports_altered_header(&reply) {
+        return Err(Refusal::Malformed.into());
+    }
     if version != FIELDS_VERSION {
         let (ours, theirs) = (FIELDS_VERSION, version);
         return Err(Refusal::UnsupportedVersion { ours, theirs }.into());
@@ -164,12 +173,24 @@ pub(crate) async fn send_hello(
     read_answer(stream).await
 }
 
+/// Whether the server refuses a different header than the one that was sent. Such a refusal has the format of the first
+/// release, but says nothing about the server's own release.
+fn reports_altered_header(reply: &Bytes) -> bool {
+    match decode::<Result<PeerIdentity, Refusal>>(reply) {
+        Ok(Err(Refusal::Malformed)) => true,
+        Ok(Err(Refusal::UnsupportedVersion { theirs, .. })) => theirs != FIELDS_VERSION,
+        Ok(_) | Err(_) => false,
+    }
+}
+
 /// Reads a reply that has extension fields.
 pub(crate) async fn read_answer(
     stream: &mut Stream,
 ) -> Result<(Fields, PeerIdentity), HandshakeError> {
     let (_, answer) = read_message(stream).await?;
     let (extensions, answer): (Fields, Result<PeerIdentity, Refusal>) = decode(&answer)?;
+    checksum::verify(&extensions, &answer)?;
+
     let server = completed(answer?, &extensions);
     Ok((extensions, server))
 }
@@ -202,12 +223,18 @@ pub(crate) async fn read_fields(stream: &mut Stream) -> Result<Fields, Handshake
 pub(crate) async fn accept<T>(
     stream: &mut Stream,
     me: &PeerIdentity,
+    offer: Framing,
     check_hello: impl FnOnce(Hello) -> Result<T, Refusal>,
-) -> Result<T, HandshakeError> {
+) -> Result<(T, Framing), HandshakeError> {
     within_limit(async {
         let Greeting { version, decoded } = Greeting::read(stream, me).await?;
-        let verdict = decoded.and_then(|(_, hello)| check_hello(hello));
-        answer(stream, version, me, Fields::new(), verdict).await
+        let verdict = decoded.and_then(|(theirs, hello)| {
+            Ok((
+                check_hello(hello)?,
+                checksum::agreed_framing(offer, &theirs),
+            ))
+        });
+        answer(stream, version, me, offer, Fields::new(), verdict).await
     })
     .await
 }
@@ -237,7 +264,7 @@ pub(crate) async fn accept_client(
             }
             (Ok(_), Some(gate)) => (login::without_login(gate, user).await, Fields::new()),
         };
-        answer(stream, version, me, final_fields, verdict).await
+        answer(stream, version, me, Framing::Plain, final_fields, verdict).await
     })
     .await
 }
@@ -269,7 +296,9 @@ impl Greeting {
         }
         write_head(stream, FIELDS_VERSION, 0).await?;
         let (_, message) = read_message(stream).await?;
-        let decoded = decode::<(Fields, Hello)>(&message).map(|(extensions, hello)| {
+        let decoded = decode::<(Fields, Hello)>(&message).and_then(|(extensions, hello)| {
+            checksum::verify(&extensions, &hello)?;
+
             let hello = match hello {
                 Hello::Peer {
                     channel,
@@ -282,7 +311,7 @@ impl Greeting {
                 },
                 client @ Hello::Client { .. } => client,
             };
-            (extensions, hello)
+            Ok((extensions, hello))
         });
         Ok(Self { version, decoded })
     }
@@ -294,6 +323,7 @@ async fn answer<T>(
     stream: &mut Stream,
     version: u16,
     me: &PeerIdentity,
+    offer: Framing,
     final_fields: Fields,
     verdict: Result<T, Refusal>,
 ) -> Result<T, HandshakeError> {
@@ -303,8 +333,10 @@ async fn answer<T>(
         write(stream, PROTOCOL_VERSION, &answer).await?;
         return Ok(verdict?);
     }
-    let extensions = [fields(me), final_fields].concat();
-    write_answer(stream, &extensions, verdict.as_ref().map(|_| me)).await?;
+
+    let answer = verdict.as_ref().map(|_| me);
+    let extensions = checksum::with_offer([fields(me), final_fields].concat(), offer, &answer)?;
+    write_answer(stream, &extensions, answer).await?;
     Ok(verdict?)
 }
 
@@ -338,7 +370,7 @@ fn for_first_release(refusal: Refusal) -> Refusal {
 }
 
 /// The optional extension fields of a handshake message, as pairs of field number and value. A receiver skips
-/// unknown numbers. The field numbers from 4 upwards are defined in the `login` module.
+/// unknown numbers. The module `login` defines the numbers 4 to 7, and `checksum` defines 8 and 9.
 pub(crate) type Fields = Vec<(u16, String)>;
 const SEALED: u16 = 1;
 const NEWEST: u16 = 2;
@@ -459,3 +491,6 @@ fn levels_fit(ours: Levels, theirs: Levels) -> Result<(), Refusal> {
         false => Ok(()),
     }
 }
+
+#[cfg(test)]
+mod tests;

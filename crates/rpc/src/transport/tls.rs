@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::limits::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT};
 use crate::transport::dial::ConnectError;
+use crate::transport::frame::Framing;
 use crate::transport::handshake::{self, HandshakeError};
 use crate::{PeerIdentity, Refusal};
 
@@ -74,7 +75,7 @@ pub(crate) async fn accept(
         AcceptedConnection::Ready(secured) => Ok(Some(secured)),
         AcceptedConnection::Plain(mut stream) => {
             let refuse = |_| Err(Refusal::TlsRequired);
-            handshake::accept::<()>(&mut stream, me, refuse).await?;
+            handshake::accept::<()>(&mut stream, me, Framing::Plain, refuse).await?;
             Ok(None)
         }
     }

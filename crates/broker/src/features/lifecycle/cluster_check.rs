@@ -61,10 +61,14 @@ async fn cluster_of_most(config: &NodeConfig, env: &Env, ours: ClusterId) -> Opt
         .collect();
     let mut foreign = 0;
     // Only a `WrongCluster` refusal counts as evidence of a different cluster. Any other response is ignored, including
-    // a seed's refusal to accept a client connection on its peer port.
+    // a seed's refusal to accept a client connection on its peer port. A client's handshake has no checksum, so the refusal
+    // must also repeat the id that was sent.
     while 2 * (foreign + asked.len()) > config.seeds.len() {
-        if let Err(ConnectError::Refused(Refusal::WrongCluster { ours: theirs, .. })) =
-            asked.next().await?
+        if let Err(ConnectError::Refused(Refusal::WrongCluster {
+            ours: theirs,
+            theirs: received,
+        })) = asked.next().await?
+            && received == ours
         {
             foreign += 1;
             if 2 * foreign > config.seeds.len() {

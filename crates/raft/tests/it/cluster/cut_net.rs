@@ -30,6 +30,7 @@ pub(crate) struct Cuts {
 struct State {
     cut: BTreeSet<(NodeId, NodeId)>,
     without_large_writes: BTreeSet<NodeId>,
+    corrupting: BTreeSet<(NodeId, NodeId)>,
     nodes_by_addr: BTreeMap<String, NodeId>,
 }
 
@@ -47,6 +48,11 @@ impl Cuts {
     /// Stalls each connection of `from` at its first large write, as a wrong MTU does. Liveness messages and votes pass.
     pub(crate) fn stall_large_writes(&self, from: NodeId) {
         self.state.lock().unwrap().without_large_writes.insert(from);
+    }
+
+    /// Flips one bit in the next large write of `from` to `to`.
+    pub(crate) fn corrupt_next_large_write(&self, from: NodeId, to: NodeId) {
+        self.state.lock().unwrap().corrupting.insert((from, to));
     }
 
     pub(crate) fn heal(&self) {
@@ -180,6 +186,22 @@ impl AsyncWrite for CutStream {
             &mut this.writing,
             context
         ));
+
+        let direction = (this.me, this.peer);
+        if bytes.len() >= LARGE_BYTES
+            && this
+                .cuts
+                .state
+                .lock()
+                .unwrap()
+                .corrupting
+                .remove(&direction)
+        {
+            let mut altered = bytes.to_vec();
+            altered[LARGE_BYTES / 2] ^= 1;
+            return Pin::new(&mut this.inner).poll_write(context, &altered);
+        }
+
         Pin::new(&mut this.inner).poll_write(context, bytes)
     }
 

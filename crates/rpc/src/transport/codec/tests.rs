@@ -12,7 +12,7 @@ type Codec = ClientCodec<ClientApiRequest, ClientApiResponse>;
 const LIMIT: usize = 1 << 20;
 
 fn client() -> Codec {
-    Codec::new(LIMIT, Pulse::default())
+    Codec::new(Framing::Plain, LIMIT, Pulse::default())
 }
 
 fn request(
@@ -39,7 +39,9 @@ fn reply(id: u64, message: Result<ClientApiResponse, ServerError>) -> BytesMut {
         request_id: id,
         message,
     };
-    ReplyWriter::new(LIMIT).encode(&response, &mut out).unwrap();
+    ReplyWriter::new(Framing::Plain, LIMIT)
+        .encode(&response, &mut out)
+        .unwrap();
     out
 }
 
@@ -72,7 +74,7 @@ fn frames_have_these_bytes() {
 fn a_frame_that_trickles_in_is_read_once_it_is_whole() {
     let produce = samples::produce(vec![Payload(samples::batch(300).to_bytes())]);
     let bytes = written(&mut client(), request(9, Duration::from_secs(1), produce));
-    let mut reader = RequestReader::<ClientApiRequest>::new(LIMIT);
+    let mut reader = RequestReader::<ClientApiRequest>::new(Framing::Plain, LIMIT);
     let mut arrived = BytesMut::new();
     for (place, byte) in bytes.iter().enumerate() {
         arrived.put_u8(*byte);
@@ -93,7 +95,7 @@ fn an_absurd_time_to_live_is_clamped() {
         &mut client(),
         request(1, ages, ClientApiRequest::NodeStats {}),
     );
-    let mut reader = RequestReader::<ClientApiRequest>::new(LIMIT);
+    let mut reader = RequestReader::<ClientApiRequest>::new(Framing::Plain, LIMIT);
     let Some(IncomingMessage::Request { admitted, .. }) = reader.decode(&mut bytes).unwrap() else {
         panic!("a request was written");
     };
@@ -102,7 +104,7 @@ fn an_absurd_time_to_live_is_clamped() {
 
 #[test]
 fn an_announced_length_reserves_little_and_an_oversized_one_is_refused() {
-    let mut reader = RequestReader::<ClientApiRequest>::new(LIMIT);
+    let mut reader = RequestReader::<ClientApiRequest>::new(Framing::Plain, LIMIT);
     let mut arrived = BytesMut::from(&(LIMIT as u32).to_be_bytes()[..]);
     assert!(reader.decode(&mut arrived).unwrap().is_none());
     assert!(arrived.capacity() <= 320 << 10);
@@ -115,7 +117,7 @@ fn an_announced_length_reserves_little_and_an_oversized_one_is_refused() {
 #[test]
 fn an_unknown_kind_and_an_empty_frame_are_refused() {
     for bytes in [&[0, 0, 0, 1, 2][..], &[0, 0, 0, 0], &[0, 0, 0, 1, 0]] {
-        let mut reader = RequestReader::<ClientApiRequest>::new(LIMIT);
+        let mut reader = RequestReader::<ClientApiRequest>::new(Framing::Plain, LIMIT);
         assert!(reader.decode(&mut BytesMut::from(bytes)).is_err());
     }
 }
@@ -178,4 +180,34 @@ fn a_write_buffer_that_a_large_frame_blew_up_is_given_back() {
     let mut codec = client();
     codec.encode(samples_fetch(1), &mut out, None).unwrap();
     assert!(out.capacity() <= BUFFER_BYTES);
+}
+
+#[test]
+fn a_reply_with_checksums_has_these_bytes_and_reveals_every_flipped_bit() {
+    let response = Response {
+        request_id: 7,
+        message: Ok(ClientApiResponse::Trim(Ok(()))),
+    };
+    let mut intact = BytesMut::new();
+    ReplyWriter::new(Framing::Checksummed, LIMIT)
+        .encode(&response, &mut intact)
+        .unwrap();
+
+    let with_crc = |bytes: &[u8]| [bytes, &crc32c::crc32c(bytes).to_be_bytes()].concat();
+    let expected = [
+        with_crc(&[0, 0, 0, 4, 0, 0, 0, 0]),
+        with_crc(&[7, 0, 10, 0]),
+    ];
+    assert_eq!(intact, expected.concat());
+
+    for bit in 0..8 * intact.len() {
+        let mut altered = intact.clone();
+        altered[bit / 8] ^= 1 << (bit % 8);
+
+        let mut codec = Codec::new(Framing::Checksummed, LIMIT, Pulse::default());
+        assert!(
+            matches!(codec.decode(&mut altered), Err(FrameError::Corrupt)),
+            "bit {bit}"
+        );
+    }
 }

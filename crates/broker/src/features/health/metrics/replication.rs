@@ -1,10 +1,11 @@
-//! The replication lag of each peer in the Raft groups that this node leads.
+//! The replication lag of each peer in the Raft groups that this node leads, and corrupt messages.
 
 use std::collections::BTreeMap;
 
 use floe_model::{NodeId, RaftGroupId};
 use floe_raft::RaftGroup;
 use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::core::Core;
@@ -33,6 +34,8 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
         Unit::Other("entries".to_owned()),
         family(lags.map(|(peer, entries)| (PeerLabel { peer: peer.0 }, entries))),
     );
+
+    to.register("raft_corrupt_messages", "Requests of peers that this node refused because a frame or a record batch failed its checksum", ConstCounter::new(core.raft.metrics().corrupt_messages));
 }
 
 /// Adds the lag of one group's followers, if this node leads the group.
