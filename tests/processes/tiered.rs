@@ -111,3 +111,48 @@ fn survive_warns_if_the_backups_are_gone_from_the_clusters_bucket() {
     }
     assert!(warns());
 }
+
+#[test]
+fn the_commands_write_and_list_backups_and_name_the_topics_that_have_none() {
+    let home = TempDir::new().unwrap();
+    let node = start(home.path());
+    let json = |command: &[&str]| {
+        let printed = node.floe(&[command, &["-o", "json"]].concat(), b"");
+        refused(&printed, 0, &[]);
+        serde_json::from_slice::<Value>(&printed.stdout).unwrap()
+    };
+    json(&["topic", "create", "plain", "--partitions=1"]);
+    refused(&node.floe(&["produce", "plain"], RECORD), 0, &[]);
+
+    let written = json(&["remote", "backup"]);
+    assert_eq!(written["state"], "current");
+    assert_eq!(written["lacking"][0]["lost_offsets"], 1);
+    assert!(
+        json(&["remote", "list"])
+            .as_array()
+            .unwrap()
+            .contains(&written)
+    );
+
+    let url = remote_url(home.path());
+    let clusters = json(&["restore", "--set", &url]);
+    let cluster = clusters[0]["cluster"].as_str().unwrap();
+    let time = written["time"].as_str().unwrap();
+    assert_eq!(
+        json(&[
+            "restore",
+            "--set",
+            &url,
+            "--cluster",
+            cluster,
+            "--list",
+            "--at",
+            time
+        ])[0],
+        written
+    );
+
+    let advice = &json(&["doctor"])["advice"][0];
+    assert_eq!(advice["finding"], "topic_not_backed_up");
+    assert_eq!(advice["topics"][0], "plain");
+}

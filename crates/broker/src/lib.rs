@@ -38,7 +38,7 @@ pub use self::config::{Bootstrap, ControllerTimings, NodeConfig, RaftTimings, Se
 pub use self::core::remote::store::BackupError;
 pub use self::core::{GatewayMetrics, WarningLimit};
 pub use self::disaster_recovery::{
-    BackupId, HiddenTransaction, KeptPartition, RESTORE_UNFINISHED, Repair, RepairError,
+    BackupId, Descent, HiddenTransaction, KeptPartition, RESTORE_UNFINISHED, Repair, RepairError,
     RepairedGroup, ResetOffset, Restore, RestoreError, RestoredPartition, Survival, SurvivalError,
     accept_restore, begin_repair, list_backups, repair, survive, survive_with,
 };

@@ -100,17 +100,17 @@ pub use floe_model::{
 };
 pub use floe_record::{Compression, Header};
 pub use floe_rpc::{
-    AccessQuestion, AccessReport, Assignor, BackupMethod, ChaosFault, ChaosHits, ChaosRequest,
-    ChaosState, ClientReport, ClusterInfo, ClusterLevel, CommittedOffset, CopyOf, ElectLeaders,
-    FailureDetail, FindingReport, GroupDescription, GroupListing, GroupMember, GroupPhase,
-    GroupPositions, InitOutcome, LetThroughInfo, MoveOrder, MovePlan, NodeFindings, NodeInfo,
-    NodeLevel, NodeOrder, NodeSetting, NodeState, NodeStats, ObservedGroup, ObservedPosition,
-    ObservedProducer, ObservedRebalances, OpenTransaction, PROTOCOL_VERSION, PartitionInfo,
-    PartitionKey, PlannedMove, PositionsPage, PositionsRequest, QueueDescription, QueueProgress,
-    QueueSetting, QueueTopic, QuotaInfo, RemoteStatus, Severity, StopVerdict, StoreHealth,
-    StricterCleanup, StuckCopy, TopicBackup, TopicDefault, TopicDefaultEdits, TopicInfo,
-    TopicSetting, TrafficSample, TransactionInfo, TransactionPhase, UnreadQuery, UnreadRecord,
-    UpgradeCluster, UserInfo,
+    AccessQuestion, AccessReport, Assignor, BackupMethod, BackupState, BackupSummary, ChaosFault,
+    ChaosHits, ChaosRequest, ChaosState, ClientReport, ClusterInfo, ClusterLevel, CommittedOffset,
+    CopyOf, ElectLeaders, FailureDetail, FindingReport, GroupDescription, GroupListing,
+    GroupMember, GroupPhase, GroupPositions, InitOutcome, LetThroughInfo, MoveOrder, MovePlan,
+    NodeFindings, NodeInfo, NodeLevel, NodeOrder, NodeSetting, NodeState, NodeStats, ObservedGroup,
+    ObservedPosition, ObservedProducer, ObservedRebalances, OpenTransaction, PROTOCOL_VERSION,
+    PartitionInfo, PartitionKey, PlannedMove, PositionsPage, PositionsRequest, QueueDescription,
+    QueueProgress, QueueSetting, QueueTopic, QuotaInfo, RemoteStatus, Severity, StopVerdict,
+    StoreHealth, StricterCleanup, StuckCopy, TopicBackup, TopicDefault, TopicDefaultEdits,
+    TopicInfo, TopicSetting, TrafficSample, TransactionInfo, TransactionPhase, UnreadQuery,
+    UnreadRecord, UpgradeCluster, UserInfo,
 };
 
 /// The partition that a replica belongs to. Another name for [`CopyOf`].

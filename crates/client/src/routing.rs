@@ -53,6 +53,8 @@ pub(crate) enum SupportedBy {
     ReleasesWithMirrors,
     /// Like `NewerReleases`, for the releases with a schema registry.
     ReleasesWithSchemas,
+    /// Like `NewerReleases`, for the releases that describe single backups.
+    ReleasesWithBackupLists,
 }
 
 /// One attempt at a request.

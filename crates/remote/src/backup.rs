@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use floe_model::{ClusterId, Offset, ProducerId, RaftGroupId, versioned};
 use serde::{Deserialize, Serialize};
 
-use crate::{FormatError, RemoteObject, fields};
+use crate::{BackupDetails, FormatError, RemoteObject, fields};
 
 /// The folder of a cluster that holds its backups.
 pub const BACKUPS_FOLDER: &str = "backups";
@@ -96,7 +96,7 @@ pub struct GroupBackup {
     pub at_ms: i64,
     /// The first readable offset.
     pub log_start_offset: Offset,
-    /// The end of the partition at that time.
+    /// The newest known end of the partition.
     pub high_watermark: Offset,
     /// The offset up to which the backup has the records.
     pub saved_offset: Offset,
@@ -107,6 +107,19 @@ pub struct GroupBackup {
 }
 
 impl GroupBackup {
+    /// When its leader reported this, if one has.
+    #[must_use]
+    pub fn reported_at_ms(&self) -> Option<i64> {
+        (self.at_ms != 0).then_some(self.at_ms)
+    }
+
+    /// The length of [`Self::restored_offsets`].
+    #[must_use]
+    pub fn restored_count(&self) -> u64 {
+        let offsets = self.restored_offsets();
+        offsets.end.0.abs_diff(offsets.start.0)
+    }
+
     /// Whether the backup has any records or committed offsets of the Raft group.
     #[must_use]
     pub fn has_content(&self) -> bool {
@@ -134,6 +147,9 @@ pub struct Backup {
     pub partitions: BTreeMap<RaftGroupId, GroupBackup>,
     /// The offsets partitions.
     pub offsets: BTreeMap<RaftGroupId, GroupBackup>,
+    /// From feature level 17 on, these follow as a versioned value of their own.
+    #[serde(skip)]
+    pub details: Option<BackupDetails>,
 }
 
 impl Backup {
@@ -149,6 +165,10 @@ impl Backup {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = versioned::encode(self);
+        if let Some(details) = &self.details {
+            bytes.extend(versioned::encode(details));
+        }
+
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
         bytes
     }
@@ -162,7 +182,14 @@ impl Backup {
         if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
             return Err(FormatError::Checksum);
         }
-        versioned::decode_any_size(body).map_err(|_| FormatError::Malformed)
+
+        let (mut backup, rest) =
+            versioned::decode_start::<Self>(body).map_err(|_| FormatError::Malformed)?;
+        if !rest.is_empty() {
+            backup.details =
+                Some(versioned::decode_any_size(rest).map_err(|_| FormatError::Malformed)?);
+        }
+        Ok(backup)
     }
 }
 
@@ -243,6 +270,7 @@ mod tests {
             next_group: RaftGroupId(8),
             partitions: BTreeMap::from([(RaftGroupId(7), group)]),
             offsets: BTreeMap::new(),
+            details: None,
         };
         let mut bytes = backup.encode();
         assert_eq!(

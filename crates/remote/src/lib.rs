@@ -6,6 +6,7 @@
 
 mod backup;
 mod block;
+mod cut;
 mod fields;
 mod footer;
 mod manifest;
@@ -18,6 +19,7 @@ pub use backup::{
     CopyIndex, GroupBackup, ManifestEnd, Stamp,
 };
 pub use block::{BlockInfo, batches_in};
+pub use cut::{BackupDetails, Cut};
 pub use footer::{AbortedRange, Footer};
 pub use manifest::{Fold, Manifest, Row};
 pub use object::{RemoteObject, group_folder, marker_name};

@@ -70,7 +70,7 @@ pub use records::{
     Ownership, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt, Trim,
     WireBatch,
 };
-pub use remote::{BackupMethod, RemoteStatus, TopicBackup};
+pub use remote::{BackupMethod, BackupState, BackupSummary, RemoteStatus, TopicBackup};
 pub use schemas::{
     CheckedVersions, Liveness, RegisteredSchema, SchemaChange, SchemaImport, SchemaKey,
     SchemaQuery, SchemaReply, SchemaRequest, SchemaVersion, SubjectSettings, SubjectSummary,
@@ -362,4 +362,8 @@ pub trait ClientApi {
     async fn schema_registry(
         request: SchemaRequest,
     ) -> Result<Result<SchemaReply, floe_model::schema::RegistryError>, Failure>;
+    /// Requests a backup. The client repeats the request until the result is not `None`.
+    async fn write_backup(id: floe_model::RequestId) -> Result<Option<BackupSummary>, Failure>;
+    /// Describes the newest backup that was begun before a time.
+    async fn describe_backup(before_ms: i64) -> Result<Option<BackupSummary>, Failure>;
 }

@@ -371,6 +371,10 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::SchemaRegistry {
             request: crate::SchemaQuery::Settings(None).into(),
         },
+        R::WriteBackup {
+            id: floe_model::RequestId([7; 16]),
+        },
+        R::DescribeBackup { before_ms: 12 },
     ]
 }
 

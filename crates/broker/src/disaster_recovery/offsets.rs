@@ -9,7 +9,7 @@ use floe_group::offsets::{
     Command, CommittedOffset, Committer, Fence, OffsetCommit, OffsetsRefusal, OffsetsState, apply,
 };
 use floe_metadata::State;
-use floe_model::{Offset, RaftGroupId};
+use floe_model::{Offset, RaftGroupId, TopicIdPartition};
 
 use super::ResetOffset;
 
@@ -86,4 +86,44 @@ pub(super) fn reconcile(
         }
     }
     Ok(reset)
+}
+
+/// Raises the committed offsets that lie before the start of a restored log. A backup's trims can be newer than its offsets,
+/// and a consumer whose offset is out of range jumps to the end by default, past records that it has not processed.
+///
+/// The groups must have no members, as after [`reconcile`].
+pub(super) fn raise_to_starts(
+    stored: &mut OffsetsState,
+    start_of: impl Fn(&TopicIdPartition) -> Option<Offset>,
+    at_ms: i64,
+) -> Result<(), OffsetsRefusal> {
+    let raise = |(&partition, committed): (&TopicIdPartition, &CommittedOffset)| {
+        let offset = start_of(&partition).filter(|start| *start > committed.offset)?;
+        Some(OffsetCommit {
+            partition,
+            committed: CommittedOffset {
+                offset,
+                ..committed.clone()
+            },
+            token: None,
+        })
+    };
+
+    for group in Vec::from_iter(stored.groups().cloned()) {
+        let offsets: Vec<_> = stored.committed_by(&group).filter_map(raise).collect();
+        if !offsets.is_empty() {
+            apply(
+                stored,
+                at_ms,
+                Command::Commit {
+                    group,
+                    committer: Committer::Standalone,
+                    at_ms,
+                    offsets,
+                },
+            )?;
+        }
+    }
+
+    Ok(())
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a feature receives the features that it uses from its constructor, so they cannot form a cycle.
 
-mod backup;
+pub(crate) mod backup;
 pub(crate) mod cluster;
 mod compaction;
 mod controller;
@@ -106,7 +106,7 @@ impl Features {
         let queues = Queues::new(&core, &fetching, &offset_lookup, &groups, &producing);
         let mirroring = Mirroring::new(&core, &topics, &groups, &fetching);
         let registry = Registry::new(&core, &security);
-        let backups = Backups::new(&core, &remote, &queues);
+        let backups = Backups::new(&core, &remote, &queues, &retention);
         let tables = Tables::new(&core, &transactions);
         let healing = Healing::new(&core, &tables);
         let replicas = Replicas::new(&core);

@@ -224,6 +224,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::ClientReport(answer) => answer.as_ref().err(),
         R::UnreadRecords(answer) => answer.as_ref().err(),
         R::RemoteStatus(answer) => answer.as_ref().err(),
+        R::WriteBackup(answer) | R::DescribeBackup(answer) => answer.as_ref().err(),
         R::NodeTraffic(answer) => answer.as_ref().err(),
         R::InitCluster(answer) => answer.as_ref().err(),
         R::TopicDefaults(answer) | R::AlterTopicDefaults(answer) => answer.as_ref().err(),

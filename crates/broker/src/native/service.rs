@@ -444,6 +444,34 @@ impl ClientApi for ClientService {
         Ok(status)
     }
 
+    async fn write_backup(
+        self,
+        _: Context,
+        id: floe_model::RequestId,
+    ) -> Result<Option<floe_rpc::BackupSummary>, Failure> {
+        let broker = self.with(Operation::Alter, CLUSTER).await?;
+
+        let mut backup = self.admin(broker).write_backup(id).await?;
+        if let Some(backup) = &mut backup {
+            backup.lacking.retain(|topic| self.sees_topic(&topic.name));
+        }
+        Ok(backup)
+    }
+
+    async fn describe_backup(
+        self,
+        _: Context,
+        before_ms: i64,
+    ) -> Result<Option<floe_rpc::BackupSummary>, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+
+        let mut backup = broker.describe_backup(before_ms).await?;
+        if let Some(backup) = &mut backup {
+            backup.lacking.retain(|topic| self.sees_topic(&topic.name));
+        }
+        Ok(backup)
+    }
+
     async fn take_over_bucket(self, _: Context) -> Result<(), Failure> {
         let broker = self.as_superuser("take_over_bucket")?;
         Ok(self.admin(broker).take_over_bucket().await?)

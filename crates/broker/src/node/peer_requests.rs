@@ -128,7 +128,7 @@ impl ClusterHandler for PeerRequestHandler {
                     features.retention.log_starts(&groups),
                 )),
                 ClusterRequest::ReportForBackup(request) => Ok(ClusterReply::BackupReport(
-                    features.backups.report_encoded(&request)?,
+                    features.backups.serve_encoded(&request).await?,
                 )),
                 ClusterRequest::ShareProgress(shares) => Ok(ClusterReply::ShareProgress(
                     features.queues.progress_here(&shares),

@@ -35,6 +35,8 @@ const FORMAT_13: &[u8] = include_bytes!("format-13.tar.zst");
 const FORMAT_14: &[u8] = include_bytes!("format-14.tar.zst");
 /// Three stopped nodes of format 15: a topic with three records that a mirror has copied.
 const FORMAT_15: &[u8] = include_bytes!("format-15.tar.zst");
+/// Three stopped nodes of commit b27b8dd, and their bucket: a tiered topic, a compacted one, and a consumer group.
+const FORMAT_16: &[u8] = include_bytes!("format-16.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -115,6 +117,82 @@ fn table_key(cluster: &Cluster) -> PartitionKey {
         topic_id: topic.topic_id,
         partition: topic.partitions[0].index,
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_and_backups_of_format_16_open_whole_and_an_upgrade_makes_backups_consistent() {
+    use floe_client::BackupState;
+
+    use crate::tiered::backups::{backed_up, backup_with, bucket_of, restored};
+
+    let with_bucket: fn(&mut NodeConfig) = |config| {
+        backed_up(config);
+        with_small_journal(config);
+    };
+    let mut cluster = Cluster::stopped_on(unpacked(FORMAT_16), 3, with_bucket);
+    let bucket = bucket_of(&cluster);
+    let released = floe_broker::list_backups(&bucket)
+        .await
+        .unwrap()
+        .pop()
+        .unwrap();
+    let mut restore = floe_broker::Restore::load(&bucket, released).await.unwrap();
+    assert_eq!(restore.summary().state, BackupState::Unverified);
+    assert!(restore.salvage(true).await.unwrap().is_empty());
+
+    let copy = restored(&cluster, released, 1, with_bucket).await;
+    assert_eq!(committed(&copy, "readers").await, [Offset(3)]);
+    let contents = [digest(&copy, "orders").await, digest(&copy, "table").await];
+    assert_eq!(contents.map(|(count, _)| count), [5, 2]);
+    let copy_id = copy
+        .broker(1)
+        .metadata_state()
+        .formation()
+        .unwrap()
+        .cluster_id;
+    copy.stop().await;
+    let folder = cluster
+        .data_dir(floe_model::NodeId(1))
+        .with_file_name("bucket");
+    drop(std::fs::remove_dir_all(folder.join(copy_id.to_string())));
+
+    for node in 1..=3 {
+        cluster.start_node(floe_model::NodeId(node)).await;
+    }
+    cluster.ready().await;
+    assert_eq!(
+        [
+            digest(&cluster, "orders").await,
+            digest(&cluster, "table").await
+        ],
+        contents
+    );
+
+    let broker = cluster.broker(1);
+    let newest_state = async || {
+        broker
+            .describe_backup(i64::MAX)
+            .await
+            .unwrap()
+            .unwrap()
+            .state
+    };
+    backup_with(&cluster, &[("orders", 5), ("table", 2)]).await;
+    assert_eq!(newest_state().await, BackupState::Unverified);
+
+    let upgrade = || UpgradeCluster {
+        without: Vec::new(),
+        is_question: false,
+    };
+    eventually("the upgrade", async || {
+        broker.upgrade_cluster(upgrade()).await.is_ok()
+    })
+    .await;
+    eventually("a consistent backup", async || {
+        newest_state().await == BackupState::Current
+    })
+    .await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,6 @@
 //! Commands that inspect, maintain and repair a cluster.
 
+mod backup_list;
 pub(crate) mod cluster;
 pub(crate) mod doctor;
 pub(crate) mod log;

@@ -130,6 +130,8 @@ pub(super) const EXAMPLES: &[&str] = &[
     "floe log survive /var/lib/floe",
     "floe log accept-restore /var/lib/floe",
     "floe remote status",
+    "floe remote backup",
+    "floe remote list --limit 50",
     "floe remote take-over",
     "floe restore --config /etc/floe/floe.toml",
     "floe cert ca",

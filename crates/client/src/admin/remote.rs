@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use floe_rpc::RemoteStatus;
+use floe_model::RequestId;
+use floe_rpc::{BackupSummary, RemoteStatus};
 
 use super::Admin;
 use crate::Error;
@@ -10,6 +11,8 @@ use crate::routing::{Call, SupportedBy};
 
 /// The node waits for its peers and for the bucket.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often the client asks whether a requested backup is stored.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Admin {
     /// Returns what a restore from the newest backup would bring back, and what it would lose.
@@ -26,6 +29,56 @@ impl Admin {
                 ask,
             )
             .await
+    }
+
+    /// Has the cluster write a backup now, and returns what that backup lacks. This requires `Alter` on the cluster.
+    ///
+    /// The timeout applies to each request. The cluster limits its own wait for uploads, to a few minutes by default.
+    ///
+    /// # Errors
+    /// `InvalidInput` without a working bucket or below feature level 17; `Incompatible`, `Unavailable`, `TimedOut`.
+    pub async fn write_backup(&self) -> Result<BackupSummary, Error> {
+        let id = RequestId(self.client.core.env.rng.bytes16());
+        let ask = move |call: Call| async move { call.api.write_backup(call.context, id).await };
+        let releases = SupportedBy::ReleasesWithBackupLists;
+
+        loop {
+            match self
+                .client
+                .ask_any_newer(releases, self.timeout, ATTEMPT_TIMEOUT, ask)
+                .await?
+            {
+                Some(summary) => return Ok(summary),
+                None => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Describes the cluster's newest `limit` backups, newest first.
+    ///
+    /// # Errors
+    /// `InvalidInput` without a working bucket; `Incompatible`, `Unavailable`, `TimedOut`.
+    pub async fn backups(&self, limit: usize) -> Result<Vec<BackupSummary>, Error> {
+        let releases = SupportedBy::ReleasesWithBackupLists;
+        let mut backups = Vec::<BackupSummary>::new();
+
+        while backups.len() < limit {
+            let before_ms = backups.last().map_or(i64::MAX, |backup| backup.at_ms);
+            let ask = move |call: Call| async move {
+                call.api.describe_backup(call.context, before_ms).await
+            };
+
+            match self
+                .client
+                .ask_any_newer(releases, self.timeout, ATTEMPT_TIMEOUT, ask)
+                .await?
+            {
+                Some(backup) => backups.push(backup),
+                None => break,
+            }
+        }
+
+        Ok(backups)
     }
 
     /// Lets the cluster delete what it does not need in its folder of the bucket, and in those of the clusters from which

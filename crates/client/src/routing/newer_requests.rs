@@ -53,6 +53,7 @@ impl Client {
     ) -> Option<Error> {
         let method = match supported_by {
             SupportedBy::ReleasesWithSchemas => "schema_registry",
+            SupportedBy::ReleasesWithBackupLists => "describe_backup",
             SupportedBy::ReleasesWithMirrors => "mirrors",
             SupportedBy::AllReleases | SupportedBy::NewerReleases => "node_states",
         };
@@ -61,6 +62,9 @@ impl Client {
                 SupportedBy::ReleasesWithSchemas => {
                     let query = floe_rpc::SchemaQuery::Settings(None);
                     api.schema_registry(context, query.into()).await?.map(drop)
+                }
+                SupportedBy::ReleasesWithBackupLists => {
+                    api.describe_backup(context, 0).await?.map(drop)
                 }
                 SupportedBy::ReleasesWithMirrors => api.mirrors(context).await?.map(drop),
                 SupportedBy::AllReleases | SupportedBy::NewerReleases => {

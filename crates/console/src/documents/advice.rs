@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_client::{
-    Admin, ClientReport, GroupDescription, NodeInfo, ObservedPosition, TopicInfo, UnreadQuery,
+    Admin, BackupMethod, ClientReport, GroupDescription, NodeInfo, ObservedPosition, TopicInfo,
+    UnreadQuery,
 };
 use floe_model::ordering::CollectMap as _;
 use futures::future::join_all;
@@ -54,6 +55,19 @@ impl ClientAdvice {
             .add(admin, nodes, &topics.unwrap_or_default(), &all, stuck_after)
             .await;
         found
+    }
+
+    /// Adds the topics whose records no backup has. A cluster without a usable bucket reports no topics.
+    pub async fn add_topics_without_backup(&mut self, admin: &Admin) {
+        let admin = admin.clone().timeout(NODE_TIMEOUT);
+        let status = Box::pin(admin.remote_status()).await.unwrap_or_default();
+
+        let unsaved = status
+            .topics
+            .iter()
+            .filter(|topic| topic.method == BackupMethod::None);
+        self.advice
+            .extend(unsaved.map(|topic| rows::not_backed_up(&topic.name)));
     }
 
     /// Examines one group.

@@ -1,6 +1,6 @@
 //! The document of `floe remote status`.
 
-use floe_client::{BackupMethod, RemoteStatus};
+use floe_client::{BackupMethod, RemoteStatus, TopicBackup};
 use serde::Serialize;
 
 /// The newest backup, compared with the running cluster.
@@ -46,7 +46,21 @@ impl From<RemoteStatus> for RemoteDocument {
             (_, None, None) => Some("the cluster has not written a backup yet".to_owned()),
             (_, None, Some(_)) => None,
         };
-        let topics = status.topics.into_iter().map(|topic| TopicBackupRow {
+        let topics = status.topics.into_iter().map(TopicBackupRow::from);
+        Self {
+            bucket: status.bucket,
+            problem,
+            backup_at_ms: status.backup_at_ms,
+            ancestors: status.ancestors.iter().map(ToString::to_string).collect(),
+            has_taken_over: status.has_taken_over,
+            topics: topics.collect(),
+        }
+    }
+}
+
+impl From<TopicBackup> for TopicBackupRow {
+    fn from(topic: TopicBackup) -> Self {
+        Self {
             topic: topic.name.to_string(),
             backup: match topic.method {
                 BackupMethod::None => "none",
@@ -56,14 +70,6 @@ impl From<RemoteStatus> for RemoteDocument {
             saved_at_ms: topic.saved_at_ms,
             restorable_offsets: topic.restorable_offsets,
             lost_offsets: topic.lost_offsets,
-        });
-        Self {
-            bucket: status.bucket,
-            problem,
-            backup_at_ms: status.backup_at_ms,
-            ancestors: status.ancestors.iter().map(ToString::to_string).collect(),
-            has_taken_over: status.has_taken_over,
-            topics: topics.collect(),
         }
     }
 }

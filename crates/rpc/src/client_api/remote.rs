@@ -1,4 +1,4 @@
-//! What the cluster's newest backup would bring back.
+//! What the cluster's backups would bring back.
 
 use floe_model::{ClusterId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ pub enum BackupMethod {
     None,
     /// The topic is tiered.
     Tiered,
-    /// The topic is compacted, and each backup has a copy of it.
+    /// The topic is compacted or has a key index, and each backup has a copy of it.
     Copied,
 }
 
@@ -46,4 +46,47 @@ pub struct RemoteStatus {
     pub ancestors: Vec<ClusterId>,
     /// Whether it also deletes unneeded objects there.
     pub has_taken_over: bool,
+}
+
+/// How a backup's committed offsets relate to its records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum BackupState {
+    /// The backup has the offsets of its time, and all earlier records of the topics that it covers.
+    Current,
+    /// Some records or offsets could not be stored in time, so it keeps earlier offsets. A restore skips no work.
+    Lagging,
+    /// Its offsets were saved below feature level 17, and may be ahead of the output that it has.
+    Unverified,
+    /// It lacks partitions, or records that its offsets depend on. A restore requires `--accept-loss`.
+    Incomplete,
+    /// The backup itself is damaged or was deleted.
+    Unreadable,
+}
+
+/// What one backup says of itself. The objects that it refers to have not been checked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BackupSummary {
+    /// When it was begun, in milliseconds since the Unix epoch.
+    pub at_ms: i64,
+    /// Whether it can be restored without skipping work.
+    pub state: BackupState,
+    /// When its oldest committed offsets were read, or `None` if it lacks some.
+    pub offsets_at_ms: Option<i64>,
+    /// The topics of which it lacks or may lack records from before its time, as far as the client may describe them.
+    pub lacking: Vec<TopicBackup>,
+}
+
+impl BackupSummary {
+    /// A summary without offsets and topics.
+    #[must_use]
+    pub fn new(at_ms: i64, state: BackupState) -> Self {
+        Self {
+            at_ms,
+            state,
+            offsets_at_ms: None,
+            lacking: Vec::new(),
+        }
+    }
 }

@@ -135,6 +135,19 @@ impl Admin<'_> {
         change.record(self.broker.upgrade_cluster(request).await)
     }
 
+    /// The client polls, so only the request that gets the outcome is audited.
+    pub(crate) async fn write_backup(
+        self,
+        id: floe_model::RequestId,
+    ) -> Result<Option<floe_rpc::BackupSummary>, Error> {
+        let outcome = self.broker.write_backup(id).await;
+
+        let is_waiting = matches!(outcome, Ok(None));
+        self.audit("write_backup", Resource::Cluster)
+            .unless(is_waiting)
+            .record(outcome)
+    }
+
     pub(crate) async fn take_over_bucket(self) -> Result<(), Error> {
         let change = self.audit("take_over_bucket", Resource::Cluster);
         change.record(self.broker.take_over_bucket().await)

@@ -1,6 +1,7 @@
 //! The requests about copies of records in other places: backups and mirrors.
 
-use floe_rpc::RemoteStatus;
+use floe_model::RequestId;
+use floe_rpc::{BackupSummary, RemoteStatus};
 
 use crate::broker::Broker;
 use crate::error::Error;
@@ -30,6 +31,22 @@ impl Broker {
     /// What a restore from the newest backup would bring back.
     pub fn remote_status(&self) -> impl Future<Output = RemoteStatus> {
         self.features.backups.status()
+    }
+
+    /// Requests a backup, and returns `None` until it is stored.
+    pub fn write_backup(
+        &self,
+        id: RequestId,
+    ) -> impl Future<Output = Result<Option<BackupSummary>, Error>> {
+        Box::pin(self.features.backups.back_up_now(id))
+    }
+
+    /// Describes the newest backup that was begun before `before_ms`.
+    pub fn describe_backup(
+        &self,
+        before_ms: i64,
+    ) -> impl Future<Output = Result<Option<BackupSummary>, Error>> {
+        Box::pin(self.features.backups.describe(before_ms))
     }
 
     /// Claims the cluster's folder in the bucket, and those of the clusters from which it was restored.

@@ -124,6 +124,11 @@ impl JumpWatch {
 }
 
 impl Moment {
+    /// A moment that knows of no jump of the clock, so nothing may be deleted by it.
+    pub(crate) fn at(now_ms: i64) -> Self {
+        Self { now_ms, jump: None }
+    }
+
     /// The same moment, unless the wall clock shows a slightly later time. Only a timer's tick may pass a jump.
     pub(crate) fn later_at(self, wall_ms: i64) -> Self {
         match (0..JUMP_MIN_MS).contains(&wall_ms.saturating_sub(self.now_ms)) {
@@ -159,13 +164,6 @@ impl Moment {
 fn passed_ms(last: &DeletionTime, time: &DeletionTime) -> i64 {
     let passed: Duration = time.read_at.saturating_sub(last.read_at);
     i64::try_from(passed.as_millis()).unwrap_or(i64::MAX)
-}
-
-#[cfg(test)]
-impl Moment {
-    pub(crate) fn at(now_ms: i64) -> Self {
-        Self { now_ms, jump: None }
-    }
 }
 
 #[cfg(test)]

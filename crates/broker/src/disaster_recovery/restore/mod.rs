@@ -7,24 +7,27 @@
 //! - An interrupted restore leaves the file [`RESTORE_UNFINISHED`], with which no node starts.
 
 mod partitions;
+mod report;
 mod salvage;
 pub(super) mod survivor;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
 use floe_env::{Bucket, Env, OpenMode};
 use floe_journal::{Journal, JournalConfig, LogKind, OpenError, RaftGroupLog, StoreError};
 use floe_metadata::State;
-use floe_model::{ClusterId, Level, NodeId, Offset, PartitionIndex, RaftGroupId, TopicName};
+use floe_model::{ClusterId, Level, NodeId, Offset, RaftGroupId, TopicIdPartition};
 use floe_raft::survivor::{create_empty, create_empty_metadata, make_only_member_with_state};
 use floe_remote::{BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, GroupBackup, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
+pub use self::report::{Descent, RestoredPartition};
 use self::salvage::{ChunkCheck, first_gap, salvage};
 use super::{ResetOffset, generations, offsets};
 use crate::core::remote::store::{BackupError, BackupStore, list};
+use crate::features::backup::coverage::is_covered;
 use crate::metadata::terms::newest_term;
 use crate::offsets_partition::OffsetsPartitionState;
 
@@ -114,24 +117,14 @@ pub async fn list_backups(bucket: &dyn Bucket) -> Result<Vec<BackupId>, RestoreE
     Ok(all)
 }
 
-/// What a restore brings back of one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RestoredPartition {
-    /// Its topic.
-    pub topic: TopicName,
-    /// Its index.
-    pub partition: PartitionIndex,
-    /// The offsets that are restored.
-    pub offsets: std::ops::Range<Offset>,
-    /// How many offsets the partition had at the time of the backup that are not restored.
-    pub lost_offsets: u64,
-}
-
 /// A backup that has been downloaded.
 pub struct Restore<'a> {
     store: BackupStore<'a>,
+    stamp: Stamp,
     backup: Backup,
     state: State,
+    /// The partitions of which the bucket lacks an older object.
+    with_gaps: BTreeSet<RaftGroupId>,
 }
 
 impl<'a> Restore<'a> {
@@ -149,8 +142,10 @@ impl<'a> Restore<'a> {
         match state.level() <= Level::NEWEST {
             true => Ok(Self {
                 store,
+                stamp: id.stamp,
                 backup,
                 state,
+                with_gaps: BTreeSet::new(),
             }),
             false => Err(unusable("a newer release wrote it")),
         }
@@ -180,12 +175,14 @@ impl<'a> Restore<'a> {
     }
 
     /// Checks the objects that a restore must read, and gives up what depends on a missing or damaged one. Returns a
-    /// description of each loss. Without `downloads_copies`, a damaged copy of a compacted partition is found only by
-    /// [`Self::write`].
+    /// description of each loss that the operator must accept, including what the backup has always lacked. Without
+    /// `downloads_copies`, a damaged copy of a compacted partition is found only by [`Self::write`].
     ///
     /// # Errors
     /// The bucket has failed.
     pub async fn salvage(&mut self, downloads_copies: bool) -> Result<Vec<String>, RestoreError> {
+        let mut losses = self.omissions();
+
         let (store, state) = (self.store, &self.state);
         let listed = store.stamps(CHUNKS_FOLDER).await?.into_iter().collect();
         let clusters = [state.ancestors(), &[store.cluster]].concat();
@@ -208,7 +205,7 @@ impl<'a> Restore<'a> {
                 Some((topic, it)) => format!("{}/{} is empty: {error}", topic.name, it.index),
                 None => format!("some groups lose their committed offsets: {error}"),
             });
-            Ok::<_, RestoreError>([lost, gap])
+            Ok::<_, RestoreError>((group, lost, gap))
         };
         let groups = self
             .backup
@@ -218,26 +215,14 @@ impl<'a> Restore<'a> {
         let checked = stream::iter(groups)
             .map(check)
             .buffered(CONCURRENT_PARTITIONS);
-        let losses: Vec<_> = checked.try_collect().await?;
-        Ok(losses.into_iter().flatten().flatten().collect())
-    }
 
-    /// What a restore would bring back.
-    #[must_use]
-    pub fn partitions(&self) -> Vec<RestoredPartition> {
-        let describe = |(group, saved): (&RaftGroupId, &GroupBackup)| {
-            let ((topic, partition), offsets) =
-                (self.state.partition_of(*group)?, saved.restored_offsets());
-            let lost = (saved.high_watermark.0 - saved.log_start_offset.0)
-                - (offsets.end.0 - offsets.start.0);
-            Some(RestoredPartition {
-                topic: topic.name.clone(),
-                partition: partition.index,
-                offsets,
-                lost_offsets: u64::try_from(lost).unwrap_or(0),
-            })
-        };
-        self.backup.partitions.iter().filter_map(describe).collect()
+        for (group, lost, gap) in checked.try_collect::<Vec<_>>().await? {
+            if gap.is_some() {
+                self.with_gaps.insert(group);
+            }
+            losses.extend(lost.into_iter().chain(gap));
+        }
+        Ok(losses)
     }
 
     /// Writes the directory `config.dir` for `node`, and returns the committed offsets that had to be lowered.
@@ -290,6 +275,20 @@ impl<'a> Restore<'a> {
             committed.insert(*group, state);
         }
         Ok(committed)
+    }
+
+    /// The log start offset of a restored partition that the backup's cut covers.
+    fn covered_start(&self, key: &TopicIdPartition) -> Option<Offset> {
+        let topic = self.state.topic(&key.topic_id)?;
+        let group = self.state.partition(key)?.replica_set.raft_group;
+        if self.backup.cut().is_none()
+            || !is_covered(&topic.config)
+            || partitions::is_mirrored(&self.state, group)
+        {
+            return None;
+        }
+
+        Some(self.backup.partitions.get(&group)?.restored_offsets().start)
     }
 
     async fn create_log(
@@ -370,6 +369,12 @@ impl<'a> Restore<'a> {
                 offsets::reconcile(&mut stored.groups.lock(), state, end_of, |_| true, now_ms)
                     .map_err(unusable)?,
             );
+            offsets::raise_to_starts(
+                &mut stored.groups.lock(),
+                |key| self.covered_start(key),
+                now_ms,
+            )
+            .map_err(unusable)?;
             let log = self.create_log(journal, group, LogKind::State).await?;
             make_only_member_with_state(
                 journal,

@@ -11,7 +11,8 @@ use floe_raft::survivor::history_of;
 use floe_remote::{Chunk, CopiedBatches, CopiedSegment, CopyIndex, GroupBackup};
 
 use super::Failure;
-use super::reports::{ChunkWriter, position_of};
+use super::copies::ChunkWriter;
+use super::reports::position_of;
 use crate::partition::Partition;
 
 const READ_BYTES: usize = 1 << 20;

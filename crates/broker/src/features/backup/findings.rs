@@ -7,7 +7,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::Backups;
 use crate::report::message::Message;
-use crate::report::wording::{Names, name_of};
+use crate::report::wording::{Names, name_of, span};
 
 pub(super) fn check(backups: &Backups, state: &State) -> Vec<FindingReport> {
     let (core, progress, mut found) = (&backups.core, backups.progress.lock(), Vec::new());
@@ -33,8 +33,12 @@ pub(super) fn check(backups: &Backups, state: &State) -> Vec<FindingReport> {
         outdated.add(|| name_of(state, *group));
     }
     if !outdated.is_empty() {
-        let what = format!("the recent backups have no current data of {outdated}");
-        let advice = "make sure that they have leaders that can use the bucket; a first copy of a large compacted topic takes time";
+        let mut what = format!("the recent backups have no current data of {outdated}");
+        if let Some(at_ms) = progress.offsets_at_ms {
+            let age = span(core.clock.wall_ms().abs_diff(at_ms));
+            what += &format!(", and their committed offsets are {age} old");
+        }
+        let advice = "look for long transactions, and for partitions without a leader that can use the bucket; the first upload of a large topic takes time";
         found.push(Message::new(what, advice).warning("backup_incomplete", None));
     }
     let mut missing = progress
@@ -73,5 +77,13 @@ pub(super) fn add_metrics(backups: &Backups, to: &mut Registry) {
         "Unix time of the newest backup that this node has written as the controller, or 0",
         Unit::Seconds,
         ConstGauge::new(stored_ms / 1000),
+    );
+
+    let offsets_ms = backups.progress.lock().offsets_at_ms.unwrap_or(0);
+    to.register_with_unit(
+        "remote_backup_offsets_timestamp",
+        "Unix time of the committed offsets in the newest backup that this node has written, or 0",
+        Unit::Seconds,
+        ConstGauge::new(offsets_ms / 1000),
     );
 }

@@ -1,18 +1,26 @@
 //! Backs the cluster up to its bucket, and deletes the objects that nothing needs any longer (ADR 76).
 //!
-//! The controller asks every leader what the bucket has of its Raft groups, and stores the answers with a snapshot of the
-//! metadata. Leaders first copy what tiered storage does not upload: compacted partitions and committed offsets.
+//! The controller (`rounds`, `assembly`) has every leader (`reports`, `copies`) store what the bucket lacks of its Raft
+//! groups, and stores their reports with a snapshot of the metadata.
 //!
 //! Invariants:
+//! - A backup has the output of all work that its committed offsets have passed, or shows that it does not.
 //! - A backup refers only to objects that were stored before it.
 //! - A backup's name is in the metadata before the backup is in the bucket, so any other backup there is a foreign one.
 //! - A cluster writes only in its own folder, and deletes elsewhere only after a takeover.
 
+mod assembly;
+mod collection;
 mod compacted;
+mod copies;
+pub(crate) mod coverage;
+mod draft;
 mod findings;
 mod garbage;
 mod ownership;
-pub(crate) mod reports;
+mod protocol;
+mod reports;
+mod requests;
 mod rounds;
 mod status;
 mod sweeper;
@@ -27,7 +35,8 @@ use floe_metadata::State;
 use floe_model::{ClusterId, RaftGroupId};
 use parking_lot::Mutex;
 
-use self::reports::Copies;
+use self::copies::Copies;
+use self::requests::Requests;
 use self::rounds::Progress;
 use crate::core::remote::store::{BackupError, BackupStore};
 use crate::core::{Core, Feature};
@@ -35,6 +44,7 @@ use crate::error::Error;
 use crate::features::queues::Queues;
 use crate::features::remote::Remote;
 use crate::features::remote::uploads::UploadError;
+use crate::features::retention::Retention;
 use crate::offsets_partition::{OffsetsPartitionState, OffsetsReplica};
 use crate::report::findings::{Findings, Subject};
 use crate::report::gauges::Scrape;
@@ -52,6 +62,10 @@ enum Failure {
     Read(#[from] ReadError),
     #[error("compaction or retention has overtaken the copy")]
     Overtaken,
+    #[error(
+        "some partitions are not stored yet, so the backup from which this cluster was restored remains the newest"
+    )]
+    Postponed,
     #[error("the backup {0} is not known to this cluster, so another cluster may use that folder")]
     ForeignBackup(String),
     #[error("another cluster has taken over the folder, as {0} shows")]
@@ -67,20 +81,31 @@ pub(crate) struct Backups {
     core: Arc<Core>,
     remote: Arc<Remote>,
     queues: Arc<Queues>,
+    retention: Arc<Retention>,
     offsets: Mutex<BTreeMap<RaftGroupId, (Arc<OffsetsReplica>, OffsetsPartitionState)>>,
     copies: Copies,
+    requests: Requests,
+    describing: tokio::sync::Mutex<()>,
     progress: Mutex<Progress>,
     summary: tokio::sync::Mutex<status::Summary>,
 }
 
 impl Backups {
-    pub(crate) fn new(core: &Arc<Core>, remote: &Arc<Remote>, queues: &Arc<Queues>) -> Arc<Self> {
+    pub(crate) fn new(
+        core: &Arc<Core>,
+        remote: &Arc<Remote>,
+        queues: &Arc<Queues>,
+        retention: &Arc<Retention>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             core: Arc::clone(core),
             remote: Arc::clone(remote),
             queues: Arc::clone(queues),
+            retention: Arc::clone(retention),
             offsets: Mutex::default(),
             copies: Copies::default(),
+            requests: Requests::default(),
+            describing: tokio::sync::Mutex::default(),
             progress: Mutex::default(),
             summary: tokio::sync::Mutex::default(),
         })
@@ -99,7 +124,7 @@ impl Feature for Backups {
         if self.core.config.remote.bucket.is_some() {
             self.core.spawn_until_stop(rounds::run(Arc::clone(&self)));
             self.core.spawn_until_stop(sweeper::run(Arc::clone(&self)));
-            self.core.spawn_until_stop(reports::run(Arc::clone(&self)));
+            self.core.spawn_until_stop(copies::run(Arc::clone(&self)));
         }
     }
 

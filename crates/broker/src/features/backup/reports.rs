@@ -1,132 +1,223 @@
-//! A leader's part of a backup: it reports what the bucket has of its Raft groups, and copies what it lacks.
+//! A leader's part of a backup: it stores what the bucket lacks of its Raft groups, and reports how far that has got.
 //!
-//! A copy can take longer than a request, so the controller asks again until it is complete.
+//! An upload or a copy can take longer than a request, so the controller asks again until it is complete.
 //!
-//! Invariant: a copy consists of new chunks and chunks of the previous backup, and is reported only while it is much
-//! younger than the delete delay. The sweeper can therefore not have deleted any of them.
+//! Invariant: a reported end lies beyond every record that was acknowledged before the request was sent.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
-use floe_model::{RaftGroupId, versioned};
-use floe_remote::{CHUNKS_FOLDER, Chunk, GroupBackup, Stamp};
-use floe_rpc::Payload;
-use parking_lot::Mutex;
-use tokio::sync::Notify;
+use floe_metadata::TopicConfig;
+use floe_model::{Offset, RaftGroupId};
+use floe_remote::{Chunk, GroupBackup};
+use floe_rpc::BackupMethod;
+use futures::stream::{self, StreamExt as _};
 
-use super::{Backups, Failure, compacted};
-use crate::core::remote::store::BackupStore;
-use crate::error::Error;
-use crate::features::remote::uploads::object_bytes;
-use crate::features::remote::{marker, millis};
+use super::Backups;
+use super::coverage::{is_covered, method_of};
+use super::protocol::{Entries, Files, RESPONSE_TIMEOUT, Report, Round, Wanted};
+use crate::core::Moment;
 use crate::partition::Partition;
 
-/// Why a leader is asked.
-#[derive(Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(super) enum Purpose {
-    Backup,
-    /// Only the offsets of the partitions are wanted, so nothing is copied.
-    Status,
-    /// The node lists the offsets that it has not found in the bucket, instead of reporting on Raft groups.
-    Unreadable,
-}
-
-/// For each Raft group, its file in the previous backup.
-pub(super) type Request = Vec<(RaftGroupId, Vec<Chunk>)>;
-/// The Raft groups that the node leads. `None` means that the copy is still in progress.
-pub(super) type Reply = Vec<(RaftGroupId, Option<GroupBackup>)>;
-
-enum CopyState {
-    Running,
-    Done(GroupBackup),
-    Failed,
-}
-
-/// The copies that the controller has asked for and not collected. There is at most one for each replica.
-#[derive(Default)]
-pub(super) struct Copies {
-    states: Mutex<BTreeMap<RaftGroupId, CopyState>>,
-    waiting: Mutex<VecDeque<(RaftGroupId, Vec<Chunk>)>>,
-    queued: Notify,
-}
+/// How many leaderships are confirmed at a time.
+const CONCURRENT_CONFIRMATIONS: usize = 64;
+/// The longest time for which a backup delays a client's trim. It is well below the request timeouts of clients.
+const TRIM_DELAY_MAX: Duration = Duration::from_secs(10);
 
 impl Backups {
-    /// Serves the controller's request.
-    pub(crate) fn report_encoded(&self, request: &Payload) -> Result<Payload, Error> {
-        let (purpose, request) =
-            versioned::decode_any_size(&request.0).map_err(|_| Error::InvalidRequest(None))?;
-        let reply = match purpose {
-            Purpose::Unreadable => versioned::encode(&self.unreadable()),
-            Purpose::Backup | Purpose::Status => versioned::encode(&self.report(purpose, request)),
-        };
-        Ok(Payload(reply.into()))
+    fn led_partition(&self, group: RaftGroupId) -> Option<Arc<Partition>> {
+        let partition = self.core.partitions.by_group(group)?;
+        partition.role().serving_epoch()?;
+
+        Some(partition)
     }
 
-    pub(super) fn report(&self, purpose: Purpose, request: Request) -> Reply {
-        let (core, state) = (&self.core, self.core.metadata.state());
-        self.copies.states.lock().retain(|group, it| {
-            matches!(it, CopyState::Running) || core.raft.group(*group).is_some()
-        });
-        let report = |(group, previous): (_, Vec<Chunk>)| {
-            core.raft.group(group)?.role().serving_epoch()?;
-            let needs_copy = match core.partitions.by_group(group) {
-                Some(partition) => {
-                    let is_local = partition.local_start_offset() == partition.log_start_offset();
-                    let config = &state.topic(&partition.key.topic_id)?.config;
-                    // The previous backup knows more of the bucket than an incomplete manifest.
-                    if purpose == Purpose::Backup
-                        && config.is_tiered()
-                        && partition.unlisted_offsets().is_some()
-                    {
-                        return None;
-                    }
-                    // A compacted topic that has become tiered keeps its copy until the uploads have replaced it.
-                    let awaits_uploads = config.is_tiered() && !previous.is_empty() && {
-                        let view = partition.stable_view();
-                        view.uploaded_offset()
-                            < view.last_stable_offset.min(
-                                partition
-                                    .compaction_marks()
-                                    .before
-                                    .max(view.log_start_offset + 1),
-                            )
-                    };
-                    if purpose == Purpose::Status
-                        || !(is_local && (config.requires_keys() || awaits_uploads))
-                    {
-                        return Some((group, Some(position_of(&partition, core.clock.wall_ms()))));
-                    }
-                    true
-                }
-                None => self.offsets.lock().contains_key(&group),
-            };
-            (needs_copy && core.config.remote.bucket.is_some()).then_some(())?;
-            Some((group, self.collect_copy(group, previous)?))
-        };
-        request.into_iter().filter_map(report).collect()
+    /// Where the partitions that this node leads begin and end.
+    pub(super) fn positions(&self, files: &Files) -> Entries {
+        let now_ms = self.core.clock.wall_ms();
+
+        files
+            .iter()
+            .filter_map(|(group, _)| self.led_partition(*group))
+            .map(|partition| (partition.group(), Some(position_of(&partition, now_ms))))
+            .collect()
     }
 
-    /// Returns the finished copy, or starts one. Returns `None` once if the copy has failed.
-    fn collect_copy(
-        &self,
-        group: RaftGroupId,
-        previous: Vec<Chunk>,
-    ) -> Option<Option<GroupBackup>> {
-        let oldest_ms =
-            self.core.clock.wall_ms() - millis(self.core.config.remote.delete_delay / 2);
-        let mut states = self.copies.states.lock();
-        match states.remove(&group) {
-            Some(CopyState::Done(copy)) if copy.at_ms >= oldest_ms => return Some(Some(copy)),
-            Some(CopyState::Failed) => return None,
-            Some(CopyState::Running) => {}
-            Some(CopyState::Done(_)) | None => {
-                self.copies.waiting.lock().push_back((group, previous));
-                self.copies.queued.notify_one();
+    /// Like [`Self::positions`], and keeps clients from trimming records that the backup has not stored yet.
+    pub(super) fn hold_starts(&self, files: &Files) -> Entries {
+        let delay = TRIM_DELAY_MAX.min(self.core.config.remote.backup_interval / 2);
+        let mut positions = self.positions(files);
+
+        for (group, position) in &mut positions {
+            let admitted = self.retention.delay_trims(*group, delay);
+            if let Some(position) = position {
+                position.log_start_offset = admitted.max(position.log_start_offset);
             }
         }
-        states.insert(group, CopyState::Running);
-        Some(None)
+
+        positions
+    }
+
+    /// Reports to a controller below feature level 17, which takes tiered partitions as they are.
+    pub(super) fn entries(&self, files: Files) -> Entries {
+        self.copies.forget_closed(&self.core);
+
+        let entry = |(group, previous_file)| {
+            let report = self.report(Round::default(), group, previous_file)?;
+            (report.saved.is_some() || report.is_in_progress).then_some((group, report.saved))
+        };
+        files.into_iter().filter_map(entry).collect()
+    }
+
+    pub(super) async fn save(
+        &self,
+        round: Round,
+        wanted: Vec<Wanted>,
+    ) -> Vec<(RaftGroupId, Report)> {
+        self.copies.forget_closed(&self.core);
+        let deadline = self.core.env.clock.now() + RESPONSE_TIMEOUT / 3;
+
+        let save = |wanted: Wanted| async move {
+            let group = wanted.group;
+            let report = match self.led_partition(group) {
+                Some(partition) => {
+                    self.save_partition(round, &partition, wanted, deadline)
+                        .await?
+                }
+                None if self.core.partitions.by_group(group).is_some() => return None,
+                None => self.report(round, group, wanted.previous_file)?,
+            };
+            Some((group, report))
+        };
+
+        let reports = stream::iter(wanted)
+            .map(save)
+            .buffer_unordered(CONCURRENT_CONFIRMATIONS);
+        reports.filter_map(std::future::ready).collect().await
+    }
+
+    async fn save_partition(
+        &self,
+        round: Round,
+        partition: &Partition,
+        wanted: Wanted,
+        deadline: Duration,
+    ) -> Option<Report> {
+        let group = wanted.group;
+        let end = match wanted.end {
+            Some(end) => Some(end),
+            None => self.confirmed_end(partition, deadline).await,
+        };
+        let waiting = Report {
+            end,
+            is_in_progress: true,
+            ..Report::default()
+        };
+        let Some(end) = end else {
+            return Some(waiting);
+        };
+
+        let state = self.core.metadata.state();
+        let config = &state.topic(&partition.key.topic_id)?.config;
+        let stable_end = partition.last_stable_offset().min(end);
+        if is_covered(config) && stable_end < end && round.awaits_transactions {
+            return Some(waiting);
+        }
+
+        let mut report = self.report(round, group, wanted.previous_file)?;
+        report.end = Some(end);
+        report.expired_before = self.retention.expired_before(partition);
+
+        if let Some(saved) = &report.saved
+            && is_covered(config)
+            && config.is_tiered()
+            && saved.file.is_empty()
+            && saved.saved_offset < stable_end
+            && self.core.config.remote.bucket.is_some()
+        {
+            // A client that has trimmed the partition before may be waiting to do so again.
+            let is_urgent = saved.log_start_offset > report.expired_before;
+            let now = Moment::at(self.core.clock.wall_ms());
+            self.remote
+                .uploads
+                .demand(group, stable_end, is_urgent, now);
+            report.is_in_progress = true;
+        }
+
+        if !report.is_in_progress {
+            self.retention.allow_trims(group);
+        }
+        Some(report)
+    }
+
+    /// A deposed leader would miss records, and so would the high watermark if producers use `acks=1`.
+    async fn confirmed_end(&self, partition: &Partition, deadline: Duration) -> Option<Offset> {
+        let time_left = deadline.checked_sub(self.core.env.clock.now())?;
+        tokio::time::timeout(time_left, partition.raft().read_index())
+            .await
+            .ok()?
+            .ok()?;
+
+        Some(partition.log().next_offset())
+    }
+
+    /// What the bucket has of a Raft group, if this node leads it. Starts a copy if the group needs one.
+    fn report(
+        &self,
+        round: Round,
+        group: RaftGroupId,
+        previous_file: Vec<Chunk>,
+    ) -> Option<Report> {
+        let core = &self.core;
+        let epoch = core.raft.group(group)?.role().serving_epoch()?;
+
+        if let Some(partition) = core.partitions.by_group(group) {
+            let state = core.metadata.state();
+            let config = &state.topic(&partition.key.topic_id)?.config;
+
+            // The previous backup knows more of the bucket than an incomplete manifest.
+            if config.is_tiered() && partition.unlisted_offsets().is_some() {
+                return Some(Report::default());
+            }
+            if !needs_copy(&partition, config, &previous_file) {
+                let saved = Some(position_of(&partition, core.clock.wall_ms()));
+                return Some(Report {
+                    saved,
+                    ..Report::default()
+                });
+            }
+        } else if !self.offsets.lock().contains_key(&group) {
+            return None;
+        }
+
+        if core.config.remote.bucket.is_none() {
+            return Some(Report::default());
+        }
+        Some(
+            self.copies
+                .collect(core, round, group, epoch, previous_file),
+        )
+    }
+}
+
+fn needs_copy(partition: &Partition, config: &TopicConfig, previous_file: &[Chunk]) -> bool {
+    let view = partition.stable_view();
+    if view.local_start_offset != view.log_start_offset {
+        return false;
+    }
+
+    match method_of(config) {
+        BackupMethod::None => false,
+        BackupMethod::Copied => true,
+        // A copied topic that has become tiered keeps its copy until the uploads have replaced it.
+        BackupMethod::Tiered => {
+            let compacted_end = partition
+                .compaction_marks()
+                .before
+                .max(view.log_start_offset + 1);
+            !previous_file.is_empty()
+                && view.uploaded_offset() < view.last_stable_offset.min(compacted_end)
+        }
     }
 }
 
@@ -140,121 +231,5 @@ pub(super) fn position_of(partition: &Partition, at_ms: i64) -> GroupBackup {
         saved_offset: view.uploaded_offset(),
         manifest: view.remote.and_then(|manifest| manifest.end()),
         file: Vec::new(),
-    }
-}
-
-/// Makes the requested copies, one at a time. Runs until the future is dropped.
-pub(super) async fn run(backups: Arc<Backups>) {
-    let copies = &backups.copies;
-    loop {
-        let next = copies.waiting.lock().pop_front();
-        let Some((group, previous)) = next else {
-            copies.queued.notified().await;
-            continue;
-        };
-        let state = match Box::pin(copy(&backups, group, &previous)).await {
-            Ok(copy) => CopyState::Done(copy),
-            Err(failure) => {
-                tracing::info!(%group, %failure, "could not copy a Raft group for a backup");
-                CopyState::Failed
-            }
-        };
-        copies.states.lock().insert(group, state);
-    }
-}
-
-async fn copy(
-    backups: &Backups,
-    group: RaftGroupId,
-    previous: &[Chunk],
-) -> Result<GroupBackup, Failure> {
-    let (core, store) = (&*backups.core, backups.store().ok_or(Error::Internal)?);
-    let writer = ChunkWriter {
-        backups,
-        store,
-        is_checked: tokio::sync::OnceCell::new(),
-    };
-    let _memory = backups
-        .remote
-        .uploads
-        .memory
-        .wait(writer.chunk_bytes())
-        .await;
-    if let Some(partition) = core.partitions.by_group(group) {
-        return compacted::copy(&writer, &partition, previous).await;
-    }
-    let (replica, state) = backups
-        .offsets
-        .lock()
-        .get(&group)
-        .cloned()
-        .ok_or(Error::NotCoordinator(None))?;
-    replica.serving_epoch()?;
-    let (at_ms, committed) = (core.clock.wall_ms(), state.groups.lock().clone());
-    // This snapshot leaves out the offsets that transactions have staged.
-    let snapshot = core.env.spawn.blocking(move || committed.snapshot()).await;
-    let file = writer
-        .file(snapshot.map_err(|_| Error::ShuttingDown)?.into(), previous)
-        .await?;
-    Ok(GroupBackup {
-        at_ms,
-        file,
-        ..GroupBackup::default()
-    })
-}
-
-/// Uploads the chunks of one copy.
-pub(super) struct ChunkWriter<'a> {
-    pub(super) backups: &'a Backups,
-    pub(super) store: BackupStore<'a>,
-    is_checked: tokio::sync::OnceCell<()>,
-}
-
-impl ChunkWriter<'_> {
-    pub(super) fn chunk_bytes(&self) -> usize {
-        // A chunk is checksummed at once, which must not hold up producers.
-        object_bytes(&self.backups.core.config.remote).min(4 << 20)
-    }
-
-    pub(super) async fn chunk(&self, bytes: Bytes) -> Result<Chunk, Failure> {
-        let (core, store) = (&*self.backups.core, self.store);
-        self.is_checked
-            .get_or_try_init(|| marker::check(core, store.bucket, store.cluster))
-            .await?;
-        let stamp = Stamp {
-            at_ms: core.clock.wall_ms(),
-            random: core.env.rng.next_u64(),
-        };
-        let chunk = Chunk::of(stamp, &bytes);
-        store.put(CHUNKS_FOLDER, stamp, bytes).await?;
-        self.backups
-            .remote
-            .uploads
-            .uploaded_bytes
-            .inc_by(chunk.size_bytes.into());
-        Ok(chunk)
-    }
-
-    /// Stores a file, except for the chunks that equal those of its `previous` version.
-    pub(super) async fn file(
-        &self,
-        mut bytes: Bytes,
-        previous: &[Chunk],
-    ) -> Result<Vec<Chunk>, Failure> {
-        let mut chunks = Vec::new();
-        while !bytes.is_empty() {
-            let part = bytes.split_to(bytes.len().min(self.chunk_bytes()));
-            chunks.push(match previous.get(chunks.len()) {
-                // Reading the chunk rules out an equal checksum of other content, and replaces a lost chunk.
-                Some(old)
-                    if old.holds(&part)
-                        && self.store.chunk(old).await.is_ok_and(|it| it == part) =>
-                {
-                    *old
-                }
-                Some(_) | None => self.chunk(part).await?,
-            });
-        }
-        Ok(chunks)
     }
 }

@@ -10,12 +10,15 @@ use std::time::Duration;
 use floe_metadata::{State, Topic};
 use floe_model::{Level, Offset, RaftGroupId};
 use floe_remote::{GroupBackup, Stamp};
-use floe_rpc::{BackupMethod, RemoteStatus, TopicBackup};
+use floe_rpc::{RemoteStatus, TopicBackup};
 use futures::future::{join, join_all};
 
 use super::Backups;
-use super::reports::Purpose;
-use super::rounds::{GROUPS_MAX, call, positions, recorded};
+use super::assembly::partition_groups;
+use super::collection::positions;
+use super::coverage::method_of;
+use super::protocol::{GROUPS_MAX, Request};
+use super::rounds::recorded;
 use crate::core::remote::store::{BackupError, BackupStore};
 
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(4);
@@ -55,11 +58,6 @@ impl Summary {
         live: &BTreeMap<RaftGroupId, GroupBackup>,
         unreadable: &BTreeMap<RaftGroupId, Range<Offset>>,
     ) -> TopicBackup {
-        let method = match () {
-            () if topic.config.is_tiered() => BackupMethod::Tiered,
-            () if topic.config.requires_keys() => BackupMethod::Copied,
-            () => BackupMethod::None,
-        };
         let (mut restorable, mut lost, mut saved_at_ms) = (0, Some(0), Some(i64::MAX));
         for partition in &topic.partitions {
             let group = partition.replica_set.raft_group;
@@ -81,7 +79,7 @@ impl Summary {
         }
         TopicBackup {
             name: topic.name.clone(),
-            method,
+            method: method_of(&topic.config),
             saved_at_ms,
             restorable_offsets: restorable,
             lost_offsets: lost,
@@ -115,7 +113,7 @@ impl Backups {
     async fn unreadable_anywhere(&self) -> BTreeMap<RaftGroupId, Range<Offset>> {
         let (core, mut all) = (&*self.core, BTreeMap::<_, Range<Offset>>::new());
         let peers = core.peers().into_iter().filter(|&node| core.is_alive(node));
-        let ask = |node| call::<Vec<_>>(core, node, Purpose::Unreadable, &[]);
+        let ask = |node| self.call::<Vec<_>>(node, Request::Unreadable(Vec::new()));
         let theirs = join_all(peers.map(ask)).await.into_iter().flatten();
         for (group, offsets) in self.unreadable().into_iter().chain(theirs.flatten()) {
             let known = all.entry(group).or_insert(offsets.clone());
@@ -143,8 +141,9 @@ impl Backups {
         let Some(store) = self.store().filter(|_| status.is_supported) else {
             return status;
         };
-        let (live, unreadable) =
-            Box::pin(join(positions(self, &state), self.unreadable_anywhere())).await;
+        let groups = partition_groups(&state);
+        let live = positions(self, &groups, Request::Status);
+        let (live, unreadable) = Box::pin(join(live, self.unreadable_anywhere())).await;
         let refreshed = tokio::time::timeout(BUCKET_TIMEOUT, async {
             self.summary.lock().await.refresh(store, &state).await
         });

@@ -13,7 +13,8 @@ use floe_model::{RaftGroupId, TopicName};
 use floe_rpc::WaitTarget;
 
 use super::Backups;
-use super::rounds::positions;
+use super::collection::positions;
+use super::protocol::Request;
 use crate::error::{Error, timed_out};
 use crate::metadata::METADATA_TIMEOUT;
 
@@ -61,7 +62,7 @@ impl Backups {
 
     async fn await_empty_manifests(&self, mut groups: BTreeSet<RaftGroupId>) {
         loop {
-            let reports = Box::pin(positions(self, &self.core.metadata.state())).await;
+            let reports = Box::pin(positions(self, &groups, Request::Status)).await;
             groups.retain(|group| reports.get(group).is_none_or(|it| it.manifest.is_some()));
             if groups.is_empty() {
                 return;

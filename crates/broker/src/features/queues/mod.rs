@@ -16,6 +16,7 @@ mod reading;
 mod relay;
 mod report;
 pub(crate) mod sessions;
+mod starts;
 mod subscriptions;
 mod waiters;
 
@@ -32,6 +33,7 @@ use tokio::sync::Semaphore;
 use self::led::Led;
 use self::report::Counters;
 use self::sessions::Sessions;
+pub(crate) use self::starts::{ShareStarts, saved_share_starts, with_share_starts};
 use self::waiters::Waiters;
 use crate::core::{Core, Feature};
 use crate::error::{Error, ShareError};

@@ -1,11 +1,10 @@
 //! Asks the leaders how far share groups have got.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::{SHARE_SETTINGS, State};
-use floe_model::{GroupName, NodeId, RaftGroupId, SubscriptionId, TopicIdPartition};
+use floe_model::{GroupName, NodeId, RaftGroupId, SubscriptionId};
 use floe_rpc::{
     ClusterReply, ClusterRequest, QueueDescription, QueueProgress, QueueSetting, QueueTopic,
 };
@@ -22,7 +21,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const BEGIN_PATIENCE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-type Share = (RaftGroupId, SubscriptionId);
+pub(super) type Share = (RaftGroupId, SubscriptionId);
 /// The progress of a share partition, with the number that it has begun with.
 type Numbered = (u64, QueueProgress);
 
@@ -55,7 +54,11 @@ impl Queues {
         shares.iter().map(of_one).collect()
     }
 
-    async fn ask_leaders(&self, state: &State, shares: Vec<Share>) -> BTreeMap<Share, Numbered> {
+    pub(super) async fn ask_leaders(
+        &self,
+        state: &State,
+        shares: Vec<Share>,
+    ) -> BTreeMap<Share, Numbered> {
         let mut by_node = BTreeMap::<NodeId, Vec<Share>>::new();
         for share in shares {
             if let Some((node, _)) = self.core.leader_of(state, share.0) {
@@ -87,35 +90,6 @@ impl Queues {
             .into_iter()
             .flatten()
             .collect()
-    }
-
-    /// Returns a copy of the metadata from which a restore continues every share group at its first unfinished record.
-    pub(crate) async fn with_start_offsets(&self, state: Arc<State>) -> Arc<State> {
-        let topics = state.shares().topics().filter_map(|id| state.topic(&id));
-        let of_topic = |topic: &floe_metadata::Topic| {
-            let ids = state
-                .shares()
-                .of_topic(&topic.topic_id)
-                .map(|(_, it)| it.id);
-            let shares = ids.flat_map(|id| {
-                topic
-                    .partitions
-                    .iter()
-                    .map(move |it| (it.replica_set.raft_group, id))
-            });
-            shares.collect::<Vec<_>>()
-        };
-        let shares: Vec<_> = topics.flat_map(of_topic).collect();
-        if shares.is_empty() {
-            return state;
-        }
-        let (found, mut copy) = (self.ask_leaders(&state, shares).await, State::clone(&state));
-        copy.note_share_starts(|key: TopicIdPartition, id| {
-            let (number, progress) =
-                found.get(&(state.partition(&key)?.replica_set.raft_group, id))?;
-            Some((*number, progress.start_offset))
-        });
-        Arc::new(copy)
     }
 
     /// Describes a share group. The progress of a partition is missing if its leader does not answer.

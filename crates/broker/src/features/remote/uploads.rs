@@ -5,7 +5,7 @@
 //! - A partition has at most one upload at a time, and partitions take turns.
 //! - Uploads read the disk one at a time, and no record is read while the bucket is known to be unreachable.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -54,6 +54,8 @@ struct Queue {
     waiting: VecDeque<(RaftGroupId, Moment)>,
     /// The partitions that wait or upload.
     requested: BTreeSet<RaftGroupId>,
+    /// The offsets up to which a backup needs the records of some of those partitions.
+    demanded: BTreeMap<RaftGroupId, Offset>,
 }
 
 /// What the upload tasks share.
@@ -86,6 +88,27 @@ impl Uploads {
             queue.waiting.push_back((group, moment));
             self.queued.notify_one();
         }
+    }
+
+    /// Uploads the partition's records before `end`, even if no object is due. An urgent partition is the next in turn.
+    pub(crate) fn demand(&self, group: RaftGroupId, end: Offset, is_urgent: bool, moment: Moment) {
+        let mut queue = self.queue.lock();
+        queue.demanded.insert(group, end);
+        if !queue.requested.insert(group) {
+            return;
+        }
+
+        match is_urgent {
+            true => queue.waiting.push_front((group, moment)),
+            false => queue.waiting.push_back((group, moment)),
+        }
+        self.queued.notify_one();
+    }
+
+    fn demanded_end(&self, partition: &Partition) -> Option<Offset> {
+        let end = *self.queue.lock().demanded.get(&partition.group())?;
+
+        (end > partition.stable_view().uploaded_offset()).then_some(end)
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -126,6 +149,8 @@ pub(super) async fn run(remote: Arc<Remote>, bucket: Arc<dyn Bucket>) {
         uploads.queue.lock().requested.remove(&group);
         if !matches!(outcome, Ok(false) | Err(UploadError::Cluster(_))) {
             uploads.request(group, moment.later_at(core.clock.wall_ms()));
+        } else {
+            uploads.queue.lock().demanded.remove(&group);
         }
     }
 }
@@ -159,7 +184,11 @@ async fn upload(
         Box::pin(remote.manifest_syncs.sync(core, store, partition)).await?;
         return Ok(false);
     }
-    let Some(end) = Plan::of(core, partition, &topic.config, moment).upload_before else {
+    let mut end = Plan::of(core, partition, &topic.config, moment).upload_before;
+    if topic.config.uploads() {
+        end = end.max(uploads.demanded_end(partition));
+    }
+    let Some(end) = end else {
         return Ok(false);
     };
     if is_probe {

@@ -35,6 +35,7 @@ impl Retention {
             return Err(out_of_range(before, partition.log_start_offset(), end));
         }
         if before > partition.log_start_offset() {
+            Box::pin(self.admit_trim(partition.group(), before)).await;
             partition.control(Control::TrimBefore(before)).await?;
             self.schedule.now(partition.group());
         }

@@ -14,6 +14,7 @@ mod full_disk;
 mod producers;
 pub(crate) mod segments;
 mod tiered;
+mod trims;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +24,7 @@ use floe_model::{Offset, RaftGroupId};
 use futures::stream::{self, StreamExt as _};
 
 use self::contents::{Contents, RetentionBounds};
+use self::trims::Trims;
 use crate::core::{Core, Feature, Moment};
 use crate::error::Error;
 use crate::partition::{Control, Partition, PartitionEvent, Schedule};
@@ -36,6 +38,7 @@ pub(crate) struct Retention {
     schedule: Schedule,
     /// The latest count of the segments of this node's partition replicas.
     segments: AtomicU64,
+    trims: Trims,
 }
 
 impl Retention {
@@ -44,6 +47,7 @@ impl Retention {
             core: Arc::clone(core),
             schedule: Schedule::default(),
             segments: AtomicU64::default(),
+            trims: Trims::default(),
         })
     }
 }
@@ -91,16 +95,19 @@ pub(crate) async fn run(retention: Arc<Retention>) {
 
 async fn check(retention: &Retention, group: RaftGroupId, moment: Moment) {
     let core = &retention.core;
-    if let Some(partition) = core.partitions.by_group(group)
-        && let Some(at_ms) = enforce(core, &partition, moment).await
-    {
+    let Some(partition) = core.partitions.by_group(group) else {
+        return retention.trims.forget(group);
+    };
+
+    if let Some(at_ms) = enforce(retention, &partition, moment).await {
         retention.schedule.at(group, at_ms);
     }
 }
 
 /// Advances the log start offset if this replica leads, and then deletes the segments below it. Returns the
 /// time of the partition's next check.
-async fn enforce(core: &Core, partition: &Partition, moment: Moment) -> Option<i64> {
+async fn enforce(retention: &Retention, partition: &Partition, moment: Moment) -> Option<i64> {
+    let core = &*retention.core;
     let state = core.metadata.state();
     let config = &state.topic(&partition.key.topic_id)?.config;
     // A follower has no limits to enforce. An event reports the leader's trim, or its own election.
@@ -115,7 +122,12 @@ async fn enforce(core: &Core, partition: &Partition, moment: Moment) -> Option<i
     let group = partition.group();
     let objects = Box::pin(tiered::oldest_objects(core, partition, &keep)).await;
     let contents = || Contents::of(partition, objects.as_deref().unwrap_or_default());
-    if let Err(failure) = trim(partition, contents().next_start(&keep)).await {
+
+    let start = contents().next_start(&keep);
+    if let Some(start) = start {
+        retention.trims.note_expiry(group, start);
+    }
+    if let Err(failure) = trim(partition, start).await {
         tracing::debug!(%group, %failure, "failed to advance the log start offset");
     }
     if let Err(error) = partition.raft().trim(partition.local_start_offset()).await {

@@ -104,6 +104,8 @@ fn expected(request: &Request) -> Answer {
         | Request::NodeSettings { .. }
         | Request::ClientReport { .. }
         | Request::UnreadRecords { .. }
+        | Request::WriteBackup { .. }
+        | Request::DescribeBackup { .. }
         | Request::RemoteStatus { .. }
         | Request::TakeOverBucket { .. }
         | Request::Mirrors { .. }

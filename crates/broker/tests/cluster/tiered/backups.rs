@@ -26,7 +26,7 @@ pub(super) fn swept(config: &mut NodeConfig) {
     config.remote.delete_delay = DELAY;
 }
 
-pub(super) fn bucket_of(cluster: &Cluster) -> FolderBucket {
+pub(crate) fn bucket_of(cluster: &Cluster) -> FolderBucket {
     FolderBucket::new(beside_nodes(cluster, "bucket"), &Env::real().unwrap())
 }
 

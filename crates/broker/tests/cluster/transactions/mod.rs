@@ -1,5 +1,6 @@
 //! Transactions on whole nodes.
 
+mod backups;
 mod coordinator;
 mod failures;
 mod lost_records;

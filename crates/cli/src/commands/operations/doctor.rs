@@ -96,7 +96,9 @@ async fn diagnose(
         diagnosis.add_orphaned_transactions(&admin, &here).await;
     }
     Box::pin(diagnosis.add_duplicate_keys(&connection.client)).await;
-    let clients = ClientAdvice::ask(&admin, &cluster.nodes, args.stuck_after).await;
+
+    let mut clients = ClientAdvice::ask(&admin, &cluster.nodes, args.stuck_after).await;
+    clients.add_topics_without_backup(&admin).await;
     Ok((diagnosis, clients))
 }
 

@@ -1,12 +1,13 @@
-//! `floe remote`: shows what the bucket has of a running cluster, and decides which cluster may delete objects there.
+//! `floe remote`: writes and shows the backups of a running cluster, and decides which cluster may delete objects there.
 
 use clap::{Args, Subcommand};
 use floe_console::documents::{RemoteDocument, TopicBackupRow};
 use jiff::Timestamp;
 
+use super::backup_list::{BackupRow, caveat, or_unknown, show_backups};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
-use crate::ui::failure::CommandError;
+use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::stderr::say;
 
@@ -15,15 +16,34 @@ use crate::ui::stderr::say;
 pub(crate) enum RemoteCommand {
     /// Show what a restore from the newest backup would bring back, and what it would lose
     Status(StatusArgs),
+    /// Write a backup now
+    ///
+    /// The exit code is 5 if the backup was written, but lacks recent offsets or records of a topic that backups cover.
+    Backup(StatusArgs),
+    /// List the newest backups, with their age and what they lack
+    #[command(alias = "backups")]
+    List(ListArgs),
     /// Let this cluster delete the objects that an earlier cluster has left in the bucket
     ///
     /// Use this after floe restore or floe log survive, once the earlier cluster is gone for good. Never use it in a drill.
     TakeOver(TakeOverArgs),
 }
 
-/// Arguments of `floe remote status`.
+/// Arguments of `floe remote status` and `floe remote backup`.
 #[derive(Args, Debug)]
 pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe remote list`.
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    /// Number of backups to list
+    #[arg(long, value_name = "N", default_value_t = 12)]
+    limit: usize,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -44,6 +64,8 @@ pub(crate) struct TakeOverArgs {
 pub(crate) async fn run(command: RemoteCommand) -> Result<(), CommandError> {
     match command {
         RemoteCommand::Status(args) => status(args).await,
+        RemoteCommand::Backup(args) => back_up(args).await,
+        RemoteCommand::List(args) => list(args).await,
         RemoteCommand::TakeOver(args) => take_over(args).await,
     }
 }
@@ -68,6 +90,12 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
             "the newest backup in {bucket} is from {}",
             time_of(at_ms)
         ));
+
+        // Older nodes cannot describe a backup, and their status is still useful.
+        let newest = connection.admin().backups(1).await.unwrap_or_default();
+        if let Some(caveat) = newest.first().and_then(caveat) {
+            say(format_args!("warning: {caveat}"));
+        }
     }
     match args.output.output {
         OutputForm::Json => out.json(&document)?,
@@ -103,9 +131,56 @@ fn cells(row: &TopicBackupRow) -> Vec<String> {
         row.saved_at_ms
             .map_or_else(|| "not yet".to_owned(), time_of),
         row.restorable_offsets.to_string(),
-        row.lost_offsets
-            .map_or_else(|| "unknown".to_owned(), |count| count.to_string()),
+        or_unknown(row.lost_offsets),
     ]
+}
+
+async fn back_up(args: StatusArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let written = connection.working_admin().write_backup().await;
+    let backup = written.map_err(|error| explain(&connection, &error))?;
+
+    let caveat = caveat(&backup);
+    match args.output.output {
+        OutputForm::Json => {
+            let mut out = Stdout::new();
+            out.json(&BackupRow::from(backup))?;
+            out.flush()?;
+        }
+        OutputForm::Table => show_backups(vec![backup], OutputForm::Table)?,
+    }
+    connection.note_hidden_topics(args.output.output);
+
+    let Some(caveat) = caveat else {
+        return Ok(());
+    };
+    Err(CommandError::new(ExitStatus::Partial, caveat)
+        .at("the usual causes are an open transaction, a partition without a leader, and a large first upload"))
+}
+
+async fn list(args: ListArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let listed = connection.working_admin().backups(args.limit).await;
+    let backups = listed.map_err(|error| explain(&connection, &error))?;
+
+    let may_have_more = backups.len() == args.limit;
+    show_backups(backups, args.output.output)?;
+    connection.note_hidden_topics(args.output.output);
+
+    if may_have_more {
+        say("a higher --limit also lists older backups");
+    }
+    Ok(())
+}
+
+/// A node refuses these requests because of its bucket or its feature level, which is no error in the command line.
+fn explain(connection: &Connection, error: &floe_client::Error) -> CommandError {
+    let explained = connection.explain(error);
+
+    match explained.status() {
+        ExitStatus::Usage => explained.replace(ExitStatus::Failed, error.to_string()),
+        _ => explained,
+    }
 }
 
 async fn take_over(args: TakeOverArgs) -> Result<(), CommandError> {

@@ -1,20 +1,19 @@
 //! `floe restore`: lists the backups in the configured bucket, and writes a node's data directory from one of them.
 
-use std::collections::BTreeMap;
+mod tables;
 
 use clap::Args;
 use floe_broker::{BackupId, NodeConfig, Restore, RestoreError, list_backups};
 use floe_model::ClusterId;
 use jiff::Timestamp;
-use serde::Serialize;
 
+use super::backup_list::{age, caveat, exact_time};
 use super::log::survive::report_resets;
 use crate::arguments::OutputArgs;
 use crate::process::real_env;
 use crate::server::config::node::node_config;
 use crate::server::config::{SettingArgs, load, remote};
 use crate::ui::failure::CommandError;
-use crate::ui::output::Stdout;
 use crate::ui::stderr::say;
 
 /// Arguments of `floe restore`.
@@ -31,7 +30,13 @@ pub(crate) struct RestoreArgs {
     /// Check the backup and show what it would bring back, without writing anything
     #[arg(long, requires = "cluster")]
     dry_run: bool,
-    /// Restore the rest if objects are missing or damaged
+    /// List the cluster's newest backups, with their age and what they lack
+    #[arg(long, requires = "cluster", conflicts_with_all = ["dry_run", "accept_loss"])]
+    list: bool,
+    /// Number of backups to list
+    #[arg(long, value_name = "N", default_value_t = 12, requires = "list")]
+    limit: usize,
+    /// Restore the rest if the backup is incomplete, or if objects are missing or damaged
     #[arg(long, requires = "cluster")]
     accept_loss: bool,
     #[command(flatten)]
@@ -43,28 +48,6 @@ pub(crate) struct RestoreArgs {
 fn parse_cluster(text: &str) -> Result<ClusterId, &'static str> {
     ClusterId::parse(text)
         .ok_or("a cluster id has 32 hexadecimal characters; floe restore lists them")
-}
-
-#[derive(Serialize)]
-struct ClusterRow {
-    cluster: String,
-    backups: usize,
-    oldest: String,
-    newest: String,
-}
-
-#[derive(Default, Serialize)]
-struct TopicRow {
-    topic: String,
-    partitions: u32,
-    restored_offsets: u64,
-    lost_offsets: u64,
-}
-
-fn time_of(backup: &BackupId) -> String {
-    Timestamp::from_millisecond(backup.at_ms())
-        .unwrap_or_default()
-        .to_string()
 }
 
 fn explain(error: &RestoreError) -> CommandError {
@@ -97,11 +80,13 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
         .await
         .map_err(|error| CommandError::failed(error.to_string()))?;
     let Some(cluster) = args.cluster else {
-        return list(&backups, &args.output);
+        return tables::list_clusters(&*bucket, &backups, args.output.output).await;
     };
-    let mut candidates = backups.iter().filter(|it| it.cluster == cluster);
-    let chosen = candidates.rfind(|it| args.at.is_none_or(|at| it.at_ms() <= at.as_millisecond()));
-    let chosen = chosen.ok_or_else(|| {
+
+    let latest_ms = args.at.map_or(i64::MAX, Timestamp::as_millisecond);
+    let mut candidates: Vec<_> = backups.into_iter().rev().collect();
+    candidates.retain(|id| id.cluster == cluster && id.at_ms() <= latest_ms);
+    let chosen = *candidates.first().ok_or_else(|| {
         let when = args
             .at
             .map(|at| format!(" at or before {at}"))
@@ -109,26 +94,22 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
         CommandError::failed(format!(
             "{bucket} has no backup of the cluster {cluster}{when}"
         ))
-        .next("list the backups by leaving out --cluster")
+        .next("list the clusters by leaving out --cluster")
     })?;
-    let mut restore = Restore::load(&*bucket, *chosen)
+    if args.list {
+        candidates.truncate(args.limit);
+        return tables::list_backups(&*bucket, &candidates, args.output.output).await;
+    }
+
+    let mut restore = Restore::load(&*bucket, chosen)
         .await
         .map_err(|error| explain(&error))?;
-    say(format_args!(
-        "this is the backup of the cluster '{}' with the nodes {} from {}",
-        restore.cluster_name(),
-        restore
-            .nodes()
-            .iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join(", "),
-        time_of(chosen)
-    ));
+    introduce(&restore, chosen);
     check_objects(&mut restore, &args).await?;
     if args.dry_run {
         return Ok(());
     }
+
     let config = node_config(&settings)?;
     check_settings(&restore, &config)?;
     let reset = restore
@@ -147,17 +128,77 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// Says which backup this is, so that nobody restores an old one or a drill's by mistake.
+fn introduce(restore: &Restore<'_>, id: BackupId) {
+    let nodes: Vec<_> = restore.nodes().iter().map(ToString::to_string).collect();
+    say(format_args!(
+        "this is the backup of the cluster '{}' with the nodes {} from {}",
+        restore.cluster_name(),
+        nodes.join(", "),
+        exact_time(id.at_ms())
+    ));
+    say(format_args!(
+        "it is {} old; what was written after it is unknown, and not counted as lost",
+        age(Some(id.at_ms()))
+    ));
+
+    if let Some(descent) = restore.descent() {
+        let when = descent
+            .at_ms
+            .map(|at_ms| format!(" at {}", exact_time(at_ms)));
+        say(format_args!(
+            "this cluster was itself restored from {}{}; make sure that it is not a drill",
+            descent.ancestor,
+            when.unwrap_or_default()
+        ));
+    }
+    if let Some(caveat) = caveat(&restore.summary()) {
+        say(format_args!("warning: {caveat}"));
+    }
+}
+
 /// Shows what the backup brings back, and fails if that is less than it should be.
 async fn check_objects(restore: &mut Restore<'_>, args: &RestoreArgs) -> Result<(), CommandError> {
-    let salvaged = restore.salvage(args.dry_run || args.accept_loss).await;
-    let losses = salvaged.map_err(|error| CommandError::failed(error.to_string()))?;
-    show_topics(restore, &args.output)?;
-    losses.iter().for_each(say);
-    match losses.is_empty() || args.accept_loss {
-        true => Ok(()),
-        false => Err(CommandError::failed("objects of the backup are missing or damaged; nothing was written")
-            .at("bring them back, choose an earlier backup with --at, or restore the rest with --accept-loss")),
+    let failed = |error: RestoreError| CommandError::failed(error.to_string());
+    let losses = restore
+        .salvage(args.dry_run || args.accept_loss)
+        .await
+        .map_err(failed)?;
+    tables::show_topics(restore, args.output.output)?;
+
+    let uncovered: Vec<_> = restore
+        .uncovered_topics()
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    if !uncovered.is_empty() {
+        say(format_args!(
+            "backups do not cover these topics, so no group produces their lost records again: {}",
+            uncovered.join(", ")
+        ));
     }
+    if losses.is_empty() {
+        return Ok(());
+    }
+
+    losses.iter().for_each(say);
+    let groups = restore.groups_at_risk().await.map_err(failed)?;
+    let groups: Vec<_> = groups
+        .iter()
+        .map(|group| format!("{:?}", group.as_str()))
+        .collect();
+    if !groups.is_empty() {
+        say(format_args!(
+            "these groups and queues may skip work, unless you reset their offsets: {}",
+            groups.join(", ")
+        ));
+    }
+
+    if args.accept_loss {
+        return Ok(());
+    }
+    Err(CommandError::failed("the backup is incomplete, or its objects are missing or damaged; nothing was written")
+        .at("bring the objects back, choose another backup with --list and --at, or restore the rest with --accept-loss"))
 }
 
 /// Refuses settings with which the restored node would not start, or would be open although they say closed.
@@ -174,57 +215,4 @@ fn check_settings(restore: &Restore<'_>, config: &NodeConfig) -> Result<(), Comm
             .at("restore it without that setting on a private network, and then close it with floe access"));
     }
     Ok(())
-}
-
-fn list(backups: &[BackupId], output: &OutputArgs) -> Result<(), CommandError> {
-    let row = |of_one: &[BackupId]| ClusterRow {
-        cluster: of_one[0].cluster.to_string(),
-        backups: of_one.len(),
-        oldest: time_of(&of_one[0]),
-        newest: time_of(&of_one[of_one.len() - 1]),
-    };
-    let rows: Vec<_> = backups
-        .chunk_by(|one, other| one.cluster == other.cluster)
-        .map(row)
-        .collect();
-    let cells = |it: &ClusterRow| {
-        vec![
-            it.cluster.clone(),
-            it.backups.to_string(),
-            it.oldest.clone(),
-            it.newest.clone(),
-        ]
-    };
-    Stdout::new().rows(
-        output.output,
-        &rows,
-        &["CLUSTER", "BACKUPS", "OLDEST", "NEWEST"],
-        cells,
-    )
-}
-
-fn show_topics(restore: &Restore<'_>, output: &OutputArgs) -> Result<(), CommandError> {
-    let mut topics = BTreeMap::<String, TopicRow>::new();
-    for partition in restore.partitions() {
-        let row = topics.entry(partition.topic.to_string()).or_default();
-        row.topic = partition.topic.to_string();
-        row.partitions += 1;
-        row.restored_offsets += partition.offsets.end.0.abs_diff(partition.offsets.start.0);
-        row.lost_offsets += partition.lost_offsets;
-    }
-    let rows: Vec<_> = topics.into_values().collect();
-    let cells = |it: &TopicRow| {
-        vec![
-            it.topic.clone(),
-            it.partitions.to_string(),
-            it.restored_offsets.to_string(),
-            it.lost_offsets.to_string(),
-        ]
-    };
-    Stdout::new().rows(
-        output.output,
-        &rows,
-        &["TOPIC", "PARTITIONS", "RESTORED OFFSETS", "LOST OFFSETS"],
-        cells,
-    )
 }

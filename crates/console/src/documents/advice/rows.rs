@@ -18,6 +18,8 @@ pub enum AdviceKind {
     GroupRebalancing,
     /// A producer does not wait for a majority of the replicas.
     WeakAcks,
+    /// The cluster has a bucket, but a restore would bring a topic back without records.
+    TopicNotBackedUp,
 }
 
 /// Advice about one client or group.
@@ -25,7 +27,7 @@ pub enum AdviceKind {
 pub struct AdviceRow {
     /// The kind of advice.
     pub finding: AdviceKind,
-    /// The group, unless the advice is about a producer.
+    /// The group, unless the advice is about a producer or a topic.
     pub group: Option<String>,
     /// The affected topics.
     pub topics: Vec<String>,
@@ -58,6 +60,19 @@ pub(super) fn weak_acks(producer: &ObservedProducer) -> AdviceRow {
         client_ids: vec![client_id.clone()],
         what: format!("client {client_id:?} at {host} produces to {topic} with acks={acks}"),
         advice: "such records can be lost when a leader fails; set acks=all in the producer",
+    }
+}
+
+pub(super) fn not_backed_up(topic: &TopicName) -> AdviceRow {
+    AdviceRow {
+        finding: AdviceKind::TopicNotBackedUp,
+        group: None,
+        topics: vec![topic.to_string()],
+        partition: None,
+        offset: None,
+        client_ids: Vec::new(),
+        what: format!("a restore would bring the topic {topic} back empty"),
+        advice: "if you need its records, set remote.storage.enable=true on the topic; remote.new_topics does that for new topics",
     }
 }
 

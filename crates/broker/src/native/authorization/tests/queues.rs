@@ -54,6 +54,10 @@ pub(super) fn requests(key: PartitionKey) -> Vec<Request> {
         Request::SchemaRegistry {
             request: floe_rpc::SchemaQuery::Settings(None).into(),
         },
+        Request::WriteBackup {
+            id: floe_model::RequestId([7; 16]),
+        },
+        Request::DescribeBackup { before_ms: 0 },
         Request::Mirrors {},
         Request::CheckSource {
             name: "old".parse().unwrap(),

@@ -1,0 +1,98 @@
+//! Which topics a backup covers, and what a stored backup lacks. The cluster and `floe restore` share this judgement.
+//!
+//! Invariant: what a backup does not know is `None`, never zero.
+
+use floe_metadata::{State, Topic, TopicConfig};
+use floe_model::RaftGroupId;
+use floe_remote::{Backup, Stamp};
+use floe_rpc::{BackupMethod, BackupState, BackupSummary, TopicBackup};
+
+pub(super) fn method_of(config: &TopicConfig) -> BackupMethod {
+    if config.is_tiered() {
+        BackupMethod::Tiered
+    } else if config.can_be_tiered() {
+        BackupMethod::None
+    } else {
+        BackupMethod::Copied
+    }
+}
+
+/// Whether backups wait for the topic's records. Waiting for uploads that the topic's settings delay or disable would hold
+/// back the offsets of all groups without a limit.
+pub(crate) fn is_covered(config: &TopicConfig) -> bool {
+    match method_of(config) {
+        BackupMethod::None => false,
+        BackupMethod::Copied => true,
+        BackupMethod::Tiered => config.uploads() && config.copy_lag().is_none(),
+    }
+}
+
+pub(crate) fn groups_of(topic: &Topic) -> impl Iterator<Item = RaftGroupId> + '_ {
+    topic
+        .partitions
+        .iter()
+        .map(|partition| partition.replica_set.raft_group)
+}
+
+pub(super) fn covered_groups(state: &State) -> impl Iterator<Item = RaftGroupId> + '_ {
+    state
+        .topics()
+        .filter(|topic| is_covered(&topic.config))
+        .flat_map(groups_of)
+}
+
+/// The covered partitions that may lack output of the work that the backup's committed offsets have passed.
+pub(crate) fn behind_offsets<'a>(
+    backup: &'a Backup,
+    state: &'a State,
+) -> impl Iterator<Item = RaftGroupId> + 'a {
+    covered_groups(state).filter(|group| {
+        backup
+            .cut()
+            .is_some_and(|cut| !cut.is_reached_by(*group, backup.partitions.get(group)))
+    })
+}
+
+/// Judges a backup by what it says of itself, without reading the objects that it refers to.
+pub(crate) fn state_of(backup: &Backup, state: &State) -> BackupState {
+    if backup.unreported().next().is_some() || behind_offsets(backup, state).next().is_some() {
+        return BackupState::Incomplete;
+    }
+
+    match &backup.details {
+        Some(details) if details.is_current => BackupState::Current,
+        Some(details) if details.cut.is_some() => BackupState::Lagging,
+        Some(_) | None => BackupState::Unverified,
+    }
+}
+
+/// `state` is the metadata in the backup.
+pub(crate) fn summarize(stamp: Stamp, backup: &Backup, state: &State) -> BackupSummary {
+    let topics = state
+        .topics_by_name()
+        .map(|topic| describe_topic(stamp, backup, topic));
+
+    let mut summary = BackupSummary::new(stamp.at_ms, state_of(backup, state));
+    summary.offsets_at_ms = backup.offsets_at_ms();
+    summary.lacking = topics
+        .filter(|topic| topic.lost_offsets != Some(0))
+        .collect();
+    summary
+}
+
+fn describe_topic(stamp: Stamp, backup: &Backup, topic: &Topic) -> TopicBackup {
+    let entries = || groups_of(topic).filter_map(|group| backup.partitions.get(&group));
+
+    TopicBackup {
+        name: topic.name.clone(),
+        method: method_of(&topic.config),
+        saved_at_ms: entries()
+            .map(|saved| saved.reported_at_ms())
+            .min()
+            .flatten(),
+        restorable_offsets: entries().map(|saved| saved.restored_count()).sum(),
+        lost_offsets: groups_of(topic)
+            .map(|group| backup.lost_offsets(stamp, group))
+            .sum(),
+    }
+}

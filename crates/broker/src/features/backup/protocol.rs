@@ -1,0 +1,137 @@
+//! The messages about backups that nodes exchange.
+//!
+//! Invariant: variants are only appended, and those from `Starts` on are sent only at feature level 17.
+
+use std::time::Duration;
+
+use floe_model::{NodeId, Offset, RaftGroupId, RequestId, versioned};
+use floe_remote::{Chunk, GroupBackup, Stamp};
+use floe_rpc::{ClusterReply, ClusterRequest, Payload};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::Backups;
+use crate::error::Error;
+
+/// The limit on the Raft groups in one request, so that the response fits in a control message.
+pub(super) const GROUPS_MAX: usize = 1024;
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// For each Raft group, its file in the previous backup.
+pub(super) type Files = Vec<(RaftGroupId, Vec<Chunk>)>;
+/// The Raft groups that a node leads. `None` means that a copy is still in progress.
+pub(super) type Entries = Vec<(RaftGroupId, Option<GroupBackup>)>;
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Request {
+    /// What `Save` is below feature level 17. The response is [`Entries`].
+    Backup(Files),
+    /// Asks where partitions begin and end. The response is [`Entries`].
+    Status(Files),
+    /// Asks which offsets the node has not found in the bucket. The list is empty.
+    Unreadable(Files),
+    /// Like `Status`, and delays the trims of clients until the partitions are saved.
+    Starts(Files),
+    /// Asks leaders to store what the bucket lacks. The response has a [`Report`] for each Raft group that the node leads.
+    Save(Round, Vec<Wanted>),
+    /// Asks the controller for a backup, or for the outcome of that request.
+    BackUpNow(RequestId),
+}
+
+/// The backup that a request belongs to.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Round {
+    pub(super) stamp: Stamp,
+    /// Whether a copy that was begun for an earlier backup is too old.
+    pub(super) needs_new_copies: bool,
+    /// Whether there is still time to wait for open transactions.
+    pub(super) awaits_transactions: bool,
+}
+
+/// A Raft group that is to be saved.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Wanted {
+    pub(super) group: RaftGroupId,
+    pub(super) previous_file: Vec<Chunk>,
+    /// The end that a leader has already reported in this round.
+    pub(super) end: Option<Offset>,
+}
+
+/// How far a leader has saved a Raft group.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// The log end offset of a partition, read after a majority had confirmed the leader.
+    pub(super) end: Option<Offset>,
+    /// What the bucket has, unless a copy is in progress or has failed.
+    pub(super) saved: Option<GroupBackup>,
+    /// The records below this offset were deleted by a policy, and not because a client had processed them.
+    pub(super) expired_before: Offset,
+    /// Whether asking again in this round may yield more.
+    pub(super) is_in_progress: bool,
+}
+
+impl Backups {
+    /// Serves another node's request.
+    pub(crate) async fn serve_encoded(&self, request: &Payload) -> Result<Payload, Error> {
+        let request =
+            versioned::decode_any_size(&request.0).map_err(|_| Error::InvalidRequest(None))?;
+
+        Box::pin(self.serve(request)).await
+    }
+
+    async fn serve(&self, request: Request) -> Result<Payload, Error> {
+        let response = match request {
+            Request::Backup(files) => versioned::encode(&self.entries(files)),
+            Request::Status(files) => versioned::encode(&self.positions(&files)),
+            Request::Unreadable(_) => versioned::encode(&self.unreadable()),
+            Request::Starts(files) => versioned::encode(&self.hold_starts(&files)),
+            Request::Save(round, wanted) => versioned::encode(&self.save(round, wanted).await),
+            Request::BackUpNow(_) if !self.core.controller.is_here() => {
+                return Err(Error::NotController(None));
+            }
+            Request::BackUpNow(id) => versioned::encode(&self.poll_request(id)),
+        };
+
+        Ok(Payload(response.into()))
+    }
+
+    /// Returns `None` if the node, which may be this one, does not respond.
+    pub(super) async fn call<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        request: Request,
+    ) -> Option<T> {
+        let response = if node == self.core.config.node_id {
+            Box::pin(self.serve(request)).await.ok()?
+        } else {
+            let request =
+                ClusterRequest::ReportForBackup(Payload(versioned::encode(&request).into()));
+            match self
+                .core
+                .raft
+                .cluster_call(node, request, RESPONSE_TIMEOUT)
+                .await
+            {
+                Ok(ClusterReply::BackupReport(response)) => response,
+                Ok(_) | Err(_) => return None,
+            }
+        };
+
+        versioned::decode_any_size(&response.0).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_requests_of_released_nodes_keep_their_bytes() {
+        let kinds = [Request::Backup, Request::Status, Request::Unreadable];
+
+        for (number, kind) in (0..).zip(kinds) {
+            let request = kind(vec![(RaftGroupId(7), Vec::new())]);
+            assert_eq!(versioned::encode(&request), [1, number, 1, 7, 0]);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Carries the progress of share groups into backups.
+//!
+//! A restored partition has no state of share groups, so the backup's metadata resets each to its first unfinished record.
+//!
+//! Invariant: a start offset applies only until the share partition is reset, which gives it another number.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use floe_metadata::{PartitionStart, State};
+use floe_model::{Offset, TopicIdPartition};
+
+use super::Queues;
+use super::progress::Share;
+
+/// The first unfinished offset of a share partition, and the number that it has begun with.
+#[derive(Clone, Copy)]
+pub(crate) struct NumberedStart {
+    number: u64,
+    offset: Offset,
+}
+
+pub(crate) type ShareStarts = BTreeMap<Share, NumberedStart>;
+
+impl Queues {
+    /// The start offsets of the share partitions whose leaders respond.
+    pub(crate) async fn share_starts(&self, state: &State) -> ShareStarts {
+        let shares = configured_starts(state).into_keys().collect();
+        let found = Box::pin(self.ask_leaders(state, shares)).await;
+
+        found
+            .into_iter()
+            .map(|(share, (number, progress))| {
+                (
+                    share,
+                    NumberedStart {
+                        number,
+                        offset: progress.start_offset,
+                    },
+                )
+            })
+            .collect()
+    }
+}
+
+/// Every share partition, with the offset at which the metadata starts it, if it names one.
+fn configured_starts(state: &State) -> BTreeMap<Share, Option<NumberedStart>> {
+    let mut starts = BTreeMap::new();
+
+    for topic in state.shares().topics().filter_map(|id| state.topic(&id)) {
+        for (_, subscription) in state.shares().of_topic(&topic.topic_id) {
+            for partition in &topic.partitions {
+                let start = match subscription.start_of(partition.index) {
+                    (number, PartitionStart::Offset(offset)) => {
+                        Some(NumberedStart { number, offset })
+                    }
+                    (_, PartitionStart::Time(_) | PartitionStart::End) => None,
+                };
+                starts.insert((partition.replica_set.raft_group, subscription.id), start);
+            }
+        }
+    }
+
+    starts
+}
+
+/// Reads back what [`with_share_starts`] has stored.
+pub(crate) fn saved_share_starts(state: &State) -> ShareStarts {
+    let starts = configured_starts(state).into_iter();
+
+    starts
+        .filter_map(|(share, start)| Some((share, start?)))
+        .collect()
+}
+
+/// Returns a copy of the metadata from which a restore continues the share groups at `starts`.
+pub(crate) fn with_share_starts(state: Arc<State>, starts: &ShareStarts) -> Arc<State> {
+    if starts.is_empty() {
+        return state;
+    }
+
+    let mut copy = State::clone(&state);
+    copy.note_share_starts(|key: TopicIdPartition, id| {
+        let start = starts.get(&(state.partition(&key)?.replica_set.raft_group, id))?;
+        Some((start.number, start.offset))
+    });
+    Arc::new(copy)
+}

@@ -1,0 +1,240 @@
+//! Backups are consistent cuts, and say what they lack.
+
+use floe_broker::api::{Claimant, OffsetSought};
+use floe_broker::{BackupId, NodeConfig, Restore, list_backups};
+use floe_client::{Admin, BackupState, BackupSummary, Client};
+use floe_model::{NodeId, Offset, TransactionOutcome};
+use floe_rpc::{PartitionKey, Severity};
+
+use super::producer::{Producer, Version, committed_values};
+use crate::findings::found;
+use crate::harness::{Cluster, batch_of, eventually, key_of};
+use crate::members::{commit, group, stored};
+use crate::retention::{create, now_ms};
+use crate::tiered::backups::{backed_up, bucket_of, restored};
+use crate::tiered::{offset, tiered};
+
+/// After its first object, such a topic uploads only what a backup asks for.
+const TIERED: [(&str, &str); 1] = [("remote.storage.enable", "true")];
+
+/// The default interval leaves a test with only the backups that it requests.
+const ON_REQUEST: fn(&mut NodeConfig) = tiered;
+
+async fn admin(cluster: &Cluster) -> Admin {
+    Client::connect(&cluster.client_addr(NodeId(1)))
+        .await
+        .unwrap()
+        .admin()
+}
+
+async fn back_up(cluster: &Cluster) -> (BackupId, BackupSummary) {
+    let summary = Box::pin(admin(cluster).await.write_backup()).await.unwrap();
+
+    let stored = list_backups(&bucket_of(cluster)).await.unwrap();
+    let id = stored
+        .into_iter()
+        .find(|id| id.at_ms() == summary.at_ms)
+        .unwrap();
+    (id, summary)
+}
+
+async fn append(cluster: &Cluster, key: PartitionKey, count: usize) {
+    cluster
+        .produce(key, &batch_of(now_ms(), &vec!["value"; count], None))
+        .await;
+}
+
+fn losses(summary: &BackupSummary) -> Vec<(&str, Option<u64>)> {
+    summary
+        .lacking
+        .iter()
+        .map(|topic| (topic.name.as_str(), topic.lost_offsets))
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_stores_the_output_of_its_offsets_and_so_does_the_first_one_after_a_restore() {
+    let cluster = Cluster::start_with(3, ON_REQUEST).await;
+    let broker = cluster.broker(1);
+    let input = create(&broker, "in", &TIERED).await;
+    let output = key_of(&create(&broker, "out", &TIERED).await, 0);
+    let indexed = key_of(
+        &create(&broker, "indexed", &[("key.index.enable", "true")]).await,
+        0,
+    );
+    let plain = key_of(&create(&broker, "plain", &[]).await, 0);
+    append(&cluster, key_of(&input, 0), 20).await;
+    append(&cluster, output, 1).await;
+    back_up(&cluster).await;
+
+    for key in [output, indexed, plain] {
+        append(&cluster, key, 18).await;
+    }
+    commit(&cluster, &input, Claimant::Standalone, 19)
+        .await
+        .unwrap();
+    let (backup, summary) = back_up(&cluster).await;
+    assert_eq!(summary.state, BackupState::Current);
+    assert_eq!(losses(&summary), [("plain", Some(18))]);
+
+    let listed = admin(&cluster).await.backups(5).await.unwrap();
+    assert_eq!((listed.len(), &listed[0]), (2, &summary));
+
+    let drill = restored(&cluster, backup, 1, backed_up).await;
+    let bucket = bucket_of(&cluster);
+    let first_of_drill = async || {
+        let all = list_backups(&bucket).await.unwrap();
+        all.into_iter().find(|id| id.cluster != backup.cluster)
+    };
+    eventually("the drill's backup", async || {
+        first_of_drill().await.is_some()
+    })
+    .await;
+    let first = first_of_drill().await.unwrap();
+    drill.stop().await;
+
+    let descent = Restore::load(&bucket, first)
+        .await
+        .unwrap()
+        .descent()
+        .unwrap();
+    assert_eq!(
+        (descent.ancestor, descent.at_ms),
+        (backup.cluster, Some(first.at_ms()))
+    );
+
+    let copy = restored(&cluster, first, 1, ON_REQUEST).await;
+    assert_eq!(stored(&copy).await[0].1.offset, Offset(19));
+    assert_eq!(offset(&copy, output, OffsetSought::End).await, Some(19));
+    assert_eq!(committed_values(&copy, indexed).await.len(), 18);
+    copy.stop().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn behind_an_open_transaction_a_backup_keeps_the_previous_offsets_and_trims() {
+    let cluster = Cluster::start_with(1, backed_up).await;
+    let broker = cluster.broker(1);
+    let topic = create(&broker, "in", &TIERED).await;
+    let input = key_of(&topic, 0);
+    let output = key_of(&create(&broker, "out", &TIERED).await, 0);
+    append(&cluster, input, 20).await;
+    append(&cluster, output, 2).await;
+    commit(&cluster, &topic, Claimant::Standalone, 2)
+        .await
+        .unwrap();
+    back_up(&cluster).await;
+
+    let mut blocker = Producer::start(&cluster, "blocker", Version::Two).await;
+    blocker.write(&cluster, output, "open").await.unwrap();
+    let blocked_at_ms = now_ms();
+    append(&cluster, output, 18).await;
+    commit(&cluster, &topic, Claimant::Standalone, 20)
+        .await
+        .unwrap();
+    broker.delete_records(input, None).await.unwrap();
+
+    let (lagging, summary) = back_up(&cluster).await;
+    assert_eq!(summary.state, BackupState::Lagging);
+    assert!(summary.offsets_at_ms.unwrap() <= blocked_at_ms);
+    assert_eq!(losses(&summary), [("out", Some(19))]);
+    found(
+        &broker,
+        "backup_incomplete",
+        Severity::Warning,
+        &["out", "committed offsets"],
+    )
+    .await;
+
+    blocker
+        .end(&cluster, TransactionOutcome::Abort)
+        .await
+        .unwrap();
+    let (current, summary) = back_up(&cluster).await;
+    assert_eq!(summary.state, BackupState::Current);
+
+    for (backup, start, committed) in [(lagging, 0, 2), (current, 20, 20)] {
+        let copy = restored(&cluster, backup, 1, ON_REQUEST).await;
+        assert_eq!(offset(&copy, input, OffsetSought::Start).await, Some(start));
+        assert_eq!(stored(&copy).await[0].1.offset, Offset(committed));
+        assert!(offset(&copy, output, OffsetSought::End).await >= Some(committed));
+        copy.stop().await;
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_offsets_advance_although_a_transaction_is_open_during_every_backup() {
+    let cluster = Cluster::start_with(1, ON_REQUEST).await;
+    let topic = create(&cluster.broker(1), "out", &TIERED).await;
+    let output = key_of(&topic, 0);
+    back_up(&cluster).await;
+
+    let mut producer = Producer::start(&cluster, "slow", Version::Two).await;
+    producer.write(&cluster, output, "first").await.unwrap();
+    let (_, first) = back_up(&cluster).await;
+
+    producer
+        .end(&cluster, TransactionOutcome::Commit)
+        .await
+        .unwrap();
+    producer.write(&cluster, output, "second").await.unwrap();
+    let (_, second) = back_up(&cluster).await;
+
+    assert_eq!([first.state, second.state], [BackupState::Lagging; 2]);
+    assert!((first.at_ms..second.at_ms).contains(&second.offsets_at_ms.unwrap()));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_trims_all_the_time_does_not_hold_the_backups_back() {
+    let cluster = Cluster::start_with(1, ON_REQUEST).await;
+    let broker = cluster.broker(1);
+    let key = key_of(&create(&broker, "repartition", &TIERED).await, 0);
+    let work = async {
+        loop {
+            append(&cluster, key, 1).await;
+            broker.delete_records(key, None).await.unwrap();
+        }
+    };
+
+    let check = async {
+        for _ in 0..3 {
+            assert_eq!(back_up(&cluster).await.1.state, BackupState::Current);
+        }
+    };
+    tokio::select! { () = Box::pin(check) => {}, () = Box::pin(work) => {} }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_first_backup_that_lacks_output_needs_consent_and_names_the_groups() {
+    let cluster = Cluster::start_with(1, ON_REQUEST).await;
+    let topic = create(&cluster.broker(1), "out", &TIERED).await;
+    let mut blocker = Producer::start(&cluster, "blocker", Version::Two).await;
+    blocker
+        .write(&cluster, key_of(&topic, 0), "open")
+        .await
+        .unwrap();
+    commit(&cluster, &topic, Claimant::Standalone, 0)
+        .await
+        .unwrap();
+
+    let (backup, summary) = back_up(&cluster).await;
+    assert_eq!(summary.state, BackupState::Incomplete);
+
+    let bucket = bucket_of(&cluster);
+    let mut restore = Restore::load(&bucket, backup).await.unwrap();
+    let reasons = restore.salvage(false).await.unwrap();
+    assert!(
+        matches!(&reasons[..], [one] if one.contains("out")),
+        "{reasons:?}"
+    );
+    assert_eq!(restore.groups_at_risk().await.unwrap(), [group()].into());
+
+    // The empty partition continues at its former end, where the group must not find its offset out of range.
+    let copy = restored(&cluster, backup, 1, ON_REQUEST).await;
+    assert_eq!(stored(&copy).await[0].1.offset, Offset(1));
+    copy.stop().await;
+    cluster.stop().await;
+}
