@@ -4,6 +4,7 @@ pub(crate) mod backups;
 mod failures;
 mod reads;
 mod recovery;
+mod stores;
 
 use std::fmt;
 use std::ops::Range;
