@@ -142,6 +142,11 @@ async fn directories_and_backups_of_format_16_open_whole_and_an_upgrade_makes_ba
 
     let copy = restored(&cluster, released, 1, with_bucket).await;
     assert_eq!(committed(&copy, "readers").await, [Offset(3)]);
+    // A fetch that does not wait is empty until the object has been downloaded.
+    eventually("the remote records", async || {
+        digest(&copy, "orders").await.0 >= 5
+    })
+    .await;
     let contents = [digest(&copy, "orders").await, digest(&copy, "table").await];
     assert_eq!(contents.map(|(count, _)| count), [5, 2]);
     let copy_id = copy
