@@ -4,6 +4,7 @@ pub(crate) mod checkpoint_image;
 pub(crate) mod checkpointer;
 pub(crate) mod direct_write;
 pub(crate) mod file_removal;
+pub(crate) mod file_watch;
 mod index_fill;
 pub(crate) mod queue;
 pub(crate) mod reclaim;

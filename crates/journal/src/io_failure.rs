@@ -30,9 +30,9 @@ pub(crate) enum IoFailure {
 impl IoFailure {
     /// Classifies an error from opening, writing or truncating a file.
     pub(crate) fn write(path: &Path, source: io::Error) -> Self {
-        match source.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Space,
-            _ => Self::sync(path, source),
+        match is_out_of_space(&source) {
+            true => Self::Space,
+            false => Self::sync(path, source),
         }
     }
 
@@ -44,6 +44,14 @@ impl IoFailure {
             false => Self::Fatal { path, source },
         }
     }
+}
+
+/// Whether an operation failed for lack of blocks, inodes or quota.
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
 }
 
 /// Whether a file could not be opened only because too many are open.

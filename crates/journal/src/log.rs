@@ -4,6 +4,7 @@ pub(crate) mod core;
 mod full_disk;
 pub(crate) mod handle;
 pub(crate) mod healing;
+pub(crate) mod missing_files;
 pub(crate) mod position;
 pub(crate) mod read;
 mod reappend;

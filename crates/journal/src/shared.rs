@@ -8,6 +8,7 @@ use floe_env::{Clock, IoWake, Spawn, Vfs};
 use floe_model::{NodeUuid, RaftGroupId, limits};
 use parking_lot::Mutex;
 
+use crate::background::file_watch::MissingFile;
 use crate::background::queue::BackgroundQueue;
 use crate::compacted::OpenSegments;
 use crate::crash_recovery::starts::StartsFile;
@@ -45,6 +46,7 @@ pub(crate) struct Node {
     pub(crate) compacted: OpenSegments,
     pub(crate) counters: Counters,
     pub(crate) healing: Healing,
+    pub(crate) last_missing: Mutex<Option<MissingFile>>,
     pub(crate) cold_reads: ColdReads,
     pub(crate) write_mode: WriteMode,
     pub(crate) saturation: Saturation,

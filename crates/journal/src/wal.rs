@@ -10,6 +10,7 @@ pub(crate) mod frame;
 mod pace;
 pub(crate) mod prewriter;
 pub(crate) mod queue;
+pub(crate) mod restoration;
 pub(crate) mod saturation;
 pub(crate) mod space;
 pub(crate) mod sync_latency;

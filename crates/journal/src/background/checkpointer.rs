@@ -22,6 +22,7 @@ use floe_model::RaftGroupId;
 
 use crate::background::checkpoint_image::{CheckpointImage, GrowingImage};
 use crate::background::segment_write::WriteOutcome;
+use crate::crash_recovery::rescue::rescue_stranded;
 use crate::io_failure::IoFailure;
 use crate::log::core::RaftGroupCore;
 use crate::log::state::LogState;
@@ -91,6 +92,11 @@ impl Checkpointer {
     /// Discards a group's list of unsynced files, after those files were moved away.
     pub(crate) fn forget(&mut self, id: RaftGroupId) {
         self.dirty.remove(&id);
+    }
+
+    /// The path of the image that a restart would load, if there is one.
+    pub(crate) fn current_image(&self, node: &Node) -> Option<PathBuf> {
+        (self.generation > 0).then(|| image_path(&node.config.dir, self.generation))
     }
 
     pub(crate) fn is_dirty(&self) -> bool {
@@ -197,6 +203,7 @@ impl Checkpointer {
         if !ids.is_empty() {
             return self.sync(node, &ids).map(|()| false);
         }
+        rescue_stranded(node);
         self.finish(node)?;
         self.running = None;
         Counters::add(&node.counters.checkpoints, 1);
@@ -364,10 +371,11 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
     };
     let dir = node.group_dir(group.id);
     for name in &dirty.files {
+        group.check_written_file(node, name);
         let path = dir.join(name);
         let file = match node.vfs.open(&path, OpenMode::WRITE) {
             Ok(file) => file,
-            // The file was purged after it was written.
+            // The check above has reported the file unless it was purged.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(IoFailure::write(&path, error)),
         };
@@ -394,7 +402,7 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
     if state.structural_in_flight > 0 || state.resets != resets {
         return Ok(false);
     }
-    if state.synced.next_index() < written.next_index() {
+    if !state.is_stranded && state.synced.next_index() < written.next_index() {
         state.synced = written;
         state.synced_growing = growing;
     }

@@ -61,6 +61,10 @@ impl DirectWriter {
             }
             opened => opened?,
         };
+        if direct.len_bytes()? < at {
+            // Another program has put a new file in the place of the open one.
+            return Err(io::ErrorKind::NotFound.into());
+        }
         // The buffer starts at the block that contains `at`, so positions in it are aligned like those in the file.
         let start = (at % JOURNAL_BLOCK_BYTES as u64) as usize;
         let end = start + slices.iter().map(|slice| slice.len()).sum::<usize>();

@@ -59,19 +59,24 @@ impl Fill {
 
     pub(super) fn carry_out(mut self, node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<()> {
         let (dir, key) = (node.group_dir(group.id), (group.id, self.first_index));
-        let segment = node.cache.open(&*node.vfs, &dir, key, false)?;
-        let scanned = scan(&*segment.file, self.gap, |entry, at| {
-            self.walk.note(&entry, at);
-            match self.walk.passed_bytes() < self.size_bytes {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            }
+        let opened = node.cache.open(&*node.vfs, &dir, key, false);
+        let scanned = opened.map_err(ScanError::Io).and_then(|segment| {
+            scan(&*segment.file, self.gap, |entry, at| {
+                self.walk.note(&entry, at);
+                match self.walk.passed_bytes() < self.size_bytes {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            })
         });
         let damage = match scanned {
             Ok(_) => None,
             Err(ScanError::Damage(damage)) => Some(damage),
             Err(ScanError::Io(error)) if is_read_fault(&error) && node.heals() => {
                 Some(Damage::Unreadable)
+            }
+            Err(ScanError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+                Some(Damage::Missing)
             }
             Err(ScanError::Io(error)) => return Err(error),
         };

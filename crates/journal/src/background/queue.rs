@@ -44,6 +44,7 @@ struct Inner {
     files: VecDeque<FileWork>,
     checkpoint_wanted: bool,
     journal_space_wanted: bool,
+    file_check_wanted: bool,
     closing: bool,
     /// Whether the worker has stopped.
     ended: bool,
@@ -152,6 +153,16 @@ impl BackgroundQueue {
     pub(crate) fn want_journal_space(&self) {
         self.inner.lock().journal_space_wanted = true;
         self.wake.wake();
+    }
+
+    /// Asks the worker to look for deleted files.
+    pub(crate) fn want_file_check(&self) {
+        self.inner.lock().file_check_wanted = true;
+        self.wake.wake();
+    }
+
+    pub(crate) fn take_file_check(&self) -> bool {
+        std::mem::take(&mut self.inner.lock().file_check_wanted)
     }
 
     /// Tells the worker to write and sync all remaining entries and then stop.

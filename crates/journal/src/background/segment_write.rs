@@ -144,7 +144,25 @@ pub(crate) fn write_chunk(
             written
         }
     };
-    outcome.map_err(|error| IoFailure::write(&node.group_dir(group.id), error))
+
+    match outcome {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let active = group
+                .lock()
+                .active_segment()
+                .map(|it| it.first.next_index());
+            let is_restored =
+                active.is_some_and(|first_index| group.restore_segment(node, first_index));
+            if !is_restored {
+                group.strand(node, &node.group_dir(group.id));
+            }
+            Ok(WriteOutcome {
+                more: is_restored,
+                ..WriteOutcome::default()
+            })
+        }
+        outcome => outcome.map_err(|error| IoFailure::write(&node.group_dir(group.id), error)),
+    }
 }
 
 fn plan(state: &LogState, chunk_bytes: u64, is_cached: bool) -> Plan {
@@ -244,6 +262,8 @@ fn carry_out_roll(
         io::Result::Ok(())
     };
     if let Some((summary, index)) = &roll.sealed {
+        // Closing the segment gives up its descriptor.
+        group.restore_segment(node, summary.first_index);
         match node
             .vfs
             .remove_file(&dir.join(file_name(summary.first_index, FileKind::Uncommitted)))
@@ -307,6 +327,10 @@ fn carry_out_write(
     // truncated. Skip the truncation for an empty file, because ext4 flushes a truncated file on close.
     if write.is_new && segment.file.len_bytes()? > 0 {
         segment.file.set_len(0)?;
+    }
+    if !write.is_new && segment.file.len_bytes()? < write.len_bytes {
+        // Another program has replaced or shortened the file, and extending it would hide that.
+        return Err(io::ErrorKind::NotFound.into());
     }
     let file_header = write.is_new.then(|| encode_header(group.id, &write.first));
     let entries = write.entries.iter();

@@ -19,6 +19,7 @@ use floe_env::{IoMachine, Step};
 use crate::StoreError;
 use crate::background::checkpointer::{Checkpointer, awaits_writes, is_late, reappend_oldest};
 use crate::background::file_removal::{clean, reclaim_group};
+use crate::background::file_watch::FileWatch;
 use crate::background::queue::{DirtyRaftGroup, FileWork, PendingWork};
 use crate::background::reclaim::Reclaimer;
 use crate::background::reserve::HeldBack;
@@ -59,6 +60,7 @@ pub(crate) struct BackgroundWorker {
     reclaimer: Reclaimer,
     writers: SegmentWriters,
     held_back: HeldBack,
+    file_watch: FileWatch,
     /// See [`reappend_oldest`].
     copies_in_flight: Arc<()>,
     linger: Duration,
@@ -92,6 +94,7 @@ impl BackgroundWorker {
             checkpointer,
             reclaimer: Reclaimer::default(),
             held_back: HeldBack::default(),
+            file_watch: FileWatch::default(),
             copies_in_flight: Arc::default(),
             linger: LINGER.min(interval / 2),
             unsynced_since: None,
@@ -378,6 +381,22 @@ impl BackgroundWorker {
         }
     }
 
+    /// Looks for deleted files if that was requested.
+    fn check_files(&mut self) -> Result<(), Step> {
+        let node = &self.node;
+        if !node.work.take_file_check() {
+            return Ok(());
+        }
+
+        let image = self.checkpointer.current_image(node);
+        let checked = self.file_watch.check(node, image.as_deref());
+        match checked.map_err(|failure| node.note_failure(failure)) {
+            // The next check tries again.
+            Ok(()) | Err(StoreError::Full) => Ok(()),
+            Err(_) => Err(Step::Again),
+        }
+    }
+
     /// Computes how long the worker can sleep before its next deadline.
     fn rest(&self, now: Duration) -> Step {
         let dirty_since = self.node.work.dirty_since();
@@ -424,6 +443,7 @@ impl BackgroundWorker {
         if !pending.closing {
             self.held_back.retry(&self.node, now);
         }
+        self.check_files()?;
         let removed = self.remove_some()?;
         match self.node.health.is_disk_full() {
             true => self.reclaimer.free_all(),

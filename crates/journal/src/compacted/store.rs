@@ -227,9 +227,17 @@ impl RaftGroupCore {
                 synced.map_err(|error| IoFailure::sync(&groups, error))?;
                 group.set_dir_durable();
             }
-            change(&group, node, &dir)
+
+            match change(&group, node, &dir) {
+                // A deleted folder must stop only its own log.
+                Err(IoFailure::Fatal { .. }) if node.is_missing(&dir) => {
+                    group.strand(node, &dir);
+                    Ok(Err(ReadError::Damaged(crate::Damage::Missing).into()))
+                }
+                changed => changed.map(Ok),
+            }
         })
-        .await
+        .await?
     }
 
     /// Runs `work` on the blocking pool, unless the store has stopped. A failed write is reported to the store.

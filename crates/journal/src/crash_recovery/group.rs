@@ -147,8 +147,13 @@ pub(crate) fn recover_group(
         RecoveryMode::Normal | RecoveryMode::Healing | RecoveryMode::AcceptLoss
             if state.damage.is_some() =>
         {
-            rescue::write(vfs, dir, replay, slots)?;
-            state.rescued = true;
+            state.is_stranded = true;
+            match rescue::write(vfs, dir, replay, slots) {
+                Ok(()) => state.rescued = true,
+                // The node must start. The entries stay in the journal until there is space.
+                Err(OpenError::DiskFull { .. }) if !accept_loss => {}
+                Err(error) => return Err(error),
+            }
         }
         // The Raft group is undamaged. Any rescue file is therefore left over from before a repair, and may contradict
         // the current log.

@@ -109,6 +109,7 @@ impl Journal {
             compacted: OpenSegments::default(),
             counters: Counters::new(),
             healing: Healing::default(),
+            last_missing: Mutex::default(),
             cold_reads: ColdReads::new(env.spawn.clone()),
             write_mode: WriteMode::default(),
             saturation: Saturation::default(),

@@ -1,7 +1,7 @@
 //! Rescue files, which preserve a damaged group's entries outside the journal.
 //!
 //! A damaged group no longer writes partition segments, so its entries would keep journal segments
-//! from being freed forever. Recovery copies them to a rescue file instead, in index order and
+//! from being freed forever. Recovery or a checkpoint copies them to a rescue file instead, in index order and
 //! possibly with gaps. A repair uses them to extend the readable prefix of the log.
 //!
 //! Invariant: only a damaged group has a rescue file. The first startup that finds the group
@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use floe_env::{OpenMode, Vfs};
 use floe_model::LogIndex;
@@ -18,8 +19,12 @@ use floe_record::Entry;
 use crate::OpenError;
 use crate::crash_recovery::group::SlotFiles;
 use crate::crash_recovery::replay::RaftGroupReplay;
-use crate::node_meta::replace_file;
+use crate::crash_recovery::segments::RecoveryMode;
+use crate::crash_recovery::store::replay_journal;
+use crate::log::core::RaftGroupCore;
+use crate::node_meta::temporary;
 use crate::segment::state_file::read_whole;
+use crate::shared::Node;
 
 pub(crate) const RESCUE_FILE: &str = "rescue";
 
@@ -39,19 +44,92 @@ pub(crate) fn write(
     if vfs.open(&dir.join(RESCUE_FILE), OpenMode::READ).is_ok() {
         // Keep the existing file. It was written during an earlier startup, when more of the journal was still
         // readable.
-        return Ok(());
+        return sync_names(vfs, dir).map_err(io);
     }
-    let mut bytes = Vec::new();
-    for locator in replay.entries.values() {
-        if let Some(entry) = slots.read(dir, locator).map_err(io)? {
-            entry.encode_into(&mut bytes);
+
+    let temporary = temporary(dir, RESCUE_FILE);
+    let copy = || {
+        let file = vfs.open(&temporary, OpenMode::CREATE)?;
+        let mut len_bytes = 0;
+        let mut bytes = Vec::new();
+        for locator in replay.entries.values() {
+            if let Some(entry) = slots.read(dir, locator)? {
+                bytes.clear();
+                entry.encode_into(&mut bytes);
+                file.write_at(&bytes, len_bytes)?;
+                len_bytes += bytes.len() as u64;
+            }
+        }
+        file.set_len(len_bytes)?;
+        file.sync_data()?;
+        vfs.rename(&temporary, &dir.join(RESCUE_FILE))
+    };
+    // An incomplete file may have filled the disk. If it cannot be removed, the next attempt overwrites it.
+    copy()
+        .inspect_err(|_| drop(vfs.remove_file(&temporary)))
+        .map_err(io)?;
+
+    sync_names(vfs, dir).map_err(io)
+}
+
+/// Syncs a group's folder and the two above it, because the folders may have been deleted and created again.
+pub(crate) fn sync_names(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
+    dir.ancestors()
+        .take(3)
+        .try_for_each(|dir| vfs.sync_dir(dir))
+}
+
+/// Writes the rescue files of the stranded groups of a running store. After a failure, their entries stay in the journal.
+///
+/// It runs on the background worker, so no journal segment is reused while it is read.
+pub(crate) fn rescue_stranded(node: &Node) {
+    if node.health.is_refusing() {
+        return;
+    }
+
+    let mut groups: Vec<_> = node.groups.lock().live.values().cloned().collect();
+    groups.retain(|group| {
+        let state = group.lock();
+        let is_waiting = state.is_stranded && !state.rescued && !state.deleted;
+        let is_all_durable = state.queued_bytes == 0 && state.structural_in_flight == 0;
+        if is_waiting && !is_all_durable {
+            node.work.want_checkpoint();
+        }
+        is_waiting && is_all_durable
+    });
+    if groups.is_empty() {
+        return;
+    }
+
+    match rescue_all(node, &groups) {
+        Ok(()) => {}
+        Err(OpenError::DiskFull { .. }) => node.health.refuse_write(),
+        Err(error) => {
+            tracing::warn!(%error, "could not copy the entries of a damaged log out of the journal; retrying")
         }
     }
-    replace_file(vfs, dir, RESCUE_FILE, &bytes)
-        .map_err(|failure| OpenError::failure(dir, failure))?;
-    dir.parent()
-        .map_or(Ok(()), |groups| vfs.sync_dir(groups))
-        .map_err(io)
+}
+
+fn rescue_all(node: &Node, groups: &[Arc<RaftGroupCore>]) -> Result<(), OpenError> {
+    // The entries that went into a deleted file may have left the memory, so they are read from the journal.
+    let vfs = &*node.vfs;
+    let journal = replay_journal(
+        vfs,
+        &node.config.dir,
+        &node.meta.now(),
+        RecoveryMode::ReadOnly,
+    )?;
+    journal.check_complete(&node.config.dir)?;
+    let slots = SlotFiles::new(vfs, &journal.files);
+
+    for group in groups {
+        if let Some(replay) = journal.replay.groups.get(&group.id) {
+            write(vfs, &node.group_dir(group.id), replay, &slots)?;
+        }
+        group.lock().rescued = true;
+        group.forget(node);
+    }
+    Ok(())
 }
 
 /// Reads the rescue file up to its first corrupt entry. Returns no entries if there is no such file.

@@ -28,7 +28,7 @@ use crate::background::segment_write::note_entry;
 use crate::compacted::recovery::{RecoveredCompaction, recover_compaction};
 use crate::crash_recovery::replay::{Locator, RaftGroupReplay};
 use crate::crash_recovery::write_back::{write_back, write_back_all};
-use crate::io_failure::is_read_fault;
+use crate::io_failure::{is_out_of_space, is_read_fault};
 use crate::log::healing::suspects::{GroupFile, Suspects};
 use crate::log::position::LogPosition;
 use crate::log::term_index::TermIndex;
@@ -104,13 +104,14 @@ pub(crate) fn recover_segments(
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(error),
     };
-    let named: BTreeSet<(FileKind, LogIndex)> = entries
+    let mut named: BTreeSet<(FileKind, LogIndex)> = entries
         .iter()
         .filter_map(|entry| parse_name(&entry.name))
         .map(|(index, kind)| (kind, index))
         .collect();
     let logs = named.iter().filter(|(kind, _)| *kind == FileKind::Log);
     let logs: Vec<LogIndex> = logs.map(|(_, index)| *index).collect();
+    restore_marker(vfs, dir, replay, mode, &mut named)?;
     let mut suspects = Suspects::default();
     let compaction = recover_compaction(vfs, dir, &entries, image.id, mode, &mut suspects)?;
     let mut found = Recovery {
@@ -151,6 +152,34 @@ pub(crate) fn recover_segments(
     found.take_states(&named)?;
     found.prepare_healing(&named, &entries)?;
     Ok(found.out)
+}
+
+/// Adds the marker of an open segment that the journal refers to, if another program has deleted that empty file.
+fn restore_marker(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    replay: &RaftGroupReplay,
+    mode: RecoveryMode,
+    named: &mut BTreeSet<(FileKind, LogIndex)>,
+) -> io::Result<()> {
+    let Some(first_index) = replay.last_reference().and_then(|last| last.segment) else {
+        return Ok(());
+    };
+    let is_open = named.contains(&(FileKind::Log, first_index))
+        && !named.contains(&(FileKind::Index, first_index));
+    if !is_open
+        || !named.insert((FileKind::Uncommitted, first_index))
+        || mode == RecoveryMode::ReadOnly
+    {
+        return Ok(());
+    }
+
+    let path = dir.join(file_name(first_index, FileKind::Uncommitted));
+    match vfs.open(&path, OpenMode::CREATE) {
+        // The node must start, and the reference stands in for the marker.
+        Err(error) if is_out_of_space(&error) => Ok(()),
+        created => created.and_then(|_| vfs.sync_dir(dir)),
+    }
 }
 
 struct Recovery<'a> {

@@ -25,9 +25,10 @@ use parking_lot::Mutex;
 use crate::io_failure::IoFailure;
 use crate::node_meta::{replace_file, temporary};
 use crate::segment::state_file::read_whole;
+use crate::shared::Node;
 use crate::{Journal, OpenError, StoreError};
 
-const STARTS: &str = "starts";
+pub(crate) const STARTS: &str = "starts";
 /// A second copy, without which one bad block would let an outdated replica vote.
 const COPY: &str = "starts.copy";
 const MAGIC: u32 = u32::from_le_bytes(*b"FRUN");
@@ -247,6 +248,21 @@ impl StartsFile {
             turn: Mutex::new(()),
         }
     }
+
+    /// Durably updates the file and then the cached copy. Blocks on I/O.
+    pub(crate) fn change(
+        &self,
+        node: &Node,
+        change: impl FnOnce(&mut StartHistory),
+    ) -> Result<(), IoFailure> {
+        let _turn = self.turn.lock();
+        let mut history = StartHistory::clone(&self.now.lock());
+        change(&mut history);
+
+        history.write(&*node.vfs, &node.config.dir, node.node_uuid)?;
+        *self.now.lock() = Arc::new(history);
+        Ok(())
+    }
 }
 
 impl Journal {
@@ -266,13 +282,8 @@ impl Journal {
     ) -> Result<(), StoreError> {
         let node = self.node().clone();
         let changed = self.node().spawn.blocking(move || {
-            let _turn = node.starts.turn.lock();
-            let mut history = StartHistory::clone(&node.starts.now.lock());
-            change(&mut history);
-            let written = history.write(&*node.vfs, &node.config.dir, node.node_uuid);
-            written.map_err(|failure| node.fail(failure))?;
-            *node.starts.now.lock() = Arc::new(history);
-            Ok(())
+            let written = node.starts.change(&node, change);
+            written.map_err(|failure| node.fail(failure))
         });
         changed.await.unwrap_or(Err(StoreError::Closed))
     }

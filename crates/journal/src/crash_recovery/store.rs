@@ -94,11 +94,8 @@ pub(crate) fn recover(
     // (`AcceptLoss`) may continue, and only if a checkpoint exists. Without a checkpoint, even the list of groups
     // is lost.
     let is_given_up = mode == RecoveryMode::AcceptLoss && journal.generation > 0;
-    if let Some(seg_seq) = journal.missing.filter(|_| !is_given_up) {
-        return Err(OpenError::Damaged {
-            path: journal_dir(dir),
-            damage: Damage::JournalGap { seg_seq },
-        });
+    if !is_given_up {
+        journal.check_complete(dir)?;
     }
     make_durable(vfs, dir, &journal)?;
     let groups = recover_groups(vfs, dir, &mut journal, mode)?;
@@ -218,6 +215,17 @@ pub(crate) fn replay_journal(
 }
 
 impl JournalReplay {
+    /// Fails if a segment of the journal in the data directory `dir` is missing.
+    pub(crate) fn check_complete(&self, dir: &Path) -> Result<(), OpenError> {
+        match self.missing {
+            Some(seg_seq) => Err(OpenError::Damaged {
+                path: journal_dir(dir),
+                damage: Damage::JournalGap { seg_seq },
+            }),
+            None => Ok(()),
+        }
+    }
+
     /// Records that the next journal segment is missing, and marks all groups as damaged.
     fn lose_segment(&mut self) {
         let seg_seq = self.end.next_seg_seq;

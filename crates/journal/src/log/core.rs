@@ -248,7 +248,7 @@ impl RaftGroupCore {
         self.state.lock().deleted = true;
     }
 
-    /// Drops a deleted Raft group's entries from memory, and subtracts their size from the node's memory usage.
+    /// Drops a deleted or rescued Raft group's entries from memory, and subtracts their size from the node's memory usage.
     pub(crate) fn forget(&self, node: &Node) {
         let mut state = self.state.lock();
         let uncommitted_bytes = std::mem::take(&mut state.uncommitted_bytes);

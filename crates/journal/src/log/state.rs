@@ -43,8 +43,9 @@ pub(crate) struct LogState {
     pub(crate) damage_recorded: bool,
     pub(crate) deleted: bool,
     pub(crate) vote: Option<Bytes>,
-    /// Whether the Raft group was found damaged at startup, and its entries were therefore copied from the journal
-    /// to a separate file (the rescue file).
+    /// Whether the group is damaged in a way that keeps its entries from reaching its segments.
+    pub(crate) is_stranded: bool,
+    /// Whether the entries of a stranded group were copied from the journal to its rescue file.
     pub(crate) rescued: bool,
     /// If this Raft group replaced an earlier group with the same id, the journal segment that records the
     /// replacement. Older journal segments hold no data of this group.
@@ -100,6 +101,7 @@ impl LogState {
             damage: None,
             damage_recorded: false,
             deleted: false,
+            is_stranded: false,
             rescued: false,
             begun_seq: 0,
             vote: None,
@@ -284,13 +286,16 @@ impl LogState {
         // Wait until pending truncations, purges and snapshot installations are durable in the journal. Until then,
         // no segment file may reflect those changes.
         let settled = self.structural_in_flight == 0;
-        !self.deleted && settled && self.written.next_index() < self.writable_end()
+        !self.deleted
+            && !self.is_stranded
+            && settled
+            && self.written.next_index() < self.writable_end()
     }
 
     /// Whether the background worker has work to do for this Raft group: entries to write, or a segment to close.
     pub(crate) fn has_work(&self) -> bool {
         match self.prerequisite() {
-            _ if self.deleted => false,
+            _ if self.deleted || self.is_stranded => false,
             Some(prerequisite) => prerequisite != Prerequisite::Wait,
             None => self.is_dirty() || self.is_roll_reached(),
         }
@@ -452,7 +457,8 @@ impl LogState {
         }
         // Entries that are in a partition segment but not yet synced may have been evicted from memory, so it is
         // unknown which journal segment holds them. Assume that they still need this journal segment.
-        self.written.next_index() > kept
+        self.is_stranded
+            || self.written.next_index() > kept
             || self
                 .tail
                 .from(kept)

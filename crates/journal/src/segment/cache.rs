@@ -138,6 +138,11 @@ impl SegmentCache {
         Ok(segment)
     }
 
+    /// Returns the segment for `key` if it is open.
+    pub(crate) fn get(&self, key: Key) -> Option<Arc<CachedSegment>> {
+        self.inner.lock().touch(key)
+    }
+
     /// Evicts a segment that was sealed, removed or replaced.
     pub(crate) fn forget(&self, key: Key) {
         self.inner.lock().remove(key);

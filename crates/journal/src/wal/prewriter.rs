@@ -118,6 +118,10 @@ impl Prewriter {
         }
         node.vfs.sync_dir(node.space.dir())?;
         let (file, direct) = open_for_writing(&*node.vfs, &node.space.path(making.slot))?;
+        if file.len_bytes()? < segment_bytes {
+            // Another program has deleted the file, and opening it has created an empty one.
+            return Err(io::ErrorKind::NotFound.into());
+        }
         node.space.add_free(FreeSegment {
             slot: making.slot,
             file,
@@ -183,17 +187,17 @@ impl IoMachine for Prewriter {
                     self.node.space.path(making.slot)
                 });
                 let at = path.as_deref().unwrap_or(self.node.space.dir());
-                match IoFailure::write(at, source) {
-                    IoFailure::Space | IoFailure::Unopened { .. } => {
-                        // The file holds no data. If removal fails, the next startup removes it.
-                        drop(path.map(|path| self.node.vfs.remove_file(&path)));
-                        Step::IdleFor(RETRY)
-                    }
-                    IoFailure::Fatal { path, source } => {
-                        self.node.health.poison(&path, source);
-                        Step::Done
-                    }
+                let was_deleted = source.kind() == io::ErrorKind::NotFound;
+                if !was_deleted
+                    && let IoFailure::Fatal { path, source } = IoFailure::write(at, source)
+                {
+                    self.node.health.poison(&path, source);
+                    return Step::Done;
                 }
+
+                // The file holds no data. If removal fails, the next startup removes it.
+                drop(path.map(|path| self.node.vfs.remove_file(&path)));
+                Step::IdleFor(RETRY)
             }
         }
     }

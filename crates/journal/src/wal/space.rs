@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use crate::node_meta::JournalExtent;
 
 /// A journal file that may be overwritten.
+#[derive(Clone)]
 pub(crate) struct FreeSegment {
     pub(crate) slot: u32,
     pub(crate) file: Arc<dyn VfsFile>,
@@ -55,6 +56,10 @@ struct Inner {
     sealed: VecDeque<SealedSegment>,
     /// The number of journal files, including those that are currently being written or preallocated.
     total: usize,
+    /// The slot of the writer's file.
+    current: Option<u32>,
+    /// Whether that file was found deleted, and the writer has yet to learn it.
+    is_current_missing: bool,
     next_slot: u32,
     closing: bool,
 }
@@ -90,6 +95,8 @@ impl JournalSpace {
                 free,
                 sealed,
                 total,
+                current: None,
+                is_current_missing: false,
                 next_slot,
                 closing: false,
             }),
@@ -194,6 +201,51 @@ impl JournalSpace {
             inner.free.push_back(segment);
         }
         has_room
+    }
+
+    /// Records the file that the writer uses from now on.
+    pub(crate) fn set_current(&self, slot: u32) {
+        let mut inner = self.inner.lock();
+        inner.current = Some(slot);
+        inner.is_current_missing = false;
+    }
+
+    /// The slots whose files must exist.
+    pub(crate) fn slots(&self) -> Vec<u32> {
+        let inner = self.inner.lock();
+        let free = inner.free.iter().map(|free| free.slot);
+        let sealed = inner.sealed.iter().map(|sealed| sealed.segment.slot);
+
+        free.chain(inner.current).chain(sealed).collect()
+    }
+
+    /// Records that the file in `slot` was deleted. Returns it if it is sealed, in which case the caller must restore it.
+    pub(crate) fn note_missing(&self, slot: u32) -> Option<FreeSegment> {
+        let mut inner = self.inner.lock();
+        inner.is_current_missing |= inner.current == Some(slot);
+
+        if let Some(nth) = inner.free.iter().position(|free| free.slot == slot) {
+            inner.free.remove(nth);
+            inner.total -= 1;
+            self.prewriter.wake();
+        }
+
+        let mut sealed = inner.sealed.iter().map(|sealed| &sealed.segment);
+        sealed.find(|segment| segment.slot == slot).cloned()
+    }
+
+    /// Whether the writer's file was found deleted since the last call.
+    pub(crate) fn take_current_missing(&self) -> bool {
+        std::mem::take(&mut self.inner.lock().is_current_missing)
+    }
+
+    /// Puts a restored file in the place of the sealed one with the same slot.
+    pub(crate) fn replace_sealed(&self, restored: FreeSegment) {
+        let mut inner = self.inner.lock();
+        let mut sealed = inner.sealed.iter_mut();
+        if let Some(sealed) = sealed.find(|sealed| sealed.segment.slot == restored.slot) {
+            sealed.segment = restored;
+        }
     }
 
     pub(crate) fn seal(&self, segment: SealedSegment) {

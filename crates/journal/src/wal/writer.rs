@@ -32,6 +32,7 @@ use crate::wal::file::open_for_writing;
 use crate::wal::file_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
 use crate::wal::pace::Pace;
 use crate::wal::queue::{FrameBody, QueuedFrame};
+use crate::wal::restoration::{create_folder, restore};
 use crate::wal::space::{FreeSegment, SealedSegment};
 use crate::wal::write_through::round::Rounds;
 use crate::{StoreError, SyncReceipt};
@@ -290,6 +291,7 @@ impl JournalWriter {
         };
         let path = self.node.space.path(segment.slot);
         self.node.write_mode.note(&path, segment.direct);
+        self.node.space.set_current(segment.slot);
         let seg_seq = self.end.next_seg_seq;
         self.end.next_seg_seq += 1;
         let next = CurrentSegment {
@@ -375,11 +377,32 @@ impl JournalWriter {
             }),
             Err(source) => {
                 node.space.abandon();
+                let failure = match source.kind() {
+                    io::ErrorKind::NotFound => match create_folder(node) {
+                        Ok(()) => return Err(Step::Again),
+                        Err(failure) => failure,
+                    },
+                    _ => IoFailure::write(&path, source),
+                };
                 // No data was written yet, so it is safe to wait for space and retry.
-                match node.fail(IoFailure::write(&path, source)) {
+                match node.fail(failure) {
                     StoreError::Full => Err(Step::IdleFor(SPACE_RETRY)),
                     _ => Err(Step::Again),
                 }
+            }
+        }
+    }
+
+    /// Restores the current file if it was deleted. If the disk lacks the space, the next check of the files asks again.
+    fn restore_if_deleted(&mut self) {
+        let node = &self.node;
+        if let Some(current) = &mut self.current
+            && node.space.take_current_missing()
+            && node.is_missing(&node.space.path(current.segment.slot))
+        {
+            match restore(node, &current.segment) {
+                Ok(restored) => current.segment = restored,
+                Err(failure) => drop(node.fail(failure)),
             }
         }
     }
@@ -417,6 +440,7 @@ impl IoMachine for JournalWriter {
             self.pace.end_round(&self.node);
             self.answer(seg_seq, extent);
         }
+        self.restore_if_deleted();
         if let Some(cause) = self.node.health.poisoned() {
             self.fail_all(&StoreError::Poisoned(cause));
             if self.node.queue.is_closed() {

@@ -1,6 +1,7 @@
 //! Damage to committed entries is found by the scrub and healed from the other replicas.
 
 mod compacted;
+mod deleted_files;
 mod repaired;
 mod replicas;
 

@@ -1,4 +1,4 @@
-//! Reports files that could not be healed, and a scrub that is behind.
+//! Reports files that were deleted or could not be healed, and a scrub that is behind.
 
 use std::time::Duration;
 
@@ -19,6 +19,21 @@ pub(super) fn check_unreadable(core: &Core, state: &State) -> Option<FindingRepo
         groups.add(|| name_of(state, group));
     }
     (!groups.is_empty()).then(|| records_unreadable(node, &groups))
+}
+
+pub(super) fn check_deleted(core: &Core) -> Option<FindingReport> {
+    let node = core.config.node_id;
+    let path = core.journal.deleted_file()?;
+    let path = path.strip_prefix(&core.config.data_dir).unwrap_or(&path);
+
+    let message = Message::new(
+        format!(
+            "files in node {node}'s data directory were deleted or replaced within the last hour, most recently {}",
+            path.display()
+        ),
+        "exclude the data directory from cleanup jobs and log rotation; its *.log files contain records",
+    );
+    Some(message.warning("files_deleted", Some(node)))
 }
 
 pub(super) fn check_scrub(core: &Core) -> Option<FindingReport> {

@@ -58,6 +58,7 @@ impl Feature for Healing {
     fn findings(&self, state: &State, found: &mut Findings) {
         let unreadable = findings::check_unreadable(&self.core, state);
         found.add(Subject::Integrity, unreadable);
+        found.add(Subject::Integrity, findings::check_deleted(&self.core));
         found.add(Subject::Integrity, findings::check_scrub(&self.core));
     }
 }
@@ -72,6 +73,7 @@ pub(crate) async fn run(healing: Arc<Healing>) {
     let journal = &core.journal;
     let key_files = |group| check_key_files(&healing.tables, group);
     tokio::join!(
+        journal.watch_files(),
         journal.heal(&peers),
         journal.scrub(core.config.scrub_period, &key_files)
     );

@@ -74,6 +74,7 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
         };
         tokio::select! {
             () = replicas.changed.notified() => cursor = LayoutCursor::default(),
+            () = core.journal.wait_for_stranded_log() => cursor = LayoutCursor::default(),
             () = changed => {}
         }
     }

@@ -162,6 +162,20 @@ impl Journal {
     }
 }
 
+impl RaftGroupCore {
+    /// The files that the log consists of, with their sizes.
+    pub(crate) fn needed_files(&self) -> Vec<(GroupFile, u64)> {
+        let mut files = self.compacted_files();
+
+        let segments = self.segment_infos().into_iter();
+        files.extend(segments.map(|one| (GroupFile::Segment(one.first_index), one.size_bytes)));
+
+        let states = self.needed_states().into_iter();
+        files.extend(states.map(|at| (GroupFile::State(at.next_index()), 0)));
+        files
+    }
+}
+
 impl Scrub<'_> {
     async fn wait_for_round(&mut self) {
         self.save().await;
@@ -221,12 +235,7 @@ impl Scrub<'_> {
         let Some(log) = log.filter(|log| log.is_damaged().is_none()) else {
             return Vec::new();
         };
-        let group = log.core();
-        let mut files = group.compacted_files();
-        let segments = group.segment_infos().into_iter();
-        files.extend(segments.map(|one| (GroupFile::Segment(one.first_index), one.size_bytes)));
-        let states = group.needed_states().into_iter();
-        files.extend(states.map(|at| (GroupFile::State(at.next_index()), 0)));
+        let mut files = log.core().needed_files();
         files.retain(|(file, _)| (id, *file) >= self.progress.next);
         files.sort_unstable();
         files

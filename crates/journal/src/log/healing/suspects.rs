@@ -113,6 +113,8 @@ pub(crate) struct Healing {
     /// The groups with new suspect files.
     pub(super) reported: Mutex<BTreeSet<RaftGroupId>>,
     pub(super) wake: Notify,
+    /// Notified when a missing file has made a log damaged.
+    pub(crate) stranded: Notify,
     /// The number of files per group that repeated attempts could not heal.
     pub(super) unreadable: Mutex<BTreeMap<RaftGroupId, usize>>,
     pub(crate) healed_files: AtomicU64,

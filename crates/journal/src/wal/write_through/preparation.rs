@@ -38,16 +38,29 @@ pub(crate) fn prepare(
     if group.lock().through.marked == Some(first_index) || !checkpointer.sync_now(node, group.id)? {
         return Ok(false);
     }
+    create_marker(node, group, first_index)?;
+    Ok(false)
+}
+
+/// Durably marks the segment that starts at `first_index` as one that may hold uncommitted entries.
+pub(crate) fn create_marker(
+    node: &Node,
+    group: &RaftGroupCore,
+    first_index: LogIndex,
+) -> Result<(), IoFailure> {
     let dir = node.group_dir(group.id);
     let path = dir.join(file_name(first_index, FileKind::Uncommitted));
     match node.vfs.open(&path, OpenMode::CREATE) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            group.strand(node, &dir);
+            return Ok(());
+        }
         created => drop(created.map_err(|error| IoFailure::write(&path, error))?),
     }
     let synced = node.vfs.sync_dir(&dir);
     synced.map_err(|error| IoFailure::sync(&dir, error))?;
     group.lock().through.marked = Some(first_index);
-    Ok(false)
+    Ok(())
 }
 
 /// The first index of the active segment, unless it is about to be closed or trimmed.
@@ -71,6 +84,8 @@ pub(crate) fn trim(node: &Node, group: &RaftGroupCore) -> Result<(), IoFailure> 
     let path = node
         .group_dir(group.id)
         .join(file_name(first_index, FileKind::Log));
+    // Extending a file that another program has shortened would hide the loss.
+    group.check_written_file(node, &file_name(first_index, FileKind::Log));
     match node.vfs.open(&path, OpenMode::WRITE) {
         // The healer replaces a missing file once the segment is closed.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
