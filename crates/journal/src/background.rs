@@ -5,6 +5,7 @@ pub(crate) mod checkpointer;
 pub(crate) mod direct_write;
 pub(crate) mod file_removal;
 pub(crate) mod file_watch;
+pub(crate) mod image_file;
 mod index_fill;
 pub(crate) mod queue;
 pub(crate) mod reclaim;

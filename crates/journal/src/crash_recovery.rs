@@ -10,6 +10,7 @@ pub(crate) mod opening;
 pub(crate) mod replay;
 pub(crate) mod rescue;
 pub(crate) mod segments;
+pub(crate) mod spill;
 pub(crate) mod starts;
 pub(crate) mod store;
 pub(crate) mod write_back;

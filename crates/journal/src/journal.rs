@@ -88,7 +88,13 @@ impl Journal {
             return Ok(());
         }
         self.change_meta(move |meta| meta.level = meta.level.max(level))
-            .await
+            .await?;
+
+        if level >= Level::INTEGRITY {
+            // This reserves the space for checkpoints on a full disk.
+            self.inner.node.work.want_checkpoint();
+        }
+        Ok(())
     }
 
     /// Durably records in the `node.meta` file that the journal's first segment exists, if that is not recorded

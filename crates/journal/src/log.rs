@@ -1,6 +1,7 @@
 //! The Raft log of one group: its state in memory, appends, reads, purges and deletion.
 
 pub(crate) mod core;
+pub(crate) mod deleted;
 mod full_disk;
 pub(crate) mod handle;
 pub(crate) mod healing;

@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - The file is replaced atomically: write a temporary file, sync it, rename it, sync the
-//!   directory.
+//!   directory. On a full disk it is overwritten instead, which is atomic because it fits one sector.
 //! - The stored feature level is raised before any data of that level is written. An older build
 //!   therefore refuses the directory and leaves it unchanged, instead of skipping unknown data.
 
@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use crate::io_failure::IoFailure;
 use crate::segment::state_file::read_whole;
 use crate::wal::end_mark;
+use crate::wal::position::JournalPosition;
 use crate::{Damage, NodeIdentity, OpenError};
 
 /// The data directory format version, which is the newest feature level that this build reads.
@@ -57,6 +58,20 @@ pub(crate) struct JournalExtent {
 }
 
 impl NodeMeta {
+    /// Adds the knowledge that the journal has reached `position`.
+    pub(crate) fn reaching(mut self, position: JournalPosition) -> Self {
+        let is_noted = position.seg_seq == u64::from(self.journal_seq);
+        let extent = JournalExtent {
+            used_bytes: u32::try_from(position.offset_bytes).unwrap_or_default(),
+            is_preallocated: is_noted && self.journal_extent.is_preallocated,
+        };
+
+        if extent.used_bytes > 0 {
+            self.note_segment(position.seg_seq, extent);
+        }
+        self
+    }
+
     /// Notes that a segment holds something, unless more is known already.
     pub(crate) fn note_segment(&mut self, seg_seq: u64, extent: JournalExtent) {
         let seg_seq = u32::try_from(seg_seq).unwrap_or(u32::MAX);
@@ -218,17 +233,23 @@ pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<NodeMeta>, OpenEr
     }
 }
 
-/// Durably replaces the `node.meta` file, and preallocates the temporary file for the next replacement.
-///
-/// The preallocation lets a node start on a full disk in order to delete data, although every startup rewrites
-/// `node.meta`.
+/// Durably replaces the `node.meta` file. Every start does that, so it must not need free space or a free inode.
 pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, meta: &NodeMeta) -> Result<(), IoFailure> {
     let bytes = encode(meta);
-    replace_file(vfs, dir, NODE_META, &bytes)?;
-    let spare = vfs.open(&temporary(dir, NODE_META), OpenMode::CREATE);
-    // Preallocation is best effort. Without it, the next write simply needs free space.
-    drop(spare.and_then(|spare| spare.write_at(&bytes, 0)));
-    Ok(())
+    match replace_file(vfs, dir, NODE_META, &bytes) {
+        Err(IoFailure::Space) => {}
+        replaced => return replaced,
+    }
+
+    let path = dir.join(NODE_META);
+    let write = |error| IoFailure::write(&path, error);
+    let file = match vfs.open(&path, OpenMode::WRITE) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(IoFailure::Space),
+        opened => opened.map_err(write)?,
+    };
+    file.write_at(&bytes, 0).map_err(write)?;
+    file.sync_data()
+        .map_err(|error| IoFailure::sync(&path, error))
 }
 
 pub(crate) fn temporary(dir: &Path, name: &str) -> PathBuf {

@@ -8,6 +8,7 @@ pub(crate) mod file;
 pub(crate) mod file_header;
 pub(crate) mod frame;
 mod pace;
+pub(crate) mod position;
 pub(crate) mod prewriter;
 pub(crate) mod queue;
 pub(crate) mod restoration;

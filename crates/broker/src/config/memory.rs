@@ -107,7 +107,6 @@ impl NodeConfig {
         let lower_journal = |limit_bytes: &mut u64, divisor| {
             *limit_bytes = (*limit_bytes).min(spare.share_bytes(divisor, usize::MAX) as u64);
         };
-        // An overloaded follower may hold twice this limit.
         lower_journal(&mut self.journal.tail_bytes, 8);
         // One partition without a quorum must not use up the uncommitted entries of all, a quarter of `tail_bytes`.
         lower_journal(&mut self.journal.uncommitted_group_bytes, 128);

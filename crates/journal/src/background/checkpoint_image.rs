@@ -11,6 +11,10 @@
 //! bytes), then the groups, then the u64 ids of the deleted groups and of the lost groups, then
 //! crc32c u32 of all preceding bytes.
 //!
+//! Version 2, from format 17 on, has the image's length in the place of the reserved u32, so its file can be longer. The
+//! header and each group end with a journal position (seg_seq u64 | offset_bytes u64), and the deleted groups are ranges
+//! (first u64 | last u64).
+//!
 //! A group: id u64 | kind u8 | flags u8 (1 vote, 2 growing, 4 state, 8 damaged, 16 points) | reserved u16 |
 //! meta_len u32 | meta | [vote_len u32 | vote] | start position | synced position | applied u64 (index + 1) | [growing:
 //! first_index u64 | len_bytes u64 | max_timestamp_ms i64 | term_count u32 | {index u64, term u64}... | [points, from
@@ -18,15 +22,19 @@
 //! len u32 | bytes]. A position: has_id u8 | term u64 | index u64 | next_offset i64 | appended_at_ms i64.
 
 use bytes::{Buf, BufMut as _, Bytes};
-use floe_model::{LogId, LogIndex, Offset, RaftGroupId, Term};
+use floe_model::{Level, LogId, LogIndex, Offset, RaftGroupId, Term};
 
 use crate::LogKind;
+use crate::log::deleted::DeletedGroups;
 use crate::log::position::LogPosition;
 use crate::segment::sparse_index::IndexPoint;
+use crate::wal::position::JournalPosition;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"FCKP");
-const VERSION: u16 = 1;
+/// The newest version.
+pub(crate) const VERSION: u16 = 2;
 const HEADER_BYTES: usize = 40;
+const LENGTH_AT: usize = 36;
 const FLAG_VOTE: u8 = 1;
 const FLAG_GROWING: u8 = 2;
 const FLAG_STATE: u8 = 4;
@@ -39,8 +47,10 @@ pub(crate) struct CheckpointImage {
     pub(crate) generation: u64,
     /// The first journal segment that recovery must scan.
     pub(crate) scan_from_seq: u64,
+    /// The image reflects every frame before this position, apart from the entries that the groups still need.
+    pub(crate) covered: JournalPosition,
     pub(crate) groups: Vec<RaftGroupImage>,
-    pub(crate) deleted: Vec<RaftGroupId>,
+    pub(crate) deleted: DeletedGroups,
     /// Raft groups whose creation record (the CREATE frame) was lost because the write-ahead log was damaged.
     pub(crate) lost: Vec<RaftGroupId>,
 }
@@ -63,6 +73,8 @@ pub(crate) struct RaftGroupImage {
     pub(crate) state: Option<(LogPosition, Bytes)>,
     /// Whether the group lost data. Only a repair or a replacement replica clears the flag.
     pub(crate) damaged: bool,
+    /// The image and the synced segments make the group's frames before this position obsolete.
+    pub(crate) replay_from: JournalPosition,
 }
 
 /// Describes the part of a partition's active segment that has been synced to disk. That part ends at the log
@@ -87,48 +99,79 @@ pub(crate) enum ImageError {
 }
 
 impl CheckpointImage {
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    /// Encodes the image for a data directory of `level`.
+    pub(crate) fn encode(&self, level: Level) -> Vec<u8> {
         let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
+        let is_legacy = level < Level::INTEGRITY;
+        let ranges = self.deleted.ranges();
+        let deleted: Vec<u64> = match is_legacy {
+            true => ranges.flatten().collect(),
+            false => ranges.flat_map(|ids| [*ids.start(), *ids.end()]).collect(),
+        };
+
         let mut out = Vec::with_capacity(HEADER_BYTES + self.groups.len() * 256);
         out.put_u32_le(MAGIC);
-        out.put_u16_le(VERSION);
+        out.put_u16_le(if is_legacy { 1 } else { VERSION });
         out.put_u16_le(0);
         out.put_u64_le(self.generation);
         out.put_u64_le(self.scan_from_seq);
         out.put_u32_le(count(self.groups.len()));
-        out.put_u32_le(count(self.deleted.len()));
+        out.put_u32_le(count(deleted.len() / if is_legacy { 1 } else { 2 }));
         out.put_u32_le(count(self.lost.len()));
         out.put_u32_le(0);
+        if !is_legacy {
+            self.covered.put(&mut out);
+        }
+
         for group in &self.groups {
             group.put(&mut out);
+            if !is_legacy {
+                group.replay_from.put(&mut out);
+            }
         }
-        for id in self.deleted.iter().chain(&self.lost) {
-            out.put_u64_le(id.0);
+        for id in deleted.into_iter().chain(self.lost.iter().map(|id| id.0)) {
+            out.put_u64_le(id);
+        }
+
+        if !is_legacy {
+            let len_bytes = count(out.len() + 4);
+            out[LENGTH_AT..HEADER_BYTES].copy_from_slice(&len_bytes.to_le_bytes());
         }
         out.put_u32_le(crc32c::crc32c(&out));
         out
     }
 
-    /// Decodes an image. Verifies the checksum of the whole file before parsing any field.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, ImageError> {
+    /// The part of a file that claims to be its image.
+    pub(crate) fn without_padding(file: &[u8]) -> &[u8] {
+        let stated = file.get(LENGTH_AT..).and_then(<[u8]>::first_chunk);
+        match stated.map(|len| u32::from_le_bytes(*len) as usize) {
+            Some(len_bytes @ 1..) => file.get(..len_bytes).unwrap_or(file),
+            Some(0) | None => file,
+        }
+    }
+
+    /// Decodes an image. Verifies its checksum before parsing any other field than its length.
+    pub(crate) fn decode(file: &[u8]) -> Result<Self, ImageError> {
+        let bytes = Self::without_padding(file);
         let body_len = bytes.len().checked_sub(4).ok_or(ImageError::Damaged)?;
         let (body, mut stated) = bytes.split_at(body_len);
         if body_len < HEADER_BYTES || stated.get_u32_le() != crc32c::crc32c(body) {
             return Err(ImageError::Damaged);
         }
+
         let mut fields = body;
         if fields.get_u32_le() != MAGIC {
             return Err(ImageError::Damaged);
         }
         let version = fields.get_u16_le();
-        if version != VERSION {
+        if !(1..=VERSION).contains(&version) {
             return Err(ImageError::Newer(version));
         }
         fields.advance(2);
-        Self::read_body(&mut fields).ok_or(ImageError::Damaged)
+        Self::read_body(&mut fields, version == 1).ok_or(ImageError::Damaged)
     }
 
-    fn read_body(fields: &mut &[u8]) -> Option<Self> {
+    fn read_body(fields: &mut &[u8], is_legacy: bool) -> Option<Self> {
         let mut image = Self {
             generation: fields.try_get_u64_le().ok()?,
             scan_from_seq: fields.try_get_u64_le().ok()?,
@@ -138,14 +181,30 @@ impl CheckpointImage {
         let deleted_count = fields.try_get_u32_le().ok()?;
         let lost_count = fields.try_get_u32_le().ok()?;
         fields.try_get_u32_le().ok()?;
+        if !is_legacy {
+            image.covered = JournalPosition::read(fields)?;
+        }
+
         for _ in 0..group_count {
-            image.groups.push(RaftGroupImage::read(fields)?);
+            let mut group = RaftGroupImage::read(fields)?;
+            if !is_legacy {
+                group.replay_from = JournalPosition::read(fields)?;
+            }
+            image.groups.push(group);
         }
+
         for _ in 0..deleted_count {
-            image
-                .deleted
-                .push(RaftGroupId(fields.try_get_u64_le().ok()?));
+            let first = fields.try_get_u64_le().ok()?;
+            let last = match is_legacy {
+                true => first,
+                false => fields.try_get_u64_le().ok()?,
+            };
+            if last < first {
+                return None;
+            }
+            image.deleted.insert_range(first..=last);
         }
+
         for _ in 0..lost_count {
             image.lost.push(RaftGroupId(fields.try_get_u64_le().ok()?));
         }
@@ -207,6 +266,7 @@ impl RaftGroupImage {
             id,
             kind,
             damaged: has(FLAG_DAMAGED),
+            replay_from: JournalPosition::default(),
             meta: read_bytes(fields)?,
             vote: if has(FLAG_VOTE) {
                 Some(read_bytes(fields)?)
@@ -318,19 +378,23 @@ mod tests {
             }),
             state: Some((position, Bytes::from_static(b"s"))),
             damaged: false,
+            replay_from: JournalPosition::default(),
         };
+        let mut deleted = DeletedGroups::default();
+        deleted.insert(RaftGroupId(11));
         CheckpointImage {
             generation: 7,
             scan_from_seq: 8,
             groups: vec![group],
-            deleted: vec![RaftGroupId(11)],
+            covered: JournalPosition::default(),
+            deleted,
             lost: vec![RaftGroupId(12)],
         }
     }
 
     #[test]
     fn golden_bytes() {
-        let bytes = image().encode();
+        let bytes = image().encode(Level::SCHEMAS);
         let expected = "46434b50010000000700000000000000080000000000000001000000\
                         010000000100000000000000\
                         e80300000000000000070000\
@@ -361,7 +425,7 @@ mod tests {
             max_timestamp_ms: 3,
             position: 4,
         });
-        let bytes = with_points.encode();
+        let bytes = with_points.encode(Level::SCHEMAS);
         let terms = "0100000000000000000000000200000000000000";
         let points = "01000000\
                       0100000000000000020000000000000003000000000000000400000000000000";
@@ -375,15 +439,36 @@ mod tests {
     }
 
     #[test]
+    fn version_2_has_a_length_journal_positions_and_ranges() {
+        let mut image = image();
+        image.covered = JournalPosition::new(8, 0x3000);
+        image.groups[0].replay_from = JournalPosition::new(8, 0x2000);
+        image.deleted.insert_range(9..=10);
+
+        let mut bytes = image.encode(Level::INTEGRITY);
+        let hex = floe_model::to_hex(&bytes[..bytes.len() - 4]);
+        let header = "46434b50020000000700000000000000080000000000000001000000\
+                      01000000010000001c01000008000000000000000030000000000000e803";
+        let end = "7308000000000000000020000000000000\
+                   09000000000000000b000000000000000c00000000000000";
+        assert!(hex.starts_with(header) && hex.ends_with(end), "{hex}");
+
+        bytes.extend([7; 100]);
+        assert_eq!(CheckpointImage::decode(&bytes), Ok(image));
+    }
+
+    #[test]
     fn every_flipped_bit_and_every_cut_is_seen() {
-        let bytes = image().encode();
-        for bit in 0..bytes.len() * 8 {
-            let mut hurt = bytes.clone();
-            hurt[bit / 8] ^= 1 << (bit % 8);
-            assert!(CheckpointImage::decode(&hurt).is_err(), "{bit}");
-        }
-        for len in 0..bytes.len() {
-            assert!(CheckpointImage::decode(&bytes[..len]).is_err(), "{len}");
+        for level in [Level::SCHEMAS, Level::INTEGRITY] {
+            let bytes = image().encode(level);
+            for bit in 0..bytes.len() * 8 {
+                let mut hurt = bytes.clone();
+                hurt[bit / 8] ^= 1 << (bit % 8);
+                assert!(CheckpointImage::decode(&hurt).is_err(), "{bit}");
+            }
+            for len in 0..bytes.len() {
+                assert!(CheckpointImage::decode(&bytes[..len]).is_err(), "{len}");
+            }
         }
     }
 }

@@ -14,13 +14,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use floe_env::{OpenMode, VfsFile};
-use floe_model::RaftGroupId;
+use floe_model::{Level, RaftGroupId};
 
 use crate::background::checkpoint_image::{CheckpointImage, GrowingImage};
+use crate::background::image_file::{image_path, write_image};
 use crate::background::segment_write::WriteOutcome;
 use crate::crash_recovery::rescue::rescue_stranded;
 use crate::io_failure::IoFailure;
@@ -211,17 +212,9 @@ impl Checkpointer {
     }
 
     fn finish(&mut self, node: &Node) -> Result<(), IoFailure> {
-        let dir = &node.config.dir;
         let (image, free_up_to) = self.image(node);
-        let path = image_path(dir, image.generation);
-        let bytes = image.encode();
-        let write = |error| IoFailure::write(&path, error);
-        let file = node.vfs.open(&path, OpenMode::CREATE).map_err(write)?;
-        file.set_len(0).map_err(write)?;
-        file.write_at(&bytes, 0).map_err(write)?;
-        let synced = file.sync_data().and_then(|()| node.vfs.sync_dir(dir));
-        synced.map_err(|error| IoFailure::sync(&path, error))?;
-        Counters::add(&node.counters.segment_bytes_written, bytes.len() as u64);
+        write_image(node, &image)?;
+
         self.generation = image.generation;
         self.scan_from_seq = image.scan_from_seq;
         note_recorded(node, &image);
@@ -244,10 +237,15 @@ impl Checkpointer {
         // List the completed journal segments before reading the table of Raft groups, so that the table already
         // reflects every change that is recorded in those segments.
         let sealed = node.space.sealed();
+        let covered = node.space.answered();
+        let level = node.meta.now().level;
         let (live, deleted, lost) = {
-            let groups = node.groups.lock();
+            let mut groups = node.groups.lock();
+            if level >= Level::INTEGRITY {
+                groups.shrink_deleted();
+            }
             let live: Vec<Arc<RaftGroupCore>> = groups.live.values().cloned().collect();
-            let deleted = groups.deleted.iter().copied().collect();
+            let deleted = groups.deleted.clone();
             (live, deleted, groups.lost.keys().copied().collect())
         };
         let by_id: BTreeMap<RaftGroupId, &Arc<RaftGroupCore>> =
@@ -263,17 +261,17 @@ impl Checkpointer {
             }
             free_up_to = Some(seg_seq);
         }
-        let level = node.meta.now().level;
         let is_final = node.work.is_closing() && !node.health.is_disk_full();
         let image = CheckpointImage {
             generation: self.generation + 1,
             scan_from_seq: free_up_to.map_or(self.scan_from_seq, |seq| seq + 1),
+            covered,
             groups: live
                 .iter()
                 .map(|group| {
-                    group
-                        .lock()
-                        .image(group.id, group.kind, group.meta.clone(), level, is_final)
+                    let mut state = group.lock();
+                    state.advance_replay_start(covered);
+                    state.image(group.id, group.kind, group.meta.clone(), level, is_final)
                 })
                 .collect(),
             deleted,
@@ -344,11 +342,6 @@ pub(crate) fn reappend_oldest(node: &Node, in_flight: &Arc<()>) -> bool {
     frames > 0
 }
 
-/// The path of the image of `generation`.
-pub(crate) fn image_path(dir: &Path, generation: u64) -> PathBuf {
-    dir.join(format!("ckpt.{}", generation & 1))
-}
-
 /// Syncs the unsynced files of a Raft group. Returns `false` if a concurrent truncation, purge or snapshot
 /// installation makes it uncertain up to which log position the files are synced.
 fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
@@ -398,6 +391,7 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
             _ => {}
         }
     }
+    let answered = node.space.answered();
     let mut state = group.lock();
     if state.structural_in_flight > 0 || state.resets != resets {
         return Ok(false);
@@ -405,6 +399,7 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
     if !state.is_stranded && state.synced.next_index() < written.next_index() {
         state.synced = written;
         state.synced_growing = growing;
+        state.advance_replay_start(answered);
     }
     Ok(true)
 }

@@ -145,7 +145,7 @@ pub(crate) fn leftover(vfs: &dyn Vfs, dir: &Path, replay: &Replay) -> io::Result
         return Ok(Vec::new());
     }
     let mut stored = stored_groups(vfs, dir)?;
-    stored.retain(|id| replay.deleted.contains(id));
+    stored.retain(|id| replay.deleted.contains(*id));
     Ok(stored)
 }
 

@@ -370,6 +370,7 @@ fn count_as_written(
     let mut queue = false;
     if state.writer_epoch() == write.epoch {
         freed_bytes = note_written(&mut state, write);
+        group.prove_committed(node, &mut state, &write.entries);
         queue = !std::mem::replace(&mut state.in_eviction_queue, true);
     }
     let more = write.is_cut_short && state.has_work();

@@ -23,6 +23,7 @@ use crate::crash_recovery::journal_scan::JournalFile;
 use crate::crash_recovery::replay::{Locator, RaftGroupReplay};
 use crate::crash_recovery::rescue;
 use crate::crash_recovery::segments::{RecoveredSegments, RecoveryMode, recover_segments};
+use crate::crash_recovery::spill::spill;
 use crate::io_failure::is_read_fault;
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
@@ -88,12 +89,14 @@ pub(super) fn read_entry(file: &dyn VfsFile, locator: &Locator) -> io::Result<Op
 }
 
 /// Rebuilds the in-memory log state of one Raft group from the group's files and from its records in the journal.
+/// If it `spills`, committed entries go to the segments instead of the memory.
 pub(crate) fn recover_group(
     vfs: &dyn Vfs,
     dir: &Path,
     replay: &RaftGroupReplay,
     slots: &SlotFiles<'_>,
     mode: RecoveryMode,
+    spills: bool,
 ) -> Result<LogState, OpenError> {
     let image = &replay.image;
     let io = |source| OpenError::io(dir, source);
@@ -119,7 +122,13 @@ pub(crate) fn recover_group(
     state.written = segments.written;
     state.synced = image.synced;
     state.synced_growing.clone_from(&image.growing);
-    state.tail = crate::log::tail::Tail::new(segments.written);
+    state.replay_from = image.replay_from;
+
+    // An untrimmed file continues with entries that the journal only refers to.
+    if spills && state.damage.is_none() && !segments.is_untrimmed {
+        spill(&mut state, vfs, dir, replay, slots).map_err(io)?;
+    }
+    state.tail = crate::log::tail::Tail::new(state.written);
     refill_tail(&mut state, vfs, dir, replay, slots, accept_loss).map_err(io)?;
     settle(&mut state, replay);
     let compaction_damage = segments.compaction.as_ref().and_then(|found| found.damage);
@@ -143,6 +152,20 @@ pub(crate) fn recover_group(
         state.synced = state.start;
         state.synced_growing = None;
     }
+    update_rescue_file(&mut state, vfs, dir, replay, slots, mode)?;
+    Ok(state)
+}
+
+/// Writes the rescue file of a damaged group, or removes that of an intact one.
+fn update_rescue_file(
+    state: &mut LogState,
+    vfs: &dyn Vfs,
+    dir: &Path,
+    replay: &RaftGroupReplay,
+    slots: &SlotFiles<'_>,
+    mode: RecoveryMode,
+) -> Result<(), OpenError> {
+    let io = |source| OpenError::io(dir, source);
     match mode {
         RecoveryMode::Normal | RecoveryMode::Healing | RecoveryMode::AcceptLoss
             if state.damage.is_some() =>
@@ -151,7 +174,7 @@ pub(crate) fn recover_group(
             match rescue::write(vfs, dir, replay, slots) {
                 Ok(()) => state.rescued = true,
                 // The node must start. The entries stay in the journal until there is space.
-                Err(OpenError::DiskFull { .. }) if !accept_loss => {}
+                Err(OpenError::DiskFull { .. }) if mode != RecoveryMode::AcceptLoss => {}
                 Err(error) => return Err(error),
             }
         }
@@ -160,7 +183,14 @@ pub(crate) fn recover_group(
         RecoveryMode::Normal | RecoveryMode::Healing => rescue::remove(vfs, dir).map_err(io)?,
         RecoveryMode::ReadOnly | RecoveryMode::AcceptLoss => {}
     }
-    Ok(state)
+    Ok(())
+}
+
+/// Whether `entry` can be the next one of a log that ends at `end`.
+pub(super) fn continues(end: &LogPosition, entry: &Entry) -> bool {
+    entry.index == end.next_index()
+        && end.id.is_none_or(|id| entry.term >= id.term)
+        && entry.verify_offsets(end.next_offset).is_ok()
 }
 
 /// Loads the entries that are not in a partition segment into memory. If an entry is missing, marks
@@ -187,11 +217,7 @@ fn refill_tail(
         let wanted = state.damage.is_none() && index == end.next_index();
         let locator = replay.entries.get(&index).filter(|_| wanted);
         let read = locator.map_or(Ok(None), |locator| slots.read(dir, locator));
-        let follows = |entry: &Entry| {
-            entry.index == end.next_index()
-                && end.id.is_none_or(|id| entry.term >= id.term)
-                && entry.verify_offsets(end.next_offset).is_ok()
-        };
+        let follows = |entry: &Entry| continues(&end, entry);
         let entry = read?.filter(follows);
         let rescued = || rescued.get(&index).filter(|entry| follows(entry)).cloned();
         match entry.or_else(rescued) {
@@ -200,7 +226,7 @@ fn refill_tail(
                 let mut slot = TailSlot::new(Arc::new(entry), 0);
                 // An entry without a journal location comes from the rescue file. Give it segment number 0, which is
                 // older than any journal segment.
-                slot.journal_seq = Some(locator.map_or(0, |locator| locator.seg_seq));
+                slot.frame_at = Some(locator.map(|locator| locator.frame_at).unwrap_or_default());
                 if locator.is_some_and(|locator| locator.segment.is_some()) {
                     slot.journaled = Journaled::Referenced;
                 }

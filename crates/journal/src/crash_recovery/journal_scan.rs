@@ -15,10 +15,11 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use floe_env::{OpenMode, Vfs};
+use floe_env::{OpenMode, Vfs, VfsFile};
 use floe_model::NodeUuid;
 
 use crate::Damage;
+use crate::io_failure::is_read_fault;
 use crate::node_meta::JournalExtent;
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::bundle::{BUNDLE_HEADER_BYTES, BundleView};
@@ -44,10 +45,10 @@ pub(crate) struct JournalFile {
 pub(crate) enum ScanItem<'a> {
     /// A valid journal frame: its header, its payload and the payload's position in the file.
     Frame(&'a FrameHeader, &'a [u8], u64),
-    /// A frame whose payload is damaged.
-    DamagedFrame(&'a FrameHeader, Damage),
-    /// An unreadable byte range of the journal, which may have held records of any Raft group.
-    DamagedStretch(Damage),
+    /// A frame whose payload is damaged, and the payload's position.
+    DamagedFrame(&'a FrameHeader, Damage, u64),
+    /// An unreadable byte range of the journal, which may have held records of any Raft group, and its end.
+    DamagedStretch(Damage, u64),
 }
 
 /// The end of the valid data in a journal segment.
@@ -93,7 +94,7 @@ pub(crate) fn list_files(
             HeaderReading::Unreadable if start.iter().all(|&byte| byte == 0) => None,
             HeaderReading::Unreadable => {
                 let mut whole = AlignedBuffer::default();
-                read_direct(vfs, &path, &mut whole).map_err(io)?;
+                read_direct(vfs, &path, 0, &mut whole).map_err(io)?;
                 let found = header_from_bundles(whole.as_slice(), node_uuid, scan_from_seq);
                 found.map(|(header, bundle_end)| {
                     start = whole.as_slice()[..bundle_end].to_vec();
@@ -121,9 +122,12 @@ fn read_start(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
 
 /// Reads a whole journal file, with direct I/O if the file system supports it. The file was written
 /// with direct I/O, and reading it through the page cache is several times slower.
+///
+/// Unreadable blocks within the first `obsolete_bytes` are returned as zeros.
 pub(crate) fn read_direct(
     vfs: &dyn Vfs,
     path: &Path,
+    obsolete_bytes: u64,
     buffer: &mut AlignedBuffer,
 ) -> io::Result<()> {
     let direct = OpenMode {
@@ -131,9 +135,11 @@ pub(crate) fn read_direct(
         ..OpenMode::READ
     };
     let refused = |error: &io::Error| error.kind() == io::ErrorKind::InvalidInput;
-    match read_into_aligned(vfs, path, direct, buffer) {
+    match read_into_aligned(vfs, path, direct, obsolete_bytes, buffer) {
         // Direct I/O can be rejected if the file was not prewritten and ends in a partial block.
-        Err(error) if refused(&error) => read_into_aligned(vfs, path, OpenMode::READ, buffer),
+        Err(error) if refused(&error) => {
+            read_into_aligned(vfs, path, OpenMode::READ, obsolete_bytes, buffer)
+        }
         read => read,
     }
 }
@@ -142,6 +148,7 @@ fn read_into_aligned(
     vfs: &dyn Vfs,
     path: &Path,
     mode: OpenMode,
+    obsolete_bytes: u64,
     buffer: &mut AlignedBuffer,
 ) -> io::Result<()> {
     let file = vfs.open(path, mode)?;
@@ -151,13 +158,42 @@ fn read_into_aligned(
     let mut at = 0;
     while at < len {
         let end = len.min(at + READ_BYTES);
-        let read = file.read_at(&mut buffer.bytes_from(0)[at..end], at as u64)?;
+        let part = &mut buffer.bytes_from(0)[at..end];
+        let read = match file.read_at(part, at as u64) {
+            Err(error) if is_read_fault(&error) && (at as u64) < obsolete_bytes => {
+                read_blocks(&*file, part, at as u64, obsolete_bytes)?
+            }
+            read => read?,
+        };
         if read < end - at {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         at = end;
     }
     Ok(())
+}
+
+/// Reads `part` block by block, and returns the number of bytes.
+fn read_blocks(
+    file: &dyn VfsFile,
+    part: &mut [u8],
+    at: u64,
+    obsolete_bytes: u64,
+) -> io::Result<usize> {
+    let mut read_bytes = 0;
+    for block in part.chunks_mut(JOURNAL_BLOCK_BYTES) {
+        let position = at + read_bytes as u64;
+        let is_obsolete = position + block.len() as u64 <= obsolete_bytes;
+
+        read_bytes += match file.read_at(block, position) {
+            Err(error) if is_obsolete && is_read_fault(&error) => {
+                block.fill(0);
+                block.len()
+            }
+            read => read?,
+        };
+    }
+    Ok(read_bytes)
 }
 
 /// Reconstructs a torn or corrupt segment header from the segment's first valid bundle, because a bundle's header
@@ -223,12 +259,15 @@ pub(crate) fn scan_segment(
         let Some(next) = scan.bundle_after(at + JOURNAL_BLOCK_BYTES) else {
             break;
         };
-        found(ScanItem::DamagedStretch(scan.damage_at(at)));
+        found(ScanItem::DamagedStretch(scan.damage_at(at), next as u64));
         (at, prev_crc) = (next, None);
     }
     let lost_up_to = end.unwrap_or_else(|| scan.end_min(at, extent));
     if at < lost_up_to {
-        found(ScanItem::DamagedStretch(scan.damage_at(at)));
+        found(ScanItem::DamagedStretch(
+            scan.damage_at(at),
+            lost_up_to as u64,
+        ));
         (at, prev_crc) = (lost_up_to, None);
     }
     SegmentEnd {
@@ -252,8 +291,13 @@ impl Scan<'_> {
     fn end_min(&self, at: usize, extent: JournalExtent) -> usize {
         let was_cut =
             extent.is_preallocated && self.bytes.len() < self.header.segment_bytes as usize;
-        let after_cut = if was_cut { at + JOURNAL_BLOCK_BYTES } else { 0 };
-        after_cut.max(extent.used_bytes as usize)
+        let used_bytes = extent.used_bytes as usize;
+
+        // More may have followed a lost end, so the range reaches beyond whatever a checkpoint covers.
+        match was_cut || at < used_bytes {
+            true => at.max(used_bytes) + JOURNAL_BLOCK_BYTES,
+            false => at,
+        }
     }
 
     fn damage_at(&self, position: usize) -> Damage {
@@ -299,7 +343,11 @@ impl Scan<'_> {
         for (frame_index, (frame, range)) in view.frames.iter().enumerate() {
             let position = at + range.start;
             if bad.contains(&frame_index) {
-                found(ScanItem::DamagedFrame(frame, self.damage_at(position)));
+                found(ScanItem::DamagedFrame(
+                    frame,
+                    self.damage_at(position),
+                    position as u64,
+                ));
             } else {
                 let payload = &self.bytes[position..at + range.end];
                 found(ScanItem::Frame(frame, payload, position as u64));

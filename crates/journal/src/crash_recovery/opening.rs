@@ -117,10 +117,11 @@ impl Journal {
             renewals: tokio::sync::RwLock::default(),
             config,
         });
+        node.space.set_answered(recovered.covered);
         let mut checkpointer = Checkpointer::new(recovered.generation, recovered.scan_from_seq);
         {
             let mut table = node.groups.lock();
-            table.deleted.extend(recovered.deleted);
+            table.deleted = recovered.deleted;
             table.lost.extend(recovered.lost);
         }
         for id in recovered.leftover {
@@ -219,7 +220,7 @@ fn prepare(
         Opener::Node => RecoveryMode::Normal,
         Opener::Repair(mode) => mode,
     };
-    let recovered = recover(vfs, dir, &meta, config.journal_segment_bytes, mode)?;
+    let recovered = recover(vfs, config, &meta, mode)?;
     let starts = begin_start(env, config, &mut meta.identity)?;
     meta.note_segment(recovered.end.next_seg_seq - 1, JournalExtent::default());
     node_meta::write(vfs, dir, &meta).map_err(|failure| OpenError::failure(dir, failure))?;

@@ -2,31 +2,34 @@
 //! last checkpoint saved (the checkpoint image).
 //!
 //! Invariants:
-//! - Frames are replayed in journal order.
+//! - Frames are replayed in journal order. Those that the image has made obsolete are skipped, so their loss is harmless.
 //! - An APPEND or REFERENCE frame only states that an entry exists at its index. A re-append repeats that
 //!   statement from a newer journal position.
 //! - Only `TRUNCATE_FROM`, `LOG_START`, DELETE and RENEW frames remove entries.
 //! - Gaps are allowed during replay, because a re-appended entry appears after entries with higher
 //!   indexes. Contiguity is checked afterwards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use floe_model::{LogId, LogIndex, RaftGroupId};
 use floe_record::Entry;
 
 use crate::background::checkpoint_image::{CheckpointImage, RaftGroupImage};
+use crate::log::deleted::DeletedGroups;
 use crate::log::position::LogPosition;
 use crate::wal::frame::{
     FLAG_RESET, FrameHeader, FrameKind, header_crc, read_create, read_log_start, read_reference,
 };
+use crate::wal::position::JournalPosition;
 use crate::{Damage, LogKind};
 
 /// The location of the most recent copy of a Raft entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Locator {
     pub(crate) slot: u32,
-    pub(crate) seg_seq: u64,
+    /// The position of the frame's payload.
+    pub(crate) frame_at: JournalPosition,
     /// The first index of the partition segment that holds the entry, if the journal only refers to it.
     pub(crate) segment: Option<LogIndex>,
     pub(crate) position: u64,
@@ -54,8 +57,10 @@ pub(crate) struct Replay {
     /// Each Raft group as the last checkpoint saved it. Needed to replay a RENEW record, which replaces a group
     /// with an empty group that has the same id.
     images: BTreeMap<RaftGroupId, RaftGroupImage>,
+    /// The end of the journal when the image was captured.
+    pub(crate) covered: JournalPosition,
     pub(crate) groups: BTreeMap<RaftGroupId, RaftGroupReplay>,
-    pub(crate) deleted: BTreeSet<RaftGroupId>,
+    pub(crate) deleted: DeletedGroups,
     /// Raft groups that have records in the journal, but whose creation record (the CREATE frame) was lost.
     pub(crate) lost: BTreeMap<RaftGroupId, Damage>,
     /// Whether the replay has found any unreadable or missing journal records so far.
@@ -73,7 +78,8 @@ impl Replay {
                 .map(|group| (group.id, RaftGroupReplay::new(group)))
                 .collect(),
             images,
-            deleted: image.deleted.into_iter().collect(),
+            deleted: image.deleted,
+            covered: image.covered,
             lost: image
                 .lost
                 .into_iter()
@@ -83,14 +89,50 @@ impl Replay {
         }
     }
 
+    /// The position before which the frames of group `id` are obsolete.
+    pub(crate) fn start_of(&self, id: RaftGroupId) -> JournalPosition {
+        let image = self.images.get(&id);
+        image.map_or(self.covered, |image| image.replay_from)
+    }
+
+    /// The position before which all frames are obsolete.
+    pub(crate) fn start(&self) -> JournalPosition {
+        let starts = self.images.values().map(|image| image.replay_from);
+        starts.fold(self.covered, Ord::min)
+    }
+
+    /// Marks the groups as damaged that may need a frame from an unreadable range, which ends at `end`.
+    pub(crate) fn damage_before(&mut self, end: JournalPosition, damage: Damage) {
+        if end > self.covered {
+            return self.damage_all(damage);
+        }
+
+        let ids = self.groups.keys().copied();
+        let affected: Vec<_> = ids.filter(|id| self.start_of(*id) < end).collect();
+        if affected.is_empty() {
+            tracing::warn!(%damage, "ignoring damage in journal data that a checkpoint has made obsolete; check the disk");
+        }
+        for id in affected {
+            self.damage(id, damage);
+        }
+    }
+
+    /// Forgets which frames are obsolete from `end` on, because a repair uses the numbers of lost segments again.
+    pub(crate) fn end_at(&mut self, end: JournalPosition) {
+        self.covered = self.covered.min(end);
+        for group in self.groups.values_mut() {
+            group.image.replay_from = group.image.replay_from.min(end);
+        }
+    }
+
     /// Applies one frame.
     pub(crate) fn frame(&mut self, frame: &FrameHeader, payload: &[u8], locator: Locator) {
         let id = frame.group;
-        if self.deleted.contains(&id) && self.predates_deletion(frame.kind) {
+        if self.deleted.contains(id) && self.predates_deletion(frame.kind) {
             return;
         }
         let malformed = Damage::Journal {
-            seg_seq: locator.seg_seq,
+            seg_seq: locator.frame_at.seg_seq,
             position: locator.position,
         };
         match frame.kind {
@@ -119,7 +161,7 @@ impl Replay {
             | FrameKind::LogStart => {
                 let known = self.groups.get_mut(&id);
                 if !known.is_some_and(|group| group.frame(frame, payload, locator)) {
-                    self.deleted.remove(&id);
+                    self.deleted.remove(id);
                     self.damage(id, malformed);
                 }
             }
@@ -153,7 +195,7 @@ impl Replay {
         let image = taken.cloned();
         let image = image.unwrap_or_else(|| fresh_image(id, kind, meta));
         self.lost.remove(&id);
-        self.deleted.remove(&id);
+        self.deleted.remove(id);
         self.groups.insert(id, RaftGroupReplay::new(image));
     }
 
@@ -164,7 +206,7 @@ impl Replay {
             Some(group) => {
                 group.damage.get_or_insert(damage);
             }
-            None if self.deleted.contains(&id) => {}
+            None if self.deleted.contains(id) => {}
             None => {
                 self.lost.entry(id).or_insert(damage);
             }
@@ -193,6 +235,7 @@ fn fresh_image(id: RaftGroupId, kind: LogKind, meta: Bytes) -> RaftGroupImage {
         growing: None,
         state: None,
         damaged: false,
+        replay_from: JournalPosition::default(),
     }
 }
 

@@ -3,13 +3,14 @@
 //!
 //! Recovery loads the newest valid checkpoint file (the image), which names the journal segment at which replay
 //! starts. After replaying the journal, recovery validates each Raft group's partition segments. Entries that exist
-//! only in the journal are loaded into memory.
+//! only in the journal are loaded into memory, or written to their segments if they are many.
 //!
 //! Invariants:
 //! - Recovery can be repeated after a crash. It discards only unsynced or obsolete data, and
 //!   rewrites data that may exist only in the page cache with the same bytes.
 //! - Damage is recorded on every group that it may affect, and is never silently truncated.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::Path;
@@ -20,26 +21,29 @@ use floe_env::{OpenMode, Vfs};
 use floe_model::{LogIndex, RaftGroupId};
 use parking_lot::Mutex;
 
-use crate::background::checkpoint_image::{CheckpointImage, ImageError};
-use crate::background::checkpointer::image_path;
+use crate::background::checkpoint_image::{self, CheckpointImage, ImageError};
 use crate::background::file_removal::leftover;
+use crate::background::image_file::image_path;
 use crate::crash_recovery::group::{SlotFiles, recover_group, unsynced_files};
 use crate::crash_recovery::journal_scan::{
     JournalFile, ListError, ScanItem, in_order, list_files, read_direct, scan_segment,
 };
 use crate::crash_recovery::replay::{Locator, Replay};
 use crate::crash_recovery::segments::RecoveryMode;
+use crate::crash_recovery::spill::should_spill;
 use crate::crash_recovery::write_back::keep;
+use crate::log::deleted::DeletedGroups;
 use crate::log::state::LogState;
 use crate::node_meta::{JournalExtent, NodeMeta};
 use crate::shared::{group_dir, groups_dir, journal_dir};
 use crate::wal::aligned_buffer::AlignedBuffer;
 use crate::wal::file::open_for_writing;
-use crate::wal::file_header::SegmentHeader;
+use crate::wal::file_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
 use crate::wal::frame::{FrameKind, header_crc};
+use crate::wal::position::JournalPosition;
 use crate::wal::space::{FreeSegment, SealedSegment};
 use crate::wal::writer::JournalEnd;
-use crate::{Damage, JOURNAL_VERSION, LogKind, OpenError};
+use crate::{Damage, JOURNAL_VERSION, JournalConfig, LogKind, OpenError};
 
 /// A group as recovered.
 pub(crate) struct RecoveredRaftGroup {
@@ -54,7 +58,8 @@ pub(crate) struct RecoveredRaftGroup {
 /// A store as recovered.
 pub(crate) struct RecoveredStore {
     pub(crate) groups: Vec<RecoveredRaftGroup>,
-    pub(crate) deleted: Vec<RaftGroupId>,
+    pub(crate) deleted: DeletedGroups,
+    pub(crate) covered: JournalPosition,
     /// Deleted groups whose files are still on disk.
     pub(crate) leftover: Vec<RaftGroupId>,
     pub(crate) lost: BTreeMap<RaftGroupId, Damage>,
@@ -84,11 +89,11 @@ pub(crate) struct JournalReplay {
 /// Recovers the directory.
 pub(crate) fn recover(
     vfs: &dyn Vfs,
-    dir: &Path,
+    config: &JournalConfig,
     meta: &NodeMeta,
-    segment_bytes: u64,
     mode: RecoveryMode,
 ) -> Result<RecoveredStore, OpenError> {
+    let dir = &config.dir;
     let mut journal = replay_journal(vfs, dir, meta, mode)?;
     // A missing journal segment may have held Raft votes, so it is unsafe to run any group. Only a repair
     // (`AcceptLoss`) may continue, and only if a checkpoint exists. Without a checkpoint, even the list of groups
@@ -98,19 +103,28 @@ pub(crate) fn recover(
         journal.check_complete(dir)?;
     }
     make_durable(vfs, dir, &journal)?;
-    let groups = recover_groups(vfs, dir, &mut journal, mode)?;
+
+    // A damaged segment has to be freed, and a repair frees all of them.
+    let is_repair = mode == RecoveryMode::AcceptLoss;
+    if journal.replay.has_damage || is_repair {
+        journal.end.resumable_bytes = None;
+    }
+
+    let spills = !is_repair && should_spill(vfs, config, &journal.replay);
+    let groups = recover_groups(vfs, dir, &mut journal, mode, spills)?;
     let next_slot = journal
         .files
         .iter()
         .map(|file| file.slot + 1)
         .max()
         .unwrap_or(0);
-    let (sealed, free) = sort_files(vfs, &mut journal, segment_bytes)?;
+    let (sealed, free) = sort_files(vfs, &mut journal, config.journal_segment_bytes)?;
     let leftover = leftover(vfs, dir, &journal.replay);
     Ok(RecoveredStore {
         groups,
         leftover: leftover.map_err(|source| OpenError::io(groups_dir(dir), source))?,
-        deleted: journal.replay.deleted.into_iter().collect(),
+        deleted: journal.replay.deleted,
+        covered: journal.replay.covered,
         lost: journal.replay.lost,
         end: journal.end,
         sealed,
@@ -127,6 +141,7 @@ fn recover_groups(
     dir: &Path,
     journal: &mut JournalReplay,
     mode: RecoveryMode,
+    spills: bool,
 ) -> Result<Vec<RecoveredRaftGroup>, OpenError> {
     let replays: Vec<_> = std::mem::take(&mut journal.replay.groups)
         .into_iter()
@@ -135,7 +150,7 @@ fn recover_groups(
     let states = Mutex::new(BTreeMap::new());
     vfs.run_overlapped(replays.len(), &|nth| {
         let (id, replay) = &replays[nth];
-        let state = recover_group(vfs, &group_dir(dir, *id), replay, &slots, mode);
+        let state = recover_group(vfs, &group_dir(dir, *id), replay, &slots, mode, spills);
         states.lock().insert(nth, state);
     });
     let recovered = replays.into_iter().zip(states.into_inner().into_values());
@@ -162,6 +177,7 @@ pub(crate) fn replay_journal(
 ) -> Result<JournalReplay, OpenError> {
     let (image, image_bytes) = newest_image(vfs, dir)?;
     let (generation, image_seq) = (image.generation, image.scan_from_seq.max(1));
+    let meta = meta.reaching(image.covered);
     let node_uuid = meta.identity.node_uuid;
     let listed = list_files(vfs, &journal_dir(dir), node_uuid, image_seq);
     let files = listed.map_err(|error| match error {
@@ -179,6 +195,7 @@ pub(crate) fn replay_journal(
             next_seg_seq: image_seq,
             lsn: 0,
             prev_bundle_crc: 0,
+            resumable_bytes: None,
         },
         missing: None,
         generation,
@@ -198,7 +215,13 @@ pub(crate) fn replay_journal(
         let next = live.get(nth + 1).map(|(_, next)| next);
         let next = next.filter(|next| next.seg_seq == header.seg_seq + 1);
         let next_lsn = next.map(|next| next.first_lsn);
-        let read = read_segment(vfs, file, mode, &mut bytes);
+        let read = read_segment(
+            vfs,
+            file,
+            mode,
+            journal.obsolete_bytes(header.seg_seq),
+            &mut bytes,
+        );
         read.map_err(|error| OpenError::io(&file.path, error))?;
         let is_noted = header.seg_seq == u64::from(meta.journal_seq);
         let extent = match is_noted {
@@ -210,6 +233,9 @@ pub(crate) fn replay_journal(
     if journal.end.next_seg_seq <= u64::from(meta.journal_seq) {
         journal.lose_segment();
     }
+    journal
+        .replay
+        .end_at(JournalPosition::new(journal.end.next_seg_seq, 0));
     journal.files = files;
     Ok(journal)
 }
@@ -223,6 +249,16 @@ impl JournalReplay {
                 damage: Damage::JournalGap { seg_seq },
             }),
             None => Ok(()),
+        }
+    }
+
+    /// How many bytes at the start of a segment no group needs.
+    fn obsolete_bytes(&self, seg_seq: u64) -> u64 {
+        let start = self.replay.start();
+        match seg_seq.cmp(&start.seg_seq) {
+            Ordering::Less => u64::MAX,
+            Ordering::Equal => start.offset_bytes,
+            Ordering::Greater => 0,
         }
     }
 
@@ -245,11 +281,14 @@ impl JournalReplay {
     ) -> Option<u32> {
         let highest = self.entries.entry(header.seg_seq).or_default();
         let replay = &mut self.replay;
+        let at = |offset_bytes| JournalPosition::new(header.seg_seq, offset_bytes);
         let take = |found: ScanItem<'_>| match found {
+            ScanItem::Frame(frame, _, position) | ScanItem::DamagedFrame(frame, _, position)
+                if at(position) < replay.start_of(frame.group) => {}
             ScanItem::Frame(frame, payload, position) => {
                 let locator = Locator {
                     slot: file.slot,
-                    seg_seq: header.seg_seq,
+                    frame_at: at(position),
                     position,
                     len: frame.len,
                     segment: None,
@@ -262,11 +301,15 @@ impl JournalReplay {
                 }
                 replay.frame(frame, payload, locator);
             }
-            ScanItem::DamagedFrame(frame, damage) => replay.damage(frame.group, damage),
-            ScanItem::DamagedStretch(damage) => replay.damage_all(damage),
+            ScanItem::DamagedFrame(frame, damage, _) => replay.damage(frame.group, damage),
+            ScanItem::DamagedStretch(damage, end) => replay.damage_before(at(end), damage),
         };
         let scanned = scan_segment(bytes, header, next_lsn, extent, prev_crc, take);
+
+        let used_bytes = JOURNAL_BLOCK_BYTES as u64 + scanned.lsn - header.first_lsn;
+        let is_whole = file.len_bytes == u64::from(header.segment_bytes);
         self.end = JournalEnd {
+            resumable_bytes: is_whole.then_some(used_bytes),
             next_seg_seq: header.seg_seq + 1,
             lsn: scanned.lsn,
             prev_bundle_crc: scanned.last_crc.unwrap_or_default(),
@@ -281,9 +324,10 @@ fn read_segment(
     vfs: &dyn Vfs,
     file: &JournalFile,
     mode: RecoveryMode,
+    obsolete_bytes: u64,
     bytes: &mut AlignedBuffer,
 ) -> io::Result<()> {
-    read_direct(vfs, &file.path, bytes)?;
+    read_direct(vfs, &file.path, obsolete_bytes, bytes)?;
     if mode == RecoveryMode::ReadOnly {
         return Ok(());
     }
@@ -311,7 +355,8 @@ fn newest_image(vfs: &dyn Vfs, dir: &Path) -> Result<(CheckpointImage, Bytes), O
         };
         match CheckpointImage::decode(&bytes) {
             Ok(image) if image.generation >= newest.generation => {
-                (newest, newest_bytes) = (image, bytes);
+                newest = image;
+                newest_bytes = bytes.slice_ref(CheckpointImage::without_padding(&bytes));
             }
             // Of the two checkpoint files, this one is older or torn, so it is ignored.
             Ok(_) | Err(ImageError::Damaged) => {}
@@ -319,7 +364,7 @@ fn newest_image(vfs: &dyn Vfs, dir: &Path) -> Result<(CheckpointImage, Bytes), O
                 return Err(OpenError::NewerFormat {
                     path,
                     found,
-                    supported: 1,
+                    supported: checkpoint_image::VERSION,
                 });
             }
         }

@@ -13,7 +13,11 @@ use std::sync::Arc;
 
 use floe_env::{OpenMode, Vfs, VfsFile};
 
+use crate::io_failure::is_out_of_space;
+
 const CHUNK_BYTES: u64 = 1 << 20;
+/// The smallest block of a file system.
+const BLOCK_BYTES_MIN: u64 = 512;
 
 /// Rewrites the bytes in `range` unchanged, so that the next sync writes them to disk.
 pub(crate) fn write_back(file: &dyn VfsFile, range: Range<u64>) -> io::Result<()> {
@@ -26,8 +30,26 @@ pub(crate) fn write_back(file: &dyn VfsFile, range: Range<u64>) -> io::Result<()
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        file.write_at(&chunk[..read], at)?;
+        match file.write_at(&chunk[..read], at) {
+            Err(error) if is_out_of_space(&error) => write_around_holes(file, &chunk[..read], at)?,
+            written => written?,
+        }
         at += read as u64;
+    }
+    Ok(())
+}
+
+/// Writes the blocks of `bytes` that are not all zeros. A power failure can leave holes, which a full disk cannot fill.
+fn write_around_holes(file: &dyn VfsFile, mut bytes: &[u8], mut at: u64) -> io::Result<()> {
+    while !bytes.is_empty() {
+        let block_bytes = (BLOCK_BYTES_MIN - at % BLOCK_BYTES_MIN) as usize;
+        let (block, rest) = bytes.split_at(block_bytes.min(bytes.len()));
+        if block.iter().any(|byte| *byte != 0) {
+            file.write_at(block, at)?;
+        }
+
+        at += block.len() as u64;
+        bytes = rest;
     }
     Ok(())
 }

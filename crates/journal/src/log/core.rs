@@ -25,6 +25,7 @@ use crate::log::state::LogState;
 use crate::metrics::Counters;
 use crate::shared::Node;
 use crate::wal::frame::FRAME_HEADER_BYTES;
+use crate::wal::position::JournalPosition;
 use crate::wal::queue::{FrameBody, QueuedFrame};
 use crate::wal::write_through::state::Journaled;
 use crate::{AppendError, Damage, LogKind, OnDurable};
@@ -138,6 +139,7 @@ impl RaftGroupCore {
         let mut frames = Vec::with_capacity(stamped.len());
         for (nth, entry) in stamped.into_iter().enumerate() {
             charged_bytes += state.push(entry.clone());
+            state.journaled_applied = LogIndex(applied);
             frames.push(QueuedFrame {
                 group: self.clone(),
                 size_bytes: frame_bytes(entry.encoded_len()),
@@ -155,6 +157,7 @@ impl RaftGroupCore {
         let refused = node.queue.push(frames);
         drop(state);
         refuse(&node, refused);
+        node.budget.evict_if_over_limit();
         if let Some(done) = done {
             // There are no entries to write. Queue a barrier that calls `done` once all previously queued changes
             // are durable.
@@ -167,7 +170,9 @@ impl RaftGroupCore {
         // Apply back pressure only to data partitions, so that a backlog of records cannot block
         // replication of metadata and committed offsets.
         let is_pressed = self.kind == LogKind::Data
-            && (node.budget.is_writer_far_behind(bytes)
+            && (node
+                .budget
+                .is_writer_far_behind(bytes, node.health.is_disk_full())
                 || node.space.is_overfull(unapplied_segments(node)));
         !is_pressed && node.queue.has_capacity(bytes)
     }
@@ -301,7 +306,12 @@ impl RaftGroupCore {
 
     /// Updates the Raft group's in-memory state after one of its journal frames became durable. The
     /// journal writer calls this method in the order of the frames in the journal.
-    pub(crate) fn frame_durable(self: &Arc<Self>, node: &Node, body: &FrameBody, seg_seq: u64) {
+    pub(crate) fn frame_durable(
+        self: &Arc<Self>,
+        node: &Node,
+        body: &FrameBody,
+        bundle_at: JournalPosition,
+    ) {
         let mut state = self.state.lock();
         match body {
             FrameBody::Append {
@@ -313,7 +323,7 @@ impl RaftGroupCore {
                 if let Some(slot) = state.tail.get_mut(entry.index)
                     && slot.generation == *generation
                 {
-                    slot.journal_seq = Some(seg_seq);
+                    slot.frame_at = Some(bundle_at);
                     if stored_at.is_none() {
                         slot.journaled = Journaled::Whole;
                     }
@@ -346,7 +356,7 @@ impl RaftGroupCore {
                     state.durable = position.id;
                 }
             }
-            FrameBody::Renew { .. } => state.begun_seq = seg_seq,
+            FrameBody::Renew { .. } => state.begun_seq = bundle_at.seg_seq,
             FrameBody::Vote(_)
             | FrameBody::Create { .. }
             | FrameBody::Delete
@@ -457,7 +467,7 @@ impl RaftGroupCore {
             return (0, false);
         };
         let freed_bytes = state.tail.drop_front(written.index, share_bytes);
-        let more = state.tail.front().next_index() <= written.index;
+        let more = freed_bytes > 0 && state.tail.front().next_index() <= written.index;
         state.in_eviction_queue = more;
         (freed_bytes, more)
     }

@@ -29,10 +29,10 @@ impl RaftGroupCore {
             return 0;
         }
         let applied = state.applied.next_index();
-        let stuck = state.tail.from(applied).filter(|slot| {
-            let old = |seq| seq <= seg_seq;
-            slot.journal_seq.is_some_and(old)
-        });
+        let stuck = state
+            .tail
+            .from(applied)
+            .filter(|slot| slot.frame_at.is_some_and(|at| at.seg_seq <= seg_seq));
         let mut frames: Vec<QueuedFrame> = stuck.map(|slot| self.copy_of(slot, applied)).collect();
         if let Some(last) = frames.last_mut() {
             let in_flight = Arc::clone(in_flight);

@@ -62,7 +62,7 @@ impl Journal {
             let _alone = node.renewals.write().await;
             let (former, was_deleted) = {
                 let groups = node.groups.lock();
-                let was_deleted = groups.deleted.contains(&id);
+                let was_deleted = groups.deleted.contains(id);
                 match groups.live.get(&id) {
                     Some(group) => (Some(group.clone()), false),
                     None if was_deleted || groups.lost.contains_key(&id) => (None, was_deleted),
@@ -117,7 +117,7 @@ impl Journal {
             let (is_known, was_deleted) = {
                 let groups = self.node().groups.lock();
                 let is_known = groups.live.contains_key(&id);
-                (is_known, groups.deleted.contains(&id))
+                (is_known, groups.deleted.contains(id))
             };
             if !is_known {
                 self.set_aside(id, was_deleted).await?;
@@ -145,7 +145,7 @@ impl Journal {
 fn replace_group(node: &Node, new_group: Arc<RaftGroupCore>) {
     let id = new_group.id;
     let mut groups = node.groups.lock();
-    groups.deleted.remove(&id);
+    groups.deleted.remove(id);
     groups.lost.remove(&id);
     let former = groups.live.insert(id, new_group);
     drop(groups);

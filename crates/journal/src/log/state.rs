@@ -26,6 +26,7 @@ use crate::log::tail::{Tail, TailSlot};
 use crate::log::term_index::TermIndex;
 use crate::segment::cache_use::CacheUse;
 use crate::segment::list::{Roll, SegmentList};
+use crate::wal::position::JournalPosition;
 use crate::wal::write_through::state::{Prerequisite, WriteThrough};
 use crate::{AppendError, Damage, JournalConfig, LogKind};
 
@@ -50,6 +51,10 @@ pub(crate) struct LogState {
     /// If this Raft group replaced an earlier group with the same id, the journal segment that records the
     /// replacement. Older journal segments hold no data of this group.
     pub(crate) begun_seq: u64,
+    /// With a checkpoint of this state, a restart needs none of the group's frames before this position.
+    pub(crate) replay_from: JournalPosition,
+    /// A queued frame says that the entries before this index are applied.
+    pub(crate) journaled_applied: LogIndex,
     /// The last purged entry.
     pub(crate) start: LogPosition,
     /// The log start as durably recorded in the journal.
@@ -104,6 +109,8 @@ impl LogState {
             is_stranded: false,
             rescued: false,
             begun_seq: 0,
+            replay_from: JournalPosition::default(),
+            journaled_applied: start.next_index(),
             vote: None,
             start,
             durable_start: start,
@@ -418,7 +425,25 @@ impl LogState {
             growing: self.growing_image(level, is_final),
             state: recent.filter(|(position, _)| position.id <= floor).cloned(),
             damaged: self.damage.is_some(),
+            replay_from: self.replay_from,
         }
+    }
+
+    /// Moves `replay_from` to the oldest frame of an unsynced entry. The state reflects all frames before `answered`.
+    pub(crate) fn advance_replay_start(&mut self, answered: JournalPosition) {
+        let kept = self
+            .synced
+            .next_index()
+            .max(self.durable_start.next_index());
+
+        // Entries that have left the memory may still need their frames, whose positions are then unknown.
+        let is_known = self.structural_in_flight == 0 && self.tail.front().next_index() <= kept;
+        if !is_known || self.check_writable().is_err() {
+            return;
+        }
+
+        let needed = self.tail.from(kept).filter_map(|slot| slot.frame_at);
+        self.replay_from = needed.fold(answered, Ord::min);
     }
 
     /// Describes the synced part of the active segment for a data directory of `level`.
@@ -463,7 +488,7 @@ impl LogState {
                 .tail
                 .from(kept)
                 .take_while(|slot| slot.entry.index <= highest)
-                .any(|slot| slot.journal_seq.is_some_and(|seq| seq <= seg_seq))
+                .any(|slot| slot.frame_at.is_some_and(|at| at.seg_seq <= seg_seq))
     }
 
     /// The last entry that is both applied and durable.

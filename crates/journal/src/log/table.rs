@@ -5,7 +5,7 @@
 //! - The journal thread adds or removes a group immediately after its frame becomes durable, so a
 //!   checkpoint image always agrees with the frames that it replaces.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use floe_model::RaftGroupId;
 use crate::background::queue::FileWork;
 use crate::durable::on_durable;
 use crate::log::core::RaftGroupCore;
+use crate::log::deleted::DeletedGroups;
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
 use crate::shared::Node;
@@ -24,9 +25,18 @@ use crate::{Damage, Journal, LogKind, RaftGroupLog, StoreError, SyncReceipt};
 #[derive(Default)]
 pub(crate) struct RaftGroupTable {
     pub(crate) live: BTreeMap<RaftGroupId, Arc<RaftGroupCore>>,
-    pub(crate) deleted: BTreeSet<RaftGroupId>,
+    pub(crate) deleted: DeletedGroups,
     /// Raft groups that lost records in the journal, possibly including the record of their creation.
     pub(crate) lost: BTreeMap<RaftGroupId, Damage>,
+}
+
+impl RaftGroupTable {
+    /// Bounds the space that the ids of deleted groups take.
+    pub(crate) fn shrink_deleted(&mut self) {
+        self.deleted.join_old_ranges(|ids| {
+            self.live.range(ids.clone()).next().is_some() || self.lost.range(ids).next().is_some()
+        });
+    }
 }
 
 impl Journal {
@@ -86,7 +96,7 @@ impl Journal {
         check_meta(node, &meta)?;
         let existing = {
             let groups = node.groups.lock();
-            if groups.deleted.contains(&id) {
+            if groups.deleted.contains(id) {
                 return Err(StoreError::Deleted(id));
             }
             if let Some(damage) = groups.lost.get(&id) {
@@ -112,7 +122,7 @@ impl Journal {
         let join = move || {
             if let Some(node) = table.upgrade() {
                 let mut groups = node.groups.lock();
-                if !groups.deleted.contains(&new_group.id) {
+                if !groups.deleted.contains(new_group.id) {
                     groups.live.entry(new_group.id).or_insert(new_group);
                 }
             }
@@ -125,10 +135,11 @@ impl Journal {
         }
     }
 
-    /// Whether the Raft group was deleted, and its id has not been reused for a new group since.
+    /// Whether the Raft group was deleted, and its id has not been reused for a new group since. After very many
+    /// deletions, this also holds for old ids that the store has never used.
     #[must_use]
     pub fn is_deleted(&self, id: RaftGroupId) -> bool {
-        self.node().groups.lock().deleted.contains(&id)
+        self.node().groups.lock().deleted.contains(id)
     }
 
     /// Durably deletes a group. Its files are removed in the background.
@@ -142,7 +153,7 @@ impl Journal {
         let _no_renewal = node.renewals.read().await;
         let group = {
             let groups = node.groups.lock();
-            if groups.deleted.contains(&id) {
+            if groups.deleted.contains(id) {
                 return Ok(());
             }
             let group = groups.live.get(&id).cloned();

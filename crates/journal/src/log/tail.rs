@@ -13,19 +13,19 @@ use floe_model::{LogIndex, Offset};
 use floe_record::Entry;
 
 use crate::log::position::LogPosition;
+use crate::wal::position::JournalPosition;
 use crate::wal::write_through::state::Journaled;
 
 /// The estimated memory overhead per entry: the slot, the `Entry` struct and its vector of batches.
-const SLOT_OVERHEAD_BYTES: u64 = 256;
+pub(crate) const SLOT_OVERHEAD_BYTES: u64 = 256;
 
 /// One entry in memory.
 pub(crate) struct TailSlot {
     pub(crate) entry: Arc<Entry>,
     /// Distinguishes this append from an earlier, truncated append at the same index.
     pub(crate) generation: u64,
-    /// The journal segment that holds the entry's newest durable frame, or `None` if the entry is
-    /// not durable yet.
-    pub(crate) journal_seq: Option<u64>,
+    /// The position of the entry's newest durable frame or of its bundle, or `None` if the entry is not durable yet.
+    pub(crate) frame_at: Option<JournalPosition>,
     pub(crate) journaled: Journaled,
     /// Encoded length and overhead.
     pub(crate) charge_bytes: u64,
@@ -37,7 +37,7 @@ impl TailSlot {
             charge_bytes: charge_bytes(&entry),
             entry,
             generation,
-            journal_seq: None,
+            frame_at: None,
             journaled: Journaled::Whole,
         }
     }

@@ -4,8 +4,8 @@
 //! that they serve as a cache for consumers that read the end of the log.
 //!
 //! Invariants:
-//! - *Unwritten* entries, which are not in a partition segment yet, are never evicted. Appends are
-//!   refused when they reach the limit.
+//! - *Unwritten* entries, which are not in a partition segment yet, are never evicted. Proposals wait
+//!   when they reach three quarters of the limit. The rest is for entries that a leader has already admitted.
 //! - Written entries are evicted when total usage exceeds a quarter of the limit, because segments also
 //!   hold them.
 //! - Eviction visits the groups that have written entries round robin and never scans all groups.
@@ -74,10 +74,10 @@ impl TailBudget {
         self.unwritten_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether `bytes` more would exceed the memory limit for entries that are not yet in a partition segment.
+    /// Whether `bytes` more would exceed the admission limit for entries that are not yet in a partition segment.
     pub(crate) fn is_full(&self, bytes: u64) -> bool {
         let unwritten = self.unwritten_bytes();
-        unwritten > 0 && unwritten + bytes > self.limit_bytes
+        unwritten > 0 && unwritten + bytes > self.limit_bytes - self.limit_bytes / 4
     }
 
     /// Whether an append of `bytes` must wait until the background worker frees memory by writing entries to
@@ -89,10 +89,14 @@ impl TailBudget {
         self.is_full(bytes) && self.is_write_due()
     }
 
-    /// Like `is_writer_behind` with twice the limit. Used for entries that a leader has already
-    /// admitted.
-    pub(crate) fn is_writer_far_behind(&self, bytes: u64) -> bool {
-        self.unwritten_bytes() + bytes > self.limit_bytes * 2 && self.is_write_due()
+    /// Like `is_writer_behind` with the whole limit. Used for entries that a leader has already admitted.
+    pub(crate) fn is_writer_far_behind(&self, bytes: u64, is_disk_full: bool) -> bool {
+        // On a full disk, the appends in flight would wait forever, and so would the commands that free space.
+        let limit_bytes = match is_disk_full {
+            true => 2 * self.limit_bytes,
+            false => self.limit_bytes,
+        };
+        self.unwritten_bytes() + bytes > limit_bytes && self.is_write_due()
     }
 
     /// Whether a replica that is catching up must wait until entries in memory are written to partition segments.
@@ -130,9 +134,9 @@ impl TailBudget {
         self.gathered_bytes() > self.gathered_bytes_max + self.gathered_bytes_max / 8
     }
 
-    /// How much memory the committed entries take: 0 at a quarter of the limit, and 1 at the limit.
+    /// How much memory the committed entries take: 0 at a quarter of the limit, and 1 when proposals wait.
     pub(crate) fn pressure(&self) -> f64 {
-        (4.0 * self.gathered_bytes() as f64 / self.limit_bytes as f64 - 1.0) / 3.0
+        (4.0 * self.gathered_bytes() as f64 / self.limit_bytes as f64 - 1.0) / 2.0
     }
 
     fn gathered_bytes(&self) -> u64 {
@@ -181,15 +185,29 @@ impl TailBudget {
     /// Adds a Raft group to the eviction queue, because some of its entries in memory are now also in a partition
     /// segment. The group must not be in the queue already.
     pub(crate) fn queue(&self, group: &Arc<RaftGroupCore>) {
-        self.turns.lock().push_back(Arc::downgrade(group));
+        let mut turns = self.turns.lock();
+
+        // A weak pointer keeps the allocation of a deleted group, and a quiet node never evicts.
+        if turns.len() == turns.capacity() {
+            turns.retain(|turn| turn.strong_count() > 0);
+            let live_count = turns.len();
+            turns.reserve(live_count);
+        }
+
+        turns.push_back(Arc::downgrade(group));
+    }
+
+    /// Gives up the cache if appends have outrun the segment writes, after which it is normally evicted.
+    pub(crate) fn evict_if_over_limit(&self) {
+        if self.tail_bytes() > self.limit_bytes {
+            self.enforce();
+        }
     }
 
     /// Evicts entries that are already in a partition segment, until memory usage is within the cache limit or
     /// nothing more can be evicted.
     pub(crate) fn enforce(&self) {
-        let mut turns_left = self.turns.lock().len().saturating_mul(4);
-        while self.tail_bytes() > self.kept_bytes_max && turns_left > 0 {
-            turns_left -= 1;
+        while self.tail_bytes() > self.kept_bytes_max {
             let Some(turn) = self.turns.lock().pop_front() else {
                 return;
             };
@@ -206,7 +224,35 @@ impl TailBudget {
 
 #[cfg(test)]
 mod tests {
+    use floe_model::RaftGroupId;
+
     use super::*;
+    use crate::LogKind;
+    use crate::log::position::LogPosition;
+    use crate::log::state::LogState;
+
+    #[test]
+    fn deleted_groups_leave_the_eviction_queue_of_a_quiet_node() {
+        let budget = TailBudget::new(256 << 20, 1 << 30);
+        let queued = |id| {
+            let state = LogState::new(LogPosition::ORIGIN);
+            let group = Arc::new(RaftGroupCore::new(
+                RaftGroupId(id),
+                LogKind::Data,
+                bytes::Bytes::new(),
+                Weak::new(),
+                state,
+            ));
+            budget.queue(&group);
+            group
+        };
+
+        let kept: Vec<_> = (0..10).map(queued).collect();
+        (10..10_000).map(queued).for_each(drop);
+
+        assert!(budget.turns.lock().len() <= 4 * kept.len());
+        assert!(kept.iter().all(|group| Arc::weak_count(group) == 1));
+    }
 
     #[test]
     fn chunks_are_small_unless_segments_fall_behind() {

@@ -173,7 +173,14 @@ impl OfflineStore {
         let dir = group_dir(&self.dir, id);
         let slots = SlotFiles::new(&*self.vfs, &self.journal.files);
         let io = |error| OpenError::io(&dir, error);
-        let state = recover_group(&*self.vfs, &dir, replay, &slots, RecoveryMode::ReadOnly)?;
+        let state = recover_group(
+            &*self.vfs,
+            &dir,
+            replay,
+            &slots,
+            RecoveryMode::ReadOnly,
+            false,
+        )?;
         let mut group = OfflineRaftGroup {
             id,
             kind: replay.image.kind,

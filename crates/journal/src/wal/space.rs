@@ -18,6 +18,7 @@ use floe_model::{LogIndex, RaftGroupId};
 use parking_lot::Mutex;
 
 use crate::node_meta::JournalExtent;
+use crate::wal::position::JournalPosition;
 
 /// A journal file that may be overwritten.
 #[derive(Clone)]
@@ -48,6 +49,7 @@ pub(crate) struct JournalSpace {
     inner: Mutex<Inner>,
     /// The sequence number of the newest journal segment that holds synced data, and the extent of that data.
     begun: Mutex<(u64, JournalExtent)>,
+    answered: Mutex<JournalPosition>,
     prewriter: IoWake,
 }
 
@@ -101,6 +103,7 @@ impl JournalSpace {
                 closing: false,
             }),
             begun: Mutex::new((begun_seq, JournalExtent::default())),
+            answered: Mutex::default(),
             prewriter,
         }
     }
@@ -115,6 +118,24 @@ impl JournalSpace {
     /// yet, and the extent of that data.
     pub(crate) fn begun(&self) -> (u64, JournalExtent) {
         *self.begun.lock()
+    }
+
+    /// The position before which all frames are durable and have taken effect in memory.
+    pub(crate) fn answered(&self) -> JournalPosition {
+        *self.answered.lock()
+    }
+
+    pub(crate) fn set_answered(&self, position: JournalPosition) {
+        *self.answered.lock() = position;
+    }
+
+    /// Hands the newest sealed segment back to the writer, if it is preallocated. No checkpoint may have begun yet.
+    pub(crate) fn unseal_newest(&self) -> Option<SealedSegment> {
+        let mut inner = self.inner.lock();
+        if !inner.sealed.back()?.segment.prewritten {
+            return None;
+        }
+        inner.sealed.pop_back()
     }
 
     /// The path of the file in `slot`.

@@ -31,6 +31,7 @@ use crate::wal::end_mark::EndMarkFile;
 use crate::wal::file::open_for_writing;
 use crate::wal::file_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
 use crate::wal::pace::Pace;
+use crate::wal::position::JournalPosition;
 use crate::wal::queue::{FrameBody, QueuedFrame};
 use crate::wal::restoration::{create_folder, restore};
 use crate::wal::space::{FreeSegment, SealedSegment};
@@ -53,6 +54,11 @@ const GROWING_TIME_MAX: Duration = Duration::from_secs(5);
 /// The pause before a write is retried on a full disk.
 const SPACE_RETRY: Duration = Duration::from_millis(200);
 
+/// About twice the memory in which a restart keeps the location of one frame.
+const REPLAY_BYTES_PER_FRAME: u64 = 256;
+/// Fewer frames than this never cause a checkpoint.
+const REPLAY_FRAMES_MIN: u64 = 1 << 16;
+
 /// Where the next bundle goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct JournalEnd {
@@ -60,6 +66,8 @@ pub(crate) struct JournalEnd {
     pub(crate) next_seg_seq: u64,
     pub(crate) lsn: u64,
     pub(crate) prev_bundle_crc: u32,
+    /// Where the newest segment of the previous process ends, if more bundles may follow there.
+    pub(crate) resumable_bytes: Option<u64>,
 }
 
 /// The state of the journal writer, which is the only code that appends to journal files.
@@ -75,6 +83,10 @@ pub(crate) struct JournalWriter {
     taken: Vec<QueuedFrame>,
     /// The journal segment of the latest write, if that write is durable but its callbacks have not run yet.
     written: Option<(u64, JournalExtent)>,
+    /// Where the latest write began.
+    bundle_at: JournalPosition,
+    /// The frames that were written since their number last caused a checkpoint.
+    recent_frames: u64,
     /// The time of the last journal write that contained records. This becomes `None` once the writer has marked
     /// that write as complete by appending an empty write (see `CLOSING_BUNDLE_AFTER`).
     open_since: Option<Duration>,
@@ -93,6 +105,38 @@ struct CurrentSegment {
 }
 
 impl CurrentSegment {
+    /// Continues the segment of the previous process if files are scarce. On a full disk, entries cannot leave the
+    /// journal, so a new file for each start would soon leave none for votes and deletions.
+    fn resume(node: &Node, end: JournalEnd) -> Option<Self> {
+        let used_bytes = end.resumable_bytes?;
+        let limit_bytes = node.config.journal_segment_bytes;
+        let free_bytes = node.vfs.available_bytes(node.space.dir());
+        let is_disk_short =
+            free_bytes.is_ok_and(|free| free < limit_bytes + node.config.disk_reserve_bytes);
+        if !is_disk_short && node.space.usage().free > 0 {
+            return None;
+        }
+
+        let SealedSegment {
+            seg_seq,
+            segment,
+            entries,
+        } = node.space.unseal_newest()?;
+        debug_assert_eq!(seg_seq + 1, end.next_seg_seq);
+        node.space.set_current(segment.slot);
+        node.write_mode
+            .note(&node.space.path(segment.slot), segment.direct);
+
+        Some(Self {
+            seg_seq,
+            segment,
+            used_bytes,
+            limit_bytes,
+            opened_at: node.clock.now(),
+            entries: Arc::unwrap_or_clone(entries),
+        })
+    }
+
     /// Records that the segment holds the entries of `frames`, and returns the size of the new ones.
     fn note_entries(&mut self, frames: &[QueuedFrame]) -> u64 {
         let mut size_bytes = 0;
@@ -126,13 +170,15 @@ impl JournalWriter {
         Self {
             rounds: Rounds::new(&node.spawn),
             pace: Pace::default(),
+            current: CurrentSegment::resume(&node, end),
             node,
-            current: None,
             end,
             end_mark: EndMarkFile::default(),
             buffer: AlignedBuffer::default(),
             taken: Vec::new(),
             written: None,
+            bundle_at: JournalPosition::default(),
+            recent_frames: 0,
             open_since: None,
         }
     }
@@ -142,12 +188,31 @@ impl JournalWriter {
             // Wake the background worker, which records the new segment in `node.meta`.
             self.node.work.wake();
         }
+        self.limit_replay();
+
         let durable = SyncReceipt::synced_to(self.end.lsn);
         for frame in self.taken.drain(..) {
-            frame.group.frame_durable(&self.node, &frame.body, seg_seq);
+            frame
+                .group
+                .frame_durable(&self.node, &frame.body, self.bundle_at);
             if let Some(done) = frame.done {
                 done(Ok(durable));
             }
+        }
+
+        let end = JournalPosition::new(seg_seq, extent.used_bytes.into());
+        self.node.space.set_answered(end);
+    }
+
+    /// Requests a checkpoint before the locations of very many small entries could fill the memory of a restart.
+    fn limit_replay(&mut self) {
+        let frames_max =
+            REPLAY_FRAMES_MIN.max(self.node.config.tail_bytes / REPLAY_BYTES_PER_FRAME);
+
+        self.recent_frames += self.taken.len() as u64;
+        if self.recent_frames >= frames_max {
+            self.recent_frames = 0;
+            self.node.work.want_checkpoint();
         }
     }
 
@@ -228,11 +293,9 @@ impl JournalWriter {
         if !self.taken.is_empty() {
             self.pace.note_bundle(padded, began);
         }
-        Counters::add(&counters.syncs, 1);
-        Counters::add(&counters.bundles_written, 1);
-        Counters::add(&counters.frames_written, self.taken.len() as u64);
-        Counters::add(&counters.journal_bytes_written, bytes.len() as u64);
+        count_bundle(counters, self.taken.len(), bytes.len());
         let before = current.extent();
+        self.bundle_at = JournalPosition::new(current.seg_seq, current.used_bytes);
         current.used_bytes += bytes.len() as u64;
         // The loss of an empty bundle is no damage.
         let extent = match self.taken.is_empty() {
@@ -343,7 +406,7 @@ impl JournalWriter {
     }
 
     /// Whether a whole journal file does not fit on the disk, and a checkpoint cannot free one either. The changes that
-    /// free disk space must still be written, also after a restart, which always begins a new file.
+    /// free disk space must still be written, also after a restart, which continues only a preallocated file.
     fn needs_short_file(&self) -> bool {
         let node = &self.node;
         let free = node.vfs.available_bytes(node.space.dir());
@@ -478,6 +541,13 @@ impl IoMachine for JournalWriter {
         self.fail_all(&StoreError::Closed);
         Step::Done
     }
+}
+
+fn count_bundle(counters: &Counters, frame_count: usize, size_bytes: usize) {
+    Counters::add(&counters.syncs, 1);
+    Counters::add(&counters.bundles_written, 1);
+    Counters::add(&counters.frames_written, frame_count as u64);
+    Counters::add(&counters.journal_bytes_written, size_bytes as u64);
 }
 
 /// Whether a checkpoint alone frees the oldest journal file. The writer must not wait for anything else, because that

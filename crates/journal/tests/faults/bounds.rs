@@ -232,3 +232,32 @@ fn an_entry_is_charged_the_buffer_that_it_keeps_alive() {
         journal.shutdown().await.unwrap();
     });
 }
+
+#[test]
+fn a_follower_that_outruns_its_disk_stays_within_the_memory_limit() {
+    life(&disk(), async |env| {
+        let config = crate::config_for_large_entries();
+        let limit_bytes = config.tail_bytes;
+        let journal = Journal::open(config, NodeId(1), env).await.unwrap();
+        let log = create(&journal, GROUP).await;
+
+        // The second burst finds the cache filled by the first.
+        let mut index = 0;
+        for _ in 0..2 {
+            while log
+                .append(vec![crate::replicated_entry(index, 50_000)], Box::new(drop))
+                .is_ok()
+            {
+                applied(&log, index);
+                index += 1;
+            }
+
+            let tail_bytes = journal.metrics().tail_bytes;
+            assert!(
+                (limit_bytes / 8 * 7..=limit_bytes).contains(&tail_bytes),
+                "{tail_bytes}"
+            );
+            until(|| journal.metrics().unwritten_bytes == 0).await;
+        }
+    });
+}

@@ -143,6 +143,25 @@ async fn replicate(log: &RaftGroupLog, index: u64, value_bytes: usize) -> bool {
     log.append(entries, done).is_ok() && answer.await.unwrap().is_ok()
 }
 
+/// Saves a vote and waits for the disk.
+async fn vote(log: &RaftGroupLog, vote: &str) {
+    let (done, saved) = tokio::sync::oneshot::channel();
+    let done = Box::new(move |result| drop(done.send(result)));
+    log.save_vote(Bytes::from(vote.to_owned()), done).unwrap();
+
+    let saved = tokio::time::timeout(Duration::from_secs(50), saved).await;
+    saved.unwrap().unwrap().unwrap();
+}
+
+/// Waits for a checkpoint that covers what has happened so far.
+async fn checkpoint(journal: &Journal, log: &RaftGroupLog) {
+    for _ in 0..2 {
+        let before = journal.metrics().checkpoints;
+        log.request_checkpoint();
+        until(|| journal.metrics().checkpoints > before).await;
+    }
+}
+
 fn applied(log: &RaftGroupLog, index: u64) {
     log.applied(id(index), &mut || Bytes::from_static(b"state"));
 }

@@ -91,7 +91,10 @@ fn a_segment_that_finds_the_disk_full_is_tried_again_only_now_and_then() {
 
 #[test]
 fn a_journal_segment_that_cannot_be_put_on_record_is_tried_again_only_now_and_then() {
-    let (tries, changes) = tries_on_a_full_disk(|path| path.ends_with("node.meta.new"));
+    let (refusals, changes) =
+        tries_on_a_full_disk(|path| path.ends_with("node.meta.new") || path.ends_with("node.meta"));
+    // Each try first replaces the file, and then overwrites it.
+    let tries = refusals / 2;
     // Also with each step that does something else.
     assert!((10..200).contains(&tries), "{tries}");
     assert_eq!(changes, 1, "full, once");

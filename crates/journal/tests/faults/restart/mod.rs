@@ -1,5 +1,8 @@
 //! What a restart restores that is not the log itself.
 
+mod obsolete_journal;
+mod resources;
+
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
