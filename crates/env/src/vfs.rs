@@ -141,6 +141,10 @@ pub trait Vfs: Send + Sync {
     /// # Errors
     /// Returns the operating system's error.
     fn size_bytes(&self, path: &Path) -> io::Result<u64>;
+    /// Whether the file system of `path` is known to have no inode left for another file.
+    fn is_out_of_inodes(&self, _path: &Path) -> bool {
+        false
+    }
     /// Whether the file system of `path` is known to keep its files in memory only, as tmpfs does.
     fn is_in_memory(&self, _path: &Path) -> bool {
         false
@@ -284,6 +288,11 @@ impl Vfs for RealVfs {
         let stat = rustix::fs::statvfs(path)?;
         let used = stat.f_blocks.saturating_sub(stat.f_bfree);
         Ok((used + stat.f_bavail).saturating_mul(stat.f_frsize))
+    }
+
+    fn is_out_of_inodes(&self, path: &Path) -> bool {
+        // A file system without a fixed number of inodes reports none at all.
+        rustix::fs::statvfs(path).is_ok_and(|stat| stat.f_files > 0 && stat.f_favail == 0)
     }
 
     #[cfg(target_os = "linux")]

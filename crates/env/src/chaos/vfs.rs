@@ -100,6 +100,10 @@ impl Vfs for BreakableVfs {
         self.inner.size_bytes(path)
     }
 
+    fn is_out_of_inodes(&self, path: &Path) -> bool {
+        self.inner.is_out_of_inodes(path)
+    }
+
     fn is_in_memory(&self, path: &Path) -> bool {
         self.inner.is_in_memory(path)
     }

@@ -113,6 +113,13 @@ pub(crate) enum Finding {
         /// Whether the node leads partitions, which then reject produce requests.
         leads: bool,
     },
+    /// The disk has free space, but no inode for another file.
+    OutOfInodes {
+        /// The node.
+        node: NodeId,
+        /// Whether the node rejects produce requests because of it.
+        refuses: bool,
+    },
     /// The disk is nearly full.
     DiskFilling {
         /// The node.
@@ -179,6 +186,7 @@ impl Finding {
             | Self::RecordsLost { .. }
             | Self::ReplicasFailing { .. }
             | Self::DiskFull { leads: true, .. }
+            | Self::OutOfInodes { refuses: true, .. }
             | Self::JournalFull { leads: true, .. } => Severity::Error,
             Self::AtRisk(_)
             | Self::LinkDown(..)
@@ -195,6 +203,7 @@ impl Finding {
             | Self::NodesUnreachable { .. }
             | Self::FewReplicas { .. }
             | Self::DiskFull { leads: false, .. }
+            | Self::OutOfInodes { refuses: false, .. }
             | Self::JournalFull { leads: false, .. }
             | Self::DiskFilling { .. }
             | Self::DiskSlow { .. }
@@ -227,7 +236,7 @@ impl Finding {
             Self::StoreFailed(_) => "store_failed",
             Self::DiskHangs { .. } => "disk_hangs",
             Self::DiskSlow { .. } => "disk_slow",
-            Self::DiskFull { .. } => "disk_full",
+            Self::DiskFull { .. } | Self::OutOfInodes { .. } => "disk_full",
             Self::JournalFull { .. } => "journal_full",
             Self::ReplicasDamaged { .. } => "replicas_damaged",
             Self::RecordsLost { .. } => "records_lost",
@@ -251,6 +260,7 @@ impl Finding {
             | Self::BackPressure(node)
             | Self::DataInMemory(node)
             | Self::DiskFull { node, .. }
+            | Self::OutOfInodes { node, .. }
             | Self::DiskFilling { node, .. }
             | Self::ClockOff { node, .. }
             | Self::JournalFull { node, .. }

@@ -20,7 +20,14 @@ pub(crate) fn check_storage(health: &Health, state: &State) -> Vec<Finding> {
     let node = core.config.node_id;
     let mut findings = Vec::new();
     let status = core.journal.status().borrow().clone();
-    let store = check_store(node, core.led_partitions() > 0, &status);
+    let mut store = check_store(node, core.led_partitions() > 0, &status);
+
+    // XFS creates inodes on demand, so it also reports none when it lacks space.
+    let has_space = || core.disk_use().free_bytes > core.config.journal.disk_reserve_bytes;
+    if core.env.vfs.is_out_of_inodes(&core.config.data_dir) && has_space() {
+        store = Some(without_inodes(node, store));
+    }
+
     findings.extend(store.or_else(|| {
         let disk = core.disk_use();
         check_disk(node, disk.size_bytes, disk.free_bytes)
@@ -68,6 +75,21 @@ fn check_store(node: NodeId, leads: bool, status: &StoreStatus) -> Option<Findin
     }
 }
 
+/// The store cannot tell a lack of inodes from a lack of space, and notices neither before it creates a file.
+fn without_inodes(node: NodeId, store: Option<Finding>) -> Finding {
+    match store {
+        None => Finding::OutOfInodes {
+            node,
+            refuses: false,
+        },
+        Some(Finding::DiskFull { leads, .. }) => Finding::OutOfInodes {
+            node,
+            refuses: leads,
+        },
+        Some(other) => other,
+    }
+}
+
 fn check_disk(node: NodeId, size_bytes: u64, free_bytes: u64) -> Option<Finding> {
     let used_bytes = size_bytes.saturating_sub(free_bytes);
     // A size of zero means that the size is unknown.
@@ -107,6 +129,32 @@ fn check_damage(core: &Core, state: &State) -> Vec<Finding> {
 mod tests {
 
     use super::*;
+
+    #[test]
+    fn exhausted_inodes_are_named_in_the_place_of_a_full_disk() {
+        let node = NodeId(3);
+        let found = |store| without_inodes(node, store);
+
+        let full = Finding::DiskFull { node, leads: true };
+        assert_eq!(
+            found(Some(full)),
+            Finding::OutOfInodes {
+                node,
+                refuses: true
+            }
+        );
+        assert_eq!(
+            found(None),
+            Finding::OutOfInodes {
+                node,
+                refuses: false
+            }
+        );
+        assert_eq!(
+            found(Some(Finding::StoreFailed(node))),
+            Finding::StoreFailed(node)
+        );
+    }
 
     #[test]
     fn a_disk_is_named_from_four_fifths_on() {

@@ -6,8 +6,8 @@ mod storage;
 use floe_model::{Level, NodeId};
 
 use self::storage::{
-    data_in_memory, disk_filling, disk_full, disk_hangs, journal_full, producers_limited,
-    records_lost, replicas_damaged, replicas_failing, store_failed,
+    data_in_memory, disk_filling, disk_full, disk_hangs, journal_full, out_of_inodes,
+    producers_limited, records_lost, replicas_damaged, replicas_failing, store_failed,
 };
 use super::finding::{Finding, MetadataVotes, Reason, Shortage};
 use crate::core::{ClockDifference, UnresolvedName};
@@ -59,6 +59,7 @@ pub(super) fn of(finding: &Finding) -> Message {
         Finding::DiskHangs { node, is_full } => disk_hangs(*node, *is_full),
         Finding::DiskSlow { node, speed } => storage::disk_slow(*node, speed),
         Finding::DiskFull { node, leads } => disk_full(*node, *leads),
+        Finding::OutOfInodes { node, refuses } => out_of_inodes(*node, *refuses),
         Finding::JournalFull { node, leads } => journal_full(*node, *leads),
         Finding::ReplicasDamaged { node, replicas } => replicas_damaged(*node, *replicas),
         Finding::RecordsLost { node, groups } => records_lost(*node, groups),

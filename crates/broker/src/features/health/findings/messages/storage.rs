@@ -55,6 +55,17 @@ pub(super) fn disk_full(node: NodeId, leads: bool) -> Message {
     .command("floe topic alter TOPIC --set retention.ms=MS")
 }
 
+pub(super) fn out_of_inodes(node: NodeId, refuses: bool) -> Message {
+    let consequence = match refuses {
+        true => refusing(true),
+        false => ", so the node cannot create files",
+    };
+    Message::new(
+        format!("node {node}'s disk has free space but no free inodes{consequence}"),
+        "delete files or unused topics, or enlarge the file system; `df -i` shows the inodes, and a larger segment.bytes needs fewer",
+    )
+}
+
 pub(super) fn disk_filling(node: NodeId, used_percent: u64, free_bytes: u64) -> Message {
     let free = match free_bytes >> 30 {
         0 => format!("{} MiB", free_bytes >> 20),
