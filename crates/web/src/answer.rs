@@ -37,8 +37,8 @@ pub enum Answer {
     /// 200, because a browser's `EventSource` does not reconnect after any other status. Handlers must therefore
     /// report errors as events.
     Events(mpsc::Receiver<Event>),
-    /// Like `Events`, for cheap streams of which there may be thousands. They have their own connection limit, so
-    /// that they cannot keep other requests out. Above that limit, the client receives only an `end` event.
+    /// Like `Events`, for cheap streams of which there may be thousands. Both kinds share a connection limit of their own,
+    /// so that they cannot keep other requests out. Above that limit, the client receives only an `end` event.
     Watch(EventStream),
 }
 

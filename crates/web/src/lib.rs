@@ -18,6 +18,7 @@ mod guards;
 mod request;
 mod request_body;
 mod server;
+mod slots;
 mod timed_writes;
 
 pub use answer::{Answer, Document};

@@ -2,13 +2,12 @@
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_env::{
-    AcceptedConnection, ClientDescriptors, ClientPriority, Connection, DescriptorPermit, Env,
-    Listener, Net, Port, SecuredStream, Stream, TlsError, UnauthenticatedConnections,
-    UnauthenticatedSlot, Vfs, open_files_limit,
+    AcceptedConnection, ClientDescriptors, Connection, Env, Listener, Net, Port, SecuredStream,
+    Stream, TlsError, Vfs,
 };
 use futures::future::BoxFuture;
 use hyper::body::{Body as _, Incoming};
@@ -18,27 +17,18 @@ use hyper::service::service_fn;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::answer::{Body, protect};
+use crate::slots::{Slot, Slots};
 use crate::timed_writes::TimedWrites;
 use crate::{Answer, Assets, Document, Event, EventStream, Guards, Peer, Request};
 use crate::{events, request_body};
 
-/// The maximum number of connections. Further ones wait in the listen backlog.
-const CONNECTIONS_MAX: usize = 512;
-/// How often an accepted connection looks for a free descriptor.
-const DESCRIPTOR_RETRY: Duration = Duration::from_millis(2);
-/// The maximum number of connections with an [`Answer::Watch`]. They do not count toward [`CONNECTIONS_MAX`].
-/// They may use at most half of the process's file descriptors, because other clients need some too.
-const WATCHES_MAX: u64 = 10_000;
 /// The unsent bytes at which a connection stops taking data, so that few old events wait for a stalled browser.
 const UNSENT_BYTES_MAX: u32 = 4 << 10;
-/// The maximum number of open connections on which the handler has not yet accepted an `/api` request. When this
-/// limit is exceeded, the oldest such connection is closed.
-const UNADMITTED_MAX: usize = 256;
 /// The maximum number of concurrent `/api` requests. An event stream counts only until it has started.
 const API_REQUESTS_MAX: usize = 32;
 /// The timeout for receiving the next request's headers, which also closes idle connections.
@@ -94,8 +84,7 @@ pub struct Server {
     local_addr: SocketAddr,
     stop: CancellationToken,
     acceptor: JoinHandle<()>,
-    watches: Arc<Semaphore>,
-    watches_max: usize,
+    slots: Arc<Slots>,
 }
 
 impl Server {
@@ -124,34 +113,30 @@ impl Server {
     ) -> Self {
         let local_addr = listener.local_addr();
         listener.limit_unsent(UNSENT_BYTES_MAX);
-        let watches_max = WATCHES_MAX.min(open_files_limit() / 2) as usize;
+        let slots = Arc::new(Slots::new(descriptors, handler.serves_applications()));
         let stop = CancellationToken::new();
         let site = Arc::new(Site {
             handler,
             assets,
             guards,
-            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            slots: Arc::clone(&slots),
             api_requests: Semaphore::new(API_REQUESTS_MAX),
-            watches: Arc::new(Semaphore::new(watches_max)),
-            descriptors,
             net: Arc::clone(&env.net),
             vfs: Arc::clone(&env.vfs),
         });
-        let watches = Arc::clone(&site.watches);
         let acceptor = env.spawn.task(accept(listener, site, stop.clone()));
         Self {
             local_addr,
             stop,
             acceptor,
-            watches,
-            watches_max,
+            slots,
         }
     }
 
-    /// Returns a function that reads the number of open watches and their limit.
+    /// Returns a function that reads the number of open watches and other event streams, and their limit.
     pub fn watch_usage(&self) -> impl Fn() -> (usize, usize) + Send + use<> {
-        let (free, limit) = (Arc::clone(&self.watches), self.watches_max);
-        move || (limit - free.available_permits(), limit)
+        let slots = Arc::clone(&self.slots);
+        move || slots.stream_usage()
     }
 
     /// The bound address.
@@ -180,29 +165,22 @@ impl std::fmt::Debug for Server {
 
 async fn accept(mut listener: Box<dyn Listener>, site: Arc<Site>, stop: CancellationToken) {
     let mut connections = JoinSet::new();
-    let unauthenticated = UnauthenticatedConnections::new(UNADMITTED_MAX);
-    // The reserve is for probes.
-    let reserved = (!site.handler.serves_applications()).then(|| site.descriptors.http_reserve());
     loop {
         while connections.try_join_next().is_some() {}
+
+        let end = CancellationToken::new();
         let next = async {
-            let permit = Arc::clone(&site.connections).acquire_owned().await;
             let connection = listener.accept().await?;
-            let descriptor =
-                take_descriptor(reserved.as_ref(), &site.descriptors, &unauthenticated).await;
-            std::io::Result::Ok((connection, (permit.ok(), descriptor)))
+            std::io::Result::Ok((connection, site.slots.enter(end.clone()).await))
         };
         tokio::select! {
             () = stop.cancelled() => break,
             accepted = next => match accepted {
-                Ok((connection, permits)) => {
-                    let end = CancellationToken::new();
-                    let place = ConnectionSlots {
-                        unadmitted: unauthenticated.enter(end.clone()),
-                        permit: Mutex::new(permits),
-                    };
+                Ok((connection, place)) => {
                     let serving = serve(connection, place, Arc::clone(&site), stop.clone());
                     connections.spawn(end.run_until_cancelled_owned(serving));
+                    // A probe must get its turn before a burst of later connections evicts it.
+                    tokio::task::yield_now().await;
                 }
                 Err(error) => {
                     tracing::debug!(%error, "an HTTP connection was not accepted");
@@ -215,36 +193,8 @@ async fn accept(mut listener: Box<dyn Listener>, site: Arc<Site>, stop: Cancella
     while connections.join_next().await.is_some() {}
 }
 
-/// Waits for a descriptor, and closes unadmitted connections to free one.
-async fn take_descriptor(
-    reserved: Option<&ClientDescriptors>,
-    shared: &ClientDescriptors,
-    unadmitted: &UnauthenticatedConnections,
-) -> DescriptorPermit {
-    loop {
-        let own = reserved.and_then(|it| it.take(ClientPriority::Local));
-        if let Some(descriptor) = own.or_else(|| shared.take(ClientPriority::Application)) {
-            return descriptor;
-        }
-        unadmitted.evict_oldest();
-        tokio::time::sleep(DESCRIPTOR_RETRY).await;
-    }
-}
-
-/// What one connection holds of the server's limits.
-struct ConnectionSlots {
-    unadmitted: UnauthenticatedSlot,
-    /// A permit for an ordinary connection or for a watch, and its descriptor.
-    permit: Mutex<(Option<OwnedSemaphorePermit>, DescriptorPermit)>,
-}
-
 /// Serves one connection. Errors are not reported, because they affect only that client.
-async fn serve(
-    connection: Connection,
-    place: ConnectionSlots,
-    site: Arc<Site>,
-    stop: CancellationToken,
-) {
+async fn serve(connection: Connection, place: Slot, site: Arc<Site>, stop: CancellationToken) {
     let address = connection.peer_addr.ip();
     let securing = secure(&site, address, connection.stream);
     let Some(Some(SecuredStream { stream, uris, user })) = stop.run_until_cancelled(securing).await
@@ -313,10 +263,8 @@ struct Site {
     handler: Box<dyn Handler>,
     assets: Assets,
     guards: Guards,
-    connections: Arc<Semaphore>,
+    slots: Arc<Slots>,
     api_requests: Semaphore,
-    watches: Arc<Semaphore>,
-    descriptors: ClientDescriptors,
     net: Arc<dyn Net>,
     vfs: Arc<dyn Vfs>,
 }
@@ -326,7 +274,7 @@ impl Site {
         &self,
         request: hyper::Request<Incoming>,
         peer: Peer,
-        place: &ConnectionSlots,
+        place: &Slot,
     ) -> Response<Body> {
         let encodings = request.headers().get(ACCEPT_ENCODING);
         let encodings = encodings.and_then(|value| value.to_str().ok());
@@ -340,50 +288,25 @@ impl Site {
             }
             Ok(Some(Answer::Document(document))) => document.into_response(),
             Ok(Some(Answer::Asset(name))) => self.assets.page(name, &path, &*self.vfs),
-            Ok(Some(Answer::Events(events))) => self.events(events.into(), place),
-            Ok(Some(Answer::Watch(events))) => self.watch(events, place),
+            Ok(Some(Answer::Events(events))) => self.stream(events.into(), place, "connections"),
+            Ok(Some(Answer::Watch(events))) => self.stream(events, place, "watches"),
         };
         protect(&mut response);
-        // A connection that has used the API cannot be evicted, so it must not keep a descriptor that a probe needs.
-        if self.is_full() {
-            let close = HeaderValue::from_static("close");
-            response.headers_mut().insert(CONNECTION, close);
+        if !self.slots.may_keep_alive(place) {
+            close_after(&mut response);
         }
         response
     }
 
-    fn is_full(&self) -> bool {
-        let limit = self.descriptors.limit(ClientPriority::Application);
-        // Half of the places stay free of idle applications, so that new ones never wait for a timeout.
-        let is_crowded = self.connections.available_permits() < CONNECTIONS_MAX / 2;
-        (self.handler.serves_applications() && is_crowded)
-            || limit.is_some_and(|limit| self.descriptors.used() >= limit)
-    }
-
-    /// Moves a connection to the descriptors of clients, because a stream could keep those of probes for hours.
-    fn events(&self, mut events: EventStream, place: &ConnectionSlots) -> Response<Body> {
-        let descriptor = self.descriptors.take(ClientPriority::Application);
-        match (descriptor, place.permit.lock()) {
-            (Some(descriptor), Ok(mut permit)) => permit.1 = descriptor,
-            _ => events = refused_stream("connections"),
+    /// Starts an event stream, or ends it at once with the name of the `limit`.
+    fn stream(&self, events: EventStream, place: &Slot, limit: &str) -> Response<Body> {
+        if self.slots.admit_stream(place) {
+            return event_stream(events);
         }
-        event_stream(events)
-    }
 
-    /// Moves a connection from the limit of ordinary connections to the limit of watches.
-    fn watch(&self, mut events: EventStream, place: &ConnectionSlots) -> Response<Body> {
-        match (
-            Arc::clone(&self.watches).try_acquire_owned(),
-            self.descriptors.take(ClientPriority::Application),
-            place.permit.lock(),
-        ) {
-            (Ok(watch), Some(descriptor), Ok(mut permit)) => *permit = (Some(watch), descriptor),
-            _ => events = refused_stream("watches"),
-        }
-        let mut response = event_stream(events);
-        let close = HeaderValue::from_static("close");
-        response.headers_mut().insert(CONNECTION, close);
-        response
+        let mut refusal = event_stream(refused_stream(limit));
+        close_after(&mut refusal);
+        refusal
     }
 
     /// `None` for an asset.
@@ -391,14 +314,14 @@ impl Site {
         &self,
         request: hyper::Request<Incoming>,
         peer: Peer,
-        place: &ConnectionSlots,
+        place: &Slot,
     ) -> Result<Option<Answer>, Document> {
         let (head, body) = request.into_parts();
         let request = Request::new(head, peer)?;
         if self.handler.serves_applications() {
             self.guards.check_application(&request)?;
             self.handler.admit(&request).await?;
-            place.unadmitted.leave();
+            self.slots.admit(place);
             let _turn = match body.size_hint().upper() {
                 Some(..=SMALL_BODY_BYTES) => None,
                 Some(_) | None => self.api_requests.acquire().await.ok(),
@@ -412,11 +335,15 @@ impl Site {
             Some(&"assets") => return Ok(None),
             Some(&"api") => {
                 self.handler.admit(&request).await?;
-                place.unadmitted.leave();
-                // An `EventSource` never reconnects after an error status, so its request waits for a slot.
-                let turn = match request.wants_events() {
-                    true => self.api_requests.acquire().await.ok(),
-                    false => self.api_requests.try_acquire().ok(),
+                self.slots.admit(place);
+
+                // An `EventSource` never reconnects after an error status, so its request waits for its turn. It counts
+                // as a stream meanwhile, because thousands can arrive together.
+                let turn = if request.wants_events() {
+                    self.slots.admit_stream(place);
+                    self.api_requests.acquire().await.ok()
+                } else {
+                    self.api_requests.try_acquire().ok()
                 };
                 Some(turn.ok_or_else(busy)?)
             }
@@ -437,6 +364,11 @@ impl Site {
             Document::error(StatusCode::GATEWAY_TIMEOUT, "timed_out", error)
         })
     }
+}
+
+fn close_after(response: &mut Response<Body>) {
+    let close = HeaderValue::from_static("close");
+    response.headers_mut().insert(CONNECTION, close);
 }
 
 fn refused_stream(limit: &str) -> EventStream {

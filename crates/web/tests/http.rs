@@ -34,6 +34,11 @@ impl Handler for Site {
                     let events = futures::stream::iter([Event::json("count", &1)]);
                     Answer::Watch(floe_web::EventStream::new(events))
                 }
+                ["api", "endless"] => {
+                    let (sender, events) = mpsc::channel(1);
+                    std::mem::forget(sender);
+                    Answer::Events(events)
+                }
                 ["api", "events"] => {
                     let (sender, events) = mpsc::channel(4);
                     sender.send(Event::json("count", &[1, 2])).await.unwrap();
@@ -249,4 +254,69 @@ async fn streams_are_refused_while_other_clients_hold_all_descriptors() {
     assert!(stream("events").await.contains("limit of connections"));
     drop(other);
     assert!(stream("watch").await.contains("event: count"));
+}
+
+/// Whether the server has left the connection open.
+fn is_open(stream: &mut Stream) -> bool {
+    let mut rest = Vec::new();
+    futures::FutureExt::now_or_never(tokio::task::unconstrained(stream.read_to_end(&mut rest)))
+        .is_none()
+}
+
+#[tokio::test]
+async fn no_crowd_of_streaming_polling_or_silent_clients_keeps_out_a_probe() {
+    const CROWD: usize = 520;
+    floe_env::lift_open_files_limit().unwrap();
+    let (server, env) = serve().await;
+    let addr = server.local_addr().to_string();
+
+    let mut clients = Vec::new();
+    for head in ["GET /api/endless HTTP/1.1", "GET /api/length HTTP/1.1"] {
+        for _ in 0..CROWD {
+            let mut stream = send(&server, &env, head, b"").await;
+            let mut status = [0; 12];
+            let answered = tokio::time::timeout(LIMIT, stream.read_exact(&mut status));
+            answered.await.unwrap().unwrap();
+            assert_eq!(&status, b"HTTP/1.1 200");
+            clients.push(stream);
+        }
+    }
+    for _ in 0..CROWD {
+        clients.push(env.net.connect(&addr).await.unwrap().stream);
+    }
+
+    let (head, _) = ask(&server, &env, "GET / HTTP/1.1", b"").await;
+    assert!(head.starts_with("http/1.1 200"), "{head}");
+    assert!(
+        clients[..CROWD].iter_mut().all(is_open),
+        "a stream was ended"
+    );
+    assert!(
+        is_open(clients.last_mut().unwrap()),
+        "the probe waited for a timeout"
+    );
+    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn stalled_uploads_do_not_keep_the_reserved_descriptors_of_a_full_node() {
+    let env = Env::real().unwrap();
+    let server = serve_sharing(&env, ClientDescriptors::new(0)).await;
+    let addr = server.local_addr().to_string();
+    let upload = format!(
+        "POST /api/length HTTP/1.1\r\nHost: {addr}\r\nContent-Type: application/json\r\n\
+         Expect: 100-continue\r\nContent-Length: 9\r\n\r\n"
+    );
+
+    let mut stalled = Vec::new();
+    for _ in 0..4 {
+        let mut stream = env.net.connect(&addr).await.unwrap().stream;
+        stream.write_all(upload.as_bytes()).await.unwrap();
+        stream.read_u8().await.unwrap();
+        stalled.push(stream);
+    }
+
+    let (head, _) = ask(&server, &env, "GET / HTTP/1.1", b"").await;
+    assert!(head.starts_with("http/1.1 200"), "{head}");
+    server.shutdown().await;
 }
