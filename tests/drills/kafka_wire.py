@@ -138,8 +138,8 @@ class Connection:
         added.check(f"add a partition for {transactional_id}")
         self.retried(END_TXN, 0, producer + b"\1", 4).check(f"commit for {transactional_id}")
 
-    def create_group(self, group: str, topic: str) -> None:
-        """Joins a new group and commits an offset. The member stays in the group until its session expires."""
+    def create_group(self, group: str, topic: str) -> str:
+        """Joins a new group and commits an offset. Returns the member, which stays until its session expires."""
         subscription = blob(struct.pack(">h", 0) + array([string(topic)]) + blob(b""))
         protocols = string("consumer") + array([string("range") + subscription])
         joined = self.call(JOIN_GROUP, 0, string(group) + struct.pack(">i", SESSION_MS) + string("") + protocols)
@@ -151,6 +151,7 @@ class Connection:
         committed = self.call(OFFSET_COMMIT, 2, identity + struct.pack(">q", -1) + offsets)
         committed.take(4 + len(string(topic)) + 8)
         committed.check(f"commit for {group}")
+        return member
 
     def create_user(self, name: str) -> None:
         credential = struct.pack(">bi", SCRAM_SHA_256, ITERATIONS) + compact(SALT) + compact(SALTED_PASSWORD)

@@ -28,6 +28,7 @@ class Options:
     gigabytes: float
     watchers: int | None
     seconds: int
+    minutes: int
     partitions: int
     batch_kib: int | None
     topic_set: list[str]
@@ -53,6 +54,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--gigabytes", type=float, default=10, metavar="GB", help="what compaction-disk writes (default: 10)")
     add("--watchers", type=positive, metavar="N", help="default: 10,000, and 1,000 for stalled-watchers")
     add("--seconds", type=positive, default=20, metavar="S", help="length of one measurement (default: 20)")
+    add("--minutes", type=positive, default=60, metavar="M", help="length of churn (default: 60)")
     add("--partitions", type=positive, default=1, metavar="N", help="for compaction-disk and keys (default: 1)")
     add("--batch-kib", type=positive, metavar="N", help="batch size (default: 16 for keys, and 512 for compaction)")
     add("--topic-set", action="append", default=[], metavar="KEY=VALUE", help="an additional topic setting")

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from . import (
+    churn,
     compaction,
     connections,
     console,
@@ -62,6 +63,7 @@ TABLE_DRILLS: dict[str, Callable[[Cluster, Options], None]] = {
     "tiered-capacity": capacity.exceed_disk,
     "tiered-drain": drain.compare,
     "tiered-restore": restore.after_total_loss,
+    "churn": churn.memory_levels_off,
 }
 SUMMARIES = {name: drill.__doc__ for name, drill in [*DRILLS.items(), *TABLE_DRILLS.items()]}
 

@@ -36,6 +36,8 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_secs(2);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Polling stops after this time without a request.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
+/// How often the topics are listed while nothing else is polled.
+const IDLE_LISTING_INTERVAL: Duration = Duration::from_secs(300);
 /// A request waits for a new snapshot if the latest one is older than this.
 const STALE_AFTER: Duration = Duration::from_secs(15);
 /// How long a request waits for a new snapshot.
@@ -194,7 +196,12 @@ impl Poller {
             let begun = self.env.clock.now();
             let (asked, _) = *self.wanted.lock();
             if asked.is_zero() || begun.saturating_sub(asked) > IDLE_AFTER {
-                self.wake.notified().await;
+                if tokio::time::timeout(IDLE_LISTING_INTERVAL, self.wake.notified())
+                    .await
+                    .is_err()
+                {
+                    Box::pin(self.forget_deleted_topics()).await;
+                }
                 continue;
             }
             let outcome = Box::pin(self.take_snapshot(begun)).await;
@@ -217,6 +224,13 @@ impl Poller {
                 () = tokio::time::sleep(pause) => {}
                 () = self.wake.notified() => {}
             }
+        }
+    }
+
+    /// Requests for records cause no polls, but add topics to the client's cache. A listing removes the deleted ones.
+    async fn forget_deleted_topics(&self) {
+        if let Some(client) = self.client.get() {
+            drop(client.admin().timeout(REQUEST_TIMEOUT).topics().await);
         }
     }
 

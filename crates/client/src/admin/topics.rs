@@ -35,7 +35,10 @@ impl Admin {
                 .topics(call.context, TopicsRequest::default())
                 .await
         };
-        Ok(self.client.ask_any(self.timeout, ask).await?.topics)
+        let answer = self.client.ask_any(self.timeout, ask).await?;
+
+        self.client.core.layouts.forget_unlisted(&answer);
+        Ok(answer.topics)
     }
 
     /// Describes one topic.

@@ -130,6 +130,17 @@ impl Layouts {
         }
     }
 
+    /// Removes the topics that are missing from a newer list of all topics, because someone else has deleted them.
+    pub(crate) fn forget_unlisted(&self, all: &Topics) {
+        let listed: BTreeSet<_> = all.topics.iter().map(|info| &info.name).collect();
+
+        let KnownLayouts { topics, names, .. } = &mut *self.known.lock();
+        topics.retain(|name, layout| {
+            listed.contains(name) || layout.metadata_version >= all.metadata_version
+        });
+        names.retain(|_, name| topics.contains_key(name));
+    }
+
     /// Removes the deleted topic with this id. A topic that was recreated under the same name stays
     /// cached, because its metadata version is needed to reject stale responses.
     pub(crate) fn forget_deleted(&self, topic: &TopicName, topic_id: TopicId) {

@@ -167,3 +167,22 @@ fn a_node_without_the_listener_of_the_client_is_not_contacted() {
     assert!(!layouts.lacks_listener(NodeId(2)));
     assert_eq!(leader(&layouts, ORDERS, 0), Some((2, 1)));
 }
+
+#[test]
+fn a_topic_is_forgotten_once_a_newer_list_lacks_it() {
+    let with_orders = |version| answer(version, ORDERS, &[(Some(1), 1)]);
+    let without_orders = |version| Topics {
+        topics: Vec::new(),
+        ..with_orders(version)
+    };
+    let layouts = Layouts::default();
+    layouts.merge(&with_orders(5));
+
+    layouts.forget_unlisted(&without_orders(4));
+    layouts.forget_unlisted(&with_orders(6));
+    assert_eq!(leader(&layouts, ORDERS, 0), Some((1, 1)));
+
+    layouts.forget_unlisted(&without_orders(7));
+    let known = layouts.known.lock();
+    assert!(known.topics.is_empty() && known.names.is_empty());
+}

@@ -11,6 +11,9 @@ use std::time::Duration;
 use floe_model::{Incarnation, LeaderEpoch, RaftGroupId};
 use floe_rpc::{Beat, BeatReply, Claim};
 
+/// How many more changes than claims are kept. Without a limit, every deleted group would leave its withdrawal behind.
+const EXTRA_CHANGES_MAX: usize = 1024;
+
 /// The groups that this node claims to lead, with a log of the changes.
 #[derive(Debug, Default)]
 pub(crate) struct OwnClaims {
@@ -20,6 +23,8 @@ pub(crate) struct OwnClaims {
     /// change of each group is kept. `changed_at` is the reverse index.
     changes: BTreeMap<u64, RaftGroupId>,
     changed_at: BTreeMap<RaftGroupId, u64>,
+    /// The newest version that was dropped from `changes`. A peer that lacks it starts again with beat 0.
+    forgotten_version: u64,
 }
 
 /// What one peer has been told.
@@ -45,6 +50,13 @@ impl OwnClaims {
             self.changes.remove(&old);
         }
         self.changes.insert(self.version, group);
+
+        while self.changes.len() > self.leading.len() + EXTRA_CHANGES_MAX
+            && let Some((version, oldest)) = self.changes.pop_first()
+        {
+            self.changed_at.remove(&oldest);
+            self.forgotten_version = version;
+        }
         true
     }
 
@@ -67,9 +79,13 @@ impl OwnClaims {
     /// node's leadership claims after receiving it.
     pub(crate) fn frame(
         &self,
-        told: PeerKnowledge,
+        mut told: PeerKnowledge,
         incarnation: Incarnation,
     ) -> (Beat, PeerKnowledge) {
+        if told.version < self.forgotten_version {
+            told = PeerKnowledge::default();
+        }
+
         let (mut claims, mut withdrawn) = (Vec::new(), Vec::new());
         if told.seq == 0 {
             let all = self.leading.iter();
@@ -194,6 +210,33 @@ mod tests {
         let (changes, _) = own.frame(told, ME);
         assert_eq!(changes.withdrawn, [group(1)]);
         assert_eq!(changes.claims.len(), 1);
+    }
+
+    #[test]
+    fn deleted_groups_are_forgotten_and_a_peer_that_missed_them_gets_all_claims() {
+        let mut own = OwnClaims::default();
+        own.set(group(1), Some(LeaderEpoch(1)));
+        own.set(group(2), Some(LeaderEpoch(1)));
+        let mut peer = PeerClaims::default();
+        let mut lost = Vec::new();
+        let (first, outdated) = own.frame(PeerKnowledge::default(), ME);
+        peer.take(&first, &mut lost);
+
+        let mut current = outdated;
+        for id in 2..3 * EXTRA_CHANGES_MAX as u64 {
+            own.set(group(id), Some(LeaderEpoch(1)));
+            own.set(group(id), None);
+
+            let (beat, told) = own.frame(current, ME);
+            assert_eq!(beat.withdrawn, [group(id)]);
+            current = told;
+        }
+        assert_eq!(own.changed_at.len(), 1 + EXTRA_CHANGES_MAX);
+
+        let (beat, _) = own.frame(outdated, ME);
+        assert_eq!(peer.take(&beat, &mut lost), BeatReply::Heard);
+        assert_eq!(lost, [group(2)]);
+        assert_eq!(peer.epoch(group(1)), Some(LeaderEpoch(1)));
     }
 
     #[test]

@@ -1,0 +1,93 @@
+"""Checks that a node's memory levels off while topics, groups, producers and connections come and go.
+
+Every name is used once, so any state that outlives its topic, group or connection accumulates. The first half of the
+run is not judged, because bounded caches and histories are still filling.
+"""
+
+import struct
+import time
+from contextlib import ExitStack, closing
+from pathlib import Path
+from statistics import median
+
+from .cluster import Cluster, check, until
+from .kafka_records import FETCH, FETCH_VERSION, PRODUCE, PRODUCE_VERSION, batch, fetch_body, produce_head, produced
+from .kafka_wire import INIT_PRODUCER_ID, Connection, string
+from .keyed import Options
+
+NODES = (1, 2, 3)
+PARTITIONS = 6
+CYCLE_S = 1
+LEAVE_GROUP = 13
+# From the third quarter of the run to the fourth. In an hour, that is 400 bytes per deleted partition.
+GROWTH_MIB_MAX = 2
+
+
+def memory_levels_off(cluster: Cluster, options: Options) -> None:
+    """Memory while topics, groups, producers and connections come and go."""
+    cluster.settings += ["groups.initial_rebalance_delay=0ms", "http.records=true"]
+    cluster.start(*NODES)
+
+    cycles = 0
+    samples_mib: dict[int, list[float]] = {node: [] for node in NODES}
+    begun = time.monotonic()
+    for minute in range(1, options.minutes + 1):
+        first = cycles
+        while (now := time.monotonic()) < begun + 60 * minute or cycles == first:
+            cycle(cluster, f"churn-{cycles}", NODES[cycles % len(NODES)])
+            cycles += 1
+            for node in NODES:
+                samples_mib[node].append(anonymous_mib(cluster, node))
+            time.sleep(max(0, now + CYCLE_S - time.monotonic()))
+
+        sizes = " ".join(f"{median(samples_mib[node][first:]):.1f}" for node in NODES)
+        cpu_s = sum(cluster.metrics(node)["process_cpu_seconds_total"] for node in NODES)
+        print(f"minute {minute}: {cycles:,} cycles, {cpu_s:.0f} s of CPU, anonymous MiB per node: {sizes}", flush=True)
+
+    growth_mib = max(map(late_growth, samples_mib.values()))
+    figure = f"{growth_mib:+.1f} MiB from the third quarter to the fourth, and {GROWTH_MIB_MAX} MiB are allowed"
+    check(growth_mib <= GROWTH_MIB_MAX, f"memory keeps growing: {figure}")
+    print(f"memory levels off: {figure}", flush=True)
+
+
+def cycle(cluster: Cluster, name: str, console_node: int) -> None:
+    """Creates, uses and deletes a topic and a group, with new Kafka, native and HTTP connections."""
+    cluster.run("topic", "create", name, "--partitions", PARTITIONS)
+
+    with ExitStack() as stack:
+        kafka = {node: stack.enter_context(closing(Connection(cluster.address(node, "kafka")))) for node in NODES}
+        write_and_read(list(kafka.values()), name)
+
+        coordinator = kafka[kafka[console_node].find_coordinator(name)]
+        member = coordinator.create_group(name, name)
+        coordinator.call(LEAVE_GROUP, 0, string(name) + string(member)).check(f"leave {name}")
+
+    cluster.http(console_node, f"api/v1/topics/{name}/records?limit=1")
+    cluster.run("group", "delete", name)
+    cluster.run("topic", "delete", name)
+
+
+def write_and_read(connections: list[Connection], topic: str) -> None:
+    """Writes a record as a new idempotent producer, and fetches it. Only the leader's connection succeeds."""
+    initialized = connections[0].retried(INIT_PRODUCER_ID, 0, struct.pack(">hi", -1, 60_000), 4)
+    initialized.check("InitProducerId")
+    records = batch(b"churn", initialized.take(10), 0)
+    request = produce_head(topic, 0, len(records)) + records
+
+    def is_written() -> bool:
+        return any(produced(one.call(PRODUCE, PRODUCE_VERSION, request))[0] == 0 for one in connections)
+
+    until(is_written, f"{topic} has a record")
+    for connection in connections:
+        connection.call(FETCH, FETCH_VERSION, fetch_body(topic, {0: 0}))
+
+
+def anonymous_mib(cluster: Cluster, node: int) -> float:
+    status = Path(f"/proc/{cluster.nodes[node].pid}/status").read_text()
+    return int(status.split("RssAnon:")[1].split()[0]) / 1024
+
+
+def late_growth(samples: list[float]) -> float:
+    quarter = len(samples) // 4
+    check(quarter > 0, "too few cycles have finished")
+    return median(samples[-quarter:]) - median(samples[-2 * quarter : -quarter])
