@@ -19,8 +19,8 @@ NODES = (1, 2, 3)
 PARTITIONS = 6
 CYCLE_S = 1
 LEAVE_GROUP = 13
-# From the third quarter of the run to the fourth. In an hour, that is 400 bytes per deleted partition.
-GROWTH_MIB_MAX = 2
+# Each cycle deletes six partitions. In a quarter of an hour, this amounts to less than 2 MiB.
+GROWTH_KIB_PER_CYCLE_MAX = 2
 
 
 def memory_levels_off(cluster: Cluster, options: Options) -> None:
@@ -44,9 +44,9 @@ def memory_levels_off(cluster: Cluster, options: Options) -> None:
         cpu_s = sum(cluster.metrics(node)["process_cpu_seconds_total"] for node in NODES)
         print(f"minute {minute}: {cycles:,} cycles, {cpu_s:.0f} s of CPU, anonymous MiB per node: {sizes}", flush=True)
 
-    growth_mib = max(map(late_growth, samples_mib.values()))
-    figure = f"{growth_mib:+.1f} MiB from the third quarter to the fourth, and {GROWTH_MIB_MAX} MiB are allowed"
-    check(growth_mib <= GROWTH_MIB_MAX, f"memory keeps growing: {figure}")
+    growth_kib = max(map(late_growth_kib_per_cycle, samples_mib.values()))
+    figure = f"{growth_kib:+.1f} KiB per cycle in the second half, and {GROWTH_KIB_PER_CYCLE_MAX} KiB are allowed"
+    check(growth_kib <= GROWTH_KIB_PER_CYCLE_MAX, f"memory keeps growing: {figure}")
     print(f"memory levels off: {figure}", flush=True)
 
 
@@ -87,7 +87,10 @@ def anonymous_mib(cluster: Cluster, node: int) -> float:
     return int(status.split("RssAnon:")[1].split()[0]) / 1024
 
 
-def late_growth(samples: list[float]) -> float:
-    quarter = len(samples) // 4
+def late_growth_kib_per_cycle(samples_mib: list[float]) -> float:
+    """Compares the medians of the last two quarters."""
+    quarter = len(samples_mib) // 4
     check(quarter > 0, "too few cycles have finished")
-    return median(samples[-quarter:]) - median(samples[-2 * quarter : -quarter])
+
+    growth_mib = median(samples_mib[-quarter:]) - median(samples_mib[-2 * quarter : -quarter])
+    return 1024 * growth_mib / quarter
