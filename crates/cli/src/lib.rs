@@ -9,6 +9,7 @@
 mod arguments;
 mod commands;
 mod connect;
+mod file_owner;
 mod help;
 mod process;
 mod reference;

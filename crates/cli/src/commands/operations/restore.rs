@@ -112,6 +112,7 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
 
     let config = node_config(&settings)?;
     check_settings(&restore, &config)?;
+    let env = crate::file_owner::offline_env(&config.data_dir)?;
     let reset = restore
         .write(config.journal, config.node_id, &env)
         .await

@@ -6,7 +6,7 @@ use clap::Args;
 use floe_journal::repair::open_stopped;
 
 use super::explain;
-use crate::process::real_env;
+use crate::file_owner::offline_env;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
@@ -28,7 +28,7 @@ pub(super) async fn accept_restore(args: AcceptRestoreArgs) -> Result<(), Comman
             .at("this is not needed if the other replicas can form a majority: the node then rebuilds itself")
             .next(format!("to accept the loss:  floe log accept-restore {dir} --accept-loss")));
     }
-    let opened = open_stopped(&args.dir, &real_env()?).await;
+    let opened = open_stopped(&args.dir, &offline_env(&args.dir)?).await;
     let journal = opened.map_err(|error| explain(&error, &args.dir))?;
     let accepted = floe_broker::accept_restore(&journal).await;
     let accepted = accepted.and(journal.shutdown().await.map_err(std::io::Error::other));

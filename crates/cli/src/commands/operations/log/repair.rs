@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::survive::{report_hidden, report_resets};
 use super::{explain, open};
 use crate::arguments::OutputArgs;
-use crate::process::real_env;
+use crate::file_owner::offline_env;
 use crate::server::start_error::begin_empty;
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
@@ -67,7 +67,7 @@ pub(super) async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     // Open the data directory only to check it, so that a directory that is missing or in use is refused before the
     // repair writes anything.
     drop(open(&args.dir)?);
-    let env = real_env()?;
+    let env = offline_env(&args.dir)?;
     let began = env.clock.now();
     let repaired = Box::pin(floe_broker::begin_repair(&args.dir, &env)).await;
     let repair = repaired.map_err(|error| match error {

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::explain;
 use crate::arguments::OutputArgs;
-use crate::process::real_env;
+use crate::file_owner::offline_env;
 use crate::server::config::{SettingArgs, load, remote};
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
@@ -90,7 +90,7 @@ fn explain_failure(error: SurvivalError, dir: &Path) -> CommandError {
 /// A bucket is required only if the disk knows of one. It may have stopped before the cluster got one, so invalid settings
 /// are never ignored.
 async fn run(args: &SurviveArgs) -> Result<Survival, CommandError> {
-    let env = real_env()?;
+    let env = offline_env(&args.dir)?;
     let attempt = async |bucket: Option<&dyn Bucket>, is_dry_run| {
         let survived = survive_with(&args.dir, &env, bucket, is_dry_run).await;
         survived.map_err(|error| explain_failure(error, &args.dir))
