@@ -46,7 +46,7 @@ fn a_node_of_a_cluster_is_sent_to_begin_empty_and_gets_everything_again() {
 }
 
 /// Leaves a stopped single node without its journal. Returns its home, data directory and storage settings.
-fn alone_without_journal() -> (TempDir, PathBuf, String) {
+pub(crate) fn alone_without_journal() -> (TempDir, PathBuf, String) {
     let home = TempDir::new().unwrap();
     let data = home.path().join("data");
     let storage = format!("{SMALL}checkpoint_interval = \"100ms\"\n");

@@ -75,7 +75,7 @@ impl Node {
         let (sender, lines) = mpsc::sync_channel(1024);
         let logged = Arc::new(Mutex::new(Vec::new()));
         let kept = Arc::clone(&logged);
-        // Reads on to the end: a node must never wait for the reader of its log.
+        // Reads on to the end: a node drops lines that are not read.
         thread::spawn(move || {
             for line in log.lines().map_while(Result::ok) {
                 kept.lock().unwrap().push(line.clone());
@@ -116,6 +116,11 @@ impl Node {
         floe(&self.client_addr, arguments, input)
     }
 
+    /// The contents of one of its files in `/proc`.
+    pub(crate) fn proc_file(&self, name: &str) -> String {
+        fs::read_to_string(format!("/proc/{}/{name}", self.child.id())).unwrap()
+    }
+
     /// Sends a signal by its name.
     pub(crate) fn signal(&self, name: &str) {
         signal::send(name, &self.child.id().to_string());
@@ -134,7 +139,8 @@ impl Drop for Node {
     }
 }
 
-fn configure(home: &Path, data: &Path, storage: &str, listeners: &str) -> PathBuf {
+/// Writes the configuration file of a node, and returns its path.
+pub(crate) fn configure(home: &Path, data: &Path, storage: &str, listeners: &str) -> PathBuf {
     let file = home.join("node.toml");
     let config = format!(
         "[listeners]\nclient = \"127.0.0.1:0\"\npeer = \"127.0.0.1:0\"\nhttp = \"\"\n\

@@ -43,8 +43,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub fn main() -> ExitCode {
     let matches = help::command_tree().get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let outcome = run(cli);
-    match outcome {
+
+    let exit_code = match run(cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             if let Some(text) = error.message() {
@@ -52,7 +52,10 @@ pub fn main() -> ExitCode {
             }
             error.exit_code()
         }
-    }
+    };
+
+    ui::stderr::flush();
+    exit_code
 }
 
 fn run(cli: Cli) -> Result<(), CommandError> {

@@ -1,5 +1,6 @@
 //! Configures, starts and supervises a node.
 
+pub(crate) mod allocator;
 pub(crate) mod closed_ports;
 pub(crate) mod config;
 pub(crate) mod local_key;

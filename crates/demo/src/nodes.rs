@@ -209,6 +209,7 @@ impl Nodes {
         }
         let mut process = command
             .arg("serve")
+            .arg("--only-seeds")
             .arg("--ends-with")
             .arg(std::process::id().to_string())
             .process_group(0)

@@ -12,6 +12,7 @@ pub(crate) mod schemas;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use floe_access::{AccessEdit, TokenVerifier};
@@ -58,6 +59,8 @@ pub struct NodeConfig {
     pub possible_members: Vec<Seed>,
     /// When nodes with empty disks create a cluster.
     pub bootstrap: Bootstrap,
+    /// The counters of the process's logger, which the node serves as metrics.
+    pub dropped_log_lines: Arc<DroppedLogLines>,
     /// The Git commit that the binary was built from, which the metrics report.
     pub commit: &'static str,
     /// The node's rack. Replicas of a partition are placed in different racks where possible.
@@ -153,6 +156,15 @@ pub struct NodeConfig {
     /// The settings from which this configuration was made, as the node reports them to clients. They must not contain
     /// secrets.
     pub settings: Vec<NodeSetting>,
+}
+
+/// What a logger has dropped because its output was blocked.
+#[derive(Debug, Default)]
+pub struct DroppedLogLines {
+    /// All lines.
+    pub lines: AtomicU64,
+    /// The audit records among them.
+    pub audit_records: AtomicU64,
 }
 
 /// When seed nodes with empty disks create a cluster. In every mode, they join an existing cluster if they find one.
@@ -267,6 +279,7 @@ impl NodeConfig {
             seeds: Vec::new(),
             possible_members: Vec::new(),
             bootstrap: Bootstrap::AtOnce,
+            dropped_log_lines: Arc::default(),
             commit: "unknown",
             rack: None,
             auto_create_topics: None,

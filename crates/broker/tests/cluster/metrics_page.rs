@@ -50,6 +50,7 @@ const SECTIONS: [(&str, &[&str]); 9] = [
             "floe_build_",
             "floe_uptime_",
             "floe_level",
+            "floe_logging_",
             "floe_memory_",
             "floe_metrics_",
         ],

@@ -3,16 +3,17 @@
 //! If fault injection is enabled, this process only supervises the node, which runs as its child.
 
 use clap::Args;
+use floe_broker::{Bootstrap, NodeConfig};
 use floe_env::{Faults, Supervisor, end_with_parent};
 
 use crate::process::{Signals, real_env};
 use crate::server::config::tls::node_tls;
 use crate::server::config::{
-    SettingArgs, first_user, keys, load, memory, node::node_config, oauth,
+    SettingArgs, Settings, first_user, keys, load, memory, node::node_config, oauth,
 };
 use crate::server::node::{FrontendConfig, RunningNode};
 use crate::server::start_error::{self, StartContext};
-use crate::server::{logging, supervisor};
+use crate::server::{allocator, logging, supervisor};
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
@@ -30,6 +31,9 @@ pub(crate) struct ServeArgs {
     /// Process id of the parent; this node exits when the parent does
     #[arg(long, hide = true, value_name = "PID")]
     ends_with: Option<u32>,
+    /// The seeds are the only nodes, so they create a cluster without waiting for members of an existing one
+    #[arg(long, hide = true)]
+    only_seeds: bool,
 }
 
 /// The number of Tokio worker threads: one fewer than the number of cores, but at least one. The spare core is for
@@ -43,13 +47,7 @@ pub(crate) fn worker_threads() -> usize {
 /// Runs `floe serve`.
 pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
     let settings = load(&args.settings)?;
-    if args.supervised_by.is_none() {
-        settings.warnings().for_each(say);
-    }
-    let mut config = node_config(&settings)?;
-    if let (Some(warning), None) = (memory::warning(&config), args.supervised_by) {
-        say(format_args!("warning: {warning}"));
-    }
+    let mut config = prepare(&args, &settings)?;
     let mut env = real_env()?;
     if args.check {
         let tls = node_tls(&settings, &env)?;
@@ -65,7 +63,6 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
         say("the configuration is valid");
         return Ok(());
     }
-    logging::start(settings.text(&keys::LOG_LEVEL));
     let home = StartContext::of(&config, &args.settings);
     let supervisor = match args.supervised_by {
         Some(process_id) => {
@@ -108,6 +105,32 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
         // reaches such a node twice: once directly, and once forwarded by the supervisor.
         () = signals.next(), if !is_supervised => Err(CommandError::failed("a second signal forced an immediate shutdown")),
     }
+}
+
+/// Derives the node's configuration, sets up the allocator and the log for it, and prints the warnings.
+fn prepare(args: &ServeArgs, settings: &Settings) -> Result<NodeConfig, CommandError> {
+    // A warning, such as one about a misspelled variable, may explain the error.
+    let mut config = node_config(settings).inspect_err(|_| settings.warnings().for_each(say))?;
+    if args.only_seeds {
+        config.bootstrap = Bootstrap::AtOnce;
+    }
+
+    if !args.check {
+        let fitted = allocator::fit_to(config.memory, args.settings.config.as_deref());
+        logging::start(settings.text(&keys::LOG_LEVEL))?;
+        if let Err(warning) = fitted {
+            tracing::warn!("{warning}");
+        }
+    }
+
+    if args.supervised_by.is_none() {
+        settings.warnings().for_each(say);
+        if let Some(warning) = memory::warning(&config) {
+            say(format_args!("warning: {warning}"));
+        }
+    }
+
+    Ok(config)
 }
 
 fn no_parent(process_id: u32, error: &std::io::Error) -> CommandError {

@@ -1,27 +1,51 @@
 //! Sets up logging to stderr, as text on a terminal and as JSON otherwise.
 
+use std::error::Error;
 use std::io::{self, IsTerminal as _};
 
+use tracing::Metadata;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 
-use crate::ui::stderr::Stderr;
+use crate::ui::failure::CommandError;
+use crate::ui::stderr::{self, LineKind, Stderr};
 
 /// Log filter directives that silence libraries whose messages only duplicate the node's own messages.
 const QUIET: &str = "tarpc=off,openraft=off,hyper=warn,";
 
-/// Starts logging with `filter`, which is a level or a list of directives. Later calls have no effect.
-pub(crate) fn start(filter: &str) {
+/// Starts logging with `filter`, which is a level or a list of directives. From then on, no task waits for stderr.
+pub(crate) fn start(filter: &str) -> Result<(), CommandError> {
+    let cannot = |error: &dyn Error| CommandError::failed(format!("cannot start logging: {error}"));
+    stderr::write_in_background().map_err(|error| cannot(&error))?;
+
     let filter = EnvFilter::new(directives(filter));
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(|| Stderr);
-    // Initialization fails for a second node in the same process, which then shares the first logger.
+        .with_writer(LinesByKind);
     let started = if io::stderr().is_terminal() {
         lines.with_target(false).try_init()
     } else {
         lines.json().flatten_event(true).with_ansi(false).try_init()
     };
-    drop(started);
+    started.map_err(|error| cannot(&*error))
+}
+
+/// Tells audit records from other lines.
+struct LinesByKind;
+
+impl MakeWriter<'_> for LinesByKind {
+    type Writer = Stderr;
+
+    fn make_writer(&self) -> Stderr {
+        Stderr(LineKind::Log)
+    }
+
+    fn make_writer_for(&self, line: &Metadata<'_>) -> Stderr {
+        match line.target() {
+            "audit" => Stderr(LineKind::Audit),
+            _ => self.make_writer(),
+        }
+    }
 }
 
 /// Lets a directive such as `floe_broker::groups=debug` name a feature without its folder.

@@ -169,6 +169,7 @@ impl RunningNode {
         let ports = tls
             .clone()
             .map(|tls| ClosedPorts::recall(tls, &home.dir, config.starts_closed));
+        config.dropped_log_lines = crate::ui::stderr::dropped_lines();
         config.first_user = frontends.first_user;
         config.remote.bucket = frontends.bucket;
         config.mirror.sources = frontends.sources;

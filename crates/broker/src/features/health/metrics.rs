@@ -11,6 +11,7 @@ mod partitions;
 mod replication;
 mod storage;
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use floe_env::Vfs;
@@ -68,6 +69,7 @@ pub(crate) fn render(core: &Core) -> String {
     }
     let omitted = scrape.omitted.into_iter();
     add_limits(core, own);
+    add_logging(core, own);
     own.register(
         "metrics_omitted",
         "Partitions or consumer group series that are omitted because a limit was exceeded",
@@ -90,6 +92,20 @@ fn add_limits(core: &Core, to: &mut Registry) {
         "The bound on the node's total memory (limits.memory), or 0 if there is none",
         Unit::Bytes,
         ConstGauge::new(core.config.memory.total_bytes().unwrap_or(0)),
+    );
+}
+
+fn add_logging(core: &Core, to: &mut Registry) {
+    let dropped = &core.config.dropped_log_lines;
+    to.register(
+        "logging_dropped_lines",
+        "Log lines, including audit records, that were dropped because stderr was not read in time",
+        ConstCounter::new(dropped.lines.load(Ordering::Relaxed)),
+    );
+    to.register(
+        "logging_dropped_audit_records",
+        "Audit records that were dropped because stderr was not read in time",
+        ConstCounter::new(dropped.audit_records.load(Ordering::Relaxed)),
     );
 }
 

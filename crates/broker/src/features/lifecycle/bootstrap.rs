@@ -18,7 +18,7 @@ use crate::features::lifecycle::formation::{
     ask_for_replica, form_or_join, unfinished, watch_for_seekers,
 };
 use crate::features::lifecycle::restore::witness;
-use crate::features::lifecycle::{other_cluster, removal, restore, seeds};
+use crate::features::lifecycle::{foreign_callers, other_cluster, removal, restore, seeds};
 use crate::features::replicas::reconciler;
 use crate::metadata::{METADATA_TIMEOUT, MetadataMachine, MetadataPublisher, ProposalError};
 
@@ -48,6 +48,7 @@ pub(crate) async fn run(lifecycle: Arc<Lifecycle>, publisher: MetadataPublisher)
         feature.on_joined();
     }
     core.spawn_until_stop(removal::watch(Arc::clone(&lifecycle)));
+    core.spawn_until_stop(foreign_callers::watch(Arc::clone(&lifecycle)));
     match register(&lifecycle).await {
         Ok(()) => {
             core.spawn_until_stop(other_cluster::watch(Arc::clone(&lifecycle)));

@@ -3,6 +3,7 @@
 pub(crate) mod bootstrap;
 pub(crate) mod cluster_check;
 mod findings;
+mod foreign_callers;
 pub(crate) mod formation;
 pub(crate) mod joining_peers;
 mod objections;
@@ -19,6 +20,7 @@ use floe_model::NodeId;
 use floe_rpc::FoundingRecord;
 use parking_lot::Mutex;
 
+use self::foreign_callers::ForeignCallers;
 use self::objections::Objections;
 use self::restore::state::RestoreState;
 use self::seeds::MissingSeed;
@@ -36,6 +38,7 @@ pub(crate) struct Lifecycle {
     formation_turn: tokio::sync::Mutex<()>,
     restore: RestoreState,
     objections: Objections,
+    foreign_callers: Mutex<ForeignCallers>,
     /// The seed nodes that did not answer this node's last probe.
     missing_seeds: Mutex<BTreeMap<NodeId, MissingSeed>>,
 }
@@ -49,6 +52,7 @@ impl Lifecycle {
             formation_turn: tokio::sync::Mutex::default(),
             restore: RestoreState::default(),
             objections: Objections::default(),
+            foreign_callers: Mutex::default(),
             missing_seeds: Mutex::default(),
         })
     }
@@ -58,6 +62,7 @@ impl Feature for Lifecycle {
     fn findings(&self, state: &State, found: &mut Findings) {
         found.add(Subject::Joining, findings::check(self));
         found.add(Subject::Joining, other_cluster::findings(&self.core, state));
+        found.add(Subject::Joining, foreign_callers::findings(self));
         found.add(Subject::Restore, restore::findings::check(self, state));
     }
 }

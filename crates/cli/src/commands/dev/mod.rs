@@ -140,7 +140,7 @@ fn settings(
 /// Runs `floe dev`.
 pub(crate) async fn run(args: DevArgs) -> Result<(), CommandError> {
     args.check()?;
-    logging::start(&args.log);
+    logging::start(&args.log)?;
     let env = real_env()?;
     let mut signals = Signals::install()?;
     let temporary = args.dir.is_none();
@@ -186,7 +186,9 @@ async fn run_nodes(
     let mut starting = Vec::new();
     for index in 0..plan.nodes.len() {
         let settings = settings(&plan, dir, index, advertised.as_deref())?;
-        let config = node_config(&settings)?;
+        let mut config = node_config(&settings)?;
+        // All members run in this process, so there is none to wait for.
+        config.bootstrap = floe_broker::Bootstrap::AtOnce;
         // A failure shows when the node creates its data directory beside it.
         drop(std::fs::create_dir_all(dir.join("bucket")));
         let home = StartContext::of_dev(&config, elsewhere(args));

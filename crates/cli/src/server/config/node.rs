@@ -37,6 +37,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         seeds: seeds(settings),
         possible_members: settings.siblings.clone(),
         bootstrap: bootstrap(settings),
+        dropped_log_lines: std::sync::Arc::default(),
         commit: version::COMMIT,
         rack: settings.optional(&keys::NODE_RACK),
         auto_create_topics: settings.optional_flag(&keys::AUTO_CREATE),
@@ -104,16 +105,11 @@ fn classic_group_limits(settings: &Settings) -> ClassicGroupLimits {
     }
 }
 
-/// Development clusters on the loopback interface start without a delay, unless a single seed suggests that other nodes
-/// have joined it.
+/// Only a node without seeds starts without a delay. Wherever seeds run, other nodes may have joined them.
 fn bootstrap(settings: &Settings) -> Bootstrap {
-    let is_local = |addr: &str| {
-        addr.starts_with("127.") || addr.starts_with("localhost:") || addr.starts_with("[::1]:")
-    };
-    let seeds = settings.seeds(&keys::CLUSTER_SEEDS);
     match settings.text(&keys::BOOTSTRAP) {
         "manual" => Bootstrap::Manual,
-        _ if seeds.len() != 1 && seeds.iter().all(|(_, addr)| is_local(addr)) => Bootstrap::AtOnce,
+        _ if settings.seeds(&keys::CLUSTER_SEEDS).is_empty() => Bootstrap::AtOnce,
         _ => Bootstrap::UnlessContacted,
     }
 }

@@ -35,7 +35,11 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
         family(lags.map(|(peer, entries)| (PeerLabel { peer: peer.0 }, entries))),
     );
 
-    to.register("raft_corrupt_messages", "Requests of peers that this node refused because a frame or a record batch failed its checksum", ConstCounter::new(core.raft.metrics().corrupt_messages));
+    to.register(
+        "raft_corrupt_messages",
+        "Requests of peers that this node refused because a frame or a record batch failed its checksum",
+        ConstCounter::new(core.raft.metrics().corrupt_messages),
+    );
 }
 
 /// Adds the lag of one group's followers, if this node leads the group.
