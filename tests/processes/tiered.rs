@@ -156,3 +156,60 @@ fn the_commands_write_and_list_backups_and_name_the_topics_that_have_none() {
     assert_eq!(advice["finding"], "topic_not_backed_up");
     assert_eq!(advice["topics"][0], "plain");
 }
+
+#[test]
+fn a_deleted_topic_is_restored_once_with_an_unknown_later_loss() {
+    let home = TempDir::new().unwrap();
+    prepare(home.path());
+    let node = start(home.path());
+    let run = |line: &str| node.floe(&line.split(' ').collect::<Vec<_>>(), b"");
+
+    refused(&run("topic delete t"), 0, &[]);
+    refused(
+        &run("topic restore t --at 2001-01-01T00:00:00Z"),
+        1,
+        &["no backup"],
+    );
+    refused(&run("topic restore t --dry-run"), 0, &["would restore"]);
+
+    let report: Value = serde_json::from_slice(&run("topic restore t -o json").stdout).unwrap();
+    assert_eq!(report["partitions"][0]["end_offset"], 1);
+    assert_eq!(
+        report["partitions"][0].get("lost_offsets_since_saved"),
+        Some(&Value::Null)
+    );
+    assert!(run("consume t --until-end").stdout.starts_with(RECORD));
+
+    refused(&run("topic restore t"), 1, &["already exists"]);
+    eventually_blocking("the audit record", || node.log().contains("restore_topic"));
+}
+
+#[test]
+fn dead_letters_are_tiered_if_backups_have_the_jobs() {
+    let home = TempDir::new().unwrap();
+    let node = start(home.path());
+    let run = |line: &str| node.floe(&line.split(' ').collect::<Vec<_>>(), b"");
+
+    for (name, setting, tiering) in [
+        ("tiered", "remote.storage.enable=true", Some("true")),
+        ("table", "cleanup.policy=compact", Some("true")),
+        ("plain", "cleanup.policy=delete", None),
+    ] {
+        refused(
+            &run(&format!("topic create {name} --set {setting}")),
+            0,
+            &[],
+        );
+        refused(&run(&format!("queue create {name} -t {name}")), 0, &[]);
+
+        let described = run(&format!("topic describe dlq.{name} -o json"));
+        let topic: Value = serde_json::from_slice(&described.stdout).unwrap();
+        assert_eq!(topic["configs"]["remote.storage.enable"].as_str(), tiering);
+    }
+
+    refused(
+        &run("queue alter plain -t tiered"),
+        0,
+        &["would lose the dead letters"],
+    );
+}

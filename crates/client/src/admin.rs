@@ -21,6 +21,7 @@ mod remote;
 mod schemas;
 mod topic_defaults;
 mod topic_details;
+mod topic_restore;
 mod topics;
 mod transactions;
 
@@ -28,6 +29,7 @@ pub use groups::GroupList;
 pub use queues::AlterQueueRequest;
 pub use topic_defaults::{AffectedTopic, TopicDefaultsPreview};
 pub use topic_details::TopicSizes;
+pub use topic_restore::RestoreTopicRequest;
 pub use topics::{AlterTopicRequest, CreateTopicRequest};
 pub use transactions::TransactionList;
 

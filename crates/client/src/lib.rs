@@ -63,7 +63,7 @@ mod transaction;
 
 pub use admin::{
     Admin, AffectedTopic, AlterQueueRequest, AlterTopicRequest, CreateTopicRequest, GroupList,
-    TopicDefaultsPreview, TopicSizes, TransactionList,
+    RestoreTopicRequest, TopicDefaultsPreview, TopicSizes, TransactionList,
 };
 pub use builder::ClientBuilder;
 pub use client::{Client, ClientStats};
@@ -112,6 +112,7 @@ pub use floe_rpc::{
     TopicInfo, TopicSetting, TrafficSample, TransactionInfo, TransactionPhase, UnreadQuery,
     UnreadRecord, UpgradeCluster, UserInfo,
 };
+pub use floe_rpc::{PartitionRestore, TopicRestore};
 
 /// The partition that a replica belongs to. Another name for [`CopyOf`].
 pub type ReplicaOf = CopyOf;

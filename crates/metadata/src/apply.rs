@@ -17,6 +17,7 @@ mod nodes;
 mod operations;
 mod recovery;
 mod reports;
+mod restores;
 mod schemas;
 mod share_groups;
 mod topics;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 use floe_model::RequestId;
 
 pub use self::mirrors::MirrorEdit;
+pub use self::restores::{NewRestore, RestoreStep};
 pub use self::schemas::{NewVersion, SchemaEdit};
 pub use self::share_groups::ShareEdit;
 pub use self::topics::place_on_live_nodes;
@@ -148,6 +150,12 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
         } => share_groups::edit(state, &group, edits, at_ms),
         Command::EditMirror { name, edits, at_ms } => mirrors::edit(state, &name, edits, at_ms),
         Command::EditSchemas(edit) => schemas::edit(state, *edit),
+        Command::RestoreTopic {
+            topic_id,
+            step,
+            at_ms,
+        } => restores::step(state, topic_id, step, at_ms),
+        Command::ExpireBackups { before_ms } => Ok(restores::expire_backups(state, before_ms)),
         Command::RecordBucket { marker } => {
             state.record_bucket(marker);
             Ok((MetadataEffect::Done, Reach::Facts))

@@ -362,6 +362,20 @@ pub enum Command {
     },
     /// Changes the schema registry.
     EditSchemas(Box<crate::SchemaEdit>),
+    /// Begins, advances or ends the restore of a deleted topic.
+    RestoreTopic {
+        /// The id that the restored topic gets.
+        topic_id: TopicId,
+        /// What has happened.
+        step: crate::RestoreStep,
+        /// Time of the proposal.
+        at_ms: i64,
+    },
+    /// Announces that a sweep is about to delete backups, so that no topic is restored from them.
+    ExpireBackups {
+        /// The time of the oldest backup that the sweep keeps.
+        before_ms: i64,
+    },
 }
 
 impl Command {
@@ -369,6 +383,7 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
+            Self::RestoreTopic { .. } | Self::ExpireBackups { .. } => Level::INTEGRITY,
             Self::EditSchemas(_) => Level::SCHEMAS,
             Self::EditMirror { .. } => Level::MIRRORS,
             Self::EditShareGroup { .. }

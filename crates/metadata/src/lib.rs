@@ -20,7 +20,8 @@ mod topic_config;
 pub mod voters;
 
 pub use apply::{
-    MirrorEdit, NewVersion, SchemaEdit, ShareEdit, apply, apply_request, place_on_live_nodes,
+    MirrorEdit, NewRestore, NewVersion, RestoreStep, SchemaEdit, ShareEdit, apply, apply_request,
+    place_on_live_nodes,
 };
 pub use command::{Command, NewTopic, Rebalance, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
@@ -41,6 +42,7 @@ pub use state::mirrors::{
 pub use state::operations::{DesiredNodeState, MoveRate, Operations};
 pub use state::replica_move::ReplicaMove;
 pub use state::replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};
+pub use state::restores::{Restores, RunningRestore};
 pub use state::schemas::{Schemas, StoredSchema, VersionRecord};
 pub use state::share_groups::{PartitionStart, ShareGroups, Subscription};
 pub use state::token_keys::{TOKEN_KEYS_BYTES_MAX, TokenKeys};

@@ -275,6 +275,12 @@ pub enum MetadataRefusal {
     /// A change of the schema registry is not possible.
     #[error(transparent)]
     Schemas(floe_model::schema::RegistryError),
+    /// The restore of a topic cannot begin.
+    #[error("{reason}")]
+    Restore {
+        /// What is wrong.
+        reason: String,
+    },
 }
 
 /// The reason why a replica assignment is invalid.
@@ -352,6 +358,7 @@ impl MetadataRefusal {
             | Self::Mirror { .. }
             | Self::TopicMirrored
             | Self::Schemas(_)
+            | Self::Restore { .. }
             | Self::InvalidCount { .. }
             | Self::BelowLevel { .. }
             | Self::NodeInUse { .. }

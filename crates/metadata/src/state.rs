@@ -22,6 +22,7 @@ mod node_use;
 pub(crate) mod operations;
 pub(crate) mod replica_move;
 pub(crate) mod replica_set;
+pub(crate) mod restores;
 pub(crate) mod schemas;
 pub(crate) mod share_groups;
 mod snapshot;
@@ -115,6 +116,9 @@ pub struct State {
     /// The schema registry. A snapshot stores this field in its own section.
     #[serde(skip)]
     pub(crate) schemas: Arc<schemas::Schemas>,
+    /// The restores of deleted topics. A snapshot stores this field in its own section.
+    #[serde(skip)]
+    pub(crate) restores: restores::Restores,
     #[serde(skip)]
     pub(crate) indexes: Indexes,
     #[serde(skip)]
@@ -185,6 +189,7 @@ impl Default for State {
             shares: Arc::default(),
             mirrors: Arc::default(),
             schemas: Arc::default(),
+            restores: restores::Restores::default(),
             indexes: Indexes::default(),
             layout_log: LayoutLog::default(),
         }
@@ -387,7 +392,10 @@ impl State {
     #[must_use]
     pub fn has_left(&self, raft_group: RaftGroupId, replica: ReplicaId) -> bool {
         let is_kept = |set: &ReplicaSet| set.kept().any(|one| one.replica_id == replica);
-        replica < self.next_replica && !self.replica_set(raft_group).is_some_and(is_kept)
+        let set = self
+            .replica_set(raft_group)
+            .or_else(|| self.restores.replica_set(raft_group));
+        replica < self.next_replica && !set.is_some_and(is_kept)
     }
 
     /// The deleted topics whose data may still exist on some node.

@@ -1,7 +1,7 @@
 //! The rule by which objects are deleted.
 //!
 //! Invariant: an object that is dead according to a backup is dead according to every later state of the same history,
-//! so a verdict never expires.
+//! so a verdict never expires. Only the restore of a deleted topic revives objects, and the sweeper spares its plan.
 
 use floe_model::{ClusterId, Offset, RaftGroupId};
 

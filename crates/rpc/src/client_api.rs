@@ -25,6 +25,7 @@ mod remote;
 mod schemas;
 mod topic_defaults;
 mod topic_details;
+mod topic_restore;
 mod transaction;
 mod upgrade;
 
@@ -77,6 +78,7 @@ pub use schemas::{
 };
 pub use topic_defaults::{StricterCleanup, StricterCleanups, TopicDefault, TopicDefaultEdits};
 pub use topic_details::{ReplicaSize, TopicSetting, TopicSettingsRequest};
+pub use topic_restore::{PartitionRestore, RestoreTopic, TopicRestore};
 pub use transaction::{
     AbortInPartition, EndTransaction, InitTransactions, ListTransactions, OpenTransaction,
     StageOffsets, TransactionInfo, TransactionPhase, TransactionalProduce, TransactionsPage,
@@ -366,4 +368,8 @@ pub trait ClientApi {
     async fn write_backup(id: floe_model::RequestId) -> Result<Option<BackupSummary>, Failure>;
     /// Describes the newest backup that was begun before a time.
     async fn describe_backup(before_ms: i64) -> Result<Option<BackupSummary>, Failure>;
+    /// Begins to restore a deleted topic from a backup, and returns what that brings back.
+    async fn restore_topic(request: RestoreTopic) -> Result<TopicRestore, Failure>;
+    /// Waits briefly for a restore, and returns whether its topic exists and has leaders.
+    async fn await_topic_restore(topic_id: floe_model::TopicId) -> Result<bool, Failure>;
 }

@@ -375,6 +375,18 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
             id: floe_model::RequestId([7; 16]),
         },
         R::DescribeBackup { before_ms: 12 },
+        R::RestoreTopic {
+            request: crate::RestoreTopic {
+                name: TopicName::new("emails").unwrap(),
+                topic_id: key().topic_id,
+                at_ms: Some(5),
+                is_dry_run: false,
+                accepts_loss: true,
+            },
+        },
+        R::AwaitTopicRestore {
+            topic_id: key().topic_id,
+        },
     ]
 }
 

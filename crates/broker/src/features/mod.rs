@@ -24,6 +24,7 @@ mod retention;
 pub(crate) mod schemas;
 pub(crate) mod security;
 pub(crate) mod tables;
+mod topic_restore;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 
@@ -52,6 +53,7 @@ use self::retention::Retention;
 use self::schemas::Registry;
 use self::security::Security;
 use self::tables::Tables;
+use self::topic_restore::TopicRestores;
 use self::topics::TopicCatalog;
 use self::transactions::Transactions;
 use self::transactions::producer_ids::ProducerIds;
@@ -65,6 +67,7 @@ pub(crate) struct Features {
     pub(crate) topics: Arc<TopicCatalog>,
     pub(crate) retention: Arc<Retention>,
     pub(crate) backups: Arc<Backups>,
+    pub(crate) topic_restores: Arc<TopicRestores>,
     pub(crate) compaction: Arc<Compaction>,
     pub(crate) fetching: Arc<Fetching>,
     pub(crate) offset_lookup: Arc<OffsetLookup>,
@@ -110,6 +113,7 @@ impl Features {
         let tables = Tables::new(&core, &transactions);
         let healing = Healing::new(&core, &tables);
         let replicas = Replicas::new(&core);
+        let topic_restores = TopicRestores::new(&core, &groups, &replicas);
         let leadership = Leadership::new(&core, &replicas);
         let operations = Operations::new(&core, &cluster, &security, &replicas);
         let controller = Controller::new(&core, &cluster);
@@ -141,6 +145,7 @@ impl Features {
             leadership.clone(),
             controller,
             lifecycle.clone(),
+            topic_restores.clone(),
         ];
         core.hooks.register(&registered);
         Self {
@@ -150,6 +155,7 @@ impl Features {
             topics,
             retention,
             backups,
+            topic_restores,
             compaction,
             fetching,
             offset_lookup,

@@ -233,6 +233,8 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::QueueFetch(answer) => answer.as_ref().err(),
         R::QueueAcknowledge(answer) => answer.as_ref().err(),
         R::QueueReopen(answer) => answer.as_ref().err(),
+        R::RestoreTopic(answer) => answer.as_ref().err(),
+        R::AwaitTopicRestore(answer) => answer.as_ref().err(),
         R::ListQueues(answer) => answer.as_ref().err(),
         R::DescribeQueue(answer) => answer.as_ref().err(),
         R::Trim(answer)

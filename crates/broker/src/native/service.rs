@@ -571,4 +571,22 @@ impl ClientApi for ClientService {
         let broker = self.with_topics(Operation::Describe, topics).await?;
         Ok(Box::pin(broker.unread_records(queries)).await?)
     }
+
+    async fn restore_topic(
+        self,
+        _: Context,
+        request: floe_rpc::RestoreTopic,
+    ) -> Result<floe_rpc::TopicRestore, Failure> {
+        let broker = self.as_superuser("restore_topic")?;
+        Ok(self.admin(broker).restore_topic(&request).await?)
+    }
+
+    async fn await_topic_restore(
+        self,
+        _: Context,
+        topic_id: floe_model::TopicId,
+    ) -> Result<bool, Failure> {
+        let broker = self.as_superuser("restore_topic")?;
+        Ok(broker.await_topic_restore(topic_id).await?)
+    }
 }

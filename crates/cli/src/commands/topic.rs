@@ -1,7 +1,8 @@
-//! `floe topic`: creates, lists, describes, alters and deletes topics, and deletes their records.
+//! `floe topic`: creates, lists, describes, alters, deletes and restores topics, and deletes their records.
 
 mod defaults;
 mod delete_records;
+mod restore;
 mod row;
 pub(super) mod settings;
 
@@ -50,6 +51,11 @@ pub(crate) enum TopicCommand {
     /// Delete a topic and its records
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
+    /// Bring a deleted topic back from the newest backup that has it
+    ///
+    /// The topic returns with its settings, the records in the bucket, and the positions of its groups and queues.
+    /// The restore continues if this command is interrupted. It requires a superuser.
+    Restore(restore::RestoreArgs),
     /// Delete the oldest records of a topic, up to an offset or a time
     ///
     /// The records become unreadable at once, and cannot be restored. Their disk space is freed in whole
@@ -188,6 +194,7 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), CommandError> {
         TopicCommand::Alter(args) => alter(args).await,
         TopicCommand::Defaults(args) => Box::pin(defaults::run(args)).await,
         TopicCommand::Delete(args) => delete(args).await,
+        TopicCommand::Restore(args) => Box::pin(restore::run(args)).await,
         TopicCommand::DeleteRecords(args) => delete_records::run(args).await,
     }
 }

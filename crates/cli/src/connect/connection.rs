@@ -209,9 +209,12 @@ impl Connection {
 
     /// An admin client with the longer timeout for changes.
     pub(crate) fn working_admin(&self) -> Admin {
-        self.client
-            .admin()
-            .timeout(self.timeout.unwrap_or(WORK_TIMEOUT))
+        self.admin_with_default_timeout(WORK_TIMEOUT)
+    }
+
+    /// An admin client with this timeout, unless `--timeout` names another.
+    pub(crate) fn admin_with_default_timeout(&self, timeout: Duration) -> Admin {
+        self.client.admin().timeout(self.timeout.unwrap_or(timeout))
     }
 
     /// The connection flags to append to suggested commands.

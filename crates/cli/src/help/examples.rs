@@ -26,6 +26,8 @@ pub(super) const EXAMPLES: &[&str] = &[
     "floe topic defaults --set retention.ms=30d --set max.message.bytes=10MiB",
     "floe topic defaults --unset retention.ms --dry-run",
     "floe topic delete orders",
+    "floe topic restore orders --dry-run",
+    "floe topic restore orders --at 2026-03-01T12:00:00Z",
     "floe topic delete-records orders --before @-7d --dry-run",
     "floe topic delete-records orders --partition 0 --before 1000",
     "floe topic delete-records orders --before end",

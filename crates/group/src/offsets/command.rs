@@ -102,6 +102,13 @@ pub enum Command {
         /// Each offset, and when its topic began to follow the source. It does not replace a later local commit.
         offsets: Vec<(OffsetCommit, i64)>,
     },
+    /// Stores the offsets of a topic that is being restored, even if the group has members. It requires feature level 17.
+    RestoreOffsets {
+        /// The group.
+        group: GroupName,
+        /// What to store. An offset never replaces a stored one.
+        offsets: Vec<OffsetCommit>,
+    },
 }
 
 /// The offsets that a transaction commits for one group.

@@ -84,7 +84,8 @@ pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome 
             committer,
             at_ms,
             offsets,
-        } => state.commit(&group, &committer, at_ms, offsets),
+        } => state.commit(&group, Some(&committer), at_ms, offsets),
+        Command::RestoreOffsets { group, offsets } => state.restore(&group, at_ms, offsets),
         Command::Fence(fence) => state.fence(at_ms, fence),
         Command::DeleteOffsets { group, partitions } => {
             state.forget_unused(&group, |id, _| partitions.contains(id))?;
@@ -301,14 +302,27 @@ impl OffsetsState {
         Ok(offsets)
     }
 
+    fn restore(
+        &mut self,
+        group: &GroupName,
+        at_ms: i64,
+        mut offsets: Vec<OffsetCommit>,
+    ) -> Outcome {
+        offsets.retain(|it| {
+            self.committed(group, &it.partition).is_none()
+                && !self.staged.contains(group, &it.partition)
+        });
+        self.commit(group, None, at_ms, offsets)
+    }
+
     fn commit(
         &mut self,
         group: &GroupName,
-        committer: &Committer,
+        committer: Option<&Committer>,
         at_ms: i64,
         offsets: Vec<OffsetCommit>,
     ) -> Outcome {
-        let offsets = self.admit(group, Some(committer), offsets)?;
+        let offsets = self.admit(group, committer, offsets)?;
         if self.has_staged(group) {
             let newer: BTreeSet<_> = offsets.iter().map(|commit| commit.partition).collect();
             self.staged.remove(group, |id| newer.contains(id));

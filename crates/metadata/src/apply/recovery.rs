@@ -19,7 +19,9 @@ use floe_model::{
 
 use super::damage;
 use crate::state::group_record::RetiredGroup;
-use crate::{GroupRecord, MembershipReport, MetadataRefusal, NodeRegistration, Replica, State};
+use crate::{
+    GroupRecord, MembershipReport, MetadataRefusal, NodeRegistration, Replica, ReplicaMove, State,
+};
 
 /// An address on which nothing can listen.
 const NOWHERE: &str = "127.0.0.1:0";
@@ -34,6 +36,8 @@ const GENERATIONS_AHEAD: i32 = 1_000_000;
 impl State {
     /// Skips the producer ids, schema ids, Raft group ids, replica ids and metadata versions that lost commands may have used.
     pub fn skip_lost_ids(&mut self) {
+        // The replicas that a restore of a topic has loaded may be lost too.
+        self.restores.running = rpds::RedBlackTreeMapSync::default();
         self.next_producer.0 = self.next_producer.0.saturating_add(PRODUCER_IDS_AHEAD);
         if self.level() >= Level::QUEUES {
             Arc::make_mut(&mut self.shares).prepare_for_recovery(IDS_AHEAD);
@@ -162,7 +166,7 @@ impl State {
             )
         });
         for (group, replica_id) in sets.collect::<Vec<_>>() {
-            let replica_id = self.assign_to_survivor(group, disk, replica_id);
+            let replica_id = replica_id.unwrap_or_else(|| self.host_temporarily(group, disk));
             // The other replicas of the backup are lost, so none of them counts as a voter.
             self.update_replica_set(group, |set| {
                 let epoch = set
@@ -177,9 +181,36 @@ impl State {
                 });
             });
         }
+        damage::forget_unwanted(self);
         self.node(node_id)
             .map(|node| node.metadata_replica)
             .ok_or(MetadataRefusal::UnknownNode { node_id })
+    }
+
+    /// Gives a disk a replica that is leaving from the start, so that the Raft group returns to its own nodes when they
+    /// join. Canceling that reassignment keeps the replica in place of the preferred leader.
+    fn host_temporarily(
+        &mut self,
+        group: RaftGroupId,
+        (node_id, node_uuid): (NodeId, NodeUuid),
+    ) -> ReplicaId {
+        let replica_id = self.next_replica;
+        self.next_replica = ReplicaId(replica_id.0.saturating_add(1));
+
+        let number = self.version;
+        self.update_replica_set(group, |set| {
+            let followers = set.replicas.iter().skip(1).map(|it| it.node_id);
+            set.moving = Some(ReplicaMove {
+                number,
+                from: std::iter::once(node_id).chain(followers).collect(),
+                leaving: vec![Replica {
+                    replica_id,
+                    node_id,
+                    node_uuid,
+                }],
+            });
+        });
+        replica_id
     }
 
     /// Assigns a replica of a Raft group to the surviving disk, and returns the replica's id. An existing assignment to

@@ -15,6 +15,7 @@ mod moves;
 mod nodes;
 mod operations;
 mod recovery;
+mod restores;
 mod scale;
 mod schemas;
 mod size;

@@ -41,7 +41,10 @@ pub(super) fn create(
         }
         return Err(MetadataRefusal::TopicExists { name: new.name });
     }
-    if state.topics.contains_key(&topic_id) {
+    if state.restores.running_named(&new.name).is_some() {
+        return Err(MetadataRefusal::TopicExists { name: new.name });
+    }
+    if state.topics.contains_key(&topic_id) || state.restores.is_running(&topic_id) {
         return Err(MetadataRefusal::TopicIdUsed { topic_id });
     }
     if let Some(nodes) = nodes {
@@ -73,7 +76,7 @@ pub(super) fn create(
         Some(nodes) => grow_at(state, &mut topic, nodes)?,
         None => grow(state, &mut topic, new.partitions)?,
     }
-    state.assign_base_term(&topic);
+    state.set_base_term(&topic, state.next_base_term(&topic.name));
     state.resubscribe_new_topic(topic_id, &topic.name, new.at_ms);
     state.store_topic(topic);
     Ok((
@@ -200,6 +203,7 @@ pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change
         .remove_topic(&topic_id)
         .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
     state.retire_terms(&topic);
+    state.restores.restored.remove_mut(&topic_id);
     state.forget_mirrored_topic(&topic);
     state.unsubscribe_deleted_topic(topic_id, &topic.name);
     let sets = topic
@@ -360,7 +364,7 @@ pub(super) fn place(
 }
 
 /// Creates replica sets for new Raft groups on the given nodes.
-fn assign_replicas(
+pub(super) fn assign_replicas(
     state: &mut State,
     placed: Vec<Vec<NodeId>>,
     raft_groups: &[RaftGroupId],

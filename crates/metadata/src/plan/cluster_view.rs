@@ -264,6 +264,14 @@ impl ClusterView {
         self.is_reachable(node) && !group.incomplete.contains(&node)
     }
 
+    /// The unreachable nodes whose replicas must catch up before the group's reassignment can end.
+    pub(super) fn awaited(&self, group: &RaftGroupPlacement) -> Vec<NodeId> {
+        let nodes = group.nodes.iter().copied();
+        nodes
+            .filter(|&id| group.incomplete.contains(&id) && !self.is_reachable(id))
+            .collect()
+    }
+
     /// Plans a reassignment of the Raft group at `index` to the nodes `to`. The reassignment is postponed if a node
     /// that would send or receive data is too busy.
     pub(super) fn begin(&mut self, index: usize, to: Vec<NodeId>, cause: Cause) {
@@ -322,8 +330,9 @@ impl ClusterView {
     /// a replica is unreachable, only the disk space is added.
     fn charge(&mut self, index: usize) {
         let group = &self.groups[index];
+        let is_stuck = !self.awaited(group).is_empty();
         for id in group.added() {
-            let goes_on = self.nodes.get(&id).is_some_and(|node| node.is_reachable);
+            let goes_on = !is_stuck && self.is_reachable(id);
             if let Some(node) = self.nodes.get_mut(&id) {
                 node.incoming_bytes += group.lacking(id);
             }

@@ -191,15 +191,19 @@ impl ClusterView {
                 !node.stays || is_lost(node) || node.filled() > NEARLY_FULL || self.is_balancing
             };
             let mut sources = under_way.leaving.iter().filter_map(|id| self.nodes.get(id));
-            if !group.is_coordinator && !sources.any(has_reason) {
-                continue;
-            }
+            let is_needed = group.is_coordinator || sources.any(has_reason);
             let is_unfit = |id: &NodeId| {
                 let node = self.nodes.get(id);
                 node.is_none_or(|node| is_lost(node) || !node.stays || node.filled() > FULL)
             };
-            let mut unfit = group.added();
-            unfit.retain(is_unfit);
+
+            // After a restore, reassignments wait for the former nodes until the operator gives these up.
+            let mut unfit = self.awaited(group);
+            unfit.retain(|id| self.nodes.get(id).is_some_and(|node| !node.stays));
+            if is_needed {
+                unfit.extend(group.added().into_iter().filter(is_unfit));
+            }
+
             let to = self.successors(group, &unfit);
             if to != group.nodes {
                 self.begin(index, to, Cause::TargetLost);

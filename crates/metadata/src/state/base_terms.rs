@@ -44,16 +44,19 @@ impl State {
         )
     }
 
+    /// The base term for the next topic with this name.
+    #[must_use]
+    pub fn next_base_term(&self, name: &TopicName) -> Term {
+        let terms = &self.base_terms;
+        Term(*terms.of_deleted.get(name).unwrap_or(&terms.of_forgotten))
+    }
+
     /// Fixes the base term of a new topic.
-    pub(crate) fn assign_base_term(&mut self, topic: &Topic) {
+    pub(crate) fn set_base_term(&mut self, topic: &Topic, base: Term) {
         let terms = &mut self.base_terms;
-        let base = *terms
-            .of_deleted
-            .get(&topic.name)
-            .unwrap_or(&terms.of_forgotten);
         terms.of_deleted.remove_mut(&topic.name);
-        if base > 0 {
-            terms.of_topics.insert_mut(topic.topic_id, base);
+        if base > Term(0) {
+            terms.of_topics.insert_mut(topic.topic_id, base.0);
         }
     }
 

@@ -53,6 +53,10 @@ impl State {
 
     /// Forgets everything about the bucket except the ancestors, of which `former` becomes the newest.
     pub(crate) fn descend_from(&mut self, former: ClusterId) {
+        self.restores = crate::Restores {
+            restored: self.restores.restored.clone(),
+            ..crate::Restores::default()
+        };
         self.bucket = Arc::new(BucketRecord {
             ancestors: [self.ancestors(), &[former]].concat(),
             ..BucketRecord::default()

@@ -55,6 +55,8 @@ const SHARE_GROUPS: u16 = 18;
 const MIRRORS: u16 = 19;
 /// The schema registry. It is present once it was changed, which requires feature level 16.
 const SCHEMAS: u16 = 20;
+/// The restores of deleted topics. It is present after the first restore or sweep at feature level 17.
+const RESTORES: u16 = 21;
 
 impl State {
     /// The whole state as bytes.
@@ -107,6 +109,9 @@ impl State {
         if *self.schemas != crate::Schemas::default() {
             sections.push((SCHEMAS, versioned::encode(&*self.schemas)));
         }
+        if self.restores != crate::Restores::default() {
+            sections.push((RESTORES, versioned::encode(&self.restores)));
+        }
         let lengths = sections
             .iter()
             .map(|(_, body)| SECTION_HEAD_BYTES + body.len());
@@ -148,6 +153,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut topic_defaults, mut bucket, mut mirrors) = (None, None, None);
     let (mut base_terms, mut shares) = (BaseTerms::default(), ShareGroups::default());
     let mut schemas = crate::Schemas::default();
+    let mut restores = crate::Restores::default();
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
         let number = u16::from_le_bytes([n0, n1]);
@@ -172,6 +178,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             BUCKET => bucket = Some(versioned::decode_any_size(body)?),
             MIRRORS => mirrors = Some(versioned::decode_any_size(body)?),
             SCHEMAS => schemas = versioned::decode_any_size(body)?,
+            RESTORES => restores = versioned::decode_any_size(body)?,
             SHARE_GROUPS => shares = versioned::decode_any_size(body)?,
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
@@ -206,6 +213,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             shares: Arc::new(shares.measured()),
             mirrors: Arc::new(mirrors.unwrap_or_default()),
             schemas: Arc::new(schemas.indexed()),
+            restores,
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

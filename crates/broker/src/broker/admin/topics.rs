@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use floe_access::Resource;
 use floe_metadata::ConfigEdit;
 use floe_model::{NodeId, Offset, TopicId, TopicName};
-use floe_rpc::{AlterTopic, CreateTopic, PartitionKey, TopicInfo, Topics, TopicsRequest, Trim};
+use floe_rpc::{
+    AlterTopic, CreateTopic, PartitionKey, RestoreTopic, TopicInfo, TopicRestore, Topics,
+    TopicsRequest, Trim,
+};
 
 use super::Admin;
 use crate::error::Error;
@@ -26,6 +29,15 @@ impl Admin<'_> {
     pub(crate) async fn create_topic(self, request: CreateTopic) -> Result<TopicInfo, Error> {
         let change = self.audit_creation(&request.clone().into(), request.if_not_exists);
         change.record(self.broker.create_topic(request).await)
+    }
+
+    pub(crate) async fn restore_topic(self, request: &RestoreTopic) -> Result<TopicRestore, Error> {
+        let change = self
+            .audit("restore_topic", Resource::Topic(request.name.as_str()))
+            .with_some("at_ms", request.at_ms)
+            .with_some("accept_loss", request.accepts_loss.then_some(true))
+            .unless(request.is_dry_run);
+        change.record(self.broker.restore_topic(request).await)
     }
 
     fn audit_creation(self, plan: &TopicPlan, if_not_exists: bool) -> AuditedChange {

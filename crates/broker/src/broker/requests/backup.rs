@@ -53,4 +53,23 @@ impl Broker {
     pub fn take_over_bucket(&self) -> impl Future<Output = Result<(), Error>> {
         self.features.backups.take_over()
     }
+
+    /// Begins to restore a deleted topic, and returns what that brings back.
+    ///
+    /// # Errors
+    /// The topic exists, no backup has it, a loss was not accepted, or the bucket has failed.
+    pub async fn restore_topic(
+        &self,
+        request: &floe_rpc::RestoreTopic,
+    ) -> Result<floe_rpc::TopicRestore, Error> {
+        Box::pin(self.features.topic_restores.begin(request)).await
+    }
+
+    /// Waits briefly for a restore, and returns whether its topic exists and has leaders.
+    ///
+    /// # Errors
+    /// The restore has failed.
+    pub async fn await_topic_restore(&self, topic_id: floe_model::TopicId) -> Result<bool, Error> {
+        Box::pin(self.features.topic_restores.wait(topic_id)).await
+    }
 }

@@ -102,6 +102,8 @@ struct Entry {
     protected_for: Duration,
     /// The footer of a block's object.
     footer: Option<Arc<Footer>>,
+    /// Whether only an earlier replica has asked for it. A restored topic can have other objects at the same offsets.
+    is_inherited: bool,
 }
 
 impl Entry {
@@ -136,6 +138,7 @@ impl Cache {
         // The manifest may no longer list an object that cannot be loaded.
         let containing = of_group.filter(|((_, object, _), entry)| {
             (object.base_offset..object.next_offset).contains(&offset)
+                && !entry.is_inherited
                 && !matches!(
                     entry.state,
                     State::Loading {
@@ -157,6 +160,7 @@ impl Cache {
     ) -> Option<Result<Content, NotLoaded>> {
         let entry = self.entries.get_mut(key)?;
         (entry.urgency, entry.used_at) = (entry.urgency.max(urgency), now);
+        entry.is_inherited = false;
         Some(match &entry.state {
             State::Loaded { content, .. } => {
                 if urgency == Urgency::Needed {
@@ -190,6 +194,7 @@ impl Cache {
             urgency,
             used_at: now,
             protected_for: PROTECTED_FOR,
+            is_inherited: false,
             footer,
         };
         self.entries.insert(key, entry);
@@ -234,6 +239,15 @@ impl Cache {
             self.entries.remove(key);
         }
         is_unused
+    }
+
+    pub(super) fn note_opened(&mut self, group: RaftGroupId) {
+        let entries = self
+            .entries
+            .range_mut((group, RemoteObject::default(), Part::Footer)..);
+        for (_, entry) in entries.take_while(|(key, _)| key.0 == group) {
+            entry.is_inherited = true;
+        }
     }
 
     pub(super) fn release(&mut self, key: &Key) {

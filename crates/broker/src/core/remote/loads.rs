@@ -172,6 +172,11 @@ impl RemoteReads {
         self.cache.lock().release(&(group, object, part));
     }
 
+    /// Makes a replica that is being opened look its objects up in its own manifest.
+    pub(crate) fn note_opened(&self, group: RaftGroupId) {
+        self.cache.lock().note_opened(group);
+    }
+
     /// Frees the content that nobody has used for a while.
     pub(crate) fn remove_unused(&self) {
         self.cache.lock().remove_unused(self.env.clock.now());

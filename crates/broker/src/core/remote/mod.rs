@@ -7,6 +7,7 @@
 
 mod cache;
 mod loads;
+pub(crate) mod restore;
 pub(crate) mod retry;
 mod search;
 pub(crate) mod store;

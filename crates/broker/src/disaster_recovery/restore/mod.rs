@@ -6,9 +6,7 @@
 //! - The bucket is only read, and the new cluster has no address of the original one, so a restore is a safe drill.
 //! - An interrupted restore leaves the file [`RESTORE_UNFINISHED`], with which no node starts.
 
-mod partitions;
 mod report;
-mod salvage;
 pub(super) mod survivor;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,8 +22,9 @@ use floe_remote::{BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, GroupBackup, Stamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 pub use self::report::{Descent, RestoredPartition};
-use self::salvage::{ChunkCheck, first_gap, salvage};
 use super::{ResetOffset, generations, offsets};
+use crate::core::remote::restore::salvage::{ChunkCheck, first_gap, salvage};
+use crate::core::remote::restore::{LoadError, partitions};
 use crate::core::remote::store::{BackupError, BackupStore, list};
 use crate::features::backup::coverage::is_covered;
 use crate::metadata::terms::newest_term;
@@ -61,6 +60,16 @@ pub enum RestoreError {
     /// A log cannot be written.
     #[error(transparent)]
     Log(#[from] io::Error),
+}
+
+impl From<LoadError> for RestoreError {
+    fn from(error: LoadError) -> Self {
+        match error {
+            LoadError::Bucket(error) => Self::Bucket(error),
+            LoadError::Unusable(reason) => Self::Unusable(reason),
+            LoadError::Log(error) => Self::Log(error),
+        }
+    }
 }
 
 fn unusable(error: impl std::fmt::Display) -> RestoreError {
@@ -300,7 +309,7 @@ impl<'a> Restore<'a> {
         let replica = self
             .state
             .replica_set(group)
-            .and_then(|set| set.replica_on(journal.identity().node_id));
+            .and_then(|set| set.kept_on(journal.identity().node_id));
         let replica =
             replica.ok_or_else(|| unusable(format!("it lacks the Raft group {group}")))?;
         Ok(create_empty(journal, group, kind, replica.replica_id).await?)
@@ -315,6 +324,7 @@ impl<'a> Restore<'a> {
                 journal,
                 log,
                 known: newest_term(&self.state, group),
+                peers: Vec::new(),
                 now_ms,
                 is_mirrored: partitions::is_mirrored(&self.state, group),
             };
@@ -322,7 +332,9 @@ impl<'a> Restore<'a> {
                 true => None,
                 false => Some(copying.lock().await),
             };
-            Box::pin(partitions::restore(self.store, target, saved)).await
+            Box::pin(partitions::restore(self.store, target, saved))
+                .await
+                .map_err(RestoreError::from)
         };
         let restored = stream::iter(&self.backup.partitions).map(restore);
         restored

@@ -12,8 +12,9 @@ use floe_model::{Offset, RaftGroupId, Term, TopicName};
 use floe_raft::survivor;
 use floe_remote::{BACKUPS_FOLDER, Backup, GroupBackup};
 
-use super::salvage::{ChunkCheck, salvage};
-use super::{RestoreError, partitions, unusable};
+use super::{RestoreError, unusable};
+use crate::core::remote::restore::partitions;
+use crate::core::remote::restore::salvage::{ChunkCheck, salvage};
 use crate::core::remote::store::BackupStore;
 use crate::disaster_recovery::{gaps, readable};
 use crate::metadata::MetadataWatch;
@@ -138,6 +139,7 @@ impl<'a> BackupParts<'a> {
             journal,
             log: survivor::create_empty(journal, group, LogKind::Data, replica).await?,
             known: newest_term(state, group).max(stored_term),
+            peers: Vec::new(),
             now_ms,
             is_mirrored: partitions::is_mirrored(state, group),
         };

@@ -20,6 +20,7 @@ use super::rounds::recorded;
 use super::{Backups, Failure};
 use crate::core::remote::store::BackupStore;
 use crate::features::remote::millis;
+use crate::features::topic_restore::plan;
 use crate::metadata::METADATA_TIMEOUT;
 
 const INTERVAL_MAX: Duration = Duration::from_secs(86_400);
@@ -106,6 +107,11 @@ async fn sweep(
             Err(error) if error.is_not_found() && stored.binary_search(&stamp).is_err() => {}
             backup => garbage.spare(store, &backup?).await?,
         }
+    }
+    for location in plan::expire_backups(&backups.core, &state, stored[oldest]).await? {
+        garbage
+            .spare(store, &plan::as_backup(store, &location).await?)
+            .await?;
     }
     store.delete(&expired).await?;
     Ok(expired.len() + garbage.delete(store).await?)

@@ -98,6 +98,7 @@ impl Coordinator {
     pub(crate) fn topics_gone_from(&self, state: &State) -> BTreeSet<TopicId> {
         let stored = self.state.lock();
         let ids = stored.groups().flat_map(|group| stored.committed_by(group));
+        let ids = ids.filter(|(partition, _)| !state.restores().is_running(&partition.topic_id));
         let staged = stored.groups().flat_map(|group| stored.staged_by(group));
         let ids = ids.map(|(partition, _)| *partition).chain(staged);
         let ids = ids.map(|partition| partition.topic_id);
@@ -138,7 +139,8 @@ impl Coordinator {
                 copied = offsets.iter().map(|it| it.0.clone()).collect();
                 (group, &copied)
             }
-            offsets::Command::Commit { group, offsets, .. } => (group, offsets),
+            offsets::Command::Commit { group, offsets, .. }
+            | offsets::Command::RestoreOffsets { group, offsets } => (group, offsets),
             offsets::Command::Stage(stage) => (&stage.group, &stage.offsets),
             _ => return Ok(None),
         };

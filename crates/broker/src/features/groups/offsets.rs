@@ -164,6 +164,32 @@ impl Groups {
         }))
     }
 
+    /// Stores the offsets of a topic that is being restored. The group is created if it does not exist.
+    ///
+    /// # Errors
+    /// A budget is full, this node is not the group's coordinator, or the request timed out.
+    pub(crate) async fn restore_offsets(
+        &self,
+        group: GroupName,
+        offsets: Vec<OffsetCommit>,
+    ) -> Result<(), Error> {
+        let (coordinator, epoch) = self.coordinator_for(&group)?;
+        match coordinator.standalone(group.clone()).await {
+            // No member can be reading the topic yet.
+            Ok(()) | Err(Error::GroupNotEmpty) => {}
+            Err(error) => return Err(error),
+        }
+
+        let command = offsets::Command::RestoreOffsets { group, offsets };
+        match coordinator.command(epoch, &command).await {
+            // The group is in its first rebalance, or was just deleted as unused.
+            Err(Error::Offsets(refusal)) if *refusal == offsets::OffsetsRefusal::NotFenced => {
+                Err(Error::Busy)
+            }
+            outcome => outcome.map(drop),
+        }
+    }
+
     /// Reads committed offsets for a client of Floe's own protocol. The read is linearizable.
     ///
     /// # Errors

@@ -82,7 +82,7 @@ pub(crate) async fn rewind_old_positions(
     let mut wanted: BTreeMap<NodeId, BTreeSet<RaftGroupId>> = BTreeMap::new();
     for (key, committed) in offsets {
         let base = state.base_term(&key.topic_id);
-        if base == Term(0) {
+        if base == Term(0) || state.restores().is_restored(&key.topic_id) {
             continue;
         }
         // No leader has epoch 0, which some clients send instead of none.

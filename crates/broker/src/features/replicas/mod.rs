@@ -6,8 +6,10 @@ mod relocations;
 mod stops;
 mod throttle;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use floe_model::RaftGroupId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -34,6 +36,10 @@ pub(crate) struct Replicas {
     replays: Semaphore,
     /// Held while the list of peers is computed and applied, so that an older list never replaces a newer one.
     peers_turn: Mutex<()>,
+    /// Held during each pass of the reconciler.
+    pass_turn: tokio::sync::Mutex<()>,
+    /// The Raft groups that the reconciler neither opens nor deletes, because another task writes their logs.
+    withheld: Mutex<BTreeSet<RaftGroupId>>,
     pub(crate) relocations: Relocations,
     pub(crate) stops: RecentStops,
 }
@@ -50,9 +56,29 @@ impl Replicas {
             changed: Notify::default(),
             replays: Semaphore::new(replay_bytes / REPLAY_BYTES),
             peers_turn: Mutex::default(),
+            pass_turn: tokio::sync::Mutex::default(),
+            withheld: Mutex::default(),
             relocations: Relocations::default(),
             stops: RecentStops::default(),
         })
+    }
+
+    /// Keeps the reconciler away from these Raft groups until the result is dropped. Only one task may call this.
+    pub(crate) async fn withhold(&self, groups: BTreeSet<RaftGroupId>) -> Withheld<'_> {
+        let _between_passes = self.pass_turn.lock().await;
+        let former = std::mem::replace(&mut *self.withheld.lock(), groups);
+        debug_assert!(former.is_empty());
+        Withheld(self)
+    }
+}
+
+/// Returns the withheld Raft groups to the reconciler when it is dropped.
+pub(crate) struct Withheld<'a>(&'a Replicas);
+
+impl Drop for Withheld<'_> {
+    fn drop(&mut self) {
+        self.0.withheld.lock().clear();
+        self.0.changed.notify_one();
     }
 }
 

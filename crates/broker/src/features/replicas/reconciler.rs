@@ -45,6 +45,7 @@ pub(crate) async fn run(replicas: Arc<Replicas>) {
         let state = core.metadata.state();
         follow_peers(&replicas);
         if !cursor.is_at(&state) {
+            let _turn = replicas.pass_turn.lock().await;
             let changes = cursor.advance(&state);
             if !reconciler.follow_layout(&state, changes).await {
                 cursor = LayoutCursor::default();
@@ -146,7 +147,7 @@ impl Reconciler {
         if state.formation().is_none() {
             return true;
         }
-        let (topics, groups): (Vec<&Topic>, _) = match changes {
+        let (topics, mut groups): (Vec<&Topic>, _) = match changes {
             LayoutChanges::Unknown => (state.topics().collect(), self.all_groups(state)),
             LayoutChanges::Only { topics, groups } => {
                 let topics = topics.keys().filter_map(|id| state.topic(id));
@@ -156,6 +157,7 @@ impl Reconciler {
         self.replicas
             .core
             .count_examined(topics.len() + groups.len());
+        groups.retain(|group| !self.replicas.withheld.lock().contains(group));
         self.follow_rolls(&topics);
         // Delete removed replicas first, because a new replica of the same group may be opened below.
         let all_left = self.delete_left(state, &groups).await;

@@ -17,6 +17,7 @@ use floe_metadata::{
     Command, LayoutChanges, LayoutCursor, MembershipReport, Replica, ReplicaSet, State,
 };
 use floe_model::{LeaderEpoch, LogIndex, NodeId, RaftGroupId, ReplicaId};
+use floe_raft::survivor::history_of;
 use floe_raft::{ChangeError, Member, RaftGroup, Voter};
 use futures::stream::{self, StreamExt as _};
 
@@ -245,7 +246,9 @@ async fn step(core: &Core, state: &State, group: RaftGroupId, epoch: LeaderEpoch
             report(core, &raft, epoch, number).await
         }
         Ok(Progress::HandedOver) => Ok(true),
-        Ok(Progress::Waiting) => Ok(false),
+        Ok(Progress::Waiting) => promote_early(core, &raft, epoch, set, &wanted)
+            .await
+            .map(|()| false),
         Err(error) => Err(error),
     };
     match outcome {
@@ -259,6 +262,62 @@ async fn step(core: &Core, state: &State, group: RaftGroupId, epoch: LeaderEpoch
             false
         }
     }
+}
+
+/// Promotes the learners that have caught up while a group has too few voters and waits for an unreachable node.
+///
+/// After a disaster recovery, each group has one voter. Its writes would otherwise depend on that disk, and the joining
+/// nodes would stay unready, until the last node has returned.
+async fn promote_early(
+    core: &Core,
+    raft: &RaftGroup,
+    epoch: LeaderEpoch,
+    set: &ReplicaSet,
+    wanted: &TargetMembership,
+) -> Result<(), ChangeError> {
+    let is_recovered = history_of(epoch.term()) > history_of(raft.base_term());
+    if !is_recovered || wanted.all.iter().all(|it| core.is_alive(it.node_id)) {
+        return Ok(());
+    }
+
+    let end = raft
+        .log()
+        .last_log_id()
+        .map_or(LogIndex(0), |last| last.index);
+    let is_ready = |member: &Member| {
+        let Voter {
+            replica_id,
+            node_id,
+            ..
+        } = member.replica;
+        wanted.voters.contains(&replica_id)
+            && !set.is_adding(node_id)
+            && core.is_alive(node_id)
+            && is_caught_up(member, end)
+    };
+
+    let mut voters: BTreeSet<_> = raft.voters().iter().map(|it| it.replica_id).collect();
+    let count = voters.len();
+    if count < wanted.voters.len() {
+        voters.extend(
+            raft.members()
+                .into_iter()
+                .filter(is_ready)
+                .map(|it| it.replica.replica_id),
+        );
+    }
+    if voters.len() > count || (raft.is_joint() && count <= wanted.voters.len()) {
+        raft.change_membership(epoch, voters.clone()).await?;
+    }
+
+    if set
+        .membership
+        .as_ref()
+        .is_none_or(|it| voters.iter().any(|id| !it.voters.contains(id)))
+    {
+        report(core, raft, epoch, None).await?;
+    }
+    Ok(())
 }
 
 /// Takes one step towards the target membership.

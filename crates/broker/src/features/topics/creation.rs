@@ -191,6 +191,7 @@ impl TopicCatalog {
         for name in names
             .iter()
             .filter(|name| state.topic_named(name).is_none() && !is_reserved(name))
+            .filter(|name| state.restores().running_named(name).is_none())
         {
             let made = CreateTopic {
                 name: name.clone(),

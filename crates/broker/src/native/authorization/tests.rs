@@ -112,6 +112,8 @@ fn expected(request: &Request) -> Answer {
         | Request::CheckSource { .. }
         | Request::ChangeMirror { .. }
         | Request::SchemaRegistry { .. }
+        | Request::RestoreTopic { .. }
+        | Request::AwaitTopicRestore { .. }
         | Request::QueueHeartbeat { .. }
         | Request::QueueFetch { .. }
         | Request::QueueAcknowledge { .. }
@@ -339,6 +341,18 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
             edits: [("retention.ms".to_owned(), None)].into(),
         },
         Request::AcceptLargeFrames {},
+        Request::RestoreTopic {
+            request: floe_rpc::RestoreTopic {
+                name: topic.clone(),
+                topic_id: key.topic_id,
+                at_ms: None,
+                is_dry_run: true,
+                accepts_loss: false,
+            },
+        },
+        Request::AwaitTopicRestore {
+            topic_id: key.topic_id,
+        },
         Request::ReplicaSizes { topic: None },
         Request::TopicSettings {
             request: floe_rpc::TopicSettingsRequest {

@@ -117,3 +117,21 @@ async fn a_queue_reads_from_the_bucket_and_a_restore_continues_at_its_first_unfi
     copy.stop().await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_restore_continues_a_queue_at_its_first_unfinished_record() {
+    let cluster = Cluster::start_with(1, backed_up).await;
+    let queue = Queue::create(&cluster, &ONLY_REMOTE, &[]).await;
+    queue.fill(6).await;
+    assert_eq!(queue.drain().await.len(), 6);
+    queue.fill(4).await;
+    backup_with(&cluster, &[(TOPIC, 10)]).await;
+
+    let admin = queue.client.admin();
+    admin.delete_topic(TOPIC).await.unwrap();
+    let report = admin.restore_topic(TOPIC).send().await.unwrap();
+
+    assert_eq!(report.queues[0].as_str(), QUEUE);
+    assert_eq!(queue.drain().await, (6..10).collect());
+    cluster.stop().await;
+}

@@ -67,10 +67,25 @@ pub(crate) async fn restored(
     nodes: u32,
     tune: fn(&mut NodeConfig),
 ) -> Cluster {
+    let mut cluster = restored_alone(original, backup, nodes, tune).await;
+    for node in 1..=nodes {
+        cluster.start_node(NodeId(node)).await;
+    }
+    cluster.ready().await;
+    cluster
+}
+
+/// Like [`restored`], but only writes the directory of node 1, and starts no node.
+pub(super) async fn restored_alone(
+    original: &Cluster,
+    backup: BackupId,
+    nodes: u32,
+    tune: fn(&mut NodeConfig),
+) -> Cluster {
     let dir = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(beside_nodes(original, "bucket"), dir.path().join("bucket"))
         .unwrap();
-    let mut cluster = Cluster::stopped_on(dir, nodes, tune);
+    let cluster = Cluster::stopped_on(dir, nodes, tune);
     let (config, bucket) = (cluster.config(NodeId(1)), bucket_of(original));
     let journal = floe_journal::JournalConfig {
         dir: config.data_dir,
@@ -82,10 +97,6 @@ pub(crate) async fn restored(
         .write(journal, NodeId(1), &Env::real().unwrap())
         .await
         .unwrap();
-    for node in 1..=nodes {
-        cluster.start_node(NodeId(node)).await;
-    }
-    cluster.ready().await;
     cluster
 }
 

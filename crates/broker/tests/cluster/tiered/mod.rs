@@ -4,7 +4,9 @@ pub(crate) mod backups;
 mod failures;
 mod reads;
 mod recovery;
+mod rejoining;
 mod stores;
+mod topic_restore;
 
 use std::fmt;
 use std::ops::Range;
@@ -33,10 +35,16 @@ const SLOW: &str = "slow";
 /// backoff with each failure, so a long random run of failures would outlast a test's wait.
 const LOSSY: &str = "lossy";
 
+/// The fault with which one node's reads of footers and blocks wait.
+fn held_on(node: floe_model::NodeId) -> String {
+    format!("held-{node}")
+}
+
 #[derive(Debug)]
 struct FaultyBucket {
     folder: FolderBucket,
     faults: PathBuf,
+    node: floe_model::NodeId,
     /// Records and backups are counted separately, or the backups could take all the successes.
     lossy_uploads: [AtomicU32; 2],
 }
@@ -79,8 +87,12 @@ impl Bucket for FaultyBucket {
         name: &str,
         range: Option<Range<u64>>,
     ) -> BoxFuture<'_, Result<Bytes, BucketError>> {
+        let is_partial = range.is_some();
         let read = self.folder.get(name, range);
         Box::pin(async move {
+            while is_partial && self.faults.join(held_on(self.node)).exists() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
             self.suffer().await?;
             read.await
         })
@@ -105,6 +117,7 @@ fn use_folder(config: &mut NodeConfig, name: &str) {
     config.remote.bucket = Some(Arc::new(FaultyBucket {
         folder,
         faults,
+        node: config.node_id,
         lossy_uploads: Default::default(),
     }));
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args};
-use floe_client::{AlterQueueRequest, TopicName};
+use floe_client::{AlterQueueRequest, Error, TopicInfo, TopicName};
 use floe_metadata::{DEAD_LETTER_TOPIC, SHARE_SETTINGS};
 
 use super::explain;
@@ -13,6 +13,8 @@ use crate::connect::connection::Connection;
 use crate::ui::failure::CommandError;
 use crate::ui::nearest::nearest;
 use crate::ui::stderr::say;
+
+const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 /// Where a new queue differs from the defaults, which are Kafka's.
 const INITIAL: [(&str, &str); 4] = [
@@ -83,6 +85,74 @@ fn with(
         .fold(request, |request, (key, value)| request.config(key, value))
 }
 
+fn is_tiered(topic: &TopicInfo) -> bool {
+    topic
+        .configs
+        .get(REMOTE_STORAGE)
+        .is_some_and(|it| it.eq_ignore_ascii_case("true"))
+}
+
+/// Whether backups have the records of any of these topics, which must exist.
+async fn any_backed_up(connection: &Connection, topics: &[String]) -> Result<bool, CommandError> {
+    let admin = connection.working_admin();
+    let mut found = Vec::new();
+    for topic in topics {
+        match admin.describe_topic(topic).await {
+            Ok(info) => found.push(info),
+            Err(error) => return Err(connection.explain_topic(&error, topic).await),
+        }
+    }
+
+    let is_compacted = |topic: &TopicInfo| {
+        topic
+            .configs
+            .get("cleanup.policy")
+            .is_some_and(|it| it.contains("compact"))
+    };
+    Ok(found.iter().any(is_tiered)
+        || (found.iter().any(is_compacted)
+            && admin
+                .remote_status()
+                .await
+                .is_ok_and(|it| it.bucket.is_some())))
+}
+
+/// Creates the dead-letter topic unless it exists. A restored queue has passed its failed jobs, so a backup that has the
+/// jobs needs their dead letters too.
+async fn prepare_dead_letters(
+    connection: &Connection,
+    target: &str,
+    is_backed_up: bool,
+) -> Result<(), Error> {
+    let admin = connection.working_admin();
+    if admin.describe_topic(target).await.is_ok() {
+        if is_backed_up {
+            warn_unless_tiered(connection, target).await;
+        }
+        return Ok(());
+    }
+
+    let mut request = admin
+        .create_topic(target)
+        .partitions(1)
+        .config("cleanup.policy", "delete")
+        .config("errors.deadletterqueue.group.enable", "true");
+    if is_backed_up {
+        request = request.config(REMOTE_STORAGE, "true");
+    }
+    request.if_not_exists().send().await.map(drop)
+}
+
+async fn warn_unless_tiered(connection: &Connection, target: &str) {
+    let topic = connection.working_admin().describe_topic(target).await;
+    if topic.is_ok_and(|it| !is_tiered(&it)) {
+        say(format_args!(
+            "a restore would lose the dead letters; tier them:  floe topic alter {target} --set {REMOTE_STORAGE}=true{}",
+            connection.here()
+        ));
+    }
+}
+
 pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
     let CreateArgs { queue, topics, .. } = &args;
     let mut settings =
@@ -119,23 +189,12 @@ pub(super) async fn create(args: CreateArgs) -> Result<(), CommandError> {
             Err(error)
         };
     }
-    for topic in topics {
-        if let Err(error) = admin.describe_topic(topic).await {
-            return Err(connection.explain_topic(&error, topic).await);
-        }
-    }
+    let is_backed_up = any_backed_up(&connection, topics).await?;
     // A mistake must not leave a dead-letter topic behind.
     let request = || with(admin.alter_queue(queue).create(), topics, &settings);
     request().validate_only().send().await.map_err(explain)?;
-    if !target.is_empty() && admin.describe_topic(&target).await.is_err() {
-        let topic = admin
-            .create_topic(&target)
-            .partitions(1)
-            .config("cleanup.policy", "delete");
-        topic
-            .config("errors.deadletterqueue.group.enable", "true")
-            .if_not_exists()
-            .send()
+    if !target.is_empty() {
+        prepare_dead_letters(&connection, &target, is_backed_up)
             .await
             .map_err(explain)?;
     }
@@ -163,7 +222,7 @@ pub(super) async fn alter(args: AlterArgs) -> Result<(), CommandError> {
         explain(&connection, &error, queue)
     });
     // The cluster also stores settings for a name that has no queue, as Kafka does.
-    admin.describe_queue(queue).await.map_err(explain)?;
+    let former = admin.describe_queue(queue).await.map_err(explain)?;
     let request = args
         .resets
         .iter()
@@ -182,6 +241,22 @@ pub(super) async fn alter(args: AlterArgs) -> Result<(), CommandError> {
             "dead letters wait until topic '{target}' is created with errors.deadletterqueue.group.enable=true"
         ));
     }
+
+    let former_target = former
+        .settings
+        .iter()
+        .find(|it| it.name == DEAD_LETTER_TOPIC);
+    let target = settings
+        .get(DEAD_LETTER_TOPIC)
+        .or(former_target.map(|it| &it.value));
+    let mut topics = args.topics.clone();
+    topics.extend(former.topics.iter().map(|it| it.name.to_string()));
+    if let Some(target) = target
+        && any_backed_up(&connection, &topics).await.unwrap_or(false)
+    {
+        warn_unless_tiered(&connection, target).await;
+    }
+
     say(format_args!("altered queue '{queue}'"));
     Ok(())
 }

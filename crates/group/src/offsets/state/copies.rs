@@ -46,7 +46,7 @@ impl OffsetsState {
             .iter()
             .map(|it| (it.partition, read_at_ms))
             .collect();
-        let effect = self.commit(group, &Committer::Standalone, at_ms, offsets)?;
+        let effect = self.commit(group, Some(&Committer::Standalone), at_ms, offsets)?;
         self.mark_copied(group, copied);
         Ok(effect)
     }

@@ -330,3 +330,29 @@ fn counts_are_evened_out_on_disks_that_are_equally_full_of_other_data() {
     world.run();
     assert_eq!(load(&world, 0..8).0, [4, 4]);
 }
+
+#[test]
+fn after_a_restore_a_partition_waits_for_its_nodes_until_one_is_given_up() {
+    for missing in [2, 3] {
+        let mut world = World::new(&[None; 4]);
+        world.add_topic(1, &[&[2_u32, 3, 4][..]; 20], 0);
+        let disk = (NodeId(1), floe_model::NodeUuid([99; 16]));
+        let cluster = floe_model::ClusterId([7; 16]);
+        world
+            .state
+            .move_to_new_cluster(cluster, disk, floe_model::Incarnation(1), 5)
+            .unwrap();
+        assert_eq!(world.state.load_of(NodeId(1)).replicas, 0);
+
+        let redirected = |world: &mut World| {
+            let mut moves = world.next().into_iter();
+            moves.find(|it| it.raft_group == RaftGroupId::PARTITIONS_FIRST)
+        };
+        world.silence(missing, MINUTE);
+        assert_eq!(redirected(&mut world), None);
+
+        world.set_desired(missing, DesiredNodeState::Remove);
+        let to = redirected(&mut world).unwrap().to;
+        assert!(to.contains(&NodeId(1)) && !to.contains(&NodeId(missing)));
+    }
+}

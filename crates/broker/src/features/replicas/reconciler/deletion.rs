@@ -58,7 +58,12 @@ impl Reconciler {
         groups: &BTreeSet<RaftGroupId>,
     ) -> bool {
         let node_id = self.replicas.core.config.node_id;
-        let is_dead = |group: &RaftGroupId| state.must_delete(node_id, *group);
+        // A node that replays the deletion may already have a replica of the restored topic, which has a later id.
+        let is_former = |group| {
+            let stored = self.replicas.core.raft.stored_spec(group);
+            stored.is_none_or(|stored| state.has_left(group, stored.replica_id))
+        };
+        let is_dead = |group: &RaftGroupId| state.must_delete(node_id, *group) && is_former(*group);
         let dead: Vec<RaftGroupId> = groups.iter().copied().filter(is_dead).collect();
         if dead.is_empty() {
             return true;

@@ -75,6 +75,7 @@ pub(super) async fn open(
                 tasks,
                 append_seconds,
             );
+            core.remote.note_opened(group);
             core.partitions.insert(Arc::clone(&partition));
             // An election that ended before the insertion was not noted.
             partition.note_elected();

@@ -13,14 +13,14 @@ use crate::core::remote::store::{BackupError, BackupStore};
 
 /// How thoroughly the chunks of a copy are checked.
 #[derive(Clone, Copy)]
-pub(super) enum ChunkCheck<'a> {
+pub(crate) enum ChunkCheck<'a> {
     /// A chunk is downloaded only if this listing lacks it.
     Listed(&'a BTreeSet<Stamp>),
     Downloaded,
 }
 
 /// Changes `saved` if it refers to an unusable object that a restore must read, and returns that object's error.
-pub(super) async fn salvage(
+pub(crate) async fn salvage(
     store: BackupStore<'_>,
     group: RaftGroupId,
     saved: &mut GroupBackup,
@@ -70,7 +70,7 @@ async fn check(
 
 /// The first offsets of a tiered partition that no object in the folders of `clusters` holds. A restore reads only the
 /// newest object, so it would not notice them otherwise.
-pub(super) async fn first_gap(
+pub(crate) async fn first_gap(
     store: BackupStore<'_>,
     clusters: &[ClusterId],
     group: RaftGroupId,

@@ -5,49 +5,53 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use floe_journal::{Journal, RaftGroupLog, SegmentChunk};
 use floe_metadata::State;
 use floe_model::{
     LeaderEpoch, Offset, RaftGroupId, Term, TransactionMarker, TransactionNumber,
     TransactionOutcome,
 };
+use floe_raft::Voter;
 use floe_raft::survivor::NewLog;
 use floe_record::{StampedBatch, marker_batch};
-use floe_remote::{CopyIndex, GroupBackup, batches_in};
-use futures::stream::{self, StreamExt as _};
+use floe_remote::{Chunk, CopyIndex, GroupBackup, batches_in};
+use futures::stream::{self, BoxStream, StreamExt as _};
 use parking_lot::Mutex;
 
-use super::{RestoreError, unusable};
-use crate::core::remote::store::BackupStore;
+use super::{LoadError, unusable};
+use crate::core::remote::store::{BackupError, BackupStore};
 use crate::metadata::publisher;
 use crate::partition::{CompactionMarks, PartitionMachine, PartitionState};
 
 /// How many chunks are downloaded ahead.
-const CONCURRENT_CHUNKS: usize = 8;
+const CONCURRENT_CHUNKS: usize = 4;
 
-/// The empty log of a partition.
-pub(super) struct Target<'a> {
-    pub(super) journal: &'a Journal,
-    pub(super) log: RaftGroupLog,
+/// The log of a partition, which is empty or has the beginning of the same restore.
+pub(crate) struct Target<'a> {
+    pub(crate) journal: &'a Journal,
+    pub(crate) log: RaftGroupLog,
     /// The newest term that the partition is known to have had.
-    pub(super) known: Term,
-    pub(super) now_ms: i64,
-    pub(super) is_mirrored: bool,
+    pub(crate) known: Term,
+    /// The other replicas that restore the same log.
+    pub(crate) peers: Vec<Voter>,
+    pub(crate) now_ms: i64,
+    pub(crate) is_mirrored: bool,
 }
 
 /// Whether a mirror still copies the partition.
-pub(super) fn is_mirrored(state: &State, group: RaftGroupId) -> bool {
+pub(crate) fn is_mirrored(state: &State, group: RaftGroupId) -> bool {
     let topic = state.partition_of(group).map(|it| &it.0.topic_id);
     topic
         .and_then(|id| state.mirrors().topic(id))
         .is_some_and(|it| !it.is_promoted())
 }
 
-pub(super) async fn restore(
+pub(crate) async fn restore(
     store: BackupStore<'_>,
     target: Target<'_>,
     saved: &GroupBackup,
-) -> Result<(), RestoreError> {
+) -> Result<(), LoadError> {
     let (group, mut offsets) = (target.log.id(), saved.restored_offsets());
     // A mirror continues at the end of the log, and the source still has the records.
     if target.is_mirrored && !saved.has_content() {
@@ -84,6 +88,7 @@ pub(super) async fn restore(
         target.journal,
         &target.log,
         target.known,
+        &target.peers,
         next_offset,
         &mut machine,
     )
@@ -91,14 +96,12 @@ pub(super) async fn restore(
     let Some(copy) = copy else {
         return Ok(());
     };
-    let mut chunks = stream::iter(&copy.batches)
-        .map(|run| store.chunk(&run.chunk))
-        .buffered(CONCURRENT_CHUNKS);
+    let mut chunks = download(store, copy.batches.iter().map(|run| run.chunk).collect());
     while let Some(chunk) = chunks.next().await {
         let batches = batches_of(&chunk?, next_offset)?;
         if batches
             .first()
-            .is_some_and(|first| first.base_offset() != target.log.next_offset())
+            .is_some_and(|first| first.base_offset() != log.next_offset())
         {
             return Err(unusable(format!(
                 "the copy of the Raft group {group} has a gap"
@@ -110,7 +113,17 @@ pub(super) async fn restore(
     Ok(log.append(markers, target.now_ms).await?)
 }
 
-fn batches_of(chunk: &[u8], from: Offset) -> Result<Vec<StampedBatch>, RestoreError> {
+fn download(
+    store: BackupStore<'_>,
+    chunks: Vec<Chunk>,
+) -> BoxStream<'_, Result<Bytes, BackupError>> {
+    stream::iter(chunks)
+        .map(move |chunk| async move { store.chunk(&chunk).await })
+        .buffered(CONCURRENT_CHUNKS)
+        .boxed()
+}
+
+fn batches_of(chunk: &[u8], from: Offset) -> Result<Vec<StampedBatch>, LoadError> {
     batches_in(chunk, from, usize::MAX).map_err(unusable)
 }
 
@@ -118,18 +131,20 @@ async fn receive_segments(
     store: BackupStore<'_>,
     log: &RaftGroupLog,
     copy: &CopyIndex,
-) -> Result<(), RestoreError> {
+) -> Result<(), LoadError> {
     const TRANSFER: (u64, u64) = (0, 0);
     let Some(manifest) = &copy.compacted_manifest else {
         return Ok(());
     };
+    if log.compacted_end().is_some() {
+        return Ok(());
+    }
+
     log.receive_offer(TRANSFER, manifest, copy.batches_from)
         .await
         .map_err(io::Error::other)?;
     for (segment, copied) in (0..).zip(&copy.segments) {
-        let mut chunks = stream::iter(&copied.file)
-            .map(|chunk| store.chunk(chunk))
-            .buffered(CONCURRENT_CHUNKS);
+        let mut chunks = download(store, copied.file.clone());
         let mut position = 0;
         while let Some(data) = chunks.next().await {
             let chunk = SegmentChunk {

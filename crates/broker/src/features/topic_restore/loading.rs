@@ -1,0 +1,147 @@
+//! Writes this node's replicas of the topics that are being restored.
+//!
+//! Invariants:
+//! - All replicas of a partition write the same log, so an unfinished one is merely a follower that lags.
+//! - No write is in progress when the reconciler gets a replica back, so a load is never canceled.
+
+use std::sync::Arc;
+
+use floe_journal::LogKind;
+use floe_metadata::{ReplicaSet, RestoreStep, RunningRestore};
+use floe_model::ReplicaId;
+use floe_raft::Voter;
+use floe_raft::survivor::create_empty;
+use futures::future::join_all;
+
+use super::plan::Plan;
+use super::{TopicRestores, final_error};
+use crate::core::Core;
+use crate::core::remote::restore::{LoadError, partitions, unusable};
+use crate::core::remote::store::BackupStore;
+use crate::error::Error;
+
+/// How many tiered partitions are loaded at a time. Copies pass through memory, so they are loaded one by one.
+const CONCURRENT_PARTITIONS: usize = 32;
+
+/// A replica that is assigned to this disk.
+struct Assigned<'a> {
+    set: &'a ReplicaSet,
+    replica: ReplicaId,
+}
+
+/// Runs until it is dropped.
+pub(super) async fn run(restores: Arc<TopicRestores>) {
+    let disk = restores.core.process.identity.node_uuid;
+    loop {
+        for restore in restores.next_check().await {
+            let assigned = assigned_here(&restores.core, &restore);
+            if assigned.is_empty() || restore.loaded.contains(&disk) {
+                continue;
+            }
+
+            let outcome = Box::pin(load(&restores, &restore, &assigned)).await;
+            restores
+                .report(&restore, outcome.map(|()| RestoreStep::Loaded(disk)))
+                .await;
+        }
+    }
+}
+
+fn assigned_here<'a>(core: &Core, restore: &'a RunningRestore) -> Vec<Assigned<'a>> {
+    let disk = core.process.identity.node_uuid;
+    let assigned = restore.replica_sets().filter_map(|set| {
+        let replica = set
+            .replicas
+            .iter()
+            .find(|it| it.node_uuid == disk)?
+            .replica_id;
+        Some(Assigned { set, replica })
+    });
+    assigned.collect()
+}
+
+async fn load(
+    restores: &TopicRestores,
+    restore: &RunningRestore,
+    assigned: &[Assigned<'_>],
+) -> Result<(), Error> {
+    let core = &*restores.core;
+    let store = restores.store()?;
+    let is_running = || {
+        core.metadata
+            .state()
+            .restores()
+            .is_running(&restore.topic.topic_id)
+    };
+
+    // A node that replays old metadata must not write to replicas that have run since.
+    core.confirmed_metadata().await?;
+    let has_former_replica = assigned.iter().any(|it| {
+        let stored = core.raft.stored_spec(it.set.raft_group);
+        stored.is_some_and(|stored| stored.replica_id != it.replica)
+    });
+    if has_former_replica {
+        return Err(Error::Busy);
+    }
+
+    let groups = assigned.iter().map(|it| it.set.raft_group).collect();
+    let _withheld = restores.replicas.withhold(groups).await;
+    if !is_running() {
+        return Err(Error::Busy);
+    }
+
+    let plan = Plan::read(store, &restore.plan)
+        .await
+        .map_err(final_error)?;
+    let has_copies = plan.partitions.values().any(|it| !it.file.is_empty());
+    for part in assigned.chunks(if has_copies { 1 } else { CONCURRENT_PARTITIONS }) {
+        // Once the restore has ended, the remaining replicas catch up from their leaders or are not needed.
+        if !is_running() {
+            return Err(Error::Busy);
+        }
+
+        let loads = part
+            .iter()
+            .map(|it| Box::pin(load_replica(core, store, restore, &plan, it)));
+        for outcome in join_all(loads).await {
+            outcome.map_err(final_error)?;
+        }
+    }
+    Ok(())
+}
+
+async fn load_replica(
+    core: &Core,
+    store: BackupStore<'_>,
+    restore: &RunningRestore,
+    plan: &Plan,
+    assigned: &Assigned<'_>,
+) -> Result<(), LoadError> {
+    let group = assigned.set.raft_group;
+    let saved = plan
+        .partitions
+        .get(&group)
+        .ok_or_else(|| unusable(format!("it lacks the Raft group {group}")))?;
+
+    let peers = assigned
+        .set
+        .replicas
+        .iter()
+        .filter(|it| it.replica_id != assigned.replica);
+    let peers = peers.map(|it| Voter {
+        replica_id: it.replica_id,
+        node_id: it.node_id,
+        node_uuid: it.node_uuid,
+    });
+    let peers = peers.collect();
+
+    let target = partitions::Target {
+        journal: &core.journal,
+        log: create_empty(&core.journal, group, LogKind::Data, assigned.replica).await?,
+        known: restore.base_term,
+        peers,
+        now_ms: restore.topic.created_at_ms,
+        is_mirrored: false,
+    };
+    partitions::restore(store, target, saved).await
+}

@@ -1,0 +1,326 @@
+//! Finds the backup of a deleted topic, and works out what it brings back. This only reads the bucket.
+//!
+//! Invariant: whatever the backup should have and lacks is listed as a loss, and what it does not know is never 0.
+
+use std::collections::BTreeMap;
+
+use floe_group::offsets::{CommittedOffset, OffsetCommit, OffsetsState};
+use floe_metadata::{PartitionStart, State, Topic};
+use floe_model::{GroupName, Offset, RaftGroupId, Term, TopicIdPartition};
+use floe_remote::{BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, GroupBackup};
+use floe_rpc::{PartitionRestore, RestoreTopic, TopicRestore};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+
+use super::plan::Plan;
+use crate::core::Core;
+use crate::core::remote::restore::salvage::{ChunkCheck, first_gap, salvage};
+use crate::core::remote::restore::{LoadError, unusable};
+use crate::core::remote::store::{BackupError, BackupStore};
+use crate::metadata::terms::newest_term;
+use crate::offsets_partition::OffsetsPartitionState;
+
+/// How many partitions are checked at a time. Each may hold a chunk in memory.
+const CONCURRENT_CHECKS: usize = 4;
+
+/// A plan, and what the metadata needs besides it.
+pub(super) struct Draft {
+    pub(super) plan: Plan,
+    /// The deleted topic.
+    pub(super) topic: Topic,
+    pub(super) newest_term: Term,
+    pub(super) queues: BTreeMap<GroupName, Vec<Offset>>,
+}
+
+/// A backup that has the topic.
+struct Source {
+    at_ms: i64,
+    backup: Backup,
+    state: State,
+    topic: Topic,
+    /// The newer backups that cannot be read.
+    losses: Vec<String>,
+}
+
+/// A partition whose objects have been checked.
+struct Checked {
+    group: RaftGroupId,
+    saved: GroupBackup,
+    report: PartitionRestore,
+    losses: Vec<String>,
+}
+
+/// Returns `None` if no backup has the topic.
+pub(super) async fn draft(
+    core: &Core,
+    store: BackupStore<'_>,
+    request: &RestoreTopic,
+) -> Result<Option<Draft>, LoadError> {
+    let Some(source) = find(core, store, request).await? else {
+        return Ok(None);
+    };
+
+    let mut draft = Draft::new(&source, request);
+    for checked in check_partitions(store, &source, request).await? {
+        draft.newest_term = draft
+            .newest_term
+            .max(newest_term(&source.state, checked.group));
+        draft.plan.partitions.insert(checked.group, checked.saved);
+        draft.plan.report.partitions.push(checked.report);
+        draft.plan.report.losses.extend(checked.losses);
+    }
+
+    let live = core.metadata.state();
+    let was_restored = source.state.restores().is_restored(&source.topic.topic_id);
+    for saved in source.backup.offsets.values() {
+        let losses = &mut draft.plan.report.losses;
+        if saved.at_ms == 0 {
+            losses.push(
+                "the committed offsets of some groups were not reported to the backup".to_owned(),
+            );
+            continue;
+        }
+
+        if was_restored && saved.at_ms < source.topic.created_at_ms {
+            losses.push(
+                "some committed offsets were saved before the topic's previous restore".to_owned(),
+            );
+        }
+
+        match store.file(&saved.file).await {
+            Err(error) if error.is_of_object() => {
+                losses.push(format!("some groups lose their committed offsets: {error}"))
+            }
+            file => {
+                let file = file?;
+                let stored = OffsetsPartitionState::default();
+                stored
+                    .restore((!file.is_empty()).then_some(&file[..]))
+                    .map_err(unusable)?;
+                draft.add_groups(&stored.groups.lock(), &live);
+            }
+        }
+    }
+    draft.add_queues(&source.state, &live);
+
+    draft.plan.report.losses.dedup();
+    draft.plan.report.groups = draft.plan.offsets.keys().cloned().collect();
+    draft.plan.report.queues = draft.queues.keys().cloned().collect();
+    Ok(Some(draft))
+}
+
+async fn find(
+    core: &Core,
+    store: BackupStore<'_>,
+    request: &RestoreTopic,
+) -> Result<Option<Source>, LoadError> {
+    let usable =
+        core.metadata.state().restores().expired_before_ms()..=request.at_ms.unwrap_or(i64::MAX);
+    let mut stamps = store.stamps(BACKUPS_FOLDER).await?;
+    stamps.retain(|stamp| usable.contains(&stamp.at_ms));
+
+    let mut unreadable = Vec::new();
+    while let Some(stamp) = stamps.pop() {
+        let backup = match store.backup(stamp).await {
+            Err(error) if error.is_of_object() => {
+                unreadable.push(error);
+                continue;
+            }
+            backup => backup?,
+        };
+
+        let snapshot = backup.metadata.clone();
+        let decoded = core
+            .env
+            .spawn
+            .blocking(move || State::from_snapshot(&snapshot))
+            .await?;
+        let state = decoded.map_err(unusable)?;
+        if let Some(topic) = state.topic_named(&request.name).cloned() {
+            let losses = unreadable
+                .iter()
+                .map(|error| format!("a newer backup is unreadable: {error}"));
+            return Ok(Some(Source {
+                at_ms: stamp.at_ms,
+                backup,
+                state,
+                topic,
+                losses: losses.collect(),
+            }));
+        }
+    }
+
+    // An unreadable backup may be the only one with the topic.
+    unreadable.pop().map_or(Ok(None), |error| Err(error.into()))
+}
+
+async fn check_partitions(
+    store: BackupStore<'_>,
+    source: &Source,
+    request: &RestoreTopic,
+) -> Result<Vec<Checked>, BackupError> {
+    let listed = store.stamps(CHUNKS_FOLDER).await?.into_iter().collect();
+    let chunks = match request.is_dry_run || request.accepts_loss {
+        true => ChunkCheck::Downloaded,
+        false => ChunkCheck::Listed(&listed),
+    };
+
+    stream::iter(0..source.topic.partitions.len())
+        .map(|index| Box::pin(check_partition(store, source, index, chunks)))
+        .buffered(CONCURRENT_CHECKS)
+        .try_collect()
+        .await
+}
+
+async fn check_partition(
+    store: BackupStore<'_>,
+    source: &Source,
+    index: usize,
+    chunks: ChunkCheck<'_>,
+) -> Result<Checked, BackupError> {
+    let partition = &source.topic.partitions[index];
+    let group = partition.replica_set.raft_group;
+    let place = format!("{}/{index}", source.topic.name);
+    let mut saved = source
+        .backup
+        .partitions
+        .get(&group)
+        .cloned()
+        .unwrap_or_default();
+
+    let clusters = [source.state.ancestors(), &[store.cluster]].concat();
+    let unreadable = salvage(store, group, &mut saved, true, chunks).await?;
+    let gap = first_gap(store, &clusters, group, &saved).await?;
+
+    let offsets = saved.restored_offsets();
+    let lost =
+        (saved.high_watermark.0 - saved.log_start_offset.0) - (offsets.end.0 - offsets.start.0);
+    let is_reported = saved.at_ms != 0;
+
+    let mut losses = Vec::from_iter(match unreadable {
+        Some(error) if saved.has_content() => {
+            Some(format!("{place} ends at offset {}: {error}", offsets.end))
+        }
+        Some(error) => Some(format!("{place} is empty: {error}")),
+        None if !is_reported => Some(format!(
+            "{place} was not reported to the backup, so its loss is unknown"
+        )),
+        None if lost > 0 && !saved.has_content() => Some(format!(
+            "{place} is empty, because none of its records had reached the bucket"
+        )),
+        None => None,
+    });
+    if let Some(gap) = &gap {
+        losses.push(format!(
+            "{place} has no object for the offsets {} to {}; its consumers must seek past them",
+            gap.start,
+            gap.end.0 - 1
+        ));
+    }
+
+    let report = PartitionRestore {
+        partition: partition.index,
+        start_offset: offsets.start,
+        end_offset: offsets.end,
+        saved_at_ms: is_reported.then_some(saved.at_ms),
+        // More gaps may follow the first one.
+        lost_offsets: (is_reported && gap.is_none()).then_some(lost.max(0).unsigned_abs()),
+    };
+    Ok(Checked {
+        group,
+        saved,
+        report,
+        losses,
+    })
+}
+
+impl Draft {
+    fn new(source: &Source, request: &RestoreTopic) -> Self {
+        let report = TopicRestore {
+            topic_id: request.topic_id,
+            backup_at_ms: source.at_ms,
+            replication: source.topic.replication,
+            partitions: Vec::new(),
+            groups: Vec::new(),
+            queues: Vec::new(),
+            skipped_groups: Vec::new(),
+            losses: source.losses.clone(),
+        };
+        Self {
+            plan: Plan {
+                requested_at_ms: request.at_ms,
+                report,
+                partitions: BTreeMap::new(),
+                offsets: BTreeMap::new(),
+            },
+            topic: source.topic.clone(),
+            newest_term: Term(0),
+            queues: BTreeMap::new(),
+        }
+    }
+
+    /// An offset outside the log could skip records, and a former leader epoch would look like a truncation.
+    fn commit_of(
+        &self,
+        key: &TopicIdPartition,
+        committed: &CommittedOffset,
+    ) -> Option<OffsetCommit> {
+        if key.topic_id != self.topic.topic_id {
+            return None;
+        }
+
+        let restored = self.plan.report.partitions.get(key.partition.0 as usize)?;
+        let mut offset = committed.offset;
+        // Kafka clients store a negative offset to start over.
+        if offset >= Offset::ZERO {
+            offset = offset.max(restored.start_offset).min(restored.end_offset);
+        }
+
+        Some(OffsetCommit {
+            partition: TopicIdPartition {
+                topic_id: self.plan.report.topic_id,
+                partition: key.partition,
+            },
+            committed: CommittedOffset {
+                offset,
+                leader_epoch: None,
+                metadata: committed.metadata.clone(),
+            },
+            token: None,
+        })
+    }
+
+    fn add_groups(&mut self, stored: &OffsetsState, live: &State) {
+        for group in stored.groups() {
+            let commits = stored
+                .committed_by(group)
+                .filter_map(|(key, it)| self.commit_of(key, it));
+            let commits: Vec<_> = commits.collect();
+            if commits.is_empty() {
+                continue;
+            }
+
+            if live.is_share_group(group) {
+                self.plan.report.skipped_groups.push(group.clone());
+            } else {
+                self.plan.offsets.insert(group.clone(), commits);
+            }
+        }
+    }
+
+    fn add_queues(&mut self, saved: &State, live: &State) {
+        for (group, subscription) in saved.shares().of_topic(&self.topic.topic_id) {
+            if !live.is_share_group(group) {
+                self.plan.report.skipped_groups.push(group.clone());
+                continue;
+            }
+
+            let start_in = |it: &PartitionRestore| match subscription.start_of(it.partition).1 {
+                PartitionStart::Offset(offset) => offset.min(it.end_offset),
+                // The backup has no position, and any later start could skip work.
+                PartitionStart::Time(_) | PartitionStart::End => it.start_offset,
+            };
+            let starts = self.plan.report.partitions.iter().map(start_in);
+            self.queues.insert(group.clone(), starts.collect());
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Begins a restore, and tells a client when it is complete.
+//!
+//! Invariant: a repeated request gets the report of the restore that it has begun, from any node.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use floe_metadata::{
+    Command, MetadataRefusal, NewRestore, NewTopic, RestoreStep, State, apply,
+    offsets_partition_of, place_on_live_nodes,
+};
+use floe_model::{LeaderEpoch, Level, NodeId, Term, TopicId};
+use floe_raft::survivor::TERMS_AHEAD;
+use floe_rpc::{RestoreTopic, TopicRestore, WaitTarget};
+
+use super::plan::Plan;
+use super::planning::{Draft, draft};
+use super::{TopicRestores, final_error};
+use crate::error::{Error, timed_out};
+use crate::metadata::METADATA_TIMEOUT;
+
+/// How long one request waits for the end of a restore, and then for the leaders.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+
+impl TopicRestores {
+    /// Begins a restore unless it is a dry run, and returns what it brings back.
+    pub(crate) async fn begin(&self, request: &RestoreTopic) -> Result<TopicRestore, Error> {
+        let store = self.store()?;
+        self.core.await_automatic_level(Level::INTEGRITY).await;
+
+        let _turn = self.planning.lock().await;
+        if let Some(report) = self.check_request(request).await? {
+            return Ok(report);
+        }
+
+        let Some(mut draft) = Box::pin(draft(&self.core, store, request))
+            .await
+            .map_err(final_error)?
+        else {
+            let when = if request.at_ms.is_some() {
+                " at or before that time"
+            } else {
+                ""
+            };
+            return Err(Error::invalid_request(format!(
+                "no backup{when} has the topic '{}'",
+                request.name
+            )));
+        };
+
+        let state = self.core.confirmed_metadata().await?;
+        let mut new = self.new_restore(&state, &mut draft)?;
+        self.check_admission(&state, request.topic_id, &new)?;
+        if request.is_dry_run {
+            return Ok(draft.plan.report);
+        }
+        check_losses(request, &draft.plan.report)?;
+
+        new.plan = draft
+            .plan
+            .write(&self.core, store)
+            .await
+            .map_err(final_error)?;
+        let command = self.command(request.topic_id, new);
+        match self.core.propose_once(&command, METADATA_TIMEOUT).await {
+            Ok(_) => Ok(draft.plan.report),
+            // An earlier attempt of this request may have been faster.
+            Err(error) => self
+                .check_request(request)
+                .await?
+                .ok_or_else(|| error.into()),
+        }
+    }
+
+    /// Checks that the topic can be restored. Returns a report if the requested restore has already begun.
+    async fn check_request(&self, request: &RestoreTopic) -> Result<Option<TopicRestore>, Error> {
+        let state = self.core.confirmed_metadata().await?;
+        if state.level() < Level::INTEGRITY {
+            return Err(MetadataRefusal::BelowLevel {
+                current: state.level(),
+                wanted: Level::INTEGRITY,
+            }
+            .into());
+        }
+
+        let running = state.restores().running_named(&request.name);
+        let topic_id = running.map_or(request.topic_id, |it| it.topic.topic_id);
+        let begun = state.restores().plans().find(|(id, _)| *id == topic_id);
+        let Some((_, location)) = begun else {
+            return match state.topic_named(&request.name) {
+                Some(_) => Err(MetadataRefusal::TopicExists {
+                    name: request.name.clone(),
+                }
+                .into()),
+                None => Ok(None),
+            };
+        };
+
+        let plan = Plan::read(self.store()?, location)
+            .await
+            .map_err(final_error)?;
+        if plan.requested_at_ms != request.at_ms {
+            return Err(Error::invalid_request(
+                "the topic is already being restored to another time",
+            ));
+        }
+        Ok(Some(plan.report))
+    }
+
+    fn new_restore(&self, state: &State, draft: &mut Draft) -> Result<NewRestore, Error> {
+        let nodes = self.place(state, draft)?;
+        let base_term = state
+            .next_base_term(&draft.topic.name)
+            .max(draft.newest_term);
+        let epoch = LeaderEpoch::from_term(Term(base_term.0 + TERMS_AHEAD))
+            .ok_or(MetadataRefusal::Exhausted)?;
+
+        Ok(NewRestore {
+            name: draft.topic.name.clone(),
+            configs: draft.topic.config.overrides().clone(),
+            raft_groups: draft.plan.partitions.keys().copied().collect(),
+            nodes,
+            base_term,
+            epoch,
+            backup_at_ms: draft.plan.report.backup_at_ms,
+            plan: Vec::new(),
+            offsets_partitions: draft
+                .plan
+                .offsets
+                .keys()
+                .map(offsets_partition_of)
+                .collect(),
+            queues: std::mem::take(&mut draft.queues),
+        })
+    }
+
+    /// Places the replicas like those of a new topic. The replication factor is lowered only if the cluster has shrunk.
+    fn place(&self, state: &State, draft: &mut Draft) -> Result<Vec<Vec<NodeId>>, Error> {
+        let partitions = u32::try_from(draft.topic.partitions.len()).unwrap_or(u32::MAX);
+
+        for replication in (1..=draft.topic.replication).rev() {
+            let placed = place_on_live_nodes(state, partitions, Some(replication), |it| {
+                self.core.is_alive(it)
+            })
+            .or_else(|| place_on_live_nodes(state, partitions, Some(replication), |_| true));
+            if let Some(nodes) = placed {
+                draft.plan.report.replication = replication;
+                return Ok(nodes);
+            }
+        }
+        Err(Error::invalid_request("no node accepts new replicas"))
+    }
+
+    /// Fails if the metadata would refuse the restore, or if a topic of this size exceeds the cluster's limits.
+    fn check_admission(
+        &self,
+        state: &State,
+        topic_id: TopicId,
+        new: &NewRestore,
+    ) -> Result<(), Error> {
+        apply(&mut state.clone(), self.command(topic_id, new.clone()))?;
+
+        let topic = NewTopic {
+            topic_id,
+            name: new.name.clone(),
+            partitions: 0,
+            replication: None,
+            configs: BTreeMap::new(),
+            at_ms: 0,
+            if_not_exists: false,
+        };
+        let mut next = state.clone();
+        apply(
+            &mut next,
+            Command::CreateTopicAt {
+                topic,
+                nodes: new.nodes.clone(),
+            },
+        )?;
+        self.core
+            .controller
+            .admission
+            .admit_change(state, &next)
+            .map(drop)
+    }
+
+    fn command(&self, topic_id: TopicId, new: NewRestore) -> Command {
+        Command::RestoreTopic {
+            topic_id,
+            step: RestoreStep::Begin(Box::new(new)),
+            at_ms: self.core.clock.wall_ms(),
+        }
+    }
+
+    /// Waits briefly for a restore, and returns whether its topic exists and has leaders.
+    pub(crate) async fn wait(&self, topic_id: TopicId) -> Result<bool, Error> {
+        self.core.confirmed_metadata().await?;
+        let metadata = &self.core.metadata;
+
+        let ended = metadata.wait_for(|view| !view.state.restores().is_running(&topic_id));
+        let Ok(view) = tokio::time::timeout(WAIT_MAX, ended).await else {
+            return Ok(false);
+        };
+        if view.state.topic(&topic_id).is_none() {
+            let reason = view
+                .state
+                .restores()
+                .failure(&topic_id)
+                .unwrap_or("it no longer exists");
+            return Err(Error::invalid_request(format!(
+                "the topic was not restored: {reason}"
+            )));
+        }
+
+        let led = metadata.wait_for(|view| {
+            let topic = view.state.topic(&topic_id);
+            topic.is_some_and(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .all(|it| it.replica_set.leader.is_some())
+            })
+        });
+        match tokio::time::timeout(WAIT_MAX, led).await {
+            Ok(_) => Ok(true),
+            Err(_) => Err(timed_out(WaitTarget::Leaders, WAIT_MAX)),
+        }
+    }
+}
+
+fn check_losses(request: &RestoreTopic, report: &TopicRestore) -> Result<(), Error> {
+    match report.losses.first() {
+        Some(first) if !request.accepts_loss => Err(Error::invalid_request(format!(
+            "the restore needs --accept-loss (--dry-run lists all losses): {first}"
+        ))),
+        Some(_) | None => Ok(()),
+    }
+}

@@ -1,0 +1,180 @@
+//! `floe topic restore`: brings a deleted topic back from a backup.
+
+use std::time::Duration;
+
+use clap::Args;
+use floe_client::{Error, ErrorKind, GroupName, PartitionRestore, TopicRestore};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::connection::{Connection, topic_name};
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// The node may read hundreds of backups, and download a whole table to check it.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Arguments of `floe topic restore`.
+#[derive(Args, Debug)]
+pub(crate) struct RestoreArgs {
+    /// Name of the deleted topic
+    topic: String,
+    /// Ignore the backups after this time, such as 2026-03-01T12:00:00Z
+    #[arg(long, value_name = "TIME")]
+    at: Option<Timestamp>,
+    /// Check the backup and show what it would bring back, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Restore the rest if the backup lacks a partition, or if objects are missing or damaged
+    #[arg(long)]
+    accept_loss: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
+    topic_name(&args.topic, &args.connect.server)?;
+    let connection = Connection::open(&args.connect).await?;
+
+    let mut request = connection
+        .admin_with_default_timeout(DEFAULT_TIMEOUT)
+        .restore_topic(&args.topic);
+    if let Some(at) = args.at {
+        request = request.at_ms(at.as_millisecond());
+    }
+    if args.dry_run {
+        request = request.validate_only();
+    }
+    if args.accept_loss {
+        request = request.accept_loss();
+    }
+    let report = request
+        .send()
+        .await
+        .map_err(|error| explain(&connection, &error, &args))?;
+
+    let mut out = Stdout::new();
+    match args.output.output {
+        OutputForm::Json => out.json(&document(&args, &report))?,
+        OutputForm::Table => {
+            let header = [
+                "PARTITION",
+                "START",
+                "END",
+                "SAVED AT",
+                "LOST UNTIL THEN",
+                "LOST SINCE",
+            ];
+            out.table(&header, report.partitions.iter().map(cells))?;
+        }
+    }
+    out.flush()?;
+    summarize(&args, &report);
+
+    if args.dry_run && !args.accept_loss && !report.losses.is_empty() {
+        return Err(CommandError::failed("the backup is incomplete")
+            .at("choose an earlier backup with --at, or restore the rest with --accept-loss"));
+    }
+    Ok(())
+}
+
+fn explain(connection: &Connection, error: &Error, args: &RestoreArgs) -> CommandError {
+    match error.kind() {
+        ErrorKind::AlreadyExists => CommandError::failed(format!("topic '{}' already exists", args.topic))
+            .at("an earlier restore may have completed; if a client has created an empty topic instead, delete that, and restore with --at"),
+        // The cause is the state of the bucket or the cluster, so this is no usage error.
+        ErrorKind::InvalidInput => CommandError::failed(error.to_string()),
+        ErrorKind::TimedOut | ErrorKind::Unavailable if !args.dry_run => connection
+            .explain(error)
+            .at("a restore that has begun continues; repeat the command to wait for it")
+            .unknown_if(true),
+        _ => connection.explain(error),
+    }
+}
+
+fn time_of(at_ms: i64) -> String {
+    Timestamp::from_millisecond(at_ms)
+        .unwrap_or_default()
+        .to_string()
+}
+
+fn cells(partition: &PartitionRestore) -> Vec<String> {
+    vec![
+        partition.partition.to_string(),
+        partition.start_offset.to_string(),
+        partition.end_offset.to_string(),
+        partition
+            .saved_at_ms
+            .map_or_else(|| "never".to_owned(), time_of),
+        partition
+            .lost_offsets
+            .map_or_else(|| "unknown".to_owned(), |count| count.to_string()),
+        "unknown".to_owned(),
+    ]
+}
+
+fn names(groups: &[GroupName]) -> Vec<&str> {
+    groups.iter().map(GroupName::as_str).collect()
+}
+
+fn document(args: &RestoreArgs, report: &TopicRestore) -> Value {
+    let partitions = report.partitions.iter().map(|it| {
+        json!({
+            "partition": it.partition.0,
+            "start_offset": it.start_offset.0,
+            "end_offset": it.end_offset.0,
+            "saved_at_ms": it.saved_at_ms,
+            "lost_offsets_until_saved": it.lost_offsets,
+            "lost_offsets_since_saved": null,
+        })
+    });
+
+    json!({
+        "name": args.topic,
+        "restored": !args.dry_run,
+        "topic_id": (!args.dry_run).then(|| report.topic_id.to_string()),
+        "backup_at_ms": report.backup_at_ms,
+        "replication": report.replication,
+        "partitions": partitions.collect::<Vec<_>>(),
+        "groups": names(&report.groups),
+        "queues": names(&report.queues),
+        "skipped_groups": names(&report.skipped_groups),
+        "losses": report.losses,
+    })
+}
+
+fn summarize(args: &RestoreArgs, report: &TopicRestore) {
+    let verb = if args.dry_run {
+        "would restore"
+    } else {
+        "restored"
+    };
+    say(format_args!(
+        "{verb} topic '{}' with replication factor {} from the backup of {}",
+        args.topic,
+        report.replication,
+        time_of(report.backup_at_ms)
+    ));
+
+    for (what, groups) in [
+        ("with the committed offsets of the groups", &report.groups),
+        ("with the positions of the queues", &report.queues),
+        (
+            "without the positions of the deleted groups and queues",
+            &report.skipped_groups,
+        ),
+    ] {
+        if !groups.is_empty() {
+            say(format_args!("{what} {}", names(groups).join(", ")));
+        }
+    }
+
+    report.losses.iter().for_each(say);
+    say(
+        "any records that were written after the backup are lost, and the jobs that wrote them are not rewound",
+    );
+}

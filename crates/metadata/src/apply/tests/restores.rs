@@ -1,0 +1,141 @@
+//! Restores of deleted topics.
+
+use floe_model::{Level, Term};
+
+use super::*;
+use crate::{NewRestore, RestoreStep};
+
+const GROUP: RaftGroupId = RaftGroupId::PARTITIONS_FIRST;
+const BACKUP_AT_MS: i64 = 10;
+const NOW_MS: i64 = 20;
+
+/// Three nodes that have not confirmed the deletion of topic 1.
+fn after_deletion() -> State {
+    let mut state = formed(3);
+    apply(
+        &mut state,
+        Command::RaiseLevel {
+            level: Level::INTEGRITY,
+            at_ms: 1,
+        },
+    )
+    .unwrap();
+    create(&mut state, 1, 1).unwrap();
+    apply(
+        &mut state,
+        Command::DeleteTopic {
+            topic_id: topic_id(1),
+            at_ms: 15,
+        },
+    )
+    .unwrap();
+    state
+}
+
+fn step(state: &mut State, step: RestoreStep) -> Outcome {
+    let outcome = apply(
+        state,
+        Command::RestoreTopic {
+            topic_id: topic_id(2),
+            step,
+            at_ms: NOW_MS,
+        },
+    );
+    assert_eq!(State::from_snapshot(&state.snapshot()).unwrap(), *state);
+    outcome
+}
+
+fn begin(state: &mut State) -> Outcome {
+    let new = NewRestore {
+        name: new_topic(1, 1).name,
+        configs: BTreeMap::new(),
+        raft_groups: vec![GROUP],
+        nodes: vec![[1, 2, 3].map(NodeId).into()],
+        base_term: Term(16),
+        epoch: LeaderEpoch(100_016),
+        backup_at_ms: BACKUP_AT_MS,
+        plan: vec![7],
+        offsets_partitions: [4].into(),
+        queues: BTreeMap::new(),
+    };
+    step(state, RestoreStep::Begin(Box::new(new)))
+}
+
+fn needed_steps() -> [RestoreStep; 3] {
+    let loaded = |disk| RestoreStep::Loaded(NodeUuid([disk; 16]));
+    [loaded(1), loaded(3), RestoreStep::OffsetsStored(4)]
+}
+
+#[test]
+fn the_topic_appears_only_with_a_majority_and_its_offsets() {
+    for first in 0..3 {
+        let mut state = after_deletion();
+        begin(&mut state).unwrap();
+        assert!(!state.must_delete(NodeId(2), GROUP));
+
+        for next in needed_steps().into_iter().cycle().skip(first).take(3) {
+            assert!(matches!(
+                create(&mut state, 1, 1),
+                Err(MetadataRefusal::TopicExists { .. })
+            ));
+            assert_eq!(state.topics().count(), 0);
+            step(&mut state, next).unwrap();
+        }
+
+        step(&mut state, RestoreStep::Fail("too late".to_owned())).unwrap();
+        assert_eq!(state.partition_of(GROUP).unwrap().0.topic_id, topic_id(2));
+        assert_eq!(state.restores().failure(&topic_id(2)), None);
+    }
+}
+
+#[test]
+fn a_replaced_disk_fails_the_restore_and_frees_its_name_and_replicas() {
+    let mut state = after_deletion();
+    begin(&mut state).unwrap();
+    let replica = state.restores().replica_set(GROUP).unwrap().replicas[0].replica_id;
+    assert!(!state.has_left(GROUP, replica));
+
+    register(&mut state, node(3, 33)).unwrap();
+    for next in needed_steps() {
+        step(&mut state, next).unwrap();
+    }
+
+    assert!(state.restores().failure(&topic_id(2)).is_some());
+    assert!(state.has_left(GROUP, replica));
+    create(&mut state, 1, 1).unwrap();
+}
+
+#[test]
+fn a_sweep_either_precedes_and_refuses_a_restore_or_sees_its_plan() {
+    let plans_after = |state: &mut State, before_ms| {
+        apply(state, Command::ExpireBackups { before_ms }).unwrap();
+        state.restores().plans().count()
+    };
+
+    let mut state = after_deletion();
+    plans_after(&mut state, BACKUP_AT_MS + 1);
+    assert!(matches!(
+        begin(&mut state),
+        Err(MetadataRefusal::Restore { .. })
+    ));
+
+    let mut state = after_deletion();
+    plans_after(&mut state, BACKUP_AT_MS);
+    begin(&mut state).unwrap();
+    assert_eq!(plans_after(&mut state, NOW_MS + 1), 1);
+
+    for next in needed_steps() {
+        step(&mut state, next).unwrap();
+    }
+    assert_eq!(plans_after(&mut state, NOW_MS), 1);
+    assert_eq!(plans_after(&mut state, NOW_MS + 1), 0);
+}
+
+#[test]
+fn a_disaster_recovery_drops_a_running_restore() {
+    let mut state = after_deletion();
+    begin(&mut state).unwrap();
+
+    state.skip_lost_ids();
+    create(&mut state, 1, 1).unwrap();
+}
