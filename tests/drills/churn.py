@@ -1,7 +1,8 @@
 """Checks that a node's memory levels off while topics, groups, producers and connections come and go.
 
 Every name is used once, so any state that outlives its topic, group or connection accumulates. The first half of the
-run is not judged, because bounded caches and histories are still filling.
+run is not judged, because bounded caches and histories are still filling. The logs of the offsets partitions take about
+1,200 cycles to reach their full length, so a run of less than 40 minutes fails even without a leak.
 """
 
 import struct
