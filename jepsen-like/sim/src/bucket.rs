@@ -30,6 +30,10 @@ const LATENCY_MAX: Duration = Duration::from_millis(4);
 const SLOW_LATENCY_MAX: Duration = Duration::from_millis(600);
 /// How late a PUT can complete, and how old a stale listing is.
 const LATENESS_MAX: Duration = Duration::from_secs(2);
+/// The share of the requests that a throttling store refuses.
+const THROTTLED_SHARE: f64 = 0.05;
+/// The number under which the tools of an operator use the store.
+const OPERATOR: u32 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -37,6 +41,8 @@ enum Fault {
     Slow,
     Down,
     DownFor(u32),
+    /// One request is refused, as with 503 SlowDown.
+    Throttled,
     /// A PUT or a deletion succeeds, but is reported as failed.
     ResponsesLost,
     /// A PUT is reported as failed, and succeeds later.
@@ -51,16 +57,19 @@ pub struct SimBucket {
     contents: Arc<Mutex<Contents>>,
     /// The current fault, and when it ends.
     fault: Arc<Mutex<(Fault, Duration)>>,
+    /// Whether it refuses some requests in every phase.
+    throttles: bool,
     rng: Rng,
     signals: Signals,
 }
 
 impl SimBucket {
     /// An empty store. With `has_skew`, it does not check the ages of deleted objects.
-    pub fn new(rng: Rng, book: &Book, signals: &Signals, has_skew: bool) -> Self {
+    pub fn new(rng: Rng, book: &Book, signals: &Signals, has_skew: bool, throttles: bool) -> Self {
         Self {
             contents: Arc::new(Mutex::new(Contents::new(book, signals, has_skew))),
             fault: Arc::new(Mutex::new((Fault::None, Duration::ZERO))),
+            throttles,
             rng,
             signals: signals.clone(),
         }
@@ -71,10 +80,15 @@ impl SimBucket {
         self.contents.lock()
     }
 
-    /// The store as a node sees it while `gate` lets its process run. Node 0 is an operator.
-    pub fn client(&self, node: u32, gate: Gate) -> Arc<dyn Bucket> {
+    /// The store as a node sees it while `gate` lets its process run.
+    fn client(&self, node: u32, gate: Gate) -> Arc<dyn Bucket> {
         let store = self.clone();
         Arc::new(Client { store, node, gate })
+    }
+
+    /// The store as the tools of an operator see it. Their only fault is throttling.
+    pub fn for_operator(&self) -> Arc<dyn Bucket> {
+        self.client(OPERATOR, Gate::default())
     }
 
     /// Settings with which a run fills objects, folds rows, and sweeps within seconds.
@@ -92,8 +106,16 @@ impl SimBucket {
         }
     }
 
-    fn fault(&self) -> Fault {
-        if self.signals.phase() != Phase::Faults || self.signals.recovery() == Recovery::Underway {
+    fn fault(&self, node: u32) -> Fault {
+        if self.throttles && self.rng.chance(THROTTLED_SHARE) {
+            self.signals.count_effect("requests-throttled", 1);
+            return Fault::Throttled;
+        }
+
+        if node == OPERATOR
+            || self.signals.phase() != Phase::Faults
+            || self.signals.recovery() == Recovery::Underway
+        {
             return Fault::None;
         }
         let mut current = self.fault.lock();
@@ -133,9 +155,11 @@ impl Client {
         effect: impl FnOnce(&mut Contents, Fault, &Rng) -> Result<T, BucketError> + Send + 'static,
     ) -> BoxFuture<'_, Result<T, BucketError>> {
         Box::pin(self.gate.clone().hold(async move {
-            let (store, fault) = (&self.store, self.store.fault());
+            let (store, fault) = (&self.store, self.store.fault(self.node));
             let outcome = if fault == Fault::Down || fault == Fault::DownFor(self.node) {
                 Err(BucketError::Failed("the bucket is down".to_owned()))
+            } else if fault == Fault::Throttled {
+                Err(BucketError::Failed("503 SlowDown".to_owned()))
             } else {
                 let mut contents = store.contents();
                 contents.complete_puts();

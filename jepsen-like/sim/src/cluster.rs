@@ -5,6 +5,7 @@
 
 pub mod calendar;
 mod checkpoint;
+mod deletions;
 mod volume;
 
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ use crate::plan::{Limits, NemesisPlan};
 use crate::signals::Signals;
 use crate::workload::{DirectParsers, ModelSources, days, migrate, throttle};
 
+pub use deletions::group_of;
 pub use volume::DATA_DIR;
 
 /// Average virtual time of one I/O step.
@@ -73,6 +75,7 @@ struct Life {
     rots: u32,
     /// How often a file was damaged or a read was made to fail.
     damages: u32,
+    deleted_segments: Vec<deletions::DeletedSegment>,
     /// How often the disk was replaced or restored.
     wipes: u32,
     /// Whether the disk was restored, so that its logs may lack acknowledged entries.
@@ -279,6 +282,7 @@ impl Server {
         let mut life = self.life.lock();
         life.broker = None;
         life.has_bad_disk = false;
+        life.deleted_segments.clear();
     }
 
     /// Makes every sync fail until the process ends.

@@ -106,6 +106,9 @@ impl Oracle {
         }
         if self.looks.is_multiple_of(STATES_PERIOD) {
             self.look_at_states(servers, signals, book);
+            for violation in servers.iter().filter_map(Server::entry_in_deleted_file) {
+                book.trouble(violation);
+            }
         }
     }
 

@@ -194,6 +194,22 @@ pub enum Fault {
         /// The seed that selects the file and the byte.
         choice: u64,
     },
+    /// Files are deleted while their node runs.
+    Delete {
+        /// Whose.
+        node: u32,
+        /// The kind of the files.
+        file: FileKind,
+        /// The seed that selects them.
+        choice: u64,
+    },
+    /// Bits flip on the connections between a node and its peers, and TCP's checksum misses them.
+    CorruptFrames {
+        /// Whose.
+        victim: Victim,
+        /// The average distance between two flipped bits.
+        distance_bytes: u32,
+    },
     /// One read fails, and later ones succeed.
     ReadFailsOnce {
         /// Whose.
@@ -284,6 +300,16 @@ impl Fault {
                 is_unreadable,
                 ..
             } => file.fault_name(*is_unreadable),
+            Self::Delete {
+                file: FileKind::Journal,
+                ..
+            } => "delete-journal",
+            Self::Delete {
+                file: FileKind::ActiveSegment,
+                ..
+            } => "delete-active-segment",
+            Self::Delete { .. } => "delete-segment",
+            Self::CorruptFrames { .. } => "corrupt-frames",
             Self::ReadFailsOnce { .. } => "read-fails-once",
             Self::Reset { .. } => "reset",
             Self::Hold { .. } => "hold",

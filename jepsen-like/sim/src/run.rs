@@ -2,9 +2,10 @@
 //!
 //! The phases are setup, faults (which one of the [`episodes`] may interrupt), [`liveness`] (only a majority is healed), convergence (everything is healed,
 //! and every partition must acknowledge again in bounded time), stop, an optional power cut of all nodes, and
-//! the final read.
+//! the final read. The scenario `backup` has phases of its own, in [`disasters`].
 
 mod days;
+mod disasters;
 mod episodes;
 mod liveness;
 mod recovery;
@@ -82,7 +83,7 @@ impl Run {
     pub fn from_seed(seed: u64, length: Duration, bias: Bias) -> Self {
         let length_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
         let rng = Rng::from_seed(seed).fork();
-        let plan = NemesisPlan::from_seed(&rng, length_ms, CLIENTS, bias);
+        let plan = NemesisPlan::from_seed(&rng, length_ms, client_hosts(bias.scenario), bias);
         Self {
             seed,
             plan,
@@ -102,16 +103,25 @@ impl Run {
         let mut sim = self.builder(max_latency).build();
         let mut stage = Stage::set(&mut sim, &rng, max_latency, &self.plan, &book);
         stage.stops_at_trouble = self.stops_at_trouble;
-        match stage.play(&mut sim, self) {
+
+        let has_history = self.plan.scenario.has_history();
+        let played = if has_history {
+            stage.play(&mut sim, self)
+        } else {
+            stage.play_disasters(&mut sim, &self.plan)
+        };
+        match played {
             Err(error) if error.is::<FirstTrouble>() => {}
             played => played?,
         }
-        if let Some(doubt) = stage.oracle.doubt() {
+
+        if has_history && let Some(doubt) = stage.oracle.doubt() {
             book.doubt(doubt);
         }
         stage.servers.iter().for_each(Server::count_writes);
-        let mut verdict = Verdict::of(self.seed, &book, stage.nemesis.landed())?;
-        (verdict.scenario, verdict.effects) = (self.plan.scenario, stage.signals.effects());
+        let mut verdict =
+            Verdict::of(self.seed, self.plan.scenario, &book, stage.nemesis.landed())?;
+        verdict.effects = stage.signals.effects();
         Ok(verdict)
     }
 
@@ -136,6 +146,10 @@ impl Run {
 
     /// The events that must occur for the run to count, each with its minimum number.
     fn coverage_min(&self) -> BTreeMap<String, u64> {
+        if !self.plan.scenario.has_history() {
+            return BTreeMap::new();
+        }
+
         let least = least_seen(&self.plan);
         let seen = ["kafka-batch", "kafka-commit"];
         let mut minimums: BTreeMap<String, u64> = seen.map(|what| (what.to_owned(), least)).into();
@@ -159,6 +173,11 @@ impl Run {
             .enable_random_order();
         builder
     }
+}
+
+/// The number of client hosts that faults can cut off.
+fn client_hosts(scenario: Scenario) -> u32 {
+    if scenario.has_history() { CLIENTS } else { 1 }
 }
 
 /// How often each required event must be seen for the run to count.
@@ -210,10 +229,15 @@ fn start_servers(
     book: &Book,
     signals: &Signals,
 ) -> Vec<Server> {
-    let bucket = plan
-        .limits
-        .is_tiered
-        .then(|| SimBucket::new(rng.fork(), book, signals, has_skew(plan)));
+    let bucket = plan.limits.is_tiered.then(|| {
+        SimBucket::new(
+            rng.fork(),
+            book,
+            signals,
+            has_skew(plan),
+            plan.limits.bucket_throttles,
+        )
+    });
     let servers: Vec<Server> = (1..=plan.nodes)
         .map(|node| {
             Server::new(node, plan, &rng.fork(), links, book, signals).with_bucket(bucket.clone())
@@ -331,11 +355,13 @@ impl Stage {
             has_skew: has_skew(plan),
             backlog_leader: plan.liveness.and_then(|liveness| liveness.backlog?.leader),
         };
-        start_clients(sim, rng, &links, &workload);
-        start_other_clients(sim, rng, &links, workload.clone(), servers.clone());
+        if plan.scenario.has_history() {
+            start_clients(sim, rng, &links, &workload);
+            start_other_clients(sim, rng, &links, workload.clone(), servers.clone());
+        }
         let machines = Machines {
             servers: servers.clone(),
-            clients: CLIENTS,
+            clients: client_hosts(plan.scenario),
             links: links.clone(),
             max_latency,
             signals: signals.clone(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_jepsen::{Findings, Report, check, finds_planted_loss};
+use floe_jepsen::{Doubt, Findings, Report, check, finds_planted_loss};
 use serde::Serialize;
 
 use crate::book::Book;
@@ -47,12 +47,22 @@ impl Verdict {
     /// The history is malformed.
     pub fn of(
         seed: u64,
+        scenario: Scenario,
         book: &Book,
         landed: &BTreeMap<String, u64>,
     ) -> Result<Self, Box<dyn std::error::Error>> {
         let (bytes, history) = book.read()?;
         let troubles = book.troubles();
-        let report = check(&history);
+        let mut report = check(&history);
+        if !scenario.has_history()
+            && report.verdict == floe_jepsen::Verdict::Unknown
+            && report.doubts == [Doubt::NothingSent]
+        {
+            // Such a run counts its records in its effects, and raises a doubt of its own if there are none.
+            report.doubts.clear();
+            report.verdict = floe_jepsen::Verdict::Valid;
+        }
+
         let mut doubts = book.doubts();
         if report.anomalies.is_empty() && !finds_planted_loss(&history, check) {
             doubts.push("the checker does not find what is planted in the history".to_owned());
@@ -69,7 +79,7 @@ impl Verdict {
             acked: report.sent_ok,
             polled: report.polled_ok,
             faults: landed.clone(),
-            scenario: Scenario::default(),
+            scenario,
             effects: BTreeMap::new(),
             anomalies: named(&report)?,
             troubles,

@@ -16,6 +16,7 @@ mod migrate;
 mod mirror;
 mod names;
 mod operator;
+pub mod pipelines;
 mod probe;
 mod produce;
 pub mod queue;

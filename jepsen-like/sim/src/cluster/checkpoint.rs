@@ -20,6 +20,16 @@ impl Server {
         if !self.limits.writes_through {
             return NO_ENTRY;
         }
+
+        match self.uncovered(group) {
+            Some((LogKind::Data, first)) => first,
+            Some((LogKind::State, _)) => NO_ENTRY,
+            None => LogIndex(0),
+        }
+    }
+
+    /// The kind of a log and its first entry that no durable checkpoint covers, if one lists the log.
+    pub(super) fn uncovered(&self, group: RaftGroupId) -> Option<(LogKind, LogIndex)> {
         let durable = self.vfs.snapshot();
         let read = |name: &str| {
             let path = Path::new(DATA_DIR).join(name);
@@ -29,10 +39,6 @@ impl Server {
         };
         let images = ["ckpt.0", "ckpt.1"].into_iter().filter_map(read);
         let newest = images.max_by_key(|image| image.generation);
-        match newest.and_then(|image| image.uncovered) {
-            Some((LogKind::Data, first)) => first,
-            Some((LogKind::State, _)) => NO_ENTRY,
-            None => LogIndex(0),
-        }
+        newest?.uncovered
     }
 }

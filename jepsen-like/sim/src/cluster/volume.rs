@@ -58,11 +58,12 @@ impl Server {
         life.rots + life.damages > 0
     }
 
-    /// The damaged files that the node still uses.
+    /// The damaged or deleted files that the node still uses.
     pub fn damaged_files(&self) -> Vec<PathBuf> {
         let set_aside = Path::new(DATA_DIR).join("damaged");
         let mut files = self.vfs.damaged_files();
         files.retain(|path| !path.starts_with(&set_aside));
+        files.extend(self.missing_segments());
         files
     }
 

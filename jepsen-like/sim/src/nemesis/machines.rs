@@ -84,6 +84,8 @@ pub enum Undo {
     Resume { node: u32 },
     /// Messages arrive, and in time.
     ClearUp { node: u32 },
+    /// Messages arrive unaltered.
+    EndCorruption { node: u32 },
     /// Connections are accepted again.
     Accept { node: u32 },
     /// Leaderships stay where they are.
@@ -142,6 +144,11 @@ impl Machines {
                 is_unreadable,
                 choice,
             } => self.damage(sim, node, file, is_unreadable, choice),
+            F::Delete { node, file, choice } => self.delete(node, file, choice),
+            F::CorruptFrames {
+                victim,
+                distance_bytes,
+            } => self.corrupt_frames(self.resolve(victim), distance_bytes),
             F::ReadFailsOnce { node } => self.fail_read(node),
             F::DiskFails { .. }
             | F::DiskFull { .. }
@@ -225,7 +232,9 @@ impl Machines {
             }
             Undo::Release { node } => self.release(sim, *node),
             Undo::Resume { node } => self.server(*node).resume(),
-            Undo::ClearUp { node } => self.links.set_impairment(&node_name(*node), None),
+            Undo::ClearUp { node } | Undo::EndCorruption { node } => {
+                self.links.set_impairment(&node_name(*node), None)
+            }
             Undo::Accept { node } => self.links.set_full(&node_name(*node), false),
             Undo::EndStorm => self.signals.set_storm(false),
             Undo::EndMigration => self.signals.set_migration(false),
@@ -349,6 +358,7 @@ impl Undo {
             | Self::ClearUp { node } => *node == minority,
             // Mending a cut also releases that link, which can leave only the clients' messages held.
             Self::Release { .. }
+            | Self::EndCorruption { .. }
             | Self::Accept { .. }
             | Self::EndStorm
             | Self::EndMigration

@@ -1,4 +1,4 @@
-//! A TCP stream that a fault can reset, delay or hold.
+//! A TCP stream that a fault can reset, delay, hold or corrupt.
 
 use std::future::Future;
 use std::io;
@@ -93,7 +93,9 @@ impl AsyncWrite for BreakableStream {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_usable(context))?;
         ready!(self.poll_punctual(context));
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+
+        let corrupted = self.route.corrupted(bytes);
+        Pin::new(&mut self.stream).poll_write(context, corrupted.as_deref().unwrap_or(bytes))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

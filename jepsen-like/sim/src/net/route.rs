@@ -1,13 +1,14 @@
-//! Packet loss and latency spikes on the route between two hosts.
+//! Packet loss, latency spikes and flipped bits on the route between two hosts.
 //!
 //! TCP retransmits a lost segment after a timeout that doubles, and later bytes of the stream wait for it. The
-//! endpoints therefore see a loss as a delay, and both faults are simulated by delaying a write.
+//! endpoints therefore see a loss as a delay, so losses and spikes are simulated by delaying a write.
 
 use std::time::Duration;
 
 use floe_env::Rng;
 
 use super::Links;
+use crate::cluster::is_node_name;
 
 /// TCP's initial retransmission timeout. It doubles with each consecutive loss.
 const RETRANSMIT_AFTER: Duration = Duration::from_millis(200);
@@ -31,12 +32,18 @@ pub enum Impairment {
         /// How long at most.
         latency: Duration,
     },
+    /// Bits flip on the connections between nodes.
+    Flips {
+        /// The average distance between two of them.
+        distance_bytes: u32,
+    },
 }
 
 impl Impairment {
     /// How late the next message is.
     fn delay(self, rng: &Rng) -> Option<Duration> {
         match self {
+            Self::Flips { .. } => None,
             Self::Losses { percent } => {
                 let is_lost = |_: &u32| rng.chance(f64::from(percent) / 100.0);
                 let losses = (0..LOSSES_MAX).take_while(is_lost).count();
@@ -95,6 +102,34 @@ pub struct Route {
 }
 
 impl Route {
+    /// The bytes that arrive instead of `sent`, if a bit flips on the way.
+    pub(super) fn corrupted(&self, sent: &[u8]) -> Option<Vec<u8>> {
+        if !is_node_name(&self.from) || !is_node_name(&self.to) {
+            return None;
+        }
+
+        let impairments = self.links.impairments_between(&self.from, &self.to);
+        let distance_bytes = impairments.into_iter().find_map(|it| match it? {
+            Impairment::Flips { distance_bytes } => Some(u64::from(distance_bytes)),
+            Impairment::Losses { .. } | Impairment::Spikes { .. } => None,
+        })?;
+        let position = self.rng.below(distance_bytes.max(sent.len() as u64));
+        let position = usize::try_from(position)
+            .ok()
+            .filter(|it| *it < sent.len())?;
+
+        tracing::debug!(
+            self.from,
+            self.to,
+            position,
+            len_bytes = sent.len(),
+            "a bit flips"
+        );
+        let mut arrived = sent.to_vec();
+        arrived[position] ^= 1 << self.rng.below(8);
+        Some(arrived)
+    }
+
     /// The delay of the next message, given the faults at both ends.
     pub(super) fn delay(&self) -> Option<Duration> {
         let impairment = self.links.impairments_between(&self.from, &self.to);

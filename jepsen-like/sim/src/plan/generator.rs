@@ -46,6 +46,7 @@ const WEIGHTS: &[(&str, u64)] = &[
     ("hold", 1),
     ("lossy", 2),
     ("spikes", 1),
+    ("corrupt-frames", 3),
     ("pause", 3),
     ("accept-fails", 1),
     ("storm", 1),
@@ -176,9 +177,17 @@ impl Generator {
         "kill"
     }
 
+    fn allows(&self, kind: &str) -> bool {
+        // The report of a backup is checked by its time.
+        if self.scenario == Scenario::Backup && kind.starts_with("skew") {
+            return false;
+        }
+        self.nodes > 1 || WITHOUT_PEERS.contains(&kind)
+    }
+
     /// Adds a fault, or all steps of a compound fault. Returns the start time of the last step.
     fn add(&mut self, kind: &str, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
-        let kind = if self.nodes > 1 || WITHOUT_PEERS.contains(&kind) {
+        let kind = if self.allows(kind) {
             kind
         } else {
             "cut-client"
@@ -240,9 +249,10 @@ impl Generator {
         let mut at_ms = 2 * WARMUP_MS;
         while at_ms < length_ms {
             let node = one_of(&self.rng, self.nodes);
-            let fault = match self.rng.chance(0.1) {
-                true => Fault::ReadFailsOnce { node },
-                false => self.damage(node, FileKind::HEALABLE),
+            let fault = match self.rng.below(10) {
+                0 => Fault::ReadFailsOnce { node },
+                1 => self.deletion(node, FileKind::Segment),
+                _ => self.damage(node, FileKind::HEALABLE),
             };
             faults.push(TimedFault {
                 at_ms,
@@ -250,6 +260,32 @@ impl Generator {
                 fault,
             });
             at_ms += self.rng.below(800);
+        }
+
+        if let Some(node) = self.rotten
+            && self.rng.chance(0.7)
+        {
+            let file = pick(
+                &self.rng,
+                &[
+                    FileKind::ActiveSegment,
+                    FileKind::ActiveSegment,
+                    FileKind::Journal,
+                ],
+            );
+            faults.push(TimedFault {
+                at_ms: length_ms / 4 + self.rng.below(length_ms / 2),
+                for_ms: 0,
+                fault: self.deletion(node, file),
+            });
+        }
+    }
+
+    fn deletion(&self, node: u32, file: FileKind) -> Fault {
+        Fault::Delete {
+            node,
+            file,
+            choice: self.rng.next_u64(),
         }
     }
 
@@ -264,7 +300,7 @@ impl Generator {
 
     /// A fault that can be added at any time, because it does not disturb a compound fault.
     fn bystander(&self, length_ms: u64) -> TimedFault {
-        let kind = if self.rng.chance(0.5) {
+        let kind = if self.rng.chance(0.5) || !self.allows("skew") {
             "cut-client"
         } else {
             "skew"
@@ -314,6 +350,10 @@ impl Generator {
                 victim,
                 percent: 1 + self.draw(20),
                 latency_ms: 50 + self.rng.below(2_000),
+            },
+            "corrupt-frames" => Fault::CorruptFrames {
+                victim,
+                distance_bytes: pick(&self.rng, &[2_000, 10_000, 50_000]),
             },
             "reset" => Fault::Reset { victim },
             "hold" => Fault::Hold { victim },

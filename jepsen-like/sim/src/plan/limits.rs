@@ -45,6 +45,8 @@ pub struct Limits {
     pub budgets: Option<Budgets>,
     /// Whether the cluster has a bucket, and keeps only its newest records on the disks.
     pub is_tiered: bool,
+    /// Whether the bucket refuses some requests at all times, including those of a restore.
+    pub bucket_throttles: bool,
 }
 
 /// Budgets that leave the ordinary clients room, and that a few dozen more items fill.
@@ -77,6 +79,7 @@ impl Default for Limits {
             throttle_bytes_per_s: None,
             budgets: None,
             is_tiered: false,
+            bucket_throttles: false,
         }
     }
 }
@@ -104,6 +107,10 @@ impl Limits {
             }
             // The episode waits until all replicas are rebuilt.
             Scenario::Survive => limits.throttle_bytes_per_s = None,
+            Scenario::Backup => {
+                limits.throttle_bytes_per_s = None;
+                limits.bucket_throttles = rng.chance(0.7);
+            }
             Scenario::Budgets => {
                 limits.budgets = Some(Budgets {
                     topics_bytes: 56 * KIB,
@@ -117,7 +124,7 @@ impl Limits {
             _ => {}
         }
         limits.is_tiered = match scenario {
-            Scenario::Tiered => true,
+            Scenario::Tiered | Scenario::Backup => true,
             Scenario::Damage | Scenario::Restore | Scenario::Repair | Scenario::Survive => {
                 rng.chance(0.3)
             }

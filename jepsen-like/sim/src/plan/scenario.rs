@@ -15,7 +15,7 @@ pub enum Scenario {
     /// Only the ordinary faults.
     #[default]
     Ordinary,
-    /// Flipped bits and read errors on all nodes at once.
+    /// Flipped bits, read errors and deleted files on all nodes at once.
     Damage,
     /// A node returns with an old snapshot of its volume.
     Restore,
@@ -31,6 +31,8 @@ pub enum Scenario {
     Days,
     /// The topics are tiered, the bucket has faults, and the cluster is finally restored from it.
     Tiered,
+    /// Applications process records while the cluster is repeatedly destroyed and restored from its bucket.
+    Backup,
 }
 
 impl Scenario {
@@ -44,7 +46,13 @@ impl Scenario {
         Self::Repair,
         Self::Survive,
         Self::Budgets,
+        Self::Backup,
     ];
+
+    /// Whether the ordinary clients run, and record their operations in the history.
+    pub fn has_history(self) -> bool {
+        self != Self::Backup
+    }
 
     /// The name on the command line.
     pub fn name(self) -> String {
@@ -113,7 +121,11 @@ impl Episode {
     pub(super) fn draw(rng: &Rng, scenario: Scenario) -> Option<Self> {
         let node = pick(rng, &[1, 2, 3]);
         Some(match scenario {
-            Scenario::Ordinary | Scenario::Damage | Scenario::Days | Scenario::Tiered => {
+            Scenario::Ordinary
+            | Scenario::Damage
+            | Scenario::Days
+            | Scenario::Tiered
+            | Scenario::Backup => {
                 return None;
             }
             Scenario::Budgets => Self::Producers,

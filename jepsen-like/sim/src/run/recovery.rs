@@ -10,7 +10,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use floe_env::{Env, Gate, Rng, Vfs as _};
+use floe_env::{Env, Rng, Vfs as _};
 use floe_jepsen::{Action, Key, Loss};
 use floe_model::{Offset, TopicName};
 use turmoil::Sim;
@@ -68,7 +68,7 @@ impl Stage {
         self.signals.count_effect("survived-disasters", 1);
         self.recover(sim, move |env| async move {
             let env = survivor.tool_env(&env);
-            let bucket = survivor.bucket().map(|it| it.client(0, Gate::default()));
+            let bucket = survivor.bucket().map(|it| it.for_operator());
             let survival =
                 floe_broker::survive_with(Path::new(DATA_DIR), &env, bucket.as_deref(), false)
                     .await;
@@ -184,13 +184,14 @@ impl Stage {
     pub(super) fn operate<T: 'static, F: Future<Output = T> + 'static>(
         &mut self,
         sim: &mut Sim<'_>,
-        host: &'static str,
+        host: &str,
         work: impl FnOnce(Env) -> F + 'static,
     ) -> turmoil::Result<Option<T>> {
         let result = Rc::new(RefCell::new(None));
         let (slot, rng, links) = (result.clone(), self.rng.fork(), self.links.clone());
+        let name = host.to_owned();
         sim.client(host, async move {
-            let done = work(client_env(host, &rng, &links)).await;
+            let done = work(client_env(&name, &rng, &links)).await;
             *slot.borrow_mut() = Some(done);
             Ok(())
         });

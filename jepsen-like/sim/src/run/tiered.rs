@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_broker::{Restore, RestoredPartition, list_backups};
 use floe_client::{Client, Error, Offset, OutOfRange, PartitionIndex, Start};
-use floe_env::{Env, Gate};
+use floe_env::Env;
 use floe_model::{RaftGroupId, Term};
 use turmoil::Sim;
 
@@ -195,7 +195,7 @@ async fn restore(
     bucket: &SimBucket,
     operator: &Env,
 ) -> Result<Vec<RestoredPartition>, String> {
-    let (bucket, env) = (bucket.client(0, Gate::default()), server.tool_env(operator));
+    let (bucket, env) = (bucket.for_operator(), server.tool_env(operator));
     let backups = list_backups(&*bucket)
         .await
         .map_err(|error| error.to_string())?;

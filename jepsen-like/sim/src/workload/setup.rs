@@ -1,7 +1,7 @@
 //! Creates the topics that exist for the whole run.
 
 use floe_client::{Client, ErrorKind, TopicDefaultEdits};
-use floe_env::Env;
+use floe_env::{Env, Rng};
 
 use super::{BACKLOG_TOPIC, RETRY, TOPIC, Workload, connect, queue, table, transactions};
 use crate::signals::Recovery;
@@ -10,7 +10,7 @@ use crate::signals::Recovery;
 pub async fn make_topics(workload: &Workload, env: &Env, replication: u32) {
     let client = connect(&workload.seeds, env).await;
     if workload.is_tiered {
-        keep_little_locally(&client, env).await;
+        keep_little_locally(&client, &env.rng).await;
     }
     create(&client, TOPIC, workload.topic.partitions, replication).await;
     create(&client, BACKLOG_TOPIC, 1, replication).await;
@@ -26,8 +26,8 @@ pub async fn make_topics(workload: &Workload, env: &Env, replication: u32) {
 }
 
 /// The nodes tier all new topics, including those that clients create during the run.
-async fn keep_little_locally(client: &Client, env: &Env) {
-    let kept_ms = crate::plan::pick(&env.rng, &["0", "300", "2000"]);
+pub(super) async fn keep_little_locally(client: &Client, rng: &Rng) {
+    let kept_ms = crate::plan::pick(rng, &["0", "300", "2000"]);
     let edits: TopicDefaultEdits =
         [("local.retention.ms".to_owned(), Some(kept_ms.to_owned()))].into();
     while let Err(error) = client.admin().alter_topic_defaults(&edits).await {

@@ -1,4 +1,4 @@
-//! Flipped bits and bad sectors in single files, on several nodes at once.
+//! Flipped bits, bad sectors and deleted files, on several nodes at once.
 //!
 //! One node of such a run is fragile: its disk may be replaced, and its votes and log ends may be damaged. Floe must
 //! lose nothing and need no operator, because of these invariants:
@@ -13,8 +13,8 @@ use floe_model::RaftGroupId;
 use turmoil::Sim;
 
 use super::{FaultOutcome, Machines, Undo};
-use crate::cluster::{DATA_DIR, Server, node_name};
-use crate::plan::FileKind;
+use crate::cluster::{DATA_DIR, Server, group_of, node_name};
+use crate::plan::{FileKind, pick};
 
 const SEGMENT_HEADER_BYTES: usize = 64;
 /// The positions of the size and the index in the header of an entry.
@@ -71,6 +71,38 @@ impl Machines {
         }
         self.undo(sim, &undo);
         FaultOutcome::Missed { target }
+    }
+
+    /// Deletes some or all files of one kind under a running node, as far as another node has their entries.
+    pub(super) fn delete(&self, node: u32, kind: FileKind, choice: u64) -> FaultOutcome {
+        let server = self.server(node);
+        let target = node_name(node);
+        if !server.works() {
+            return FaultOutcome::Missed { target };
+        }
+
+        let rng = Rng::from_seed(choice);
+        let share = pick(&rng, &[0.2, 0.5, 1.0]);
+        let mut has_landed = false;
+        for path in intact_files(server, kind) {
+            has_landed |= rng.chance(share)
+                && self.keeps_a_copy(
+                    node,
+                    kind,
+                    &path,
+                    &contents(server.disk(), &path),
+                    0..u64::MAX,
+                )
+                && server.delete_file(&path);
+        }
+
+        if !has_landed {
+            return FaultOutcome::Missed { target };
+        }
+        if kind.is_vital() {
+            server.note_rot();
+        }
+        FaultOutcome::on(target, Undo::Nothing)
     }
 
     /// Makes one read of a running node fail.
@@ -215,11 +247,6 @@ fn written_byte(contents: &[u8], rng: &Rng) -> Option<u64> {
         written
     };
     Some(rng.below(bound as u64))
-}
-
-fn group_of(path: &Path) -> Option<RaftGroupId> {
-    let name = path.parent()?.file_name()?.to_str()?;
-    u64::from_str_radix(name, 16).ok().map(RaftGroupId)
 }
 
 /// The indexes of the entries of a partition segment that overlap `bytes`. The header stands for all entries.

@@ -81,6 +81,14 @@ impl Machines {
         FaultOutcome::on(target, Undo::ClearUp { node })
     }
 
+    /// Flips bits in the messages between a node and its peers.
+    pub(super) fn corrupt_frames(&self, node: u32, distance_bytes: u32) -> FaultOutcome {
+        let target = node_name(node);
+        self.links
+            .set_impairment(&target, Some(Impairment::Flips { distance_bytes }));
+        FaultOutcome::on(target, Undo::EndCorruption { node })
+    }
+
     /// Holds back all messages to and from a node.
     pub(super) fn hold(&self, sim: &Sim<'_>, node: u32) -> FaultOutcome {
         let target = node_name(node);

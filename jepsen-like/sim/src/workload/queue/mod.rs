@@ -52,7 +52,7 @@ pub(super) async fn retrying<T, F: Future<Output = Result<T, Error>>>(
     loop {
         match Box::pin(attempt()).await {
             Ok(done) => return done,
-            Err(error) => tracing::debug!(%error, "a request for the queues has failed"),
+            Err(error) => tracing::debug!(%error, "a request has failed"),
         }
         tokio::time::sleep(RETRY).await;
     }
