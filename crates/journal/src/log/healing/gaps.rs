@@ -57,7 +57,6 @@ impl Healer<'_> {
         copy: &mut NewSegment,
         mut run: Hole,
     ) -> Result<Hole, CompactionError> {
-        let previous = copy.contents.meta.end;
         let first_index = copy.contents.meta.first.next_index();
         let later = self.fetchable_part(first_index, &run, Lack::Gaps).await;
         if let Some(later) = &later {
@@ -66,15 +65,30 @@ impl Healer<'_> {
         let remains = self.remains(&run).await;
         let remains = remains.filter(|_| self.may_narrow(first_index));
         let (_, remains) = remains.ok_or(CompactionError::Superseded)?;
-        for mut entry in remains.entries(&run) {
-            entry.term = entry.term.max(previous.id.unwrap_or_default().term);
+        self.write_gaps(copy, &run, &remains).await?;
+        run.indexes.start = run.indexes.end;
+        Ok(later.unwrap_or(run))
+    }
+
+    /// Adds the entries that take the place of `lost`.
+    pub(super) async fn write_gaps(
+        &self,
+        copy: &mut NewSegment,
+        lost: &Hole,
+        remains: &Remains,
+    ) -> Result<(), CompactionError> {
+        let previous = copy.contents.meta.end;
+        let start = self.group.lock().start.id;
+        let term_min = previous.id.max(start).unwrap_or_default().term;
+
+        for mut entry in remains.entries(lost) {
+            entry.term = entry.term.max(term_min);
             entry.appended_at_ms = entry.appended_at_ms.max(previous.appended_at_ms);
             entry.stamp_offsets(entry.base_offset);
             copy.push(&entry);
             self.write(copy, WRITE_BYTES).await?;
         }
-        run.indexes.start = run.indexes.end;
-        Ok(later.unwrap_or(run))
+        Ok(())
     }
 
     /// What this replica has left of `lost`, and what all replicas have. `None` if its own part cannot be read.

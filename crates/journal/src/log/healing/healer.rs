@@ -189,6 +189,10 @@ impl Healer<'_> {
         if matches!(outcome, Outcome::Unhealed | Outcome::HasGaps) {
             for peer in std::mem::take(&mut self.ahead) {
                 if self.adopt_snapshot(peer, needed).await? {
+                    // The peers have not been asked yet for the gaps that follow the snapshot.
+                    if let Some(refusals) = self.group.lock().suspects.unsettled.get_mut(&file) {
+                        *refusals = 0;
+                    }
                     break;
                 }
             }

@@ -20,6 +20,7 @@ use crate::io_failure::IoFailure;
 use crate::log::healing::check::Contents;
 use crate::log::healing::entries::Lack;
 use crate::log::healing::healer::Healer;
+use crate::log::healing::remains::Remains;
 use crate::log::healing::suspects::GroupFile;
 use crate::log::state::LogState;
 use crate::segment::disk_reader::DiskReader;
@@ -265,7 +266,11 @@ impl Healer<'_> {
                 offsets: hole.offsets.start..rest.offsets.start,
                 bytes: hole.bytes.clone(),
             };
-            copy.push_hole(purged, &[]);
+            match lack {
+                Lack::Unreadable => copy.push_hole(purged, &[]),
+                // The file has no hole so far, and one would count as damage after every restart.
+                Lack::Gaps => self.write_gaps(copy, &purged, &Remains::default()).await?,
+            }
         }
         while !rest.indexes.is_empty() {
             let Some(entries) = self.fetch_entries(first_index, &rest, lack).await else {

@@ -45,7 +45,9 @@ impl Healer<'_> {
         }
         let mut gaps = Vec::new();
         for run in &report.contents.gaps {
-            if self.needed_part(run).as_ref() == Some(run) && self.can_fill(first_index, run).await
+            // A peer's snapshot can end within a run, and then replaces only its first entries.
+            if let Some(needed) = self.needed_part(run)
+                && self.can_fill(first_index, &needed).await
             {
                 gaps.push(run.clone());
             }

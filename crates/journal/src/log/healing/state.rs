@@ -226,8 +226,10 @@ impl Healer<'_> {
             let mut log = self.group.lock();
             let segment = log.segments.by_index(id.index);
             let file = segment.map(|segment| GroupFile::Segment(segment.first.next_index()));
-            // The segment's terms are unknown, and the entries before the snapshot are about to be purged.
-            if file.is_some_and(|file| log.suspects.essential.contains(&file)) {
+            let is_unknown = file.is_some_and(|file| log.suspects.essential.contains(&file));
+            let is_guessed = is_settling && log.log_id_at(id.index) < Some(id);
+            // The entries before the snapshot are about to be purged, so only the term of its own entry matters.
+            if is_unknown || is_guessed {
                 log.terms
                     .replace(LogIndex(0)..index, &[(id.index, id.term)]);
             }

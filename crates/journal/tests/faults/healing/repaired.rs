@@ -149,3 +149,45 @@ fn transactional_records_return_only_before_the_replica_opens() {
         });
     }
 }
+
+/// Repairs a replica that has lost the entries 3 to 10, of which its peer has purged the first ones.
+fn heal_gaps_around_a_snapshot(has_index: bool) {
+    life(&disk(), async |env| {
+        let peer = Replica::open(env, &disk(), LogKind::Data, 8).await.unwrap();
+        peer.fill(12).await;
+        let peer = peer.restart(env, |_| {}).await;
+        let snapshot = peer.log.advance_log_start(Offset(10)).unwrap();
+        peer.log.purge(snapshot).unwrap();
+        assert!((3..10).contains(&snapshot.index.0));
+
+        let replica = Replica::open(env, &disk(), LogKind::Data, 13)
+            .await
+            .unwrap();
+        replica.fill(20).await;
+        let replica = replica.restart(env, |_| {}).await;
+        if !has_index {
+            replica.remove(".idx", 0);
+        }
+        let replica = repaired(env, replica, &Vec::from_iter(3..=10)).await;
+        let knows_term = replica.log.log_id_at(snapshot.index) == Some(snapshot);
+        assert_eq!(knows_term, has_index);
+
+        healing(&[&replica, &peer], until(|| replica.log.gaps_settled())).await;
+        assert_eq!(replica.log.log_start(), Some(snapshot));
+        assert!(replica.is_readable().await);
+
+        let replica = replica.restart(env, |_| {}).await;
+        assert!(replica.log.gaps_settled());
+        assert!(replica.is_readable().await);
+    });
+}
+
+#[test]
+fn the_gaps_after_a_peers_snapshot_are_filled() {
+    heal_gaps_around_a_snapshot(true);
+}
+
+#[test]
+fn a_peers_snapshot_is_taken_although_the_repair_guessed_a_lower_term() {
+    heal_gaps_around_a_snapshot(false);
+}
