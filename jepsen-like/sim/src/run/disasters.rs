@@ -178,6 +178,8 @@ impl Stage {
         self.blame(report, ledger.check_records(&report.partitions, &found));
         if report.losses.is_empty() {
             self.blame(report, ledger.check_outputs(&found));
+            self.signals
+                .count_effect("restored-positions", found.passed_count());
         } else {
             self.signals.count_effect("losses-accepted", 1);
         }
@@ -350,9 +352,7 @@ async fn complete_backup(bucket: &dyn Bucket) -> Result<Report, RestoreError> {
             .partitions
             .iter()
             .filter(|it| it.topic.as_str() != UNCOVERED);
-        if report.losses.is_empty()
-            && covered.all(|it| Option::<u64>::from(it.lost_offsets) == Some(0))
-        {
+        if report.losses.is_empty() && covered.all(|it| it.lost_offsets == Some(0)) {
             return Ok(report);
         }
     }

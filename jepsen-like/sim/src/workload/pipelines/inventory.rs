@@ -41,6 +41,11 @@ impl Inventory {
         }
     }
 
+    /// The number of input offsets that the applications have passed.
+    pub fn passed_count(&self) -> u64 {
+        self.positions.values().map(|it| it.0.unsigned_abs()).sum()
+    }
+
     pub(super) fn ids_in(&self, topics: &[&str]) -> BTreeSet<Id> {
         let logs = self
             .logs

@@ -93,7 +93,7 @@ impl Ledger {
                 violations.push(format!("loss-unreported: the report omits {place}"));
                 continue;
             };
-            let Some(lost) = Option::<u64>::from(entry.lost_offsets) else {
+            let Some(lost) = entry.lost_offsets else {
                 continue;
             };
 
