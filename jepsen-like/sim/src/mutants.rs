@@ -70,7 +70,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "failed-upload-deleted" "dropped-before-commit" "unstable-uploaded" "footer-without-aborts"
         "row-gap-accepted" "name-reused" "fold-loses-row" "sweep-takes-pending-upload"
         "sweep-takes-new-topic" "sweep-ignores-delay" "foreign-backup-ignored"
-        "bucket-error-is-out-of-range" "restore-keeps-term"
+        "bucket-error-is-out-of-range" "restore-keeps-term" "unknown-loss-is-zero" "offsets-ahead-of-output"
         "raft-group-reused" "leaving-replica-dropped"
         "accept-before-commit" "failure-not-written" "shares-lost-in-snapshot" "finish-jumps-holes"
         "foreign-ack-accepted" "lock-never-ends" "locks-outlive-epoch" "waiter-not-woken"
@@ -88,6 +88,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "id-reused-after-delete" "stale-check-accepted" "miss-not-confirmed" "referenced-version-deleted"
         "import-keeps-next-id"
         "scrub-idle" "repair-not-reconciled" "restore-unnoticed" "slow-disk-leads"
+        "peer-frames-unchecked" "deleted-segment-unnoticed"
         "nemesis-idle" "drain-skipped" "clock-not-monotone" "checker-skips" "oracle-blind"
     }
 });

@@ -177,7 +177,7 @@ impl Stage {
         let ledger = &lineage.ledgers[&report.id.cluster];
         self.blame(report, ledger.check_records(&report.partitions, &found));
         if report.losses.is_empty() {
-            self.blame(report, ledger.check_outputs(&found));
+            self.blame(report, ledger.check_outputs(&report.partitions, &found));
             self.signals
                 .count_effect("restored-positions", found.passed_count());
         } else {
@@ -188,7 +188,7 @@ impl Stage {
         lineage
             .applications
             .ledger
-            .replace(ledger.inherited(&found));
+            .replace(ledger.inherited(&report.partitions, &found));
         lineage.cluster = self.cluster_id()?;
         Ok(())
     }
@@ -272,7 +272,7 @@ impl Stage {
         )?;
 
         let ledger = lineage.applications.ledger.borrow();
-        self.blame(&report, ledger.check_outputs(&found));
+        self.blame(&report, ledger.check_outputs(&report.partitions, &found));
         self.blame(
             &report,
             ledger.check_report(&report.partitions, report.id.at_ms()),

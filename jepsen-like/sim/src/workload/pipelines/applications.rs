@@ -62,7 +62,7 @@ impl Applications {
         let producer = producer(client, topic).await?;
 
         while self.signals.phase() == Phase::Faults {
-            let id = self.next_id.replace(self.next_id.get() + 1);
+            let id = self.new_id();
             self.send(&producer, topic, id).await?;
             tokio::time::sleep(rng.jitter(Duration::ZERO, WRITE_PAUSE_MAX)).await;
         }
@@ -90,7 +90,9 @@ impl Applications {
             let id = id_of(&order?).expect("an input has an id");
             let mut transaction = producer.begin().await?;
             let invoice = transaction.enqueue(INVOICES, record(id)).await?;
-            let balance = transaction.enqueue(BALANCES, record(id)).await?;
+            // Work repeats after a restore, and with the same key, compaction would remove the earlier output.
+            let key = self.new_id().to_string();
+            let balance = transaction.enqueue(BALANCES, record(id).key(key)).await?;
             // This key gives compaction something to remove.
             let total = transaction
                 .enqueue(BALANCES, Record::new("total").key("total"))
@@ -179,6 +181,10 @@ impl Applications {
             transaction.abort().await?;
         }
         Ok(())
+    }
+
+    fn new_id(&self) -> Id {
+        self.next_id.replace(self.next_id.get() + 1)
     }
 
     async fn send(&self, producer: &Producer, topic: &'static str, id: Id) -> Result<(), Error> {

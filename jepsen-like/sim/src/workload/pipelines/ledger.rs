@@ -65,12 +65,12 @@ impl Ledger {
     }
 
     /// The ledger of a cluster that was restored from a backup of this one, and has the contents `found`.
-    pub fn inherited(&self, found: &Inventory) -> Self {
+    pub fn inherited(&self, report: &[RestoredPartition], found: &Inventory) -> Self {
         let mut next = Self {
             excused: self.excused.clone(),
             ..Self::default()
         };
-        for skipped in self.skipped(found) {
+        for skipped in self.skipped(report, found) {
             next.excused.extend(skipped.inputs.values());
         }
 
@@ -140,7 +140,7 @@ impl Ledger {
     }
 
     /// Checks that no application is ahead of its output.
-    pub fn check_outputs(&self, found: &Inventory) -> Vec<String> {
+    pub fn check_outputs(&self, report: &[RestoredPartition], found: &Inventory) -> Vec<String> {
         let describe = |Skipped {
                             place,
                             outputs,
@@ -153,10 +153,13 @@ impl Ledger {
                 outputs.join(" or ")
             )
         };
-        self.skipped(found).into_iter().map(describe).collect()
+        self.skipped(report, found)
+            .into_iter()
+            .map(describe)
+            .collect()
     }
 
-    fn skipped(&self, found: &Inventory) -> Vec<Skipped> {
+    fn skipped(&self, report: &[RestoredPartition], found: &Inventory) -> Vec<Skipped> {
         let mut all = Vec::new();
 
         for (input, outputs) in FLOWS {
@@ -168,7 +171,10 @@ impl Ledger {
             {
                 let mut inputs = found.logs[&place].ids.clone();
                 let records = self.records.get(&place).into_iter().flatten();
-                let trimmed = records.filter(|(offset, _)| self.is_trimmed(place, **offset));
+                let deleted_before = entry_of(report, place).map_or(*position, deleted_before);
+                let trimmed = records.filter(|(offset, _)| {
+                    **offset < deleted_before && self.is_trimmed(place, **offset)
+                });
                 inputs.extend(trimmed.map(|(offset, record)| (*offset, record.id)));
 
                 inputs.retain(|offset, id| {
@@ -188,6 +194,18 @@ impl Ledger {
 
     fn is_trimmed(&self, place: Place, offset: Offset) -> bool {
         place.topic == INBOX && offset < self.trimmed_before
+    }
+}
+
+/// The offset below which a report counts records as deleted. A partition without restored records starts after its lost ones.
+fn deleted_before(entry: &RestoredPartition) -> Offset {
+    if !entry.offsets.is_empty() {
+        return entry.offsets.start;
+    }
+
+    match entry.lost_offsets {
+        Some(lost) => Offset(entry.offsets.start.0.saturating_sub_unsigned(lost)),
+        None => Offset::ZERO,
     }
 }
 
