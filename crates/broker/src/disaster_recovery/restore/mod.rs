@@ -221,11 +221,16 @@ impl<'a> Restore<'a> {
             .partitions
             .iter_mut()
             .chain(&mut self.backup.offsets);
-        let checked = stream::iter(groups)
-            .map(check)
-            .buffered(CONCURRENT_PARTITIONS);
 
-        for (group, lost, gap) in checked.try_collect::<Vec<_>>().await? {
+        // One request that hangs must not hold up the checks behind it.
+        let mut checked: Vec<_> = stream::iter(groups)
+            .map(check)
+            .buffer_unordered(CONCURRENT_PARTITIONS)
+            .try_collect()
+            .await?;
+        checked.sort_by_key(|(group, ..)| *group);
+
+        for (group, lost, gap) in checked {
             if gap.is_some() {
                 self.with_gaps.insert(group);
             }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use floe_group::offsets::{CommittedOffset, OffsetCommit, OffsetsState};
 use floe_metadata::{PartitionStart, State, Topic};
 use floe_model::{GroupName, Offset, RaftGroupId, Term, TopicIdPartition};
-use floe_remote::{BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, GroupBackup};
+use floe_remote::{BACKUPS_FOLDER, Backup, CHUNKS_FOLDER, GroupBackup, Stamp};
 use floe_rpc::{PartitionRestore, RestoreTopic, TopicRestore};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
@@ -33,7 +33,7 @@ pub(super) struct Draft {
 
 /// A backup that has the topic.
 struct Source {
-    at_ms: i64,
+    stamp: Stamp,
     backup: Backup,
     state: State,
     topic: Topic,
@@ -140,7 +140,7 @@ async fn find(
                 .iter()
                 .map(|error| format!("a newer backup is unreadable: {error}"));
             return Ok(Some(Source {
-                at_ms: stamp.at_ms,
+                stamp,
                 backup,
                 state,
                 topic,
@@ -164,11 +164,15 @@ async fn check_partitions(
         false => ChunkCheck::Listed(&listed),
     };
 
-    stream::iter(0..source.topic.partitions.len())
+    // One request that hangs must not hold up the checks behind it.
+    let mut checked: Vec<Checked> = stream::iter(0..source.topic.partitions.len())
         .map(|index| Box::pin(check_partition(store, source, index, chunks)))
-        .buffered(CONCURRENT_CHECKS)
+        .buffer_unordered(CONCURRENT_CHECKS)
         .try_collect()
-        .await
+        .await?;
+
+    checked.sort_by_key(|one| one.report.partition);
+    Ok(checked)
 }
 
 async fn check_partition(
@@ -195,6 +199,7 @@ async fn check_partition(
     let lost =
         (saved.high_watermark.0 - saved.log_start_offset.0) - (offsets.end.0 - offsets.start.0);
     let is_reported = saved.at_ms != 0;
+    let is_end_known = source.backup.lost_offsets(source.stamp, group).is_some();
 
     let mut losses = Vec::from_iter(match unreadable {
         Some(error) if saved.has_content() => {
@@ -223,7 +228,7 @@ async fn check_partition(
         end_offset: offsets.end,
         saved_at_ms: is_reported.then_some(saved.at_ms),
         // More gaps may follow the first one.
-        lost_offsets: (is_reported && gap.is_none()).then_some(lost.max(0).unsigned_abs()),
+        lost_offsets: (is_end_known && gap.is_none()).then_some(lost.max(0).unsigned_abs()),
     };
     Ok(Checked {
         group,
@@ -237,7 +242,7 @@ impl Draft {
     fn new(source: &Source, request: &RestoreTopic) -> Self {
         let report = TopicRestore {
             topic_id: request.topic_id,
-            backup_at_ms: source.at_ms,
+            backup_at_ms: source.stamp.at_ms,
             replication: source.topic.replication,
             partitions: Vec::new(),
             groups: Vec::new(),
