@@ -219,6 +219,25 @@ impl BackupStore<'_> {
         Footer::decode_of(group, object, &bytes).map_err(damaged(name))
     }
 
+    /// Downloads an object block by block, and compares it with its checksums.
+    pub(crate) async fn verify_object(
+        &self,
+        group: RaftGroupId,
+        object: &RemoteObject,
+    ) -> Result<(), BackupError> {
+        let name = object.name(group);
+        let footer = self.footer(group, object).await?;
+
+        for (number, block) in footer.blocks.iter().enumerate() {
+            let size = Size::Bytes(block.size_bytes.into());
+            let bytes = self
+                .get(&name, Some(footer.block_range(number)), size)
+                .await?;
+            block.verify(&bytes).map_err(damaged(name.clone()))?;
+        }
+        Ok(())
+    }
+
     /// Downloads a whole object, because its name does not say where the footer begins.
     pub(crate) async fn footer_named(
         &self,

@@ -8,8 +8,9 @@
 
 mod report;
 pub(super) mod survivor;
+mod verification;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -132,8 +133,8 @@ pub struct Restore<'a> {
     stamp: Stamp,
     backup: Backup,
     state: State,
-    /// The partitions of which the bucket lacks an older object.
-    with_gaps: BTreeSet<RaftGroupId>,
+    /// The partitions of which the bucket lacks older objects, and how many offsets those have at least.
+    gaps: BTreeMap<RaftGroupId, u64>,
 }
 
 impl<'a> Restore<'a> {
@@ -154,7 +155,7 @@ impl<'a> Restore<'a> {
                 stamp: id.stamp,
                 backup,
                 state,
-                with_gaps: BTreeSet::new(),
+                gaps: BTreeMap::new(),
             }),
             false => Err(unusable("a newer release wrote it")),
         }
@@ -203,9 +204,6 @@ impl<'a> Restore<'a> {
             let partition = state.partition_of(group);
             let lost = Box::pin(salvage(store, group, saved, partition.is_some(), chunks)).await?;
             let gap = Box::pin(first_gap(store, &clusters, group, saved)).await?;
-            let gap = gap.zip(partition).map(|(gap, (topic, it))| {
-                format!("{}/{} has no object for the offsets {} to {}; its consumers must seek past them", topic.name, it.index, gap.start, gap.end.0 - 1)
-            });
             let lost = lost.map(|error| match partition {
                 Some((topic, it)) if saved.has_content() => format!(
                     "{}/{} ends at offset {}: {error}",
@@ -231,10 +229,15 @@ impl<'a> Restore<'a> {
         checked.sort_by_key(|(group, ..)| *group);
 
         for (group, lost, gap) in checked {
-            if gap.is_some() {
-                self.with_gaps.insert(group);
+            losses.extend(lost);
+
+            if let Some((gap, (topic, partition))) = gap.zip(self.state.partition_of(group)) {
+                self.gaps.insert(group, gap.end.0.abs_diff(gap.start.0));
+                losses.push(format!(
+                    "{}/{} has no object for the offsets {} to {}; its consumers must seek past them",
+                    topic.name, partition.index, gap.start, gap.end.0 - 1
+                ));
             }
-            losses.extend(lost.into_iter().chain(gap));
         }
         Ok(losses)
     }

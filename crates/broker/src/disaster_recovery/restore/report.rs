@@ -5,13 +5,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use floe_metadata::BACKUPS_RECORDED_MAX;
-use floe_model::{ClusterId, GroupName, Offset, PartitionIndex, RaftGroupId, TopicName};
+use floe_metadata::{BACKUPS_RECORDED_MAX, PartitionStart};
+use floe_model::{
+    ClusterId, GroupName, Offset, PartitionIndex, RaftGroupId, TopicIdPartition, TopicName,
+};
 use floe_remote::GroupBackup;
 use floe_rpc::BackupSummary;
 
 use super::{Restore, RestoreError};
-use crate::features::backup::coverage::{behind_offsets, groups_of, is_covered, summarize};
+use crate::features::backup::coverage::{
+    behind_offsets, groups_of, is_covered, restored_after_offsets, summarize,
+};
 use crate::report::wording::{Names, name_of};
 
 /// What a restore brings back of one partition.
@@ -23,6 +27,8 @@ pub struct RestoredPartition {
     pub partition: PartitionIndex,
     /// The offsets that are restored.
     pub offsets: Range<Offset>,
+    /// How many of them are known to lie in missing or damaged objects.
+    pub unreadable_offsets: u64,
     /// How many offsets that the partition had when the backup began are not restored, if that is known.
     pub lost_offsets: Option<u64>,
     /// When its leader reported these records, if one has.
@@ -44,7 +50,7 @@ impl Restore<'_> {
     pub fn partitions(&self) -> Vec<RestoredPartition> {
         let describe = |(&group, saved): (&RaftGroupId, &GroupBackup)| {
             let (topic, partition) = self.state.partition_of(group)?;
-            let lost_offsets = match self.with_gaps.contains(&group) {
+            let lost_offsets = match self.gaps.contains_key(&group) {
                 true => None,
                 false => self.backup.lost_offsets(self.stamp, group),
             };
@@ -53,6 +59,7 @@ impl Restore<'_> {
                 topic: topic.name.clone(),
                 partition: partition.index,
                 offsets: saved.restored_offsets(),
+                unreadable_offsets: self.gaps.get(&group).copied().unwrap_or(0),
                 lost_offsets,
                 reported_at_ms: saved.reported_at_ms(),
             })
@@ -64,7 +71,12 @@ impl Restore<'_> {
     /// What the backup says of itself.
     #[must_use]
     pub fn summary(&self) -> BackupSummary {
-        summarize(self.stamp, &self.backup, &self.state)
+        summarize(
+            self.stamp,
+            &self.backup,
+            &self.state,
+            &self.gaps.keys().copied().collect(),
+        )
     }
 
     /// Returns `None` unless the backup's cluster was itself restored, for example in a drill.
@@ -112,8 +124,52 @@ impl Restore<'_> {
         }
 
         // A group that has lost its offsets starts where its consumers choose, which may be the end.
-        if !self.backup.offsets.values().all(GroupBackup::has_content) {
+        if !self.backup.offsets.values().all(GroupBackup::has_content)
+            || restored_after_offsets(&self.backup, &self.state)
+                .next()
+                .is_some()
+        {
             groups.extend(self.state.groups().map(|(name, _)| name.clone()));
+        }
+
+        Ok(groups)
+    }
+
+    /// The groups and queues whose position lies before the first restored record of a covered partition. If retention
+    /// has deleted those records while the backups lagged, their output may be lost, and cannot be produced again.
+    ///
+    /// # Errors
+    /// The committed offsets cannot be read.
+    pub async fn groups_without_input(&self) -> Result<BTreeSet<GroupName>, RestoreError> {
+        let is_gone =
+            |key: &TopicIdPartition, offset: Offset| Some(offset) < self.covered_start(key);
+        let mut groups = BTreeSet::new();
+
+        for stored in self.committed_offsets().await?.values() {
+            let offsets = stored.groups.lock();
+            let is_behind = |group: &&GroupName| {
+                offsets
+                    .committed_by(group)
+                    .any(|(key, committed)| is_gone(key, committed.offset))
+            };
+            groups.extend(offsets.groups().filter(is_behind).cloned());
+        }
+
+        for topic in self.state.topics() {
+            for (queue, subscription) in self.state.shares().of_topic(&topic.topic_id) {
+                for partition in &topic.partitions {
+                    let key = TopicIdPartition {
+                        topic_id: topic.topic_id,
+                        partition: partition.index,
+                    };
+                    if let (_, PartitionStart::Offset(offset)) =
+                        subscription.start_of(partition.index)
+                        && is_gone(&key, offset)
+                    {
+                        groups.insert(queue.clone());
+                    }
+                }
+            }
         }
 
         Ok(groups)
@@ -143,6 +199,9 @@ impl Restore<'_> {
             .any(|group| unreported.contains(group))
         {
             omissions.push("the backup lacks the committed offsets of some groups".to_owned());
+        }
+        for topic in restored_after_offsets(&self.backup, &self.state) {
+            omissions.push(format!("the backup's committed offsets are from before the restore of the topic {}, so they lack it", topic.name));
         }
 
         omissions

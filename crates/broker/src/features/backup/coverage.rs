@@ -2,6 +2,8 @@
 //!
 //! Invariant: what a backup does not know is `None`, never zero.
 
+use std::collections::BTreeSet;
+
 use floe_metadata::{State, Topic, TopicConfig};
 use floe_model::RaftGroupId;
 use floe_remote::{Backup, Stamp};
@@ -53,9 +55,24 @@ pub(crate) fn behind_offsets<'a>(
     })
 }
 
+/// The topics that `floe topic restore` has brought back, under a new id, after the backup's offsets were read.
+pub(crate) fn restored_after_offsets<'a>(
+    backup: &Backup,
+    state: &'a State,
+) -> impl Iterator<Item = &'a Topic> + use<'a> {
+    let offsets_at_ms = backup.offsets_at_ms();
+
+    state.topics().filter(move |topic| {
+        state.restores().is_restored(&topic.topic_id) && offsets_at_ms < Some(topic.created_at_ms)
+    })
+}
+
 /// Judges a backup by what it says of itself, without reading the objects that it refers to.
 pub(crate) fn state_of(backup: &Backup, state: &State) -> BackupState {
-    if backup.unreported().next().is_some() || behind_offsets(backup, state).next().is_some() {
+    if backup.unreported().next().is_some()
+        || behind_offsets(backup, state).next().is_some()
+        || restored_after_offsets(backup, state).next().is_some()
+    {
         return BackupState::Incomplete;
     }
 
@@ -66,17 +83,28 @@ pub(crate) fn state_of(backup: &Backup, state: &State) -> BackupState {
     }
 }
 
-/// `state` is the metadata in the backup.
-pub(crate) fn summarize(stamp: Stamp, backup: &Backup, state: &State) -> BackupSummary {
-    let topics = state
-        .topics_by_name()
-        .map(|topic| describe_topic(stamp, backup, topic));
-
+/// `state` is the metadata in the backup. The partitions `with_gaps` are known to lack objects that it refers to.
+pub(crate) fn summarize(
+    stamp: Stamp,
+    backup: &Backup,
+    state: &State,
+    with_gaps: &BTreeSet<RaftGroupId>,
+) -> BackupSummary {
     let mut summary = BackupSummary::new(stamp.at_ms, state_of(backup, state));
     summary.offsets_at_ms = backup.offsets_at_ms();
-    summary.lacking = topics
-        .filter(|topic| topic.lost_offsets != Some(0))
-        .collect();
+
+    for topic in state.topics_by_name() {
+        let mut described = describe_topic(stamp, backup, topic);
+        if groups_of(topic).any(|group| with_gaps.contains(&group)) {
+            described.lost_offsets = None;
+            summary.state = BackupState::Incomplete;
+        }
+
+        if described.lost_offsets != Some(0) {
+            summary.lacking.push(described);
+        }
+    }
+
     summary
 }
 

@@ -110,7 +110,7 @@ impl Backups {
     }
 
     /// For each partition, the smallest range that covers what any node cannot read.
-    async fn unreadable_anywhere(&self) -> BTreeMap<RaftGroupId, Range<Offset>> {
+    pub(super) async fn unreadable_anywhere(&self) -> BTreeMap<RaftGroupId, Range<Offset>> {
         let (core, mut all) = (&*self.core, BTreeMap::<_, Range<Offset>>::new());
         let peers = core.peers().into_iter().filter(|&node| core.is_alive(node));
         let ask = |node| self.call::<Vec<_>>(node, Request::Unreadable(Vec::new()));

@@ -132,7 +132,7 @@ pub(super) async fn put_keys(cluster: &Cluster, key: PartitionKey, numbers: Rang
     }
 }
 
-pub(super) fn files_in(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn files_in(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir)
         .into_iter()
         .flatten()

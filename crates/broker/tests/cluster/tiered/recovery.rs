@@ -396,6 +396,8 @@ async fn the_sweeper_reports_a_lost_object_has_a_lost_copy_renewed_and_removes_u
         .unwrap();
     let first_end: u64 = name[21..41].parse().unwrap();
     assert_eq!((restorable, lost), (60 - first_end, Some(first_end)));
+    let newest = broker.describe_backup(i64::MAX).await.unwrap().unwrap();
+    assert_eq!(newest.state, floe_rpc::BackupState::Incomplete);
     eventually("the unfinished file to go", async || !unfinished.exists()).await;
     broker.delete_records(key, Some(Offset(40))).await.unwrap();
     eventually("the finding to end", async || {

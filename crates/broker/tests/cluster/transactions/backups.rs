@@ -11,7 +11,7 @@ use crate::findings::found;
 use crate::harness::{Cluster, batch_of, eventually, key_of};
 use crate::members::{commit, group, stored};
 use crate::retention::{create, now_ms};
-use crate::tiered::backups::{backed_up, bucket_of, restored};
+use crate::tiered::backups::{backed_up, bucket_of, files_in, restored};
 use crate::tiered::{offset, tiered};
 
 /// After its first object, such a topic uploads only what a backup asks for.
@@ -236,5 +236,77 @@ async fn a_first_backup_that_lacks_output_needs_consent_and_names_the_groups() {
     let copy = restored(&cluster, backup, 1, ON_REQUEST).await;
     assert_eq!(stored(&copy).await[0].1.offset, Offset(1));
     copy.stop().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_verification_finds_a_flipped_bit_in_a_tiered_record() {
+    let cluster = Cluster::start_with(1, ON_REQUEST).await;
+    let key = key_of(&create(&cluster.broker(1), "orders", &TIERED).await, 0);
+    append(&cluster, key, 3).await;
+    let (backup, _) = back_up(&cluster).await;
+
+    let bucket = bucket_of(&cluster);
+    let mut restore = Restore::load(&bucket, backup).await.unwrap();
+    assert!(restore.verify().await.unwrap().is_empty());
+
+    let files = files_in(&cluster.data_dir(NodeId(1)).with_file_name("bucket"));
+    let object = files
+        .iter()
+        .find(|file| file.to_str().unwrap().contains(&format!("/{:020}-", 0)))
+        .unwrap();
+    let mut bytes = std::fs::read(object).unwrap();
+    bytes[70] ^= 1;
+    std::fs::write(object, bytes).unwrap();
+
+    assert_eq!(restore.verify().await.unwrap().len(), 1);
+    let partition = restore.partitions().remove(0);
+    assert_eq!(
+        (partition.unreadable_offsets, partition.lost_offsets),
+        (3, None)
+    );
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_backup_reports_expired_input_and_a_topic_that_was_restored_meanwhile() {
+    let cluster = Cluster::start_with(1, ON_REQUEST).await;
+    let broker = cluster.broker(1);
+    let expiring = create(&broker, "in", &[TIERED[0], ("retention.ms", "1")]).await;
+    let input = key_of(&expiring, 0);
+    let output = key_of(&create(&broker, "out", &TIERED).await, 0);
+    create(&broker, "deleted", &TIERED).await;
+    commit(&cluster, &expiring, Claimant::Standalone, 0)
+        .await
+        .unwrap();
+    back_up(&cluster).await;
+
+    let admin = admin(&cluster).await;
+    admin.delete_topic("deleted").await.unwrap();
+    Box::pin(admin.restore_topic("deleted").send())
+        .await
+        .unwrap();
+    append(&cluster, input, 5).await;
+    eventually("retention", async || {
+        offset(&cluster, input, OffsetSought::Start).await == Some(5)
+    })
+    .await;
+
+    let mut blocker = Producer::start(&cluster, "blocker", Version::Two).await;
+    blocker.write(&cluster, output, "open").await.unwrap();
+    let (backup, summary) = back_up(&cluster).await;
+    assert_eq!(summary.state, BackupState::Incomplete);
+
+    let bucket = bucket_of(&cluster);
+    let mut restore = Restore::load(&bucket, backup).await.unwrap();
+    let reasons = restore.salvage(false).await.unwrap();
+    assert!(
+        matches!(&reasons[..], [one] if one.contains("the topic deleted")),
+        "{reasons:?}"
+    );
+    assert_eq!(
+        restore.groups_without_input().await.unwrap(),
+        [group()].into()
+    );
     cluster.stop().await;
 }

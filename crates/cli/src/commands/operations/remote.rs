@@ -92,8 +92,13 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
         ));
 
         // Older nodes cannot describe a backup, and their status is still useful.
-        let newest = connection.admin().backups(1).await.unwrap_or_default();
-        if let Some(caveat) = newest.first().and_then(caveat) {
+        let caveat = match connection.admin().backups(1).await {
+            Ok(newest) => newest.first().and_then(caveat),
+            Err(error) => Some(format!(
+                "it is unknown whether the backup is consistent: {error}"
+            )),
+        };
+        if let Some(caveat) = caveat {
             say(format_args!("warning: {caveat}"));
         }
     }
@@ -155,7 +160,7 @@ async fn back_up(args: StatusArgs) -> Result<(), CommandError> {
         return Ok(());
     };
     Err(CommandError::new(ExitStatus::Partial, caveat)
-        .at("the usual causes are an open transaction, a partition without a leader, and a large first upload"))
+        .at("the usual causes are an open transaction, a partition without a leader, a large first upload, and missing objects"))
 }
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {

@@ -2,9 +2,12 @@
 
 mod tables;
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use floe_broker::{BackupId, NodeConfig, Restore, RestoreError, list_backups};
-use floe_model::ClusterId;
+use floe_client::BackupState;
+use floe_model::{ClusterId, GroupName};
 use jiff::Timestamp;
 
 use super::backup_list::{age, caveat, exact_time};
@@ -30,8 +33,11 @@ pub(crate) struct RestoreArgs {
     /// Check the backup and show what it would bring back, without writing anything
     #[arg(long, requires = "cluster")]
     dry_run: bool,
+    /// Also download the records of tiered topics, to find damaged or archived objects
+    #[arg(long, requires = "cluster")]
+    verify: bool,
     /// List the cluster's newest backups, with their age and what they lack
-    #[arg(long, requires = "cluster", conflicts_with_all = ["dry_run", "accept_loss"])]
+    #[arg(long, requires = "cluster", conflicts_with_all = ["dry_run", "accept_loss", "verify"])]
     list: bool,
     /// Number of backups to list
     #[arg(long, value_name = "N", default_value_t = 12, requires = "list")]
@@ -97,6 +103,9 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
         .next("list the clusters by leaving out --cluster")
     })?;
     if args.list {
+        if candidates.len() > args.limit {
+            say("a higher --limit also lists older backups");
+        }
         candidates.truncate(args.limit);
         return tables::list_backups(&*bucket, &candidates, args.output.output).await;
     }
@@ -161,11 +170,28 @@ fn introduce(restore: &Restore<'_>, id: BackupId) {
 /// Shows what the backup brings back, and fails if that is less than it should be.
 async fn check_objects(restore: &mut Restore<'_>, args: &RestoreArgs) -> Result<(), CommandError> {
     let failed = |error: RestoreError| CommandError::failed(error.to_string());
-    let losses = restore
-        .salvage(args.dry_run || args.accept_loss)
+    let mut losses = restore
+        .salvage(args.dry_run || args.accept_loss || args.verify)
         .await
         .map_err(failed)?;
+    if args.verify {
+        losses.extend(restore.verify().await.map_err(failed)?);
+    }
+
     tables::show_topics(restore, args.output.output)?;
+    if !args.verify {
+        say(
+            "the objects of tiered topics were only listed; --verify also reads them, and finds damaged or archived ones",
+        );
+    }
+
+    if restore.summary().state != BackupState::Current {
+        let groups = restore.groups_without_input().await.map_err(failed)?;
+        name_groups(
+            "warning: these groups and queues cannot repeat all their work, because some of their input is gone",
+            &groups,
+        );
+    }
 
     let uncovered: Vec<_> = restore
         .uncovered_topics()
@@ -184,22 +210,27 @@ async fn check_objects(restore: &mut Restore<'_>, args: &RestoreArgs) -> Result<
 
     losses.iter().for_each(say);
     let groups = restore.groups_at_risk().await.map_err(failed)?;
-    let groups: Vec<_> = groups
-        .iter()
-        .map(|group| format!("{:?}", group.as_str()))
-        .collect();
-    if !groups.is_empty() {
-        say(format_args!(
-            "these groups and queues may skip work, unless you reset their offsets: {}",
-            groups.join(", ")
-        ));
-    }
+    name_groups(
+        "these groups and queues may skip work, unless you reset their offsets",
+        &groups,
+    );
 
     if args.accept_loss {
         return Ok(());
     }
     Err(CommandError::failed("the backup is incomplete, or its objects are missing or damaged; nothing was written")
         .at("bring the objects back, choose another backup with --list and --at, or restore the rest with --accept-loss"))
+}
+
+fn name_groups(statement: &str, groups: &BTreeSet<GroupName>) {
+    let names: Vec<_> = groups
+        .iter()
+        .map(|group| format!("{:?}", group.as_str()))
+        .collect();
+
+    if !names.is_empty() {
+        say(format_args!("{statement}: {}", names.join(", ")));
+    }
 }
 
 /// Refuses settings with which the restored node would not start, or would be open although they say closed.

@@ -117,7 +117,7 @@ pub(super) fn show_topics(restore: &Restore<'_>, form: OutputForm) -> Result<(),
         partitions: parts.len(),
         restored_offsets: parts
             .iter()
-            .map(|part| part.offsets.end.0.abs_diff(part.offsets.start.0))
+            .map(|part| part.offsets.end.0.abs_diff(part.offsets.start.0) - part.unreadable_offsets)
             .sum(),
         lost_offsets: parts.iter().map(|part| part.lost_offsets).sum(),
         saved_at_ms: parts.iter().map(|part| part.reported_at_ms).min().flatten(),
