@@ -25,6 +25,7 @@ mod closing;
 mod cluster;
 mod cluster_script;
 mod command_line;
+mod deleted_files;
 mod demo;
 mod dev;
 mod everyday;

@@ -32,7 +32,11 @@ pub(crate) fn check_journal_files(node: &Node) -> Result<(), IoFailure> {
         create_folder(node)?;
 
         match node.space.note_missing(slot) {
-            Some(sealed) => node.space.replace_sealed(restore(node, &sealed)?),
+            Some(sealed) => {
+                if let Some(restored) = restore(node, &sealed)? {
+                    node.space.replace_sealed(restored);
+                }
+            }
             // This makes an idle writer look at its file.
             None => node.queue.want_probe(),
         }
@@ -57,8 +61,12 @@ pub(super) fn create_folder(node: &Node) -> Result<(), IoFailure> {
     sync()
 }
 
-/// Copies a deleted file to its former path, and returns the copy.
-pub(super) fn restore(node: &Node, deleted: &FreeSegment) -> Result<FreeSegment, IoFailure> {
+/// Copies a deleted file to its former path, and returns the copy. Returns `None` if the copy was deleted too, in which
+/// case the next check of the files tries again.
+pub(super) fn restore(
+    node: &Node,
+    deleted: &FreeSegment,
+) -> Result<Option<FreeSegment>, IoFailure> {
     let path = node.space.path(deleted.slot);
     let temporary = path.with_extension("new");
 
@@ -68,7 +76,13 @@ pub(super) fn restore(node: &Node, deleted: &FreeSegment) -> Result<FreeSegment,
         // If the removal fails too, the next attempt overwrites the file.
         Err(_) => drop(node.vfs.remove_file(&temporary)),
     }
-    copied
+
+    match copied {
+        Err(IoFailure::Fatal { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+            Ok(None)
+        }
+        copied => copied.map(Some),
+    }
 }
 
 fn copy_as(

@@ -464,7 +464,8 @@ impl JournalWriter {
             && node.is_missing(&node.space.path(current.segment.slot))
         {
             match restore(node, &current.segment) {
-                Ok(restored) => current.segment = restored,
+                Ok(Some(restored)) => current.segment = restored,
+                Ok(None) => {}
                 Err(failure) => drop(node.fail(failure)),
             }
         }
