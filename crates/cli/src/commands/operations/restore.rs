@@ -65,7 +65,9 @@ fn explain(error: &RestoreError) -> CommandError {
         }
         RestoreError::Bucket(_) | RestoreError::Unusable(_) => failure
             .at("before another attempt, empty the data directory; --at selects an earlier backup, and --accept-loss skips damaged objects"),
-        RestoreError::Open(_) | RestoreError::Store(_) | RestoreError::Log(_) => {
+        // The directory may hold a node's data that cannot be opened, so nobody is advised to empty it.
+        RestoreError::Open(_) => failure,
+        RestoreError::Store(_) | RestoreError::Log(_) => {
             failure.at("before another attempt, empty the data directory")
         }
     }
@@ -110,9 +112,10 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
         return tables::list_backups(&*bucket, &candidates, args.output.output).await;
     }
 
-    let mut restore = Restore::load(&*bucket, chosen)
-        .await
-        .map_err(|error| explain(&error))?;
+    let mut restore = Restore::load(&*bucket, chosen).await.map_err(|error| {
+        CommandError::failed(error.to_string())
+            .at("nothing was written; --list shows the other backups, and --at selects one")
+    })?;
     introduce(&restore, chosen);
     check_objects(&mut restore, &args).await?;
     if args.dry_run {

@@ -173,7 +173,18 @@ fn summarize(args: &RestoreArgs, report: &TopicRestore) {
         }
     }
 
+    if report
+        .partitions
+        .iter()
+        .all(|partition| partition.end_offset.0 == 0)
+    {
+        say(
+            "the backup has no record of this topic; for an earlier topic of the same name, pass a time before its deletion with --at",
+        );
+    }
+
     report.losses.iter().for_each(say);
+    say("any tiered objects were only listed; floe restore --dry-run --verify also reads them");
     say(
         "any records that were written after the backup are lost, and the jobs that wrote them are not rewound",
     );
