@@ -244,8 +244,10 @@ async fn leadership_returns_to_the_preferred_replica_on_request() {
         loop {
             let answers = elect(&mut client, 0, Some(vec![0, 9])).await;
             assert_eq!(answers[1], (9, KafkaError::UNKNOWN_TOPIC_OR_PARTITION));
-            // A replica that is asked may not take over in time, and the node that answers may not know it yet.
-            if answers[0].1 == KafkaError::ELECTION_NOT_NEEDED {
+            // A replica that is asked may not take over in time, and the node that answers may not know of either move yet.
+            if answers[0].1 == KafkaError::ELECTION_NOT_NEEDED
+                && cluster.leader("topic", 0).await.1 == preferred.0
+            {
                 return;
             }
         }
@@ -253,10 +255,6 @@ async fn leadership_returns_to_the_preferred_replica_on_request() {
     tokio::time::timeout(Duration::from_secs(30), move_back)
         .await
         .unwrap();
-    crate::cluster::eventually("the preferred leader", async || {
-        cluster.leader("topic", 0).await.1 == preferred.0
-    })
-    .await;
     let again = elect(&mut client, 0, Some(vec![0])).await;
     assert_eq!(again, [(0, KafkaError::ELECTION_NOT_NEEDED)]);
     // Who asks for all hears only of those that had to move.
