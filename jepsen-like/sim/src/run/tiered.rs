@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_broker::{Restore, RestoredPartition, list_backups};
-use floe_client::{Client, Error, Offset, OutOfRange, PartitionIndex, Start};
+use floe_client::{BackupState, Client, Error, Offset, OutOfRange, PartitionIndex, Start};
 use floe_env::Env;
 use floe_model::{RaftGroupId, Term};
 use turmoil::Sim;
@@ -104,7 +104,7 @@ impl Stage {
         }
         let (server, store) = (self.server(1), bucket.clone());
         let restored = self.operate(sim, "restorer", move |env| async move {
-            restore(&server, &store, &env).await
+            restore(&server, &store, &env, is_current).await
         })?;
         let named = match restored.unwrap_or_else(|| Err("it did not finish".to_owned())) {
             Ok(named) => named,
@@ -190,10 +190,12 @@ fn latest(records: &Records) -> BTreeMap<Option<Bytes>, Option<Bytes>> {
     latest
 }
 
+/// `is_current` means that the cluster has had time to complete its backup after the faults.
 async fn restore(
     server: &Server,
     bucket: &SimBucket,
     operator: &Env,
+    is_current: bool,
 ) -> Result<Vec<RestoredPartition>, String> {
     let (bucket, env) = (bucket.for_operator(), server.tool_env(operator));
     let backups = list_backups(&*bucket)
@@ -203,14 +205,20 @@ async fn restore(
     let mut restore = Restore::load(&*bucket, newest)
         .await
         .map_err(|error| error.to_string())?;
+
+    // A backup from the time of the faults may declare itself incomplete, but must have all that it lists.
+    let may_be_incomplete = !is_current && restore.summary().state == BackupState::Incomplete;
+    let listed = restore.partitions();
     let losses = restore
         .salvage(false)
         .await
         .map_err(|error| error.to_string())?;
-    if let Some(loss) = losses.into_iter().next() {
-        return Err(loss);
-    }
     let named = restore.partitions();
+    let is_declared = may_be_incomplete && named == listed;
+    if !losses.is_empty() && !is_declared {
+        return Err(losses.join("; "));
+    }
+
     let written = restore
         .write(server.journal_config(), server.node_id(), &env)
         .await;
