@@ -338,9 +338,13 @@ impl Server {
         self.life.lock().rots += 1;
     }
 
-    /// Replaces the disk by an empty one.
+    /// Replaces the disk by an empty one, which has none of the pending I/O errors of the old one.
     pub fn wipe_disk(&self) {
         self.vfs.wipe();
+        self.vfs.set_fail_syncs(false);
+        self.vfs.fail_next_syncs(0);
+        self.vfs.set_budget(None);
+
         self.life.lock().wipes += 1;
     }
 
