@@ -46,6 +46,9 @@ impl Server {
         let segment = self.committed_segment(path);
         let mut life = self.life.lock();
         life.damages += 1;
+
+        // The file existed, so the node had restored it after any earlier deletion.
+        life.deleted_segments.retain(|earlier| earlier.path != path);
         life.deleted_segments.extend(segment);
         true
     }
