@@ -24,7 +24,7 @@ TO_WEBP = """async (png) => {
 
 def take_map(scheme: Scheme) -> bytes:
     with Demo(os.environ["FLOE_BIN"]) as demo, chromium() as browser:
-        visitor = Visitor(browser, 1360, 900, scheme)
+        visitor = Visitor(browser, 1360, 850, scheme)
         page = visitor.page
         page.goto(demo.url)
         visitor.wait_for(ALL_HEARD)

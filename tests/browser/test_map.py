@@ -192,6 +192,23 @@ class MapTest(unittest.TestCase):
                 return
         self.fail("every node was killed, but the page reports no leader change")
 
+    def test_a_laptop_shows_the_kill_buttons_and_the_latency_without_scrolling(self) -> None:
+        with Demo(FLOE) as demo, chromium() as browser:
+            # The second height is what a browser's toolbars leave of the first.
+            for height in (850, 700):
+                visitor = Visitor(browser, 1360, height)
+                page = visitor.page
+                page.goto(demo.url)
+                visitor.wait_for(ALL_HEARD)
+
+                buttons = [page.get_by_role("button", name=f"Kill node {node}") for node in (1, 2, 3)]
+                for element in [*buttons, page.locator("#strip")]:
+                    box = element.bounding_box()
+                    assert box, f"{element} is hidden"
+                    self.assertLessEqual(box["y"] + box["height"], height, element)
+                self.assertLessEqual(visitor.overflow(), 0, "no sideways scrolling")
+                page.close()
+
     def test_it_fits_every_screen_and_needs_no_mouse(self) -> None:
         with Demo(FLOE, "--couriers", "500") as demo, chromium() as browser:
             screens: list[tuple[int, Scheme]] = [(360, "light"), (360, "dark"), (800, "light"), (1440, "dark")]

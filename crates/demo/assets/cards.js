@@ -25,8 +25,10 @@ function Group({ group, lags, top, order }) {
     <h3>${title}</h3>
     <p class="quiet">${does}</p>
     <p class=${`state ${group.paused ? "warning" : ""}`}>${pace(group, lags)}</p>
-    <p class="behind">${behind}</p>
-    <${Lag} lags=${lags} top=${top} />
+    <div class="history">
+      <p class="behind">${behind}</p>
+      <${Lag} lags=${lags} top=${top} />
+    </div>
     <div class="row">
       <p class="quiet">${count(group.effects)} ${effects}</p>
       <button onClick=${() => order(`/api/groups/${group.name}/${verb}`)}>
@@ -61,8 +63,10 @@ export function Queue({ workers, sent, retries, dead_letters }) {
   ];
   return html`<ul class="cards">
     ${figures.map(([key, title, figure, meaning]) => html`<li class="card" key=${key} data-queue=${key}>
-      <h3>${title}</h3>
-      <p class="state">${count(figure)}</p>
+      <div class="title">
+        <h3>${title}</h3>
+        <p class="state">${count(figure)}</p>
+      </div>
       <p class="quiet">${meaning}</p>
     </li>`)}
   </ul>`;
@@ -72,8 +76,10 @@ export function Nodes({ nodes, partitions, order }) {
   const allServe = nodes.every((node) => node.serving);
   return html`<ul class="cards">
     ${nodes.map((node) => html`<li class="card" key=${node.id} data-node=${node.id}>
-      <h3>Node ${node.id}</h3>
-      <p class=${`state ${node.serving ? "good" : node.running ? "warning" : "bad"}`}>${condition(node)}</p>
+      <div class="title">
+        <h3>Node ${node.id}</h3>
+        <p class=${`state ${node.serving ? "good" : node.running ? "warning" : "bad"}`}>${condition(node)}</p>
+      </div>
       <div class="partitions" aria-hidden="true">
         ${Array.from({ length: partitions }, (_, place) => html`<i class=${place < node.leaders ? "led" : ""}></i>`)}
       </div>
@@ -91,5 +97,5 @@ function condition({ running, serving, returns_in_ms }) {
   if (serving) return "● running";
   if (running) return "◐ recovering";
   const seconds = Math.ceil((returns_in_ms ?? 0) / 1000);
-  return seconds ? `✕ killed, restarts in ${seconds} s` : "✕ killed";
+  return seconds ? `✕ killed, back in ${seconds} s` : "✕ killed";
 }
