@@ -246,6 +246,15 @@ impl Drop for Cluster {
 /// The threads of a killed process hold its sockets until the last of them is gone, and the first one
 /// is listed as long as it was not waited for.
 fn holds_sockets(pid: &str) -> bool {
+    if !cfg!(target_os = "linux") {
+        let state = Command::new("ps")
+            .args(["-o", "state=", "-p", pid])
+            .output()
+            .unwrap()
+            .stdout;
+        return !state.is_empty() && !state.starts_with(b"Z");
+    }
+
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat.rsplit(") ").next().unwrap_or_default();
     let is_gone = state.is_empty() || state.starts_with(['Z', 'X']);

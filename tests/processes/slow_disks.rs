@@ -41,6 +41,10 @@ async fn consume_waits_for_a_leader_whose_replicas_have_slow_disks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_locks_its_code_in_memory_once_its_disk_stays_saturated() {
+    if floe_env::is_portable_platform() {
+        return floe_testkit::skip("only the Linux platform locks the program");
+    }
+
     let cluster = Cluster::up_breakable(1);
     let admin = connect(&cluster.servers()).await;
     admin.admin().create_topic("large").send().await.unwrap();

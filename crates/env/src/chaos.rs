@@ -13,7 +13,7 @@ mod net;
 mod supervisor;
 mod vfs;
 
-pub use supervisor::{ProcessSignal, Supervisor, SupervisorRequest, signal_process};
+pub use supervisor::{Supervisor, SupervisorRequest};
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -15,10 +15,9 @@ use crate::DirLock;
 
 const FILE_NAME: &str = "node.lock";
 
-/// Holds the locks on a data directory and on its lock file. The kernel releases each lock when its file descriptor
-/// is closed.
+/// Holds the locks on a data directory and on its lock file, until it is dropped or the process ends.
 pub(crate) struct RealLock {
-    _directory: File,
+    directory: File,
     path: PathBuf,
     file: Option<File>,
 }
@@ -37,10 +36,19 @@ impl RealLock {
             Err(TryLockError::Error(_)) => None,
         };
         Ok(Self {
-            _directory: directory,
+            directory,
             path,
             file,
         })
+    }
+}
+
+impl Drop for RealLock {
+    /// Closing is not enough, because a child process shares the descriptors until it has executed its program.
+    fn drop(&mut self) {
+        for file in self.file.iter().chain([&self.directory]) {
+            drop(file.unlock());
+        }
     }
 }
 
@@ -112,6 +120,19 @@ mod tests {
             let _other = lock_other(dir.path()).unwrap();
             assert!(is_busy(RealLock::acquire(dir.path())));
         }
+    }
+
+    #[test]
+    fn a_copy_of_the_descriptors_does_not_keep_a_dropped_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut lock = RealLock::acquire(dir.path()).unwrap();
+        lock.create_lock_file().unwrap();
+        let _directory = lock.directory.try_clone().unwrap();
+        let _file = lock.file.as_ref().unwrap().try_clone().unwrap();
+
+        drop(lock);
+
+        assert!(RealLock::acquire(dir.path()).is_ok());
     }
 
     #[test]

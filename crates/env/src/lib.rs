@@ -13,21 +13,19 @@
 )]
 
 mod bucket;
-mod cgroup;
 mod chaos;
 mod clock;
 mod descriptors;
 mod dir_lock;
-mod host;
 mod io_machine;
 mod net;
+mod platform;
+#[cfg(unix)]
 mod process;
-mod program_lock;
 mod resolver;
 mod rng;
 mod runtime_thread;
 mod sim;
-mod socket_budget;
 mod spawn;
 mod task_guard;
 mod tls;
@@ -35,25 +33,22 @@ mod unauthenticated;
 mod vfs;
 
 pub use bucket::{Bucket, BucketError, FolderBucket, Listing, ListingPage, UNFINISHED_SUFFIX};
-pub use cgroup::cgroup_memory_limit_bytes;
-pub use chaos::{
-    DiskFault, FaultHits, Faults, ProcessSignal, Supervisor, SupervisorRequest, signal_process,
-};
+pub use chaos::{DiskFault, FaultHits, Faults, Supervisor, SupervisorRequest};
 pub use clock::{Clock, RealClock, SimClock, timer_deadline};
 pub use descriptors::{ClientDescriptors, ClientPriority, DescriptorPermit, DescriptorShares};
-pub use host::host_name;
 pub use io_machine::{IoMachine, IoWake, Step};
 pub use net::{Connection, Listener, Net, RealNet, ReservedPort, Stream};
+pub use platform::{PLATFORM_VARIABLE, SocketBudget, is_portable_platform};
+#[cfg(unix)]
 pub use process::{
-    end_with_parent, is_hangup_ignored, lift_open_files_limit, open_files_hard_limit,
-    open_files_limit,
+    ProcessSignal, ProcessUsage, ProgramLock, cgroup_memory_limit_bytes, end_with_parent,
+    host_name, is_hangup_ignored, lift_open_files_limit, open_files_hard_limit, open_files_limit,
+    prefer_as_oom_victim, process_arguments, process_tree, running_program, signal_process,
 };
-pub use program_lock::ProgramLock;
 pub use resolver::ResolvingNet;
 pub use rng::Rng;
 pub use runtime_thread::RuntimeThread;
 pub use sim::{CrashPlan, Gate, SimVfs};
-pub use socket_budget::SocketBudget;
 pub use spawn::{IoThread, Spawn, yield_to_ready_tasks};
 pub use tls::{
     AcceptedConnection, CertificateFault, CertificateState, Port, RevocationHealth, SecuredStream,

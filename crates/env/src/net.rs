@@ -6,16 +6,16 @@
 use std::future::Future;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::fd::AsRawFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
+use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
-use crate::{CertificateState, Port, RevocationHealth, SocketBudget, Tls, open_files_limit};
+use crate::platform::{self, os};
+use crate::{CertificateState, Port, RevocationHealth, SocketBudget, Tls};
 
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -157,22 +157,20 @@ async fn listen(addr: &str, files_kept: u64) -> io::Result<RealListener> {
 #[derive(Debug)]
 pub struct ReservedPort {
     addr: SocketAddr,
-    /// A socket that is bound but not listening. Linux lets another socket listen on the same port
-    /// because both set `SO_REUSEADDR`.
-    _socket: Socket,
+    _sockets: Vec<Socket>,
 }
 
 impl ReservedPort {
     /// Reserves any port that is free.
     pub fn any() -> io::Result<Self> {
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-        socket.set_reuse_address(true)?;
-        socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
-        let bound = socket.local_addr()?.as_socket();
-        Ok(Self {
-            addr: bound.ok_or(io::ErrorKind::AddrNotAvailable)?,
-            _socket: socket,
-        })
+        platform::current().reserve_port((Ipv4Addr::LOCALHOST, 0).into())
+    }
+
+    pub(crate) fn held_by(sockets: Vec<Socket>, addr: SocketAddr) -> Self {
+        Self {
+            addr,
+            _sockets: sockets,
+        }
     }
 
     /// The address with the port.
@@ -193,14 +191,14 @@ impl Listener for RealListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Connection>> {
         Box::pin(async move {
             let (stream, peer_addr) = self.listener.accept().await?;
-            if self.files_kept > 0 && files_left(&stream) < self.files_kept {
+            if self.files_kept > 0 && os::files_left(&stream) < self.files_kept {
                 return Err(io::Error::other(
                     "too many open files to accept more clients",
                 ));
             }
             prepare(&stream)?;
             let stream: Stream = match &self.budget {
-                Some(budget) => Box::new(budget.admit(stream)),
+                Some(budget) => platform::current().apply_budget(stream, budget),
                 None => Box::new(stream),
             };
             Ok(Connection { stream, peer_addr })
@@ -212,62 +210,23 @@ impl Listener for RealListener {
     }
 
     fn limit_unsent(&mut self, bytes_max: u32) {
-        // Accepted sockets inherit the option. A kernel that lacks it only buffers more.
-        drop(SockRef::from(&self.listener).set_tcp_notsent_lowat(bytes_max));
+        platform::current().limit_unsent(&self.listener, bytes_max);
     }
 
     fn limit_buffers(&mut self, budget: &SocketBudget) {
-        if let Err(error) = SocketBudget::prepare(&self.listener) {
+        if let Err(error) = platform::current().prepare_for_budget(&self.listener) {
             tracing::warn!(%error, addr = %self.local_addr, "cannot set the socket options for the memory bound");
         }
         self.budget = Some(budget.clone());
     }
 }
 
-/// Estimates how many more file descriptors the process can open. The kernel assigns the lowest
-/// free number, so all numbers below that of `newest` are in use.
-fn files_left(newest: &TcpStream) -> u64 {
-    let number = u64::try_from(newest.as_raw_fd()).unwrap_or(0);
-    open_files_limit().saturating_sub(number + 1)
-}
-
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let socket = SockRef::from(stream);
-    socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
+    platform::current().limit_unacknowledged(stream, USER_TIMEOUT)?;
+
     let keepalive = TcpKeepalive::new()
         .with_time(USER_TIMEOUT)
         .with_interval(USER_TIMEOUT / 5);
-    socket.set_tcp_keepalive(&keepalive)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn accepted_connections_inherit_the_limit_of_unsent_bytes() {
-        let mut listener = listen("127.0.0.1:0", 0).await.unwrap();
-        listener.limit_unsent(4096);
-        let _client = TcpStream::connect(listener.local_addr).await.unwrap();
-        let (stream, _) = listener.listener.accept().await.unwrap();
-        assert_eq!(SockRef::from(&stream).tcp_notsent_lowat().unwrap(), 4096);
-    }
-
-    #[tokio::test]
-    async fn a_reserved_port_refuses_until_somebody_listens_there_and_after() {
-        let port = ReservedPort::any().unwrap();
-        let addr = port.addr().to_string();
-        let is_refused = async || {
-            let outcome = RealNet.connect(&addr).await;
-            outcome.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
-        };
-        for _ in 0..2 {
-            assert!(is_refused().await);
-            let listener = RealNet.listen(&addr).await.unwrap();
-            assert!(RealNet.connect(&addr).await.is_ok());
-            drop(listener);
-        }
-        assert!(is_refused().await);
-    }
+    SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }

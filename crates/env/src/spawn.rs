@@ -113,6 +113,16 @@ impl Spawn {
         }
     }
 
+    /// The CPU time and memory of this process. The simulator has none, because they differ from run to run.
+    #[cfg(unix)]
+    #[must_use]
+    pub fn process_usage(&self) -> Option<crate::ProcessUsage> {
+        match self.mode {
+            Mode::Real => crate::ProcessUsage::of(std::process::id()),
+            Mode::Sim { .. } => None,
+        }
+    }
+
     /// Runs blocking work on at most `threads` threads of its own, which start on demand and end when they are idle.
     /// Has no effect in the simulator.
     #[must_use]

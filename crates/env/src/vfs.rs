@@ -3,26 +3,16 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use rustix::fs::{IFlags, OFlags};
-
 use crate::dir_lock::RealLock;
+use crate::platform::{self, os};
 use crate::task_guard::check_may_block;
-
-/// `O_DSYNC`, which makes a write return once its data is on disk. The rustix constant with that
-/// name is really `O_SYNC`, which also waits for a file system transaction to update timestamps.
-const DSYNC: OFlags = OFlags::from_bits_retain(0o10_000);
 
 /// The number of threads that [`Vfs::run_overlapped`] uses at most.
 const OVERLAPPED_MAX: usize = 8;
-/// With this niceness, the additional threads together get about the CPU share of one ordinary thread, so that they
-/// cannot starve the threads that serve requests.
-#[cfg(target_os = "linux")]
-const OVERLAPPED_NICENESS: i32 = 9;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,6 +52,13 @@ impl OpenMode {
         direct: false,
         direct_sync: false,
     };
+
+    /// The options without those for direct I/O.
+    pub(crate) fn options(self) -> OpenOptions {
+        let mut options = OpenOptions::new();
+        options.read(true).write(self.write).create(self.create);
+        options
+    }
 }
 
 /// One name in a directory.
@@ -215,13 +212,12 @@ pub struct RealVfs;
 
 impl Vfs for RealVfs {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn VfsFile>> {
-        if !path.starts_with("/proc") {
-            check_may_block();
-        }
-        let file = options_of(mode)?.open(path)?;
-        if mode.create && (mode.direct || mode.direct_sync) && file.metadata()?.len() == 0 {
-            write_in_place(&file);
-        }
+        check_may_block();
+        let file = if mode.direct || mode.direct_sync {
+            platform::current().open_direct(path, mode)?
+        } else {
+            mode.options().open(path)?
+        };
         Ok(Arc::new(RealFile(file)))
     }
 
@@ -272,7 +268,7 @@ impl Vfs for RealVfs {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         check_may_block();
-        File::open(path)?.sync_all()
+        os::full_sync(&File::open(path)?)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
@@ -280,28 +276,19 @@ impl Vfs for RealVfs {
     }
 
     fn available_bytes(&self, path: &Path) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(path)?;
-        Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+        Ok(os::disk_space(path)?.available_bytes)
     }
 
     fn size_bytes(&self, path: &Path) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(path)?;
-        let used = stat.f_blocks.saturating_sub(stat.f_bfree);
-        Ok((used + stat.f_bavail).saturating_mul(stat.f_frsize))
+        Ok(os::disk_space(path)?.size_bytes)
     }
 
     fn is_out_of_inodes(&self, path: &Path) -> bool {
-        // A file system without a fixed number of inodes reports none at all.
-        rustix::fs::statvfs(path).is_ok_and(|stat| stat.f_files > 0 && stat.f_favail == 0)
+        os::disk_space(path).is_ok_and(|space| space.is_out_of_inodes)
     }
 
-    #[cfg(target_os = "linux")]
     fn is_in_memory(&self, path: &Path) -> bool {
-        const TMPFS_MAGIC: u32 = 0x0102_1994;
-        const RAMFS_MAGIC: u32 = 0x8584_58f6;
-        // The width and sign of `f_type` depend on the architecture.
-        let kind = rustix::fs::statfs(path).map(|stat| stat.f_type as u32);
-        matches!(kind, Ok(TMPFS_MAGIC | RAMFS_MAGIC))
+        platform::current().is_in_memory(path)
     }
 
     fn run_overlapped(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
@@ -311,9 +298,8 @@ impl Vfs for RealVfs {
             numbers.take_while(|number| *number < count).for_each(work);
         };
         let assist = || {
-            // Only Linux has a priority for each thread. If the change is refused, the work is still correct.
-            #[cfg(target_os = "linux")]
-            let _refused = rustix::process::nice(OVERLAPPED_NICENESS);
+            // The additional threads must not starve those that serve requests.
+            platform::current().lower_thread_priority();
             take_turns();
         };
         std::thread::scope(|scope| {
@@ -326,34 +312,13 @@ impl Vfs for RealVfs {
     }
 }
 
-/// Disables copy-on-write for a new file on Btrfs, so that a preallocated journal file can still
-/// record Raft votes on a full disk. File systems that do not support the flag are unaffected.
-fn write_in_place(file: &File) {
-    let flags = rustix::fs::ioctl_getflags(file);
-    let _refused = flags.and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
-}
-
-fn options_of(mode: OpenMode) -> io::Result<OpenOptions> {
-    let mut options = OpenOptions::new();
-    options.read(true).write(mode.write).create(mode.create);
-    let flags = match mode {
-        OpenMode {
-            direct_sync: true, ..
-        } => OFlags::DIRECT | DSYNC,
-        OpenMode { direct: true, .. } => OFlags::DIRECT,
-        _ => OFlags::empty(),
-    };
-    options.custom_flags(i32::try_from(flags.bits()).map_err(io::Error::other)?);
-    Ok(options)
-}
-
 struct RealFile(File);
 
 impl VfsFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < buffer.len() {
-            match self.0.read_at(&mut buffer[done..], offset + done as u64) {
+            match os::read_at(&self.0, &mut buffer[done..], offset + done as u64) {
                 Ok(0) => break,
                 Ok(count) => done += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -368,10 +333,11 @@ impl VfsFile for RealFile {
         let mut buffer = Vec::with_capacity(len_bytes);
         while buffer.len() < len_bytes {
             let at = offset + buffer.len() as u64;
-            match rustix::io::pread(&self.0, rustix::buffer::spare_capacity(&mut buffer), at) {
+            match os::read_into_spare(&self.0, &mut buffer, at) {
                 Ok(0) => break,
-                Ok(_) | Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
             }
         }
         buffer.truncate(len_bytes);
@@ -380,24 +346,21 @@ impl VfsFile for RealFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         check_may_block();
-        self.0.write_all_at(bytes, offset)
+        os::write_all_at(&self.0, bytes, offset)
     }
 
     fn write_vectored_at(&self, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
         check_may_block();
-        // Linux rejects more than `IOV_MAX` slices in one call.
-        const SLICES_MAX: usize = 1024;
         IoSlice::advance_slices(&mut slices, 0);
         while !slices.is_empty() {
-            let some = slices.len().min(SLICES_MAX);
-            match rustix::io::pwritev(&self.0, &slices[..some], offset) {
+            match os::write_vectored_at(&self.0, slices, offset) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(count) => {
                     IoSlice::advance_slices(&mut slices, count);
                     offset += count as u64;
                 }
-                Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(())
@@ -405,7 +368,7 @@ impl VfsFile for RealFile {
 
     fn sync_data(&self) -> io::Result<()> {
         check_may_block();
-        self.0.sync_data()
+        platform::current().sync_data(&self.0)
     }
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
@@ -418,28 +381,15 @@ impl VfsFile for RealFile {
     }
 
     fn is_unlinked(&self) -> bool {
-        let metadata = self.0.metadata();
-        metadata.is_ok_and(|metadata| std::os::unix::fs::MetadataExt::nlink(&metadata) == 0)
+        os::is_unlinked(&self.0)
     }
 
-    #[cfg(target_os = "linux")]
     fn evict_from_cache(&self, range: Range<u64>) {
-        advise(&self.0, range, rustix::fs::Advice::DontNeed);
+        platform::current().evict_from_cache(&self.0, range);
     }
 
-    #[cfg(target_os = "linux")]
     fn read_ahead(&self, range: Range<u64>) {
-        advise(&self.0, range, rustix::fs::Advice::WillNeed);
-    }
-}
-
-#[cfg(target_os = "linux")]
-fn advise(file: &File, range: Range<u64>, advice: rustix::fs::Advice) {
-    let Some(len_bytes) = std::num::NonZeroU64::new(range.end.saturating_sub(range.start)) else {
-        return;
-    };
-    if let Err(error) = rustix::fs::fadvise(file, range.start, Some(len_bytes), advice) {
-        tracing::debug!(%error, ?advice, "the operating system refused advice about the page cache");
+        platform::current().read_ahead(&self.0, range);
     }
 }
 
@@ -447,28 +397,6 @@ fn advise(file: &File, range: Range<u64>, advice: rustix::fs::Advice) {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-
-    #[test]
-    fn a_synchronous_file_waits_for_its_data_and_not_for_its_timestamps() {
-        // Avoid `O_DIRECT`, which some temporary directories do not support.
-        let dir = tempfile::tempdir().unwrap();
-        let file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .custom_flags(i32::try_from(DSYNC.bits()).unwrap())
-            .open(dir.path().join("file"))
-            .unwrap();
-        let kernel = format!(
-            "/proc/self/fdinfo/{}",
-            std::os::fd::AsRawFd::as_raw_fd(&file)
-        );
-        let text = fs::read_to_string(kernel).unwrap();
-        let flags = text.lines().find_map(|line| line.strip_prefix("flags:"));
-        let flags = u32::from_str_radix(flags.unwrap().trim(), 8).unwrap();
-        let (data_only, everything) = (0o10_000, 0o4_010_000);
-        assert_eq!(flags & everything, data_only);
-    }
 
     #[test]
     fn overlapped_calls_run_at_the_same_time_and_once_each() {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::process::{Child, Command};
 
 use crate::failure::Failure;
@@ -201,6 +201,7 @@ impl Node {
             // The caller's environment variables would override the configuration file.
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
+            .envs(std::env::vars_os().filter(|(name, _)| name == floe_env::PLATFORM_VARIABLE))
             .env("RUST_BACKTRACE", "1")
             .stdin(Stdio::null())
             .stdout(log)
@@ -257,23 +258,20 @@ impl Node {
 
     /// Whether the supervisor process is in the stopped state.
     pub(crate) fn stands_still(&self) -> bool {
-        let Some(pid) = self.process.as_ref().and_then(Child::id) else {
-            return false;
-        };
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        let state = stat
-            .rsplit(") ")
-            .next()
-            .and_then(|rest| rest.chars().next());
-        matches!(state, Some('T' | 't'))
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let is_stopped =
+            |pid| matches!(waitid(WaitId::Pid(pid), options), Ok(Some(status)) if status.stopped());
+        self.pid().is_some_and(is_stopped)
     }
 
     fn signal(&self, signal: Signal) -> bool {
-        let id = self.process.as_ref().and_then(Child::id);
-        let pid = id
-            .and_then(|id| i32::try_from(id).ok())
-            .and_then(Pid::from_raw);
-        pid.is_some_and(|pid| kill_process_group(pid, signal).is_ok())
+        self.pid()
+            .is_some_and(|pid| kill_process_group(pid, signal).is_ok())
+    }
+
+    fn pid(&self) -> Option<Pid> {
+        let id = self.process.as_ref()?.id()?;
+        Pid::from_raw(id.cast_signed())
     }
 }
 

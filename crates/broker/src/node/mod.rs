@@ -42,6 +42,14 @@ pub struct Node {
     peer_addr: SocketAddr,
 }
 
+fn log_platform() {
+    if floe_env::is_portable_platform() {
+        tracing::info!(
+            "this node uses the portable platform, which is durable but meant for development"
+        );
+    }
+}
+
 /// Starts a node and returns once it is listening. [`Broker::readiness`] reports whether it can serve requests yet.
 ///
 /// # Errors
@@ -53,6 +61,7 @@ pub fn start_node(
 ) -> BoxFuture<'static, Result<Node, StartError>> {
     Box::pin(async move {
         check(&config)?;
+        log_platform();
         let (client, peer) = (&config.client_advertised, &config.peer_advertised);
         let budget = config.socket_budget.as_ref();
         let client_listener = bind_client_port(&env, &config.client_listen, budget).await;

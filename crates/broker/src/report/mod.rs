@@ -4,6 +4,5 @@ pub(crate) mod budget;
 pub(crate) mod findings;
 pub(crate) mod gauges;
 pub(crate) mod message;
-pub(crate) mod process_usage;
 pub(crate) mod status;
 pub(crate) mod wording;

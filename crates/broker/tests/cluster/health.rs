@@ -234,9 +234,12 @@ async fn a_quorum_in_one_rack_and_a_shared_kafka_address_are_warnings() {
     cluster.stop().await;
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_data_directory_on_tmpfs_is_a_warning() {
+    if floe_env::is_portable_platform() {
+        return floe_testkit::skip("only the Linux platform detects tmpfs");
+    }
+
     let dir = tempfile::tempdir_in("/dev/shm").unwrap();
     // Containers often have a small /dev/shm.
     let cluster = Cluster::start_on(dir, 1, |config| config.journal.disk_reserve_bytes = 0).await;

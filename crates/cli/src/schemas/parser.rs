@@ -22,8 +22,8 @@ pub(super) const FRAME_BYTES_MAX: usize = 40 << 20;
 pub(crate) fn serve() -> Result<(), CommandError> {
     let failed =
         |error: io::Error| CommandError::failed(format!("the schema parser failed: {error}"));
-    // If memory runs out, the kernel should choose this process instead of the node. Not every system has the file.
-    drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
+    // If memory runs out, the kernel should choose this process instead of the node.
+    floe_env::prefer_as_oom_victim();
     for resource in [Resource::Core, Resource::Nofile] {
         let nothing = Rlimit {
             current: Some(0),

@@ -7,14 +7,13 @@
 //! - A job is blamed only if it fails in a new child, so an earlier job or a signal cannot make a valid schema invalid.
 
 use std::io;
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use floe_broker::MemoryBound;
 use floe_broker::api::SchemaParsers;
-use floe_env::Env;
+use floe_env::{Env, ProcessUsage, running_program};
 use floe_model::schema::{JobError, JobOutput, SchemaJob};
 use floe_model::versioned;
 use futures::future::BoxFuture;
@@ -33,8 +32,6 @@ const IDLE_LIMIT: Duration = Duration::from_secs(60);
 const MEMORY_BYTES_MAX: usize = 512 << 20;
 const MEMORY_POLL: Duration = Duration::from_millis(5);
 const QUEUE_JOBS: usize = 64;
-/// Linux counts CPU time in ticks of this length.
-const TICK: Duration = Duration::from_millis(10);
 
 type Outcome = Result<JobOutput, JobError>;
 type Waiting = (SchemaJob, oneshot::Sender<Outcome>);
@@ -143,9 +140,9 @@ impl Owner {
                 () = until_larger(id, bytes_max, &mut cpu_before) => Ending::OutOfMemory,
                 () = tokio::time::sleep(JOB_LIMIT) => Ending::OutOfTime,
             };
-            let cpu = cpu_time(id)
+            let cpu = ProcessUsage::of(id)
                 .zip(cpu_before)
-                .map(|(now, before)| now.saturating_sub(before));
+                .map(|(now, before)| now.cpu_time.saturating_sub(before));
             self.end_child().await;
             let why = match ending {
                 // The machine was too busy to run the child.
@@ -171,26 +168,22 @@ impl Owner {
 }
 
 fn start_child(fault: &watch::Sender<Option<String>>) -> Result<Child, JobError> {
-    // On Linux, this is the running program even after an upgrade has replaced its file.
-    let running = Some(PathBuf::from("/proc/self/exe")).filter(|path| path.exists());
-    let started = running
-        .map_or_else(std::env::current_exe, Ok)
-        .and_then(|program| {
-            let mut command = Command::new(program);
-            // Its own process group keeps Ctrl-C from reaching the child.
-            command
-                .arg0("floe")
-                .arg("schema-parser")
-                .process_group(0)
-                .kill_on_drop(true);
-            // The environment can hold passwords.
-            command
-                .env_clear()
-                .stdin(Stdio::piped())
-                .stdout(Stdio::piped())
-                .stderr(Stdio::null())
-                .spawn()
-        });
+    let started = running_program().and_then(|program| {
+        let mut command = Command::new(program);
+        // Its own process group keeps Ctrl-C from reaching the child.
+        command
+            .arg0("floe")
+            .arg("schema-parser")
+            .process_group(0)
+            .kill_on_drop(true);
+        // The environment can hold passwords.
+        command
+            .env_clear()
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+    });
     let started = started.map_err(|error| format!("the schema parser cannot be started: {error}"));
     fault.send_replace(started.as_ref().err().cloned());
     started.map_err(JobError::Unavailable)
@@ -213,28 +206,13 @@ async fn exchange(child: &mut Child, frame: &[u8]) -> io::Result<Outcome> {
 async fn until_larger(id: u32, bytes_max: usize, cpu_before: &mut Option<Duration>) {
     loop {
         tokio::time::sleep(MEMORY_POLL).await;
-        *cpu_before = cpu_before.or_else(|| cpu_time(id));
-        if memory_bytes(id).is_some_and(|bytes| bytes > bytes_max) {
+        let Some(usage) = ProcessUsage::of(id) else {
+            continue;
+        };
+
+        cpu_before.get_or_insert(usage.cpu_time);
+        if usage.private_bytes > bytes_max as u64 {
             return;
         }
     }
-}
-
-fn memory_bytes(id: u32) -> Option<usize> {
-    let status = std::fs::read_to_string(format!("/proc/{id}/status")).ok()?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("RssAnon:"))?;
-    Some(line.split_whitespace().next()?.parse::<usize>().ok()? << 10)
-}
-
-fn cpu_time(id: u32) -> Option<Duration> {
-    let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-    // The user time and the system time are the 12th and the 13th field after the name.
-    let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
-    Some(
-        TICK * ticks
-            .map(|field| field.parse::<u32>().ok())
-            .sum::<Option<u32>>()?,
-    )
 }

@@ -33,6 +33,7 @@ pub(super) async fn lock_when_saturated(broker: Broker, env: Env) {
             tracing::info!("the disk is saturated, so the program is now locked in memory");
             std::future::pending::<()>().await;
         }
+        Err(error) if error.kind() == std::io::ErrorKind::Unsupported => {}
         Err(error) => tracing::warn!(
             %error,
             "the disk is saturated, and the program cannot be locked in memory, so the node may pause if its executable is \

@@ -117,8 +117,7 @@ impl NodeProcess {
     fn begin() -> Result<Self, CommandError> {
         let cannot = |error| CommandError::failed(format!("cannot start the node: {error}"));
         let mut arguments = std::env::args_os();
-        // Use /proc/self/exe, because an upgrade may have replaced the file at the original path.
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = Command::new(floe_env::running_program().map_err(cannot)?);
         if let Some(name) = arguments.next() {
             command.arg0(name);
         }

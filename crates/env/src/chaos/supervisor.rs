@@ -10,10 +10,6 @@ use std::fmt;
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
-
-use crate::process::end_with_parent;
-
 /// A request from a node to its supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SupervisorRequest {
@@ -70,8 +66,9 @@ impl Supervisor {
     ///
     /// # Errors
     /// Fails if `process_id` is not the current parent, which means that it has already exited.
+    #[cfg(unix)]
     pub fn attach(process_id: u32) -> io::Result<Self> {
-        end_with_parent(process_id)?;
+        crate::end_with_parent(process_id)?;
         Ok(Self { _attached: () })
     }
 
@@ -84,30 +81,4 @@ impl Supervisor {
         writeln!(line, "{request}")?;
         line.flush()
     }
-}
-
-/// A signal for another process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProcessSignal {
-    /// SIGSTOP.
-    Stop,
-    /// SIGCONT.
-    Continue,
-    /// SIGTERM.
-    Terminate,
-}
-
-/// Sends a signal to a process.
-///
-/// # Errors
-/// Fails if the process does not exist or this process may not signal it.
-pub fn signal_process(process_id: u32, signal: ProcessSignal) -> io::Result<()> {
-    let raw = i32::try_from(process_id).ok();
-    let pid = raw.and_then(Pid::from_raw).ok_or(io::ErrorKind::NotFound)?;
-    let signal = match signal {
-        ProcessSignal::Stop => Signal::STOP,
-        ProcessSignal::Continue => Signal::CONT,
-        ProcessSignal::Terminate => Signal::TERM,
-    };
-    Ok(kill_process(pid, signal)?)
 }

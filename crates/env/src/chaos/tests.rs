@@ -3,7 +3,6 @@
 use std::io::ErrorKind;
 
 use rustix::io::Errno;
-use rustix::process::set_parent_process_death_signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
@@ -186,5 +185,4 @@ fn requests_to_a_supervisor_survive_their_line() {
 fn a_process_whose_parent_is_another_is_not_attached() {
     // Attaching fails because the id is not that of this process's parent.
     assert!(Supervisor::attach(u32::MAX).is_err());
-    set_parent_process_death_signal(None).unwrap();
 }

@@ -6,9 +6,8 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::io::Errno;
-
 use super::{DiskFault, Faults};
+use crate::platform::os;
 use crate::{DirEntry, DirLock, OpenMode, Vfs, VfsFile};
 
 pub(super) struct BreakableVfs {
@@ -29,8 +28,8 @@ impl BreakableVfs {
 fn suffer(fault: Option<DiskFault>) -> io::Result<()> {
     match fault {
         None => Ok(()),
-        Some(DiskFault::SyncFails) => Err(Errno::IO.into()),
-        Some(DiskFault::Full) => Err(Errno::NOSPC.into()),
+        Some(DiskFault::SyncFails) => Err(io::Error::from_raw_os_error(os::EIO)),
+        Some(DiskFault::Full) => Err(io::Error::from_raw_os_error(os::ENOSPC)),
         Some(DiskFault::Slow(delay)) => {
             // Sleeping is fine, because file operations run on threads that may block.
             std::thread::sleep(delay);

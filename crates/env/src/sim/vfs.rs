@@ -15,6 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::file_state::{FileState, SECTOR_BYTES, sectors};
+use crate::platform::os;
 use crate::{DirEntry, DirLock, OpenMode, Rng, Vfs, VfsFile};
 
 /// What a crash does to data that was not synced.
@@ -145,7 +146,7 @@ impl std::fmt::Debug for SimVfs {
 impl Disk {
     fn change(&mut self) -> io::Result<()> {
         match &mut self.budget {
-            Some(0) => Err(rustix::io::Errno::IO.into()),
+            Some(0) => Err(io::Error::from_raw_os_error(os::EIO)),
             Some(left) => {
                 *left -= 1;
                 Ok(())
@@ -307,7 +308,7 @@ impl Vfs for SimVfs {
         let mut disk = self.disk.lock();
         disk.change()?;
         if disk.sync_fails() {
-            return Err(rustix::io::Errno::IO.into());
+            return Err(io::Error::from_raw_os_error(os::EIO));
         }
         if disk.live.get(path) != Some(&Node::Dir) {
             return Err(io::ErrorKind::NotFound.into());
@@ -384,7 +385,7 @@ impl SimFile {
         if disk.generation == self.generation {
             Ok(())
         } else {
-            Err(rustix::io::Errno::BADF.into())
+            Err(io::Error::from_raw_os_error(os::EBADF))
         }
     }
 }
@@ -404,7 +405,7 @@ impl VfsFile for SimFile {
         let mut bad_sectors = file.bad_sectors.range(sectors(start..start + count));
         if fails || bad_sectors.next().is_some() {
             disk.failed_reads += 1;
-            return Err(rustix::io::Errno::IO.into());
+            return Err(io::Error::from_raw_os_error(os::EIO));
         }
         buffer[..count].copy_from_slice(&live[start..start + count]);
         if evicts {
@@ -418,7 +419,7 @@ impl VfsFile for SimFile {
         let mut disk = self.disk.lock();
         self.alive(&disk)?;
         if !self.mode.write {
-            return Err(rustix::io::Errno::BADF.into());
+            return Err(io::Error::from_raw_os_error(os::EBADF));
         }
         let start = usize::try_from(offset).map_err(io::Error::other)?;
         let end = start + bytes.len();
@@ -429,7 +430,7 @@ impl VfsFile for SimFile {
         }
         disk.change()?;
         if self.mode.direct_sync && disk.sync_fails() {
-            return Err(rustix::io::Errno::IO.into());
+            return Err(io::Error::from_raw_os_error(os::EIO));
         }
         if disk.copies_on_write && disk.used_bytes() + bytes.len() as u64 > disk.capacity_bytes {
             return Err(io::ErrorKind::StorageFull.into());
@@ -476,7 +477,7 @@ impl VfsFile for SimFile {
             if !shows_lost {
                 file.live.clone_from(&file.durable);
             }
-            return Err(rustix::io::Errno::IO.into());
+            return Err(io::Error::from_raw_os_error(os::EIO));
         }
         if !lies {
             file.make_durable();

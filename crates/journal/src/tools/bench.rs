@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_env::{Env, OpenMode};
+use floe_env::Env;
 use floe_model::{Level, LogId, LogIndex, NodeId, Offset, RaftGroupId, Term};
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
 use futures::future::BoxFuture;
@@ -25,8 +25,6 @@ use crate::{
     StoreError,
 };
 
-/// The unit of the times in `/proc/self/stat`, which is 100 ticks per second on Linux.
-const TICKS_PER_SECOND: f64 = 100.0;
 const LATENCY_MAX_US: u64 = 60_000_000;
 
 /// What to measure.
@@ -331,20 +329,8 @@ fn batch_of(batch_bytes: usize) -> Option<StampedBatch> {
 
 /// The user and system CPU time of this process in seconds, or 0 if it is unavailable.
 fn cpu_seconds(env: &Env) -> f64 {
-    let read = || {
-        let file = env
-            .vfs
-            .open("/proc/self/stat".as_ref(), OpenMode::READ)
-            .ok()?;
-        let mut bytes = [0; 1024];
-        let len = file.read_at(&mut bytes, 0).ok()?;
-        let text = String::from_utf8_lossy(&bytes[..len]).into_owned();
-        // The second field is a name in parentheses and may hold spaces.
-        let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
-        let ticks = |nth: usize| fields.get(nth)?.parse::<f64>().ok();
-        Some((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
-    };
-    read().unwrap_or(0.0)
+    let usage = env.spawn.process_usage().unwrap_or_default();
+    usage.cpu_time.as_secs_f64()
 }
 
 fn ratio(value: f64, by: f64) -> f64 {

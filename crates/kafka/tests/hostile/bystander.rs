@@ -27,7 +27,7 @@ impl Bystander {
             memory_before_bytes: 0,
         };
         bystander.works().await;
-        bystander.memory_before_bytes = memory_bytes("VmRSS:");
+        bystander.memory_before_bytes = resident_bytes();
         bystander
     }
 
@@ -50,16 +50,26 @@ impl Bystander {
     /// Works still, in a process that has not grown.
     pub(crate) async fn ends_well(mut self) {
         self.works().await;
-        let grown = memory_bytes("VmHWM:").saturating_sub(self.memory_before_bytes);
+        let grown = peak_bytes().saturating_sub(self.memory_before_bytes);
         assert!(grown < MEMORY_LIMIT_BYTES, "{} MiB more", grown >> 20);
     }
 }
 
-fn memory_bytes(field: &str) -> u64 {
+fn resident_bytes() -> u64 {
+    let usage = floe_env::ProcessUsage::of(std::process::id());
+    usage.unwrap().resident_bytes
+}
+
+/// Other systems than Linux report only the present size.
+fn peak_bytes() -> u64 {
+    if floe_env::is_portable_platform() {
+        return resident_bytes();
+    }
+
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status
         .lines()
-        .find_map(|line| line.strip_prefix(field))
+        .find_map(|line| line.strip_prefix("VmHWM:"))
         .unwrap();
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
 }

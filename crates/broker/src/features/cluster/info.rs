@@ -8,7 +8,6 @@ use floe_rpc::{ClusterInfo, MetadataGroup, NodeInfo, NodeStats};
 use super::Cluster;
 use crate::config::listeners::ListenerId;
 use crate::error::Error;
-use crate::report::process_usage::{cpu_us, rss_bytes};
 
 impl Cluster {
     /// The cluster as this node sees it.
@@ -53,11 +52,11 @@ impl Cluster {
         let core = &self.core;
         let journal = core.journal.metrics();
         let replicas = core.partitions.all().len();
-        let vfs = &*core.env.vfs;
+        let usage = core.env.spawn.process_usage().unwrap_or_default();
         Ok(NodeStats {
             node: core.config.node_id,
-            cpu_us: cpu_us(vfs).unwrap_or(0),
-            rss_bytes: rss_bytes(vfs).unwrap_or(0),
+            cpu_us: u64::try_from(usage.cpu_time.as_micros()).unwrap_or(u64::MAX),
+            rss_bytes: usage.resident_bytes,
             journal_syncs: journal.syncs,
             bytes_written: journal.journal_bytes_written + journal.segment_bytes_written,
             leaders: u32::try_from(core.led_partitions()).unwrap_or(u32::MAX),

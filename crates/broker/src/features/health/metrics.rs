@@ -12,9 +12,8 @@ mod replication;
 mod storage;
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use floe_env::Vfs;
+use floe_env::ProcessUsage;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -24,7 +23,6 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::core::Core;
 use crate::features::health::findings::Survey;
 use crate::report::gauges::{Scrape, family, seconds, value};
-use crate::report::process_usage::{cpu_us, rss_bytes};
 
 /// The kind of series that were omitted because of a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -41,7 +39,7 @@ struct BuildLabels {
 /// All metrics as OpenMetrics text.
 pub(crate) fn render(core: &Core) -> String {
     let mut all = Registry::default();
-    add_process(&*core.env.vfs, &mut all);
+    add_process(core.env.spawn.process_usage().unwrap_or_default(), &mut all);
     let own = all.sub_registry_with_prefix("floe");
     core.metrics.register(own);
     let build = BuildLabels {
@@ -110,18 +108,17 @@ fn add_logging(core: &Core, to: &mut Registry) {
 }
 
 /// Adds the process metrics, under the standard names of the Prometheus client libraries.
-fn add_process(vfs: &dyn Vfs, to: &mut Registry) {
-    let cpu = Duration::from_micros(cpu_us(vfs).unwrap_or(0));
+fn add_process(usage: ProcessUsage, to: &mut Registry) {
     to.register_with_unit(
         "process_cpu",
         "CPU time that the process has used",
         Unit::Seconds,
-        ConstCounter::new(cpu.as_secs_f64()),
+        ConstCounter::new(usage.cpu_time.as_secs_f64()),
     );
     to.register_with_unit(
         "process_resident_memory",
         "Resident memory of the process",
         Unit::Bytes,
-        ConstGauge::new(rss_bytes(vfs).unwrap_or(0)),
+        ConstGauge::new(usage.resident_bytes),
     );
 }

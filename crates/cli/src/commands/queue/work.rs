@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_client::Job;
+use floe_env::process_tree;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -151,7 +152,7 @@ impl Drop for Running {
     fn drop(&mut self) {
         let Some(group) = self.group else { return };
         // Programs such as timeout leave the process group. They can be found only while their parents live.
-        let descendants = self.child.id().map(descendants_of).unwrap_or_default();
+        let descendants = self.child.id().map(process_tree).unwrap_or_default();
         let _already_gone = kill_process_group(group, Signal::KILL);
         for process in descendants
             .into_iter()
@@ -160,30 +161,6 @@ impl Drop for Running {
             let _already_gone = kill_process(process, Signal::KILL);
         }
     }
-}
-
-/// A process and its descendants.
-fn descendants_of(root: u32) -> Vec<u32> {
-    let with_parent = |entry: std::fs::DirEntry| {
-        let id: u32 = entry.file_name().to_str()?.parse().ok()?;
-        let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
-        // The name in parentheses can contain anything. The state and the parent follow it.
-        let parent: u32 = stat
-            .rsplit_once(')')?
-            .1
-            .split_whitespace()
-            .nth(1)?
-            .parse()
-            .ok()?;
-        Some((id, parent))
-    };
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let (mut others, mut found): (Vec<_>, _) =
-        (entries.filter_map(with_parent).collect(), vec![root]);
-    while let Some(place) = others.iter().position(|(_, parent)| found.contains(parent)) {
-        found.push(others.swap_remove(place).0);
-    }
-    found
 }
 
 async fn supervise(job: Job, mut running: Running, time_limit: Duration) {

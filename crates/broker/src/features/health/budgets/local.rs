@@ -6,7 +6,6 @@ use super::BudgetUsage;
 use crate::core::Core;
 use crate::features::health::Health;
 use crate::report::budget::Budget;
-use crate::report::process_usage::rss_bytes;
 
 const KAFKA_CONNECTIONS: Budget = Budget {
     kind: "kafka_connections",
@@ -59,7 +58,8 @@ pub(crate) fn all(health: &Health) -> Vec<BudgetUsage> {
     let config = &core.config;
     let mut all = Vec::from(connections(core));
     if let Some(limit) = config.memory.total_bytes() {
-        all.extend(rss_bytes(core.env.vfs.as_ref()).map(|used| MEMORY.usage(used, limit)));
+        let process = core.env.spawn.process_usage();
+        all.extend(process.map(|process| MEMORY.usage(process.resident_bytes, limit)));
         let sockets = core.metrics.gateway.connection_count() + core.metrics.connections.get();
         all.push(SOCKETS.usage(sockets.unsigned_abs(), config.memory.sockets_max() as u64));
     }

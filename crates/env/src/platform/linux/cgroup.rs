@@ -7,9 +7,7 @@ use std::path::Path;
 /// Cgroup v1 expresses "no limit" as a number near `i64::MAX`.
 const UNLIMITED_FROM_BYTES: u64 = 1 << 60;
 
-/// The cgroup memory limit of this process, or `None` if it has none or the limit cannot be read.
-#[must_use]
-pub fn cgroup_memory_limit_bytes() -> Option<u64> {
+pub(super) fn memory_limit_bytes() -> Option<u64> {
     lowest_limit(|path| std::fs::read_to_string(path).ok())
 }
 

@@ -13,26 +13,17 @@ use region::LockGuard;
 
 const COPY_BYTES: usize = 256 << 10;
 
-/// The read-only pages of the executable and its libraries stay in memory at least until this is dropped.
-pub struct ProgramLock {
-    _guards: Vec<LockGuard>,
-}
-
-impl ProgramLock {
-    /// Locks the pages. If the limit on locked memory is too low for that, replaces them with private copies, which the
-    /// kernel treats like the heap. Either reads the missing pages from the disk, so call it where blocking is allowed.
-    ///
-    /// # Errors
-    /// The limit is too low, and the kernel does not let a process write to its read-only pages.
-    pub fn acquire() -> io::Result<Self> {
-        let program = program_regions()?;
-        let lock = |pages: &Range<usize>| region::lock(pages.start as *const u8, pages.len());
-        let guards = match program.iter().map(lock).collect() {
-            Ok(guards) => guards,
-            Err(_) => program.iter().try_for_each(copy).map(|()| Vec::new())?,
-        };
-        Ok(Self { _guards: guards })
+/// Locks the pages. If the limit on locked memory is too low for that, replaces them with private copies, which the
+/// kernel treats like the heap. That fails if the kernel does not let a process write to its read-only pages.
+pub(super) fn acquire() -> io::Result<Vec<LockGuard>> {
+    let program = program_regions()?;
+    let lock = |pages: &Range<usize>| region::lock(pages.start as *const u8, pages.len());
+    if let Ok(guards) = program.iter().map(lock).collect() {
+        return Ok(guards);
     }
+
+    program.iter().try_for_each(copy)?;
+    Ok(Vec::new())
 }
 
 /// The read-only, private mappings of files.

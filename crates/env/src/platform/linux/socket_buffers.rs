@@ -1,7 +1,4 @@
-//! Bounds the kernel's buffers of a node's client connections, which a cgroup counts as the node's memory.
-//!
-//! By default, the kernel lets each socket grow to megabytes. An overloaded node leaves requests in their sockets, so a
-//! thousand waiting producers would exceed any bound. Here, all connections get an equal share of one budget instead.
+//! Sizes the kernel's buffers of each client connection from its share of a [`SocketBudget`].
 //!
 //! Invariants:
 //! - A socket takes its current share before each read and write. Data that the kernel has already accepted stays.
@@ -11,8 +8,7 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use nix::sys::socket::setsockopt;
@@ -21,7 +17,9 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
-const SHARE_BYTES_MIN: usize = 8 << 10;
+use crate::SocketBudget;
+
+const SHARE_BYTES_MIN: usize = SocketBudget::SHARE_BYTES_MIN;
 const SHARE_BYTES_MAX: usize = 4 << 20;
 /// Linux extends its last queued packet to this size without checking the limit on unsent data.
 const PACKET_BYTES_MAX: usize = 64 << 10;
@@ -51,57 +49,20 @@ sockopt_impl!(
     usize
 );
 
-/// The memory for the receive buffers of all client connections. Their unsent data may take half as much again.
-/// Clones share the budget.
-#[derive(Clone, Debug)]
-pub struct SocketBudget {
-    total_bytes: usize,
-    connections: Arc<AtomicUsize>,
+/// The share of each connection. It is a power of two, so that it rarely changes.
+fn share_bytes(budget: &SocketBudget) -> usize {
+    let connections = budget.connections.load(Ordering::Relaxed);
+    let even_bytes = budget.total_bytes / connections.max(CONNECTIONS_EXPECTED);
+    1 << even_bytes.clamp(SHARE_BYTES_MIN, SHARE_BYTES_MAX).ilog2()
 }
 
-impl SocketBudget {
-    /// The smallest receive buffer of a connection.
-    pub const SHARE_BYTES_MIN: usize = SHARE_BYTES_MIN;
-
-    /// Creates a budget that no connection uses yet.
-    #[must_use]
-    pub fn new(total_bytes: usize) -> Self {
-        Self {
-            total_bytes,
-            connections: Arc::default(),
-        }
-    }
-
-    /// The share of each connection. It is a power of two, so that it rarely changes.
-    fn share_bytes(&self) -> usize {
-        let connections = self.connections.load(Ordering::Relaxed);
-        let even_bytes = self.total_bytes / connections.max(CONNECTIONS_EXPECTED);
-        1 << even_bytes.clamp(SHARE_BYTES_MIN, SHARE_BYTES_MAX).ilog2()
-    }
-
-    /// Prepares the options that a connection negotiates in its handshake, and that cannot be raised afterwards.
-    pub(crate) fn prepare(listener: &TcpListener) -> io::Result<()> {
-        let socket = SockRef::from(listener);
-        socket.set_tcp_mss(SEGMENT_BYTES_MAX)?;
-        set_receive_bytes(&socket, SHARE_BYTES_MIN)?;
-        // Setting a size locks it, and the handshake would then choose a window scale that allows no growth.
-        setsockopt(listener, BufferLock, &0)
-            .or_else(|_| set_receive_bytes(&socket, SHARE_BYTES_MAX))
-    }
-
-    /// Counts `stream` against the budget until it is dropped.
-    pub(crate) fn admit(&self, stream: TcpStream) -> BudgetedStream {
-        self.connections.fetch_add(1, Ordering::Relaxed);
-        let mut stream = BudgetedStream {
-            stream,
-            budget: self.clone(),
-            share_bytes: 0,
-            receive_bytes: 0,
-            read_bytes: 0,
-        };
-        stream.resized();
-        stream
-    }
+/// Prepares the options that a connection negotiates in its handshake, and that cannot be raised afterwards.
+pub(super) fn prepare(listener: &TcpListener) -> io::Result<()> {
+    let socket = SockRef::from(listener);
+    socket.set_tcp_mss(SEGMENT_BYTES_MAX)?;
+    set_receive_bytes(&socket, SHARE_BYTES_MIN)?;
+    // Setting a size locks it, and the handshake would then choose a window scale that allows no growth.
+    setsockopt(listener, BufferLock, &0).or_else(|_| set_receive_bytes(&socket, SHARE_BYTES_MAX))
 }
 
 fn set_receive_bytes(socket: &SockRef<'_>, bytes: usize) -> io::Result<()> {
@@ -110,7 +71,7 @@ fn set_receive_bytes(socket: &SockRef<'_>, bytes: usize) -> io::Result<()> {
 }
 
 /// A connection whose buffers follow its share of a [`SocketBudget`].
-pub(crate) struct BudgetedStream {
+pub(super) struct BudgetedStream {
     stream: TcpStream,
     budget: SocketBudget,
     share_bytes: usize,
@@ -119,8 +80,23 @@ pub(crate) struct BudgetedStream {
 }
 
 impl BudgetedStream {
+    /// Counts `stream` against the budget until it is dropped.
+    pub(super) fn new(stream: TcpStream, budget: &SocketBudget) -> Self {
+        budget.connections.fetch_add(1, Ordering::Relaxed);
+
+        let mut stream = Self {
+            stream,
+            budget: budget.clone(),
+            share_bytes: 0,
+            receive_bytes: 0,
+            read_bytes: 0,
+        };
+        stream.resized();
+        stream
+    }
+
     fn resized(&mut self) -> Pin<&mut TcpStream> {
-        let share_bytes = self.budget.share_bytes();
+        let share_bytes = share_bytes(&self.budget);
         let receive_bytes = 1 << self.read_bytes.clamp(SHARE_BYTES_MIN, share_bytes).ilog2();
         // A kernel that refuses an option only buffers more, or transfers more slowly.
         let socket = SockRef::from(&self.stream);
@@ -228,7 +204,7 @@ mod tests {
     async fn connect(budget: &SocketBudget, listener: &TcpListener) -> (TcpStream, BudgetedStream) {
         let client = TcpStream::connect(listener.local_addr().unwrap()).await;
         let (accepted, _) = listener.accept().await.unwrap();
-        (client.unwrap(), budget.admit(accepted))
+        (client.unwrap(), BudgetedStream::new(accepted, budget))
     }
 
     /// Sends data through a connection, and returns the size of its receive buffer afterwards.
@@ -242,7 +218,7 @@ mod tests {
     #[tokio::test]
     async fn a_large_response_passes_the_smallest_share_in_pieces() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        SocketBudget::prepare(&listener).unwrap();
+        prepare(&listener).unwrap();
         let (mut client, mut server) = connect(&SocketBudget::new(0), &listener).await;
         let sent: Vec<u8> = (0..251).cycle().take(1 << 20).collect();
         let parts = [&sent[..10], &sent[10..9000], &sent[9000..]].map(IoSlice::new);
@@ -258,7 +234,7 @@ mod tests {
         let budget = SocketBudget::new(8 << 20);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let can_unlock = setsockopt(&listener, BufferLock, &0).is_ok();
-        SocketBudget::prepare(&listener).unwrap();
+        prepare(&listener).unwrap();
         let offered_bytes = SockRef::from(&listener).recv_buffer_size().unwrap();
         assert_eq!(offered_bytes == SHARE_BYTES_MIN, can_unlock);
         let (_client, server) = connect(&budget, &listener).await;
@@ -272,7 +248,7 @@ mod tests {
     async fn a_buffer_shrinks_when_more_clients_connect_and_grows_when_they_leave() {
         let budget = SocketBudget::new(4 << 20);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        SocketBudget::prepare(&listener).unwrap();
+        prepare(&listener).unwrap();
         let mut first = connect(&budget, &listener).await;
         assert_eq!(buffer_bytes(&mut first).await, 64 << 10);
         let mut others = Vec::new();

@@ -1,0 +1,161 @@
+//! The implementation for production: direct I/O, control of the page cache, and bounded socket buffers.
+
+mod cgroup;
+mod processes;
+mod program_lock;
+mod socket_buffers;
+
+use std::fs::File;
+use std::io;
+use std::net::SocketAddr;
+use std::num::NonZeroU64;
+use std::ops::Range;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::fs::{Advice, IFlags, OFlags};
+use socket2::{Domain, SockRef, Socket, Type};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::{Platform, bound_addr};
+use crate::process::Processes;
+use crate::{OpenMode, ReservedPort, SocketBudget, Stream};
+
+/// `O_DSYNC`, which makes a write return once its data is on disk. The rustix constant with that
+/// name is really `O_SYNC`, which also waits for a file system transaction to update timestamps.
+const DSYNC: OFlags = OFlags::from_bits_retain(0o10_000);
+const LOW_PRIORITY_NICENESS: i32 = 9;
+const TMPFS_MAGIC: u32 = 0x0102_1994;
+const RAMFS_MAGIC: u32 = 0x8584_58f6;
+
+pub(super) struct Linux;
+
+impl Platform for Linux {
+    fn open_direct(&self, path: &Path, mode: OpenMode) -> io::Result<File> {
+        let mut flags = OFlags::DIRECT;
+        if mode.direct_sync {
+            flags |= DSYNC;
+        }
+
+        let file = mode
+            .options()
+            .custom_flags(flags.bits().cast_signed())
+            .open(path)?;
+        if mode.create && file.metadata()?.len() == 0 {
+            write_in_place(&file);
+        }
+        Ok(file)
+    }
+
+    fn sync_data(&self, file: &File) -> io::Result<()> {
+        file.sync_data()
+    }
+
+    fn evict_from_cache(&self, file: &File, range: Range<u64>) {
+        advise(file, range, Advice::DontNeed);
+    }
+
+    fn read_ahead(&self, file: &File, range: Range<u64>) {
+        advise(file, range, Advice::WillNeed);
+    }
+
+    fn is_in_memory(&self, path: &Path) -> bool {
+        // The width and sign of `f_type` depend on the architecture.
+        let kind = rustix::fs::statfs(path).map(|stat| stat.f_type as u32);
+        matches!(kind, Ok(TMPFS_MAGIC | RAMFS_MAGIC))
+    }
+
+    fn lower_thread_priority(&self) {
+        // Only Linux has a priority for each thread. If the change is refused, the work is still correct.
+        let _refused = rustix::process::nice(LOW_PRIORITY_NICENESS);
+    }
+
+    /// Binds a socket without listening. Another socket can listen on the same port, because both set `SO_REUSEADDR`.
+    fn reserve_port(&self, any_port: SocketAddr) -> io::Result<ReservedPort> {
+        let socket = Socket::new(Domain::for_address(any_port), Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&any_port.into())?;
+
+        let addr = bound_addr(&socket)?;
+        Ok(ReservedPort::held_by(vec![socket], addr))
+    }
+
+    fn limit_unacknowledged(&self, stream: &TcpStream, limit: Duration) -> io::Result<()> {
+        SockRef::from(stream).set_tcp_user_timeout(Some(limit))
+    }
+
+    fn limit_unsent(&self, listener: &TcpListener, bytes_max: u32) {
+        // Accepted sockets inherit the option. A kernel that lacks it only buffers more.
+        drop(SockRef::from(listener).set_tcp_notsent_lowat(bytes_max));
+    }
+
+    fn prepare_for_budget(&self, listener: &TcpListener) -> io::Result<()> {
+        socket_buffers::prepare(listener)
+    }
+
+    fn apply_budget(&self, stream: TcpStream, budget: &SocketBudget) -> Stream {
+        Box::new(socket_buffers::BudgetedStream::new(stream, budget))
+    }
+
+    fn processes(&self) -> &dyn Processes {
+        self
+    }
+}
+
+/// Disables copy-on-write for a new file on Btrfs, so that a preallocated journal file can still
+/// record Raft votes on a full disk. File systems that do not support the flag are unaffected.
+fn write_in_place(file: &File) {
+    let flags = rustix::fs::ioctl_getflags(file);
+    let _refused = flags.and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
+}
+
+fn advise(file: &File, range: Range<u64>, advice: Advice) {
+    let Some(len_bytes) = NonZeroU64::new(range.end.saturating_sub(range.start)) else {
+        return;
+    };
+    if let Err(error) = rustix::fs::fadvise(file, range.start, Some(len_bytes), advice) {
+        tracing::debug!(%error, ?advice, "the operating system refused advice about the page cache");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, OpenOptions};
+
+    use super::*;
+
+    #[test]
+    fn a_synchronous_file_waits_for_its_data_and_not_for_its_timestamps() {
+        // Avoid `O_DIRECT`, which some temporary directories do not support.
+        let dir = tempfile::tempdir().unwrap();
+        let file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .custom_flags(i32::try_from(DSYNC.bits()).unwrap())
+            .open(dir.path().join("file"))
+            .unwrap();
+        let kernel = format!(
+            "/proc/self/fdinfo/{}",
+            std::os::fd::AsRawFd::as_raw_fd(&file)
+        );
+        let text = fs::read_to_string(kernel).unwrap();
+        let flags = text.lines().find_map(|line| line.strip_prefix("flags:"));
+        let flags = u32::from_str_radix(flags.unwrap().trim(), 8).unwrap();
+        let (data_only, everything) = (0o10_000, 0o4_010_000);
+        assert_eq!(flags & everything, data_only);
+    }
+
+    #[tokio::test]
+    async fn accepted_connections_inherit_the_limit_of_unsent_bytes() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        Linux.limit_unsent(&listener, 4096);
+
+        let _client = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        assert_eq!(SockRef::from(&stream).tcp_notsent_lowat().unwrap(), 4096);
+    }
+}
