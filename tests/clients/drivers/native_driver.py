@@ -15,7 +15,8 @@ from protocol import Record, Refused, encode, event, serve
 
 
 def die_with_parent():
-    ctypes.CDLL(None).prctl(1, 9)
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(1, 9)
 
 
 def input_line(record: Record, partition: int | None) -> dict[str, object]:
