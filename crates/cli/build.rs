@@ -18,6 +18,11 @@ fn main() {
 }
 
 fn git(args: &[&str]) -> Option<String> {
+    // A source archive may lie inside another project's checkout.
+    if !Path::new("../../.git").exists() {
+        return None;
+    }
+
     let output = Command::new("git").args(args).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
     let text = text.trim();

@@ -1,6 +1,11 @@
 # shellcheck shell=bash
-# Runs the steps of scripts/test and .ci/run, in the foreground or as background jobs, and reports their durations.
+# Runs the steps of scripts/test and .ci/run, in the foreground or as background jobs, and reports their durations and totals.
 # A job's output is printed when the job is awaited. Jobs that are still running when the script exits are ended.
+
+steps_lib=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+job_dir=$(mktemp -d)
+: >"$job_dir/counts"
+: >"$job_dir/remarks"
 
 step() {
   local begun=$SECONDS
@@ -9,7 +14,52 @@ step() {
   printf '== %d s: %s\n' $((SECONDS - begun)) "$*"
 }
 
-job_dir=$(mktemp -d)
+elapsed() { printf '%d min %d s' $((SECONDS / 60)) $((SECONDS % 60)); }
+
+# Runs a command, and adds the tests in its output to the totals. A failure is recorded, and the script continues.
+counted() {
+  local log status
+  log=$(mktemp "$job_dir/output.XXXXXX")
+
+  # A function in a condition would ignore the failures of its own commands.
+  set +e
+  (set -e; "$@") 2>&1 | tee "$log"
+  status=${PIPESTATUS[0]}
+  set -e
+
+  LC_ALL=C awk -v status="$status" -f "$steps_lib/totals.awk" "$log" >>"$job_dir/counts"
+  grep -a -E '^SKIPPED |^test .* FAILED$' "$log" >>"$job_dir/remarks" || true
+  [ "$status" -eq 0 ] || echo "FAILED step: $*" >>"$job_dir/remarks"
+  [ "$status" -eq 0 ] || echo "$status" >>"$job_dir/statuses"
+}
+
+# Runs each argument as a step, and shows the progress. An argument is a command whose words have no spaces.
+run_steps() {
+  local number=0 line
+  for line; do
+    number=$((number + 1))
+    printf '\n== Step %d of %d, after %s: %s\n' "$number" $# "$(elapsed)" "${line#counted }"
+    $line
+  done
+  has_finished=1
+}
+
+# The exit trap of a script that calls run_steps. It exits with the status of the first failure.
+end_with_totals() {
+  local status=$? verdict=PASSED
+  [ ! -e "$job_dir/statuses" ] || { read -r status <"$job_dir/statuses"; verdict=FAILED; }
+  [ -n "${has_finished:-}" ] || verdict='STOPPED EARLY'
+  [ "$verdict" = PASSED ] || [ "$status" -ne 0 ] || status=1
+
+  echo
+  cat "$job_dir/remarks"
+  awk -v start="$verdict after $(elapsed)" '{ passed += $1; failed += $2; skipped += $3 }
+    END { printf "%s: %d passed, %d failed, %d skipped\n", start, passed, failed, skipped }' "$job_dir/counts"
+
+  end_jobs
+  exit "$status"
+}
+
 end_jobs() {
   local file
   for file in "$job_dir"/*.pid; do

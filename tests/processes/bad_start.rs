@@ -108,8 +108,7 @@ fn a_configuration_that_is_cut_off_before_its_storage_is_refused() {
 #[test]
 fn a_disk_that_is_too_small_to_begin_on_is_refused_with_its_size() {
     let Some(mount) = Mount::tmpfs("100m") else {
-        eprintln!("not possible here: mounting needs root");
-        return;
+        return floe_testkit::skip("mounting needs root");
     };
     let home = TempDir::new().unwrap();
     let data = mount.path().join("data");
@@ -172,8 +171,7 @@ fn a_node_with_the_data_of_another_cluster_gives_up_and_touches_nothing() {
 #[test]
 fn a_read_only_directory_is_refused() {
     let Some(mount) = Mount::tmpfs("8m") else {
-        eprintln!("not possible here: mounting needs root");
-        return;
+        return floe_testkit::skip("mounting needs root");
     };
     mount.again("ro");
     let home = TempDir::new().unwrap();
@@ -205,8 +203,7 @@ fn fill(node: &Node) -> (usize, Output) {
 #[test]
 fn retention_frees_space_on_a_full_disk() {
     let Some(mount) = Mount::tmpfs("160m") else {
-        eprintln!("not possible here: mounting needs root");
-        return;
+        return floe_testkit::skip("mounting needs root");
     };
     let home = TempDir::new().unwrap();
     let often = format!("{SMALL}[topics]\nretention_check = \"200ms\"\n");
@@ -227,8 +224,7 @@ fn retention_frees_space_on_a_full_disk() {
 #[test]
 fn a_disk_that_fills_up_refuses_records_and_keeps_those_it_took() {
     let Some(mount) = Mount::tmpfs("160m") else {
-        eprintln!("not possible here: mounting needs root");
-        return;
+        return floe_testkit::skip("mounting needs root");
     };
     let home = TempDir::new().unwrap();
     let node = Node::start(home.path(), &mount.path().join("data"), SMALL, "");

@@ -115,8 +115,7 @@ fn the_map_finds_a_free_port_and_kills_one_node_at_a_time_for_its_own_page_only(
 #[test]
 fn a_demo_whose_nodes_cannot_start_says_why_at_once() {
     let Some(mount) = Mount::tmpfs("100m") else {
-        eprintln!("not possible here: mounting needs root");
-        return;
+        return floe_testkit::skip("mounting needs root");
     };
     let began = Instant::now();
     let output = Command::new(binary())

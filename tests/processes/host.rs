@@ -107,7 +107,7 @@ fn offline_commands_of_root_keep_the_owner_of_the_files() {
     let (_home, data, _) = alone_without_journal();
     fs::remove_file(data.join("node.lock")).unwrap();
     if !give_to_nobody(&data) {
-        return eprintln!("skipped: this needs root");
+        return floe_testkit::skip("this needs root");
     }
     // The root of a Kubernetes volume does not belong to the node's user.
     chown(&data, Some(0), None).unwrap();
@@ -141,7 +141,7 @@ fn a_start_on_files_of_another_user_suggests_chown() {
     let data = home.path().join("data");
     drop(Node::start(home.path(), &data, SMALL, ""));
     if chown(&data, Some(NOBODY), None).is_err() {
-        return eprintln!("skipped: this needs root");
+        return floe_testkit::skip("this needs root");
     }
     fs::set_permissions(home.path(), Permissions::from_mode(0o755)).unwrap();
 

@@ -17,11 +17,14 @@ use crate::transactions::{TOPICS, await_committed, producer, with_topics, writte
 
 const TOPIC: &str = "ledger";
 
-/// The binary of the release before.
-fn released() -> PathBuf {
+/// The binary of an earlier release. Without it, the test is skipped.
+fn released_binary() -> Option<PathBuf> {
     let given = std::env::var_os("FLOE_RELEASED_BIN");
-    let given = given.expect("FLOE_RELEASED_BIN names the released binary: scripts/test cluster");
-    given.into()
+    if given.is_none() {
+        floe_testkit::skip("set FLOE_RELEASED_BIN, or run scripts/test cluster in a git checkout");
+    }
+
+    given.map(PathBuf::from)
 }
 
 fn document(cluster: &Cluster, arguments: &[&str]) -> Value {
@@ -33,13 +36,17 @@ fn document(cluster: &Cluster, arguments: &[&str]) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_are_updated_and_taken_back_one_by_one_until_the_level_rises() {
-    let mut cluster = Cluster::up_of(&released(), 3);
+    let Some(released) = released_binary() else {
+        return;
+    };
+
+    let mut cluster = Cluster::up_of(&released, 3);
     let client = connect(&cluster.servers()).await;
     let topic = client.admin().create_topic(TOPIC).partitions(6);
     topic.send().await.unwrap();
     let workload = Workload::start(&cluster.servers(), TOPIC, 4).await;
     workload.progress(500).await;
-    for build in [binary(), released(), binary()] {
+    for build in [binary(), released.clone(), binary()] {
         cluster.start_builds_from(&build);
         for node in cluster.nodes() {
             cluster.stop(node);
@@ -56,7 +63,7 @@ async fn nodes_are_updated_and_taken_back_one_by_one_until_the_level_rises() {
 
     // The released build would skip what may be written now: it leaves the directory alone.
     cluster.stop(3);
-    cluster.start_builds_from(&released());
+    cluster.start_builds_from(&released);
     let started = cluster.try_script(&["start", "3"]);
     assert!(!started.status.success());
     cluster.start_builds_from(&binary());
@@ -67,7 +74,11 @@ async fn nodes_are_updated_and_taken_back_one_by_one_until_the_level_rises() {
 
 #[test]
 fn a_key_index_needs_the_upgrade_and_then_covers_the_records_of_the_release() {
-    let mut cluster = Cluster::up_of(&released(), 1);
+    let Some(released) = released_binary() else {
+        return;
+    };
+
+    let mut cluster = Cluster::up_of(&released, 1);
     refused(&cluster.floe(&["topic", "create", "t"]), 0, &[]);
     let produce = ["produce", "t", "--key", "a"];
     refused(&floe(&cluster.servers(), &produce, b"old\nnew\n"), 0, &[]);
@@ -86,7 +97,11 @@ fn a_key_index_needs_the_upgrade_and_then_covers_the_records_of_the_release() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transactions_need_the_upgrade_and_the_released_client_reads_only_committed_records() {
-    let mut cluster = Cluster::up_of(&released(), 1);
+    let Some(released) = released_binary() else {
+        return;
+    };
+
+    let mut cluster = Cluster::up_of(&released, 1);
     let client = with_topics(&cluster).await;
     let early = client.transactional_producer("one").build().await;
     assert_eq!(early.unwrap_err().kind(), ErrorKind::Incompatible);
@@ -110,7 +125,7 @@ async fn transactions_need_the_upgrade_and_the_released_client_reads_only_commit
     written(&mut one, "third").await.commit().await.unwrap();
     let open = written(&mut one, "open").await;
     await_committed(&cluster, "first\nthird\n").await;
-    let read = Command::new(released())
+    let read = Command::new(&released)
         .args(["consume", TOPICS[0], "--offset", "start", "--until-end"])
         .env("FLOE_SERVER", cluster.servers())
         .output();
@@ -137,7 +152,11 @@ async fn read(a: &mut Consumer, b: &mut Consumer, numbers: Range<u32>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_keep_their_partitions_whichever_release_coordinates_their_group() {
-    let mut cluster = Cluster::up_of(&released(), 3);
+    let Some(released) = released_binary() else {
+        return;
+    };
+
+    let mut cluster = Cluster::up_of(&released, 3);
     let client = connect(&cluster.servers()).await;
     let topic = client.admin().create_topic(groups::TOPIC).partitions(6);
     topic.send().await.unwrap();
@@ -147,7 +166,7 @@ async fn members_keep_their_partitions_whichever_release_coordinates_their_group
     };
     let (mut first, mut second) = (member().await, member().await);
     let mut sent = 0;
-    for build in [binary(), released(), binary()] {
+    for build in [binary(), released.clone(), binary()] {
         cluster.start_builds_from(&build);
         for node in cluster.nodes() {
             // What one release began, the other one goes on with.

@@ -25,7 +25,13 @@ fn own_assets() -> impl Iterator<Item = PathBuf> {
 #[test]
 fn libraries_of_pages_are_the_published_files() {
     let folder = root().join(VENDOR);
-    let check = Command::new("sha256sum")
+    // The first is missing on macOS, and the second infers the algorithm from the checksums.
+    let program = if cfg!(target_os = "linux") {
+        "sha256sum"
+    } else {
+        "shasum"
+    };
+    let check = Command::new(program)
         .args(["--check", "--strict", "--quiet", "SHA256SUMS"])
         .current_dir(&folder)
         .output()

@@ -12,4 +12,6 @@ mod binaries;
 mod broker;
 mod links;
 mod mutants;
+mod one_build;
+mod platform;
 mod tidy;

@@ -11,6 +11,8 @@ fn misfit(patches: &[u8]) -> Option<String> {
     let mut git = Command::new("git")
         .args(["apply", "--check"])
         .current_dir(root())
+        // Inside another repository, git would ignore the patched paths.
+        .env("GIT_CEILING_DIRECTORIES", root().join(".."))
         .stdin(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -22,6 +24,10 @@ fn misfit(patches: &[u8]) -> Option<String> {
 
 #[test]
 fn every_planted_bug_applies_to_the_sources_and_is_listed() {
+    if Command::new("git").arg("--version").output().is_err() {
+        return floe_testkit::skip("git is not installed");
+    }
+
     let simulator = root().join("jepsen-like/sim");
     let listed = fs::read_to_string(simulator.join("src/mutants.rs")).unwrap();
     let mut all = fs::read(simulator.join("planted.patch")).unwrap();

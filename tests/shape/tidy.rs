@@ -8,15 +8,20 @@ use std::process::Command;
 const ROOT_ENTRIES: &[&str] = &[
     ".cargo",
     ".ci",
+    ".dockerignore",
+    ".gitattributes",
+    ".github",
     ".gitignore",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "Cargo.lock",
     "Cargo.toml",
+    "Dockerfile",
     "LICENSE",
     "README.md",
     "clippy.toml",
     "cluster",
+    "compose.yaml",
     "crates",
     "deny.toml",
     "docs",
@@ -50,23 +55,51 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
-/// Files that git knows or would take, relative to the root.
+/// Floe's files, relative to the root. In a git checkout, a new file counts once it has been added.
 pub(crate) fn files() -> Vec<PathBuf> {
+    tracked_files().unwrap_or_else(archived_files)
+}
+
+fn tracked_files() -> Option<Vec<PathBuf>> {
+    if !root().join(".git").exists() {
+        return None;
+    }
+
     let output = Command::new("git")
-        .args(["ls-files", "--cached", "--others", "--exclude-standard"])
+        .arg("ls-files")
         .current_dir(root())
         .output()
-        .unwrap();
-    assert!(
-        output.status.success(),
-        "the tests run inside a git checkout"
-    );
+        .ok()?;
     let listing = String::from_utf8(output.stdout).unwrap();
-    listing
-        .lines()
-        .map(PathBuf::from)
-        .filter(|file| root().join(file).is_file())
-        .collect()
+    let mut files: Vec<_> = listing.lines().map(PathBuf::from).collect();
+    files.retain(|file| root().join(file).is_file());
+
+    (!files.is_empty()).then_some(files)
+}
+
+/// Everything below the known root entries, except for what tools and file managers leave there.
+fn archived_files() -> Vec<PathBuf> {
+    let mut pending: Vec<_> = ROOT_ENTRIES.iter().map(PathBuf::from).collect();
+    let mut files = Vec::new();
+
+    while let Some(path) = pending.pop() {
+        if root().join(&path).is_file() {
+            files.push(path);
+            continue;
+        }
+
+        for entry in fs::read_dir(root().join(&path)).into_iter().flatten() {
+            let name = entry.unwrap().file_name();
+            let name = name.to_string_lossy();
+            if !name.starts_with('.')
+                && !["target", "node_modules", "__pycache__"].contains(&&*name)
+            {
+                pending.push(path.join(&*name));
+            }
+        }
+    }
+
+    files
 }
 
 fn rust_sources() -> impl Iterator<Item = (PathBuf, String)> {
@@ -110,7 +143,11 @@ fn blank_lines_and_comments_are_not_counted() {
 
 #[test]
 fn the_root_holds_only_what_belongs_there() {
-    for file in files() {
+    let Some(tracked) = tracked_files() else {
+        return floe_testkit::skip("only a git checkout tells Floe's files from the user's");
+    };
+
+    for file in tracked {
         let first = file
             .components()
             .next()

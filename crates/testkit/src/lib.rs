@@ -5,6 +5,7 @@
 //! folders, because a unit test would see two copies of their types.
 
 mod generate;
+mod skip;
 mod tokens;
 mod values;
 mod wait;
@@ -12,6 +13,7 @@ mod wait;
 pub use generate::{
     any_batch, any_compression, any_entry, any_entry_body, any_header, any_record, any_records,
 };
+pub use skip::skip;
 pub use tokens::{UNVERIFIABLE_TOKEN, UnsignedTokens, unsigned_token};
 pub use values::{batch, batch_of, data_entry, partition_key, record, value};
 pub use wait::{eventually, eventually_blocking, eventually_within, until};
