@@ -39,6 +39,9 @@ impl WriteMode {
         let path = path.display();
         match writes {
             JournalWrites::Direct => tracing::info!(%path, "the journal uses direct I/O"),
+            JournalWrites::Buffered if floe_env::is_portable_platform() => {
+                tracing::info!(%path, "the journal uses buffered writes with a sync after each");
+            }
             JournalWrites::Buffered => tracing::warn!(
                 %path,
                 "the file system does not support direct I/O; the journal uses buffered writes with a sync after each"
