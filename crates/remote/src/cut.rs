@@ -33,6 +33,8 @@ pub struct Cut {
     pub next_group: RaftGroupId,
     /// The ends of the earlier partitions, as far as their leaders have reported them.
     pub ends: BTreeMap<RaftGroupId, Offset>,
+    /// The partitions of which retention has deleted records since the offsets were read.
+    pub expired: BTreeSet<RaftGroupId>,
 }
 
 impl Cut {
@@ -151,6 +153,7 @@ mod tests {
             cut: Some(Cut {
                 next_group: RaftGroupId(8),
                 ends: [(GROUP, Offset(2))].into(),
+                expired: [RaftGroupId(5)].into(),
             }),
         };
         let backup = Backup {
@@ -162,7 +165,7 @@ mod tests {
 
         assert_eq!(
             bytes[..bytes.len() - 4],
-            [1, 0, 0, 0, 0, 1, 1, 1, 6, 1, 8, 1, 7, 4]
+            [1, 0, 0, 0, 0, 1, 1, 1, 6, 1, 8, 1, 7, 4, 1, 5]
         );
         assert_eq!(Backup::decode(&bytes), Ok(backup));
     }

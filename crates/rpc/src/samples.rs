@@ -382,6 +382,7 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 at_ms: Some(5),
                 is_dry_run: false,
                 accepts_loss: true,
+                verifies_records: true,
             },
         },
         R::AwaitTopicRestore {

@@ -112,7 +112,7 @@ impl Partition {
         let written = state.last_epoch_with_records();
         // Retention may have removed the gap with all records. To be safe, the next write still skips offsets.
         let may_be_trimmed = written == LeaderEpoch(0) && state.next_offset.0 >= SKIPPED_OFFSETS;
-        !may_be_trimmed && is_after_loss(written.term().max(base), epoch.term())
+        !may_be_trimmed && is_after_loss(state.intact_until(base), epoch.term())
     }
 
     /// Proposes the gap that is due, without waiting for a producer.
@@ -213,12 +213,10 @@ impl Partition {
         if self.is_mirrored() {
             return;
         }
-        let written = self.state.lock().last_epoch_with_records();
-        if is_after_loss(written.term().max(base), epoch.term())
-            && self.log().level() >= Level::SAFETY
-        {
+        let intact_until = self.state.lock().intact_until(base);
+        if is_after_loss(intact_until, epoch.term()) && self.log().level() >= Level::SAFETY {
             // The lost end may have contained the gaps of earlier losses.
-            let terms = epoch.term().0 - written.term().max(base).0;
+            let terms = epoch.term().0 - intact_until.0;
             let losses = (terms + TERMS_AFTER_LOSS / 2) / TERMS_AFTER_LOSS;
             let offsets = Offset::ZERO..Offset(SKIPPED_OFFSETS * losses.cast_signed());
             for batch in gap_batches(offsets, epoch, &LostMarkers::Unknown) {
@@ -257,6 +255,12 @@ impl PartitionState {
             && epochs
                 .rfind(|(_, first)| *first <= last.base_offset)
                 .is_none_or(|(written, _)| history_of(written.term()) < history)
+    }
+
+    /// The newest term in which the end of the log is known to have been intact.
+    fn intact_until(&self, base: Term) -> Term {
+        let written = self.last_epoch_with_records().term();
+        written.max(base).max(self.restored_from)
     }
 
     fn last_epoch_with_records(&self) -> LeaderEpoch {

@@ -25,6 +25,7 @@ impl Admin {
             at_ms: None,
             is_dry_run: false,
             accepts_loss: false,
+            verifies_records: true,
         }
     }
 }
@@ -38,6 +39,7 @@ pub struct RestoreTopicRequest {
     at_ms: Option<i64>,
     is_dry_run: bool,
     accepts_loss: bool,
+    verifies_records: bool,
 }
 
 impl RestoreTopicRequest {
@@ -56,6 +58,13 @@ impl RestoreTopicRequest {
     /// Restores the topic even if the report has [`losses`](TopicRestore::losses).
     pub fn accept_loss(mut self) -> Self {
         self.accepts_loss = true;
+        self
+    }
+
+    /// Only checks that the objects of a tiered topic exist, instead of reading them. This is much faster for a large
+    /// topic, but the report then lacks damaged and archived objects.
+    pub fn skip_verification(mut self) -> Self {
+        self.verifies_records = false;
         self
     }
 
@@ -80,6 +89,7 @@ impl RestoreTopicRequest {
             at_ms: self.at_ms,
             is_dry_run: self.is_dry_run,
             accepts_loss: self.accepts_loss,
+            verifies_records: self.verifies_records,
         };
 
         let begin = |call: Call| {

@@ -16,6 +16,8 @@ pub struct RestoreTopic {
     pub is_dry_run: bool,
     /// Whether the topic is restored despite [`TopicRestore::losses`].
     pub accepts_loss: bool,
+    /// Whether the objects of a tiered topic are read, and not only listed.
+    pub verifies_records: bool,
 }
 
 /// What a restore brings back of a topic. Records that were written after the backup are lost, and their number is unknown.

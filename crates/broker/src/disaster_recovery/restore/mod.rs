@@ -8,7 +8,6 @@
 
 mod report;
 pub(super) mod survivor;
-mod verification;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,11 +24,13 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 pub use self::report::{Descent, RestoredPartition};
 use super::{ResetOffset, generations, offsets};
 use crate::core::remote::restore::salvage::{ChunkCheck, first_gap, salvage};
+use crate::core::remote::restore::verification::verify;
 use crate::core::remote::restore::{LoadError, partitions};
 use crate::core::remote::store::{BackupError, BackupStore, list};
 use crate::features::backup::coverage::is_covered;
 use crate::metadata::terms::newest_term;
 use crate::offsets_partition::OffsetsPartitionState;
+use crate::report::wording::name_of;
 
 /// How many partitions are restored at a time. Each waits for the bucket and for syncs.
 const CONCURRENT_PARTITIONS: usize = 32;
@@ -239,6 +240,43 @@ impl<'a> Restore<'a> {
                 ));
             }
         }
+
+        losses.extend(self.expired_input().await?);
+        Ok(losses)
+    }
+
+    /// Downloads the tiered records that [`Self::salvage`] has kept, and describes each object that cannot be read.
+    /// Calls `on_progress` with the numbers of the finished partitions and of all partitions.
+    ///
+    /// # Errors
+    /// The bucket has failed.
+    pub async fn verify(
+        &mut self,
+        mut on_progress: impl FnMut(usize, usize),
+    ) -> Result<Vec<String>, RestoreError> {
+        let store = self.store;
+        let check = async |(&group, saved): (&RaftGroupId, &GroupBackup)| {
+            let unreadable = Box::pin(verify(store, group, saved)).await?;
+            Ok::<_, RestoreError>((group, unreadable))
+        };
+        let mut checks = stream::iter(&self.backup.partitions)
+            .map(check)
+            .buffer_unordered(CONCURRENT_PARTITIONS);
+
+        let mut losses = Vec::new();
+        let mut finished = 0;
+        while let Some((group, unreadable)) = checks.try_next().await? {
+            if !unreadable.is_empty() {
+                let known = self.gaps.entry(group).or_default();
+                *known = unreadable.offset_count.max(*known);
+                losses.extend(unreadable.losses(&name_of(&self.state, group)));
+            }
+
+            finished += 1;
+            on_progress(finished, self.backup.partitions.len());
+        }
+
+        losses.sort();
         Ok(losses)
     }
 
@@ -332,6 +370,7 @@ impl<'a> Restore<'a> {
                 journal,
                 log,
                 known: newest_term(&self.state, group),
+                level: self.state.level(),
                 peers: Vec::new(),
                 now_ms,
                 is_mirrored: partitions::is_mirrored(&self.state, group),

@@ -135,14 +135,45 @@ impl Restore<'_> {
         Ok(groups)
     }
 
-    /// The groups and queues whose position lies before the first restored record of a covered partition. If retention
-    /// has deleted those records while the backups lagged, their output may be lost, and cannot be produced again.
-    ///
-    /// # Errors
-    /// The committed offsets cannot be read.
-    pub async fn groups_without_input(&self) -> Result<BTreeSet<GroupName>, RestoreError> {
-        let is_gone =
-            |key: &TopicIdPartition, offset: Offset| Some(offset) < self.covered_start(key);
+    /// Describes the input that retention has deleted since the offsets of a lagging backup were read. Its output may be
+    /// lost, and cannot be produced again.
+    pub(super) async fn expired_input(&self) -> Result<Option<String>, RestoreError> {
+        let is_current = self
+            .backup
+            .details
+            .as_ref()
+            .is_some_and(|details| details.is_current);
+        let expired = match self.backup.cut() {
+            Some(cut) if !is_current && !cut.expired.is_empty() => &cut.expired,
+            Some(_) | None => return Ok(None),
+        };
+
+        let groups = self.groups_behind_start(expired).await?;
+        if groups.is_empty() {
+            return Ok(None);
+        }
+
+        let names: Vec<_> = groups
+            .iter()
+            .map(|group| format!("{:?}", group.as_str()))
+            .collect();
+        Ok(Some(format!(
+            "retention has deleted input of {} since the backup's offsets were read, so that work cannot be repeated",
+            names.join(", ")
+        )))
+    }
+
+    /// The groups and queues whose position lies before the first restored record of one of these partitions.
+    async fn groups_behind_start(
+        &self,
+        partitions: &BTreeSet<RaftGroupId>,
+    ) -> Result<BTreeSet<GroupName>, RestoreError> {
+        let is_gone = |key: &TopicIdPartition, offset: Offset| {
+            let partition = self.state.partition(key);
+            partition
+                .is_some_and(|partition| partitions.contains(&partition.replica_set.raft_group))
+                && Some(offset) < self.covered_start(key)
+        };
         let mut groups = BTreeSet::new();
 
         for stored in self.committed_offsets().await?.values() {

@@ -139,6 +139,7 @@ impl<'a> BackupParts<'a> {
             journal,
             log: survivor::create_empty(journal, group, LogKind::Data, replica).await?,
             known: newest_term(state, group).max(stored_term),
+            level: state.level(),
             peers: Vec::new(),
             now_ms,
             is_mirrored: partitions::is_mirrored(state, group),

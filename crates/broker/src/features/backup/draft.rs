@@ -64,7 +64,7 @@ impl Draft {
 
         draft.cut = Some(Cut {
             next_group,
-            ends: BTreeMap::new(),
+            ..Cut::default()
         });
         draft
     }
@@ -93,6 +93,12 @@ impl Draft {
         if is_covered && saved.log_start_offset > report.expired_before.max(*start) {
             self.trimmed.insert(group);
             return;
+        }
+
+        if let Some(cut) = &mut self.cut
+            && saved.log_start_offset > *start
+        {
+            cut.expired.insert(group);
         }
 
         *start = saved.log_start_offset.max(*start);
@@ -186,6 +192,8 @@ mod tests {
 
         draft.absorb(&reports(4..8, 10, 4), &covered());
         assert!(draft.can_complete(&covered()));
+        assert_eq!(draft.cut.as_ref().unwrap().expired, covered());
+        assert!(draft_after(&draft, 4).cut.unwrap().expired.is_empty());
 
         draft.absorb(&reports(6..10, 10, 4), &covered());
         assert_eq!(draft.partitions[&GROUP].log_start_offset, Offset(4));

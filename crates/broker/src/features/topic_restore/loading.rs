@@ -139,6 +139,7 @@ async fn load_replica(
         journal: &core.journal,
         log: create_empty(&core.journal, group, LogKind::Data, assigned.replica).await?,
         known: restore.base_term,
+        level: core.metadata.state().level(),
         peers,
         now_ms: restore.topic.created_at_ms,
         is_mirrored: false,

@@ -14,6 +14,7 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use super::plan::Plan;
 use crate::core::Core;
 use crate::core::remote::restore::salvage::{ChunkCheck, first_gap, salvage};
+use crate::core::remote::restore::verification::verify;
 use crate::core::remote::restore::{LoadError, unusable};
 use crate::core::remote::store::{BackupError, BackupStore};
 use crate::metadata::terms::newest_term;
@@ -166,7 +167,13 @@ async fn check_partitions(
 
     // One request that hangs must not hold up the checks behind it.
     let mut checked: Vec<Checked> = stream::iter(0..source.topic.partitions.len())
-        .map(|index| Box::pin(check_partition(store, source, index, chunks)))
+        .map(|index| async move {
+            let mut checked = Box::pin(check_partition(store, source, index, chunks)).await?;
+            if request.verifies_records {
+                Box::pin(verify_records(store, &source.topic, &mut checked)).await?;
+            }
+            Ok::<_, BackupError>(checked)
+        })
         .buffer_unordered(CONCURRENT_CHECKS)
         .try_collect()
         .await?;
@@ -236,6 +243,21 @@ async fn check_partition(
         report,
         losses,
     })
+}
+
+async fn verify_records(
+    store: BackupStore<'_>,
+    topic: &Topic,
+    checked: &mut Checked,
+) -> Result<(), BackupError> {
+    let unreadable = verify(store, checked.group, &checked.saved).await?;
+
+    if !unreadable.is_empty() {
+        let partition = format!("{}/{}", topic.name, checked.report.partition);
+        checked.losses.extend(unreadable.losses(&partition));
+        checked.report.lost_offsets = None;
+    }
+    Ok(())
 }
 
 impl Draft {

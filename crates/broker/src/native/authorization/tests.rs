@@ -348,6 +348,7 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
                 at_ms: None,
                 is_dry_run: true,
                 accepts_loss: false,
+                verifies_records: true,
             },
         },
         Request::AwaitTopicRestore {

@@ -7,7 +7,8 @@
 //! Version 2 appends numbered sections to these fields, each {number u16, length u32, body}. Section 1 holds the
 //! compaction marks, and section 2 the transactions. Section 3 holds an offset i64, below which the markers of aborted
 //! transactions are left to earlier state files. Section 4 holds the forgotten producers, section 5 the remote
-//! manifest, section 6 the share groups, and section 7 the mirror. A section is written only once its feature is in use,
+//! manifest, section 6 the share groups, section 7 the mirror, and section 8 the term u64 from which the log was
+//! restored. A section is written only once its feature is in use,
 //! and a state without sections is written as version 1. A partition that uses no newer feature
 //! therefore stays readable for older releases.
 //!
@@ -19,7 +20,7 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes};
 use floe_model::limits::PRODUCER_BATCHES_KEPT;
-use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, versioned};
+use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Term, versioned};
 use floe_queue::SharePartitions;
 use floe_remote::Manifest;
 
@@ -44,6 +45,8 @@ const REMOTE: u16 = 5;
 const SHARES: u16 = 6;
 /// The number of the section with the mirror.
 const MIRROR: u16 = 7;
+/// The number of the section with the term from which the log was restored.
+const RESTORED: u16 = 8;
 
 /// Why an encoded partition state cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -98,6 +101,10 @@ fn encode_with(state: &PartitionState, mut sections: Vec<(u16, Vec<u8>)>) -> Byt
             .as_ref()
             .map(|it| (MIRROR, versioned::encode(it))),
     );
+    if state.restored_from > Term(0) {
+        sections.push((RESTORED, state.restored_from.0.to_le_bytes().to_vec()));
+    }
+
     let mut out = Vec::with_capacity(64 + state.epochs.len() * 12);
     out.put_u8(if sections.is_empty() {
         WITHOUT_SECTIONS
@@ -173,6 +180,10 @@ fn read_section(rest: &mut &[u8], state: &mut PartitionState) -> Result<(), Snap
         REMOTE => state.remote = Some(Manifest::decode(body).ok_or(unreadable)?.into()),
         SHARES => state.shares = SharePartitions::decode(body).ok_or(unreadable)?,
         MIRROR => state.mirror = Some(versioned::decode_any_size(body).map_err(|_| unreadable)?),
+        RESTORED => {
+            let term = u64::from_le_bytes(body.try_into().map_err(|_| unreadable)?);
+            state.restored_from = Term(term);
+        }
         // Skipping an unknown section would lose its data and make the replicas diverge.
         _ => return Err(unreadable),
     }

@@ -14,7 +14,7 @@ mod tiers;
 
 use std::sync::Arc;
 
-use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use floe_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Term};
 use floe_queue::SharePartitions;
 use floe_record::{Entry, EntryBody, StampedBatch, read_gap, read_marker};
 use floe_remote::Manifest;
@@ -47,6 +47,8 @@ pub(crate) struct PartitionState {
     pub(crate) shares: SharePartitions,
     /// Whether it follows a mirror. Few partitions do, so the state is boxed.
     pub(crate) mirror: Option<Box<MirrorState>>,
+    /// The newest term before its log was restored from a backup, or 0. Losses until then need no gap.
+    pub(crate) restored_from: Term,
 }
 
 impl PartitionState {

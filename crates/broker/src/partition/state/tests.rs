@@ -173,6 +173,19 @@ fn compaction_marks_only_grow_and_are_stored_in_a_numbered_section() {
     );
 }
 
+#[test]
+fn the_term_of_a_restore_is_stored_in_a_numbered_section() {
+    let mut state = PartitionState::default();
+    let mut expected = snapshot::encode(&state).to_vec();
+
+    state.restored_from = floe_model::Term(7);
+    expected[0] = 2;
+    expected.extend([8, 0, 8, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0]);
+
+    assert_eq!(snapshot::encode(&state), expected);
+    assert_eq!(snapshot::decode(&expected), Ok(state));
+}
+
 fn bodies() -> impl Strategy<Value = EntryBody> {
     let data = prop::collection::vec((1..4_usize, prop::option::of((0..4_i64, 0..9_i32))), 1..4)
         .prop_map(|batches| {

@@ -3,7 +3,7 @@
 pub(crate) mod backups;
 mod failures;
 mod reads;
-mod recovery;
+pub(crate) mod recovery;
 mod rejoining;
 mod stores;
 mod topic_restore;

@@ -97,16 +97,21 @@ async fn gap_and_missing_objects(
     stop_all(&mut cluster).await;
     damage(&cluster, NODE, PARTITION, format!("{:500}", 3).as_bytes());
     assert_eq!(repaired(&cluster, NODE).await.groups[0].gaps.len(), 1);
-    // Unlike an outage, a missing object counts as a failure at once.
-    let stored = objects(&cluster);
-    for object in &stored {
-        std::fs::rename(object, object.with_extension("away")).unwrap();
-    }
+    let stored = take_objects_away(&cluster);
     start_all(&mut cluster, &[NODE]).await;
     (cluster, key, stored)
 }
 
-fn put_back(objects: &[PathBuf]) {
+/// Unlike an outage, a missing object counts as a failure at once.
+pub(crate) fn take_objects_away(cluster: &Cluster) -> Vec<PathBuf> {
+    let stored = objects(cluster);
+    for object in &stored {
+        std::fs::rename(object, object.with_extension("away")).unwrap();
+    }
+    stored
+}
+
+pub(crate) fn put_back(objects: &[PathBuf]) {
     for object in objects {
         std::fs::rename(object.with_extension("away"), object).unwrap();
     }

@@ -56,6 +56,7 @@ async fn begin_slowly(cluster: &Cluster, node: NodeId) -> TopicRestore {
         at_ms: None,
         is_dry_run: false,
         accepts_loss: false,
+        verifies_records: true,
     };
     let report = broker.restore_topic(&request).await.unwrap();
     set_fault(cluster, SLOW, true);
@@ -310,6 +311,7 @@ async fn the_sweeper_spares_a_waiting_restore_whose_backup_it_deletes() {
         at_ms: None,
         is_dry_run: false,
         accepts_loss: false,
+        verifies_records: true,
     };
     let report = broker.restore_topic(&request).await.unwrap();
     broker.delete_topic(topic_name("doomed")).await.unwrap();

@@ -27,7 +27,7 @@ async fn admin(cluster: &Cluster) -> Admin {
         .admin()
 }
 
-async fn back_up(cluster: &Cluster) -> (BackupId, BackupSummary) {
+pub(super) async fn back_up(cluster: &Cluster) -> (BackupId, BackupSummary) {
     let summary = Box::pin(admin(cluster).await.write_backup()).await.unwrap();
 
     let stored = list_backups(&bucket_of(cluster)).await.unwrap();
@@ -248,7 +248,7 @@ async fn a_verification_finds_a_flipped_bit_in_a_tiered_record() {
 
     let bucket = bucket_of(&cluster);
     let mut restore = Restore::load(&bucket, backup).await.unwrap();
-    assert!(restore.verify().await.unwrap().is_empty());
+    assert!(restore.verify(|_, _| {}).await.unwrap().is_empty());
 
     let files = files_in(&cluster.data_dir(NodeId(1)).with_file_name("bucket"));
     let object = files
@@ -259,12 +259,24 @@ async fn a_verification_finds_a_flipped_bit_in_a_tiered_record() {
     bytes[70] ^= 1;
     std::fs::write(object, bytes).unwrap();
 
-    assert_eq!(restore.verify().await.unwrap().len(), 1);
+    assert_eq!(restore.verify(|_, _| {}).await.unwrap().len(), 1);
     let partition = restore.partitions().remove(0);
     assert_eq!(
         (partition.unreadable_offsets, partition.lost_offsets),
         (3, None)
     );
+
+    let admin = admin(&cluster).await;
+    admin.delete_topic("orders").await.unwrap();
+    let request = admin.restore_topic("orders");
+    let refused = Box::pin(request.clone().send()).await.unwrap_err();
+    assert!(refused.to_string().contains("must seek past"), "{refused}");
+
+    let listed = Box::pin(request.clone().validate_only().skip_verification().send());
+    assert!(listed.await.unwrap().losses.is_empty());
+
+    let accepted = Box::pin(request.accept_loss().send()).await.unwrap();
+    assert_eq!(accepted.partitions[0].lost_offsets, None);
     cluster.stop().await;
 }
 
@@ -301,12 +313,42 @@ async fn a_lagging_backup_reports_expired_input_and_a_topic_that_was_restored_me
     let mut restore = Restore::load(&bucket, backup).await.unwrap();
     let reasons = restore.salvage(false).await.unwrap();
     assert!(
-        matches!(&reasons[..], [one] if one.contains("the topic deleted")),
+        matches!(&reasons[..], [topic, input] if topic.contains("the topic deleted") && input.contains(group().as_str())),
         "{reasons:?}"
     );
-    assert_eq!(
-        restore.groups_without_input().await.unwrap(),
-        [group()].into()
-    );
+
+    // The group stays behind the start, but has lost no input since these newer offsets.
+    blocker
+        .end(&cluster, TransactionOutcome::Abort)
+        .await
+        .unwrap();
+    back_up(&cluster).await;
+    blocker.write(&cluster, output, "open").await.unwrap();
+    let (backup, summary) = back_up(&cluster).await;
+    assert_eq!(summary.state, BackupState::Lagging);
+
+    let mut restore = Restore::load(&bucket, backup).await.unwrap();
+    assert!(restore.salvage(false).await.unwrap().is_empty());
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_chain_of_restores_skips_no_offsets() {
+    let original = Cluster::start_with(1, ON_REQUEST).await;
+    let key = key_of(&create(&original.broker(1), "orders", &TIERED).await, 0);
+    append(&original, key, 1).await;
+    let (mut backup, _) = back_up(&original).await;
+
+    for restores in 1..=6 {
+        let copy = restored(&original, backup, 1, ON_REQUEST).await;
+        append(&copy, key, 1).await;
+        assert_eq!(
+            offset(&copy, key, OffsetSought::End).await,
+            Some(restores + 1)
+        );
+
+        (backup, _) = back_up(&copy).await;
+        copy.stop().await;
+    }
+    original.stop().await;
 }

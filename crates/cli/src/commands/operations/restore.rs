@@ -3,12 +3,13 @@
 mod tables;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use clap::Args;
 use floe_broker::{BackupId, NodeConfig, Restore, RestoreError, list_backups};
-use floe_client::BackupState;
 use floe_model::{ClusterId, GroupName};
 use jiff::Timestamp;
+use tokio::time::Instant;
 
 use super::backup_list::{age, caveat, exact_time};
 use super::log::survive::report_resets;
@@ -18,6 +19,9 @@ use crate::server::config::node::node_config;
 use crate::server::config::{SettingArgs, load, remote};
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
+
+/// How often a verification reports its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Arguments of `floe restore`.
 #[derive(Args, Debug)]
@@ -33,11 +37,11 @@ pub(crate) struct RestoreArgs {
     /// Check the backup and show what it would bring back, without writing anything
     #[arg(long, requires = "cluster")]
     dry_run: bool,
-    /// Also download the records of tiered topics, to find damaged or archived objects
+    /// Only list the objects of tiered topics instead of reading them; faster, but misses damaged or archived ones
     #[arg(long, requires = "cluster")]
-    verify: bool,
+    no_verify: bool,
     /// List the cluster's newest backups, with their age and what they lack
-    #[arg(long, requires = "cluster", conflicts_with_all = ["dry_run", "accept_loss", "verify"])]
+    #[arg(long, requires = "cluster", conflicts_with_all = ["dry_run", "accept_loss", "no_verify"])]
     list: bool,
     /// Number of backups to list
     #[arg(long, value_name = "N", default_value_t = 12, requires = "list")]
@@ -174,25 +178,17 @@ fn introduce(restore: &Restore<'_>, id: BackupId) {
 async fn check_objects(restore: &mut Restore<'_>, args: &RestoreArgs) -> Result<(), CommandError> {
     let failed = |error: RestoreError| CommandError::failed(error.to_string());
     let mut losses = restore
-        .salvage(args.dry_run || args.accept_loss || args.verify)
+        .salvage(args.dry_run || args.accept_loss)
         .await
         .map_err(failed)?;
-    if args.verify {
-        losses.extend(restore.verify().await.map_err(failed)?);
+    if !args.no_verify {
+        losses.extend(verify(restore).await.map_err(failed)?);
     }
 
     tables::show_topics(restore, args.output.output)?;
-    if !args.verify {
+    if args.no_verify {
         say(
-            "the objects of tiered topics were only listed; --verify also reads them, and finds damaged or archived ones",
-        );
-    }
-
-    if restore.summary().state != BackupState::Current {
-        let groups = restore.groups_without_input().await.map_err(failed)?;
-        name_groups(
-            "warning: these groups and queues cannot repeat all their work, because some of their input is gone",
-            &groups,
+            "the objects of tiered topics were only listed, so damaged or archived ones are not counted as lost",
         );
     }
 
@@ -223,6 +219,19 @@ async fn check_objects(restore: &mut Restore<'_>, args: &RestoreArgs) -> Result<
     }
     Err(CommandError::failed("the backup is incomplete, or its objects are missing or damaged; nothing was written")
         .at("bring the objects back, choose another backup with --list and --at, or restore the rest with --accept-loss"))
+}
+
+async fn verify(restore: &mut Restore<'_>) -> Result<Vec<String>, RestoreError> {
+    say("reading the records of tiered topics to find damaged objects; --no-verify skips this");
+
+    let mut reported_at = Instant::now();
+    let report = |finished, total| {
+        if reported_at.elapsed() >= PROGRESS_INTERVAL {
+            say(format_args!("verified {finished} of {total} partitions"));
+            reported_at = Instant::now();
+        }
+    };
+    restore.verify(report).await
 }
 
 fn name_groups(statement: &str, groups: &BTreeSet<GroupName>) {

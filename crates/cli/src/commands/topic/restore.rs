@@ -13,7 +13,7 @@ use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 use crate::ui::stderr::say;
 
-/// The node may read hundreds of backups, and download a whole table to check it.
+/// The node may read hundreds of backups, and download the whole topic to check it.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Arguments of `floe topic restore`.
@@ -30,6 +30,9 @@ pub(crate) struct RestoreArgs {
     /// Restore the rest if the backup lacks a partition, or if objects are missing or damaged
     #[arg(long)]
     accept_loss: bool,
+    /// Only list the objects of tiered topics instead of reading them; faster, but misses damaged or archived ones
+    #[arg(long)]
+    no_verify: bool,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -52,6 +55,10 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
     if args.accept_loss {
         request = request.accept_loss();
     }
+    if args.no_verify {
+        request = request.skip_verification();
+    }
+
     let report = request
         .send()
         .await
@@ -90,7 +97,7 @@ fn explain(connection: &Connection, error: &Error, args: &RestoreArgs) -> Comman
         ErrorKind::InvalidInput => CommandError::failed(error.to_string()),
         ErrorKind::TimedOut | ErrorKind::Unavailable if !args.dry_run => connection
             .explain(error)
-            .at("a restore that has begun continues; repeat the command to wait for it")
+            .at("a restore that has begun continues; repeat the command to wait for it, for a large topic with --no-verify or a longer --timeout")
             .unknown_if(true),
         _ => connection.explain(error),
     }
@@ -184,7 +191,11 @@ fn summarize(args: &RestoreArgs, report: &TopicRestore) {
     }
 
     report.losses.iter().for_each(say);
-    say("any tiered objects were only listed; floe restore --dry-run --verify also reads them");
+    if args.no_verify {
+        say(
+            "any tiered objects were only listed, so damaged or archived ones are not counted as lost",
+        );
+    }
     say(
         "any records that were written after the backup are lost, and the jobs that wrote them are not rewound",
     );

@@ -2,6 +2,7 @@
 
 pub(crate) mod partitions;
 pub(crate) mod salvage;
+pub(crate) mod verification;
 
 use std::{fmt, io};
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use floe_journal::{Journal, RaftGroupLog, SegmentChunk};
 use floe_metadata::State;
 use floe_model::{
-    LeaderEpoch, Offset, RaftGroupId, Term, TransactionMarker, TransactionNumber,
+    LeaderEpoch, Level, Offset, RaftGroupId, Term, TransactionMarker, TransactionNumber,
     TransactionOutcome,
 };
 use floe_raft::Voter;
@@ -33,6 +33,8 @@ pub(crate) struct Target<'a> {
     pub(crate) log: RaftGroupLog,
     /// The newest term that the partition is known to have had.
     pub(crate) known: Term,
+    /// The cluster's feature level.
+    pub(crate) level: Level,
     /// The other replicas that restore the same log.
     pub(crate) peers: Vec<Voter>,
     pub(crate) now_ms: i64,
@@ -62,6 +64,10 @@ pub(crate) async fn restore(
         next_offset: offsets.end,
         ..PartitionState::default()
     };
+    if target.level >= Level::INTEGRITY {
+        state.restored_from = target.known;
+    }
+
     let copy = store.copy_index(&saved.file).await?;
     if let Some(copy) = &copy {
         receive_segments(store, &target.log, copy).await?;

@@ -1,4 +1,4 @@
-//! Reads every object of the tiered topics in a backup (`floe restore --verify`).
+//! Reads every object of a tiered partition in a backup.
 //!
 //! A restore leaves those objects in the bucket, so it would not otherwise notice one that is damaged or archived.
 //!
@@ -8,56 +8,41 @@ use floe_model::RaftGroupId;
 use floe_remote::{GroupBackup, RemoteObject};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
-use super::{Restore, RestoreError};
 use crate::core::remote::store::{BackupError, BackupStore};
-use crate::report::wording::name_of;
 
-/// How many objects are read at a time. Each holds one block in memory.
-const CONCURRENT_OBJECTS: usize = 16;
+/// How many objects of one partition are read at a time. Each holds one block in memory.
+const CONCURRENT_OBJECTS: usize = 4;
 
 /// What cannot be read of one partition.
 #[derive(Default)]
-struct Unreadable {
+pub(crate) struct Unreadable {
     errors: Vec<BackupError>,
-    offset_count: u64,
+    /// How many offsets are known to lie in the unreadable objects.
+    pub(crate) offset_count: u64,
 }
 
-impl Restore<'_> {
-    /// Downloads the tiered records that [`Self::salvage`] has kept, and describes each object that cannot be read.
-    ///
-    /// # Errors
-    /// The bucket has failed.
-    pub async fn verify(&mut self) -> Result<Vec<String>, RestoreError> {
-        let mut losses = Vec::new();
+impl Unreadable {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.errors.is_empty()
+    }
 
-        for (&group, saved) in &self.backup.partitions {
-            if !saved.file.is_empty() {
-                continue;
-            }
-
-            let unreadable = Box::pin(read_partition(self.store, group, saved)).await?;
-            if !unreadable.errors.is_empty() {
-                self.gaps.insert(group, unreadable.offset_count);
-            }
-
-            let partition = name_of(&self.state, group);
-            losses.extend(
-                unreadable
-                    .errors
-                    .iter()
-                    .map(|error| format!("the consumers of {partition} must seek past {error}")),
-            );
-        }
-
-        Ok(losses)
+    /// Describes each loss for the operator.
+    pub(crate) fn losses(&self, partition: &str) -> Vec<String> {
+        let describe = |error| format!("the consumers of {partition} must seek past {error}");
+        self.errors.iter().map(describe).collect()
     }
 }
 
-async fn read_partition(
+pub(crate) async fn verify(
     store: BackupStore<'_>,
     group: RaftGroupId,
     saved: &GroupBackup,
 ) -> Result<Unreadable, BackupError> {
+    // The copy of a compacted partition is read when it is restored.
+    if !saved.file.is_empty() {
+        return Ok(Unreadable::default());
+    }
+
     let objects = match store.objects(group, saved, saved.restored_offsets()).await {
         Err(error) if error.is_of_object() => {
             return Ok(Unreadable {
