@@ -10,6 +10,7 @@ pub(crate) mod consume;
 pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod group;
+pub(crate) mod health_check;
 pub(crate) mod latest;
 pub(crate) mod operations;
 pub(crate) mod produce;
@@ -105,6 +106,9 @@ pub(crate) enum Command {
     /// List, drain and decommission nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// Check the node that this container runs, as the image's health check
+    #[command(hide = true)]
+    HealthCheck,
     /// Manage users and their passwords
     #[command(subcommand)]
     User(user::UserCommand),

@@ -9,6 +9,7 @@
 mod arguments;
 mod commands;
 mod connect;
+mod container;
 mod file_owner;
 mod help;
 mod process;
@@ -59,6 +60,8 @@ pub fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<(), CommandError> {
+    let _signal_runtime = process::exit_on_signals_if_first()?;
+
     if cli.version {
         return version::print(OutputForm::Table);
     }
@@ -104,6 +107,7 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Transaction(command) => transaction::run(command).await,
         Command::Cluster(command) => cluster::run(command).await,
         Command::Doctor(args) => doctor::run(args).await,
+        Command::HealthCheck => commands::health_check::run().await,
         Command::Node(command) => node::run(command).await,
         Command::User(command) => user::run(command).await,
         Command::Acl(command) => acl::run(command).await,

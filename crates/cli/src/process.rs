@@ -1,9 +1,18 @@
 //! Sets up what most commands need from the process: the real `Env` (clock, disk and network) and signal handlers.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use floe_env::{Env, is_hangup_ignored};
+use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::ui::failure::CommandError;
+
+/// Shells and container engines report a process that a signal has ended with this code plus the signal's number.
+const SIGNAL_EXIT_BASE: i32 = 128;
+
+/// Whether the running command has called [`Signals::install`].
+static COMMAND_HANDLES_SIGNALS: AtomicBool = AtomicBool::new(false);
 
 /// The production environment: the real clock, disk, network and random numbers.
 pub(crate) fn real_env() -> Result<Env, CommandError> {
@@ -12,6 +21,43 @@ pub(crate) fn real_env() -> Result<Env, CommandError> {
             "cannot initialize the random number generator: {error}"
         ))
     })
+}
+
+/// Whether this is process 1, as the command of a container is.
+pub(crate) fn is_first_process() -> bool {
+    std::process::id() == 1
+}
+
+/// Makes signals end process 1 as they end any other. The kernel discards the signals for which process 1 has no handler.
+///
+/// This lasts until the returned runtime is dropped. It has its own thread, so it also ends a command that is blocked.
+pub(crate) fn exit_on_signals_if_first() -> Result<Option<Runtime>, CommandError> {
+    if !is_first_process() {
+        return Ok(None);
+    }
+
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_io()
+        .build();
+    let runtime = runtime.map_err(|error| cannot_install(&error))?;
+    let mut signals = {
+        let _context = runtime.enter();
+        Signals::listen()?
+    };
+
+    runtime.spawn(async move {
+        let kind = signals.next_kind().await;
+        if !COMMAND_HANDLES_SIGNALS.load(Ordering::SeqCst) {
+            std::process::exit(SIGNAL_EXIT_BASE + kind.as_raw_value());
+        }
+    });
+
+    Ok(Some(runtime))
+}
+
+fn cannot_install(error: &std::io::Error) -> CommandError {
+    CommandError::failed(format!("cannot install signal handlers: {error}"))
 }
 
 /// Receives the signals SIGTERM, SIGINT and SIGHUP, one at a time.
@@ -25,11 +71,14 @@ pub(crate) struct Signals {
 impl Signals {
     /// Installs the handlers. From then on, these signals no longer terminate the process.
     pub(crate) fn install() -> Result<Self, CommandError> {
-        let install = |kind| {
-            signal(kind).map_err(|error| {
-                CommandError::failed(format!("cannot install signal handlers: {error}"))
-            })
-        };
+        let signals = Self::listen()?;
+        COMMAND_HANDLES_SIGNALS.store(true, Ordering::SeqCst);
+        Ok(signals)
+    }
+
+    fn listen() -> Result<Self, CommandError> {
+        let install = |kind| signal(kind).map_err(|error| cannot_install(&error));
+
         Ok(Self {
             terminate: install(SignalKind::terminate())?,
             interrupt: install(SignalKind::interrupt())?,
@@ -42,6 +91,10 @@ impl Signals {
 
     /// Waits for the next signal, including one that arrived before this call.
     pub(crate) async fn next(&mut self) {
+        self.next_kind().await;
+    }
+
+    async fn next_kind(&mut self) -> SignalKind {
         let hangup = async {
             match &mut self.hangup {
                 Some(hangup) => hangup.recv().await,
@@ -49,9 +102,9 @@ impl Signals {
             }
         };
         tokio::select! {
-            _ = hangup => {}
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
+            _ = hangup => SignalKind::hangup(),
+            _ = self.terminate.recv() => SignalKind::terminate(),
+            _ = self.interrupt.recv() => SignalKind::interrupt(),
         }
     }
 }

@@ -9,3 +9,4 @@ pub(crate) mod node;
 mod resident;
 pub(crate) mod start_error;
 pub(crate) mod supervisor;
+mod unwritable;

@@ -60,6 +60,11 @@ pub(crate) async fn listen(env: &Env, addr: &str) -> io::Result<Box<dyn Listener
 
 /// The URL at which a browser on this machine reaches the listener.
 pub(crate) fn url_of(listener: &dyn Listener) -> String {
+    format!("http://{}", local_addr(listener))
+}
+
+/// The address of the listener, with the loopback address in place of a wildcard.
+pub(crate) fn local_addr(listener: &dyn Listener) -> std::net::SocketAddr {
     let mut addr = listener.local_addr();
     if addr.ip().is_unspecified() {
         addr.set_ip(match addr {
@@ -67,7 +72,7 @@ pub(crate) fn url_of(listener: &dyn Listener) -> String {
             std::net::SocketAddr::V6(_) => std::net::Ipv6Addr::LOCALHOST.into(),
         });
     }
-    format!("http://{addr}")
+    addr
 }
 
 /// A map that is served.

@@ -4,6 +4,7 @@
 //! own process groups, so that Ctrl-C reaches only the demo, which still needs them to verify the results.
 //! Their data is removed unless the demo itself is killed.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -28,6 +29,14 @@ pub enum NodesError {
     Prepare {
         /// What was to be prepared.
         what: &'static str,
+        /// The error from the operating system.
+        source: std::io::Error,
+    },
+    /// The address for a console cannot be bound.
+    #[error("cannot serve a web console on {addr}")]
+    Console {
+        /// The address.
+        addr: SocketAddr,
         /// The error from the operating system.
         source: std::io::Error,
     },
@@ -64,6 +73,7 @@ struct Node {
     id: u32,
     client_addr: String,
     peer_addr: String,
+    http_listen: String,
     http_addr: String,
     kafka_addr: String,
     process: Option<Child>,
@@ -73,7 +83,11 @@ struct Node {
 
 impl Nodes {
     /// Starts the process of every node, without waiting for the nodes to accept requests.
-    pub(crate) fn start(program: &Path, env: &Env) -> Result<Self, NodesError> {
+    pub(crate) async fn start(
+        program: &Path,
+        console: Option<SocketAddr>,
+        env: &Env,
+    ) -> Result<Self, NodesError> {
         let name = format!("floe-demo-{:016x}", env.rng.next_u64());
         let dir = std::env::temp_dir().join(name);
         env.vfs
@@ -92,6 +106,7 @@ impl Nodes {
             id,
             client_addr: addr(&own[0]),
             peer_addr: addr(&own[1]),
+            http_listen: addr(&own[2]),
             http_addr: addr(&own[2]),
             kafka_addr: addr(&own[3]),
             process: None,
@@ -105,10 +120,29 @@ impl Nodes {
             nodes,
             _ports: ports,
         };
+
+        if let Some(first) = console {
+            started.move_consoles(first).await?;
+        }
+
         for place in 0..NODES {
             started.launch(place)?;
         }
         Ok(started)
+    }
+
+    /// Gives the consoles consecutive ports. Each is bound once, so that a conflict is reported before any node starts.
+    async fn move_consoles(&mut self, first: SocketAddr) -> Result<(), NodesError> {
+        for (node, port) in self.nodes.iter_mut().zip(first.port()..=u16::MAX) {
+            let addr = SocketAddr::new(first.ip(), port);
+            node.http_listen = addr.to_string();
+
+            let listener = self.env.net.listen(&node.http_listen).await;
+            let listener = listener.map_err(|source| NodesError::Console { addr, source })?;
+            node.http_addr = crate::map::local_addr(&*listener).to_string();
+        }
+
+        Ok(())
     }
 
     /// The ids of all nodes, ascending.
@@ -203,7 +237,8 @@ impl Nodes {
         let mut command = Command::new(&self.program);
         // Do not inherit the user's `FLOE_` variables, which are meant for other nodes.
         for (name, _) in std::env::vars_os() {
-            if name.as_encoded_bytes().starts_with(b"FLOE_") {
+            if name.as_encoded_bytes().starts_with(b"FLOE_") && name != floe_env::PLATFORM_VARIABLE
+            {
                 command.env_remove(name);
             }
         }
@@ -225,7 +260,8 @@ impl Nodes {
             .env("FLOE_HTTP__CHANGES", "true")
             .env("FLOE_LISTENERS__CLIENT", &node.client_addr)
             .env("FLOE_LISTENERS__PEER", &node.peer_addr)
-            .env("FLOE_LISTENERS__HTTP", &node.http_addr)
+            .env("FLOE_LISTENERS__HTTP", &node.http_listen)
+            .env("FLOE_LISTENERS__HTTP_ADVERTISED", &node.http_addr)
             .env("FLOE_LISTENERS__KAFKA", &node.kafka_addr)
             // The data is temporary, so it is safe to allow `floe chaos`.
             .env("FLOE_CHAOS", "true")

@@ -1,5 +1,6 @@
 //! The options of a demo run.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Options of one run.
@@ -16,6 +17,8 @@ pub struct DemoOptions {
     pub seed: u64,
     /// The map's address, as `HOST:PORT`. Another port is used if this one is in use.
     pub map: String,
+    /// The address of the first node's console. The other nodes use the next ports. With `None`, all use free loopback ports.
+    pub console: Option<SocketAddr>,
     /// When to kill the node that leads the most partitions, measured from the start of sending.
     pub kill_leader_at: Option<Duration>,
 }
@@ -28,6 +31,7 @@ impl Default for DemoOptions {
             speed: 1.0,
             seed: 42,
             map: "127.0.0.1:9390".to_owned(),
+            console: None,
             kill_leader_at: None,
         }
     }

@@ -75,7 +75,7 @@ pub async fn run(
         source,
     })?;
     let url = map::url_of(&*listener);
-    let mut nodes = Nodes::start(program, env)?;
+    let mut nodes = Nodes::start(program, options.console, env).await?;
     let client = connect(env, &mut nodes).await?;
     client
         .admin()

@@ -1,6 +1,7 @@
 //! `floe demo`: runs the delivery demo and shows its progress, or only prints its records.
 
 use std::io::IsTerminal as _;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Args;
@@ -11,6 +12,7 @@ use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
 use crate::arguments::{OutputArgs, OutputForm};
+use crate::container;
 use crate::process::{Signals, real_env};
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
@@ -42,9 +44,13 @@ pub(crate) struct DemoArgs {
     /// other machines can view the map and use its controls
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9390", value_parser = address)]
     map: String,
+    /// Address of the first node's web console; the other two use the next ports. With 0.0.0.0:9395, users on other
+    /// machines can read and change the demo's data [default: free ports on 127.0.0.1]
+    #[arg(long, value_name = "IP:PORT", value_parser = console_address)]
+    console: Option<SocketAddr>,
     /// Print the positions of S seconds without starting a cluster, as tab-separated keys and values or as
     /// one JSON document
-    #[arg(long, requires = "seconds", conflicts_with_all = ["kill_leader_at", "map"])]
+    #[arg(long, requires = "seconds", conflicts_with_all = ["kill_leader_at", "map", "console"])]
     print: bool,
     #[command(flatten)]
     output: OutputArgs,
@@ -79,6 +85,38 @@ fn address(text: &str) -> Result<String, String> {
     }
 }
 
+fn console_address(text: &str) -> Result<SocketAddr, String> {
+    match text.parse::<SocketAddr>() {
+        Ok(addr) if (1..=u16::MAX - 2).contains(&addr.port()) => Ok(addr),
+        _ => Err(
+            "expected an IP address and the first of three ports, such as 127.0.0.1:9395"
+                .to_owned(),
+        ),
+    }
+}
+
+/// Published ports do not reach the loopback interface of a container.
+fn note_unreachable_pages(options: &DemoOptions) {
+    if !container::is_inside() {
+        return;
+    }
+
+    if ["127.", "localhost:", "[::1]"]
+        .iter()
+        .any(|host| options.map.starts_with(host))
+    {
+        say(
+            "note: to open the map from outside this container, add --map 0.0.0.0:9390 and publish that port",
+        );
+    }
+
+    if options.console.is_none_or(|addr| addr.ip().is_loopback()) {
+        say(
+            "note: to open the web console from outside this container, add --console 0.0.0.0:9395 and publish 9395-9397",
+        );
+    }
+}
+
 /// Runs the demo. The exit code is 1 if the verification fails.
 pub(crate) async fn run(args: DemoArgs) -> Result<(), CommandError> {
     if let (Some(kill), Some(end)) = (args.kill_leader_at, args.seconds)
@@ -96,11 +134,15 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), CommandError> {
         speed: args.speed,
         seed: args.seed,
         map: args.map,
+        console: args.console,
         kill_leader_at: args.kill_leader_at.map(Duration::from_secs_f64),
     };
     if args.print {
         return print_positions(&options, args.output.output);
     }
+
+    note_unreachable_pages(&options);
+
     let program = std::env::current_exe()
         .map_err(|error| CommandError::failed(format!("cannot find this program: {error}")))?;
     let env = real_env()?;
@@ -129,6 +171,9 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), CommandError> {
                 shown.next(format!(
                     "put the demo's data in another directory:  TMPDIR=DIR {floe} demo"
                 ))
+            }
+            DemoError::Nodes(NodesError::Console { .. }) => {
+                shown.next("choose another --console, or omit it")
             }
             DemoError::Map { .. } => {
                 shown.next("use an address of this machine:  floe demo --map 127.0.0.1:9390")

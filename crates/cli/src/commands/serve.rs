@@ -9,7 +9,8 @@ use floe_env::{Faults, Supervisor, end_with_parent};
 use crate::process::{Signals, real_env};
 use crate::server::config::tls::node_tls;
 use crate::server::config::{
-    SettingArgs, Settings, first_user, keys, load, memory, node::node_config, oauth,
+    SettingArgs, Settings, first_user, keys, load, memory, nesting, node::node_config, oauth,
+    reachability,
 };
 use crate::server::node::{FrontendConfig, RunningNode};
 use crate::server::start_error::{self, StartContext};
@@ -21,7 +22,7 @@ use crate::ui::stderr::say;
 #[derive(Args, Debug)]
 pub(crate) struct ServeArgs {
     #[command(flatten)]
-    settings: SettingArgs,
+    pub(super) settings: SettingArgs,
     /// Check the configuration and exit
     #[arg(long)]
     check: bool,
@@ -125,7 +126,14 @@ fn prepare(args: &ServeArgs, settings: &Settings) -> Result<NodeConfig, CommandE
 
     if args.supervised_by.is_none() {
         settings.warnings().for_each(say);
-        if let Some(warning) = memory::warning(&config) {
+
+        let warnings = [
+            memory::warning(&config),
+            nesting::warning(settings),
+            reachability::loopback_warning(settings),
+            reachability::kafka_variable_warning(settings),
+        ];
+        for warning in warnings.into_iter().flatten() {
             say(format_args!("warning: {warning}"));
         }
     }

@@ -1,14 +1,13 @@
 //! Turns a node's startup errors and fatal failures into messages with a suggested next step.
 
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use floe_broker::{NodeConfig, NodeFailure, StartError};
 use floe_journal::{Damage, OpenError};
-use rustix::process::{getegid, geteuid};
 
 use crate::server::config::{SettingArgs, keys};
+use crate::server::unwritable;
 use crate::ui::failure::CommandError;
 
 /// The context that error messages need: the data directory, whether peers exist, and the command line.
@@ -208,16 +207,6 @@ fn port(addr: &str) -> &str {
     addr.rsplit(':').next().unwrap_or(addr)
 }
 
-/// Whether ownership explains why `path` is not writable. For some files, the error names only their folder.
-fn belongs_to_another_user(path: &Path, data_dir: &Path) -> bool {
-    let user = geteuid();
-    let is_foreign = |path: &Path| path.metadata().is_ok_and(|it| it.uid() != user.as_raw());
-
-    let mut parents = path.ancestors().take_while(|it| it.starts_with(data_dir));
-    let mut children = path.read_dir().into_iter().flatten().flatten();
-    !user.is_root() && (parents.any(is_foreign) || children.any(|it| is_foreign(&it.path())))
-}
-
 fn explain_store(error: &OpenError, home: &StartContext) -> CommandError {
     let failed = CommandError::failed(error.to_string());
     let dir = home.dir.display();
@@ -246,15 +235,8 @@ fn explain_store(error: &OpenError, home: &StartContext) -> CommandError {
         OpenError::Damaged { .. } => failed
             .at("nothing was changed; this is a single node, so no other replica exists")
             .next(format!("restore the whole directory {dir} from a backup")),
-        OpenError::ReadOnly { path } if belongs_to_another_user(path, &home.dir) => failed
-            .at("files there belong to another user; run the node as that user, or change the owner")
-            .next(format!(
-                "give the directory to this user:  sudo chown -R {}:{} {dir}",
-                geteuid().as_raw(), getegid().as_raw()
-            )),
-        OpenError::ReadOnly { .. } => failed
-            .at("the node's user needs write permission there; nothing was changed")
-            .next(format!("use another directory:  {}", home.elsewhere)),
+        OpenError::ReadOnly { path } => unwritable::explain(failed, path, &home.dir)
+            .or_next(&format!("use another directory:  {}", home.elsewhere)),
         OpenError::RepairUnfinished { .. } => failed.next(format!(
             "finish the repair:  floe log repair {dir} --accept-loss"
         )),

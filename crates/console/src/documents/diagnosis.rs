@@ -80,7 +80,7 @@ impl UncheckedNode {
     pub fn what(&self) -> String {
         let why = match self.reason {
             Reason::OlderBuild => "runs an older build that cannot report findings; upgrade it",
-            Reason::NoAnswer => "was not checked: it is unreachable",
+            Reason::NoAnswer => "was not checked: it does not respond at its advertised address",
             Reason::LagNotReported => {
                 "runs an older build that does not report replica lag, so lagging replicas may go unnoticed; upgrade it"
             }

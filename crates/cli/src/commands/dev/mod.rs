@@ -3,6 +3,7 @@
 //! Invariant: nothing is written to stdout before the cluster is ready, so a test fixture only waits for one line.
 
 mod advertised;
+mod interfaces;
 mod ports;
 mod registry;
 mod size;
@@ -54,6 +55,10 @@ pub(crate) struct DevArgs {
     /// Number of nodes, from 1 to 3
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=3), value_name = "N")]
     nodes: u16,
+    /// For a container: accept clients and browsers on all network interfaces, without authentication. Publish each port
+    /// under its own number, because the nodes still advertise 127.0.0.1
+    #[arg(long, conflicts_with = "free_ports")]
+    all_interfaces: bool,
     /// For a container: wait until FILE has a line with HOST:PORT, advertise that address to Kafka clients, and
     /// accept them on all network interfaces. Requires --nodes 1
     #[arg(long, value_name = "FILE", conflicts_with = "free_ports")]
@@ -67,6 +72,16 @@ pub(crate) struct DevArgs {
 }
 
 impl DevArgs {
+    /// The native address of node 1, unless the operating system chooses it.
+    pub(super) fn first_server(&self) -> Option<String> {
+        if self.free_ports {
+            return None;
+        }
+
+        let plan = PortPlan::fixed(1, self.base_port).ok()?;
+        Some(format!("127.0.0.1:{}", plan.nodes[0].client))
+    }
+
     fn check(&self) -> Result<(), CommandError> {
         if self.kafka_advertised_file.is_some() && self.nodes != 1 {
             return Err(CommandError::usage(
@@ -98,10 +113,16 @@ fn elsewhere(args: &DevArgs) -> String {
         3 => String::new(),
         nodes => format!(" --nodes {nodes}"),
     };
-    format!("floe dev --base-port {base_port}{dir}{nodes}")
+    let interfaces = if args.all_interfaces {
+        " --all-interfaces"
+    } else {
+        ""
+    };
+    format!("floe dev --base-port {base_port}{dir}{nodes}{interfaces}")
 }
 
 fn settings(
+    args: &DevArgs,
     plan: &PortPlan,
     dir: &Path,
     index: usize,
@@ -127,6 +148,11 @@ fn settings(
     ];
     let bucket = std::path::absolute(dir.join("bucket"));
     set.extend(bucket.map(|path| format!("remote.url={}", path.display())));
+
+    if args.all_interfaces {
+        set.extend(interfaces::open_listeners(own)?);
+    }
+
     if let Some(advertised) = advertised {
         set.push(format!("listeners.kafka=0.0.0.0:{}", own.kafka));
         set.push(format!("listeners.kafka_advertised={advertised}"));
@@ -185,7 +211,7 @@ async fn run_nodes(
     let mut registry = Some(registry::listen(args, env).await?);
     let mut starting = Vec::new();
     for index in 0..plan.nodes.len() {
-        let settings = settings(&plan, dir, index, advertised.as_deref())?;
+        let settings = settings(args, &plan, dir, index, advertised.as_deref())?;
         let mut config = node_config(&settings)?;
         // All members run in this process, so there is none to wait for.
         config.bootstrap = floe_broker::Bootstrap::AtOnce;
@@ -211,6 +237,9 @@ async fn run_nodes(
         return Err(CommandError::failed("the cluster did not become ready")
             .next("see why:  floe dev --log info"));
     }
+
+    interfaces::warn_if_unreachable(args, &plan)?;
+
     let registry = nodes.iter().find_map(RunningNode::schemas_addr);
     welcome::print(
         args,

@@ -12,10 +12,9 @@ use crate::ui::stderr::say;
 const USUAL_PORT: u16 = 8081;
 
 pub(super) async fn listen(args: &DevArgs, env: &Env) -> Result<Box<dyn Listener>, CommandError> {
-    let host = match args.kafka_advertised_file {
-        Some(_) => "0.0.0.0",
-        None => "127.0.0.1",
-    };
+    let is_exposed = args.all_interfaces || args.kafka_advertised_file.is_some();
+    let host = if is_exposed { "0.0.0.0" } else { "127.0.0.1" };
+
     if args.schemas_port.is_none() && args.base_port.is_none() && !args.free_ports {
         match env.net.listen(&format!("{host}:{USUAL_PORT}")).await {
             Ok(listener) => return Ok(listener),

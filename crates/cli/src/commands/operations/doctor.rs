@@ -1,5 +1,7 @@
 //! `floe doctor`: lists the cluster's problems by severity, each with advice.
 
+mod advertised;
+
 use std::time::Duration;
 
 use clap::Args;
@@ -9,6 +11,7 @@ use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, Unconnected};
+use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::program::typeable;
@@ -34,26 +37,35 @@ pub(crate) struct DoctorArgs {
 
 /// The JSON document of `floe doctor`.
 #[derive(Serialize)]
-struct Report<'a> {
+struct Report {
     #[serde(flatten)]
-    diagnosis: &'a Diagnosis,
+    diagnosis: Diagnosis,
     #[serde(flatten)]
-    clients: &'a ClientAdvice,
+    clients: ClientAdvice,
+    #[serde(skip)]
+    address_notes: Vec<String>,
 }
 
 /// Runs `floe doctor`.
 pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
     let unconnected = Connection::prepare(&args.connect)?;
-    let (diagnosis, clients) = tokio::select! {
-        diagnosis = Box::pin(diagnose(&args, unconnected.clone())) => diagnosis?,
-        Some(diagnosis) = Box::pin(diagnose_without_metadata(unconnected)) => (diagnosis, ClientAdvice::default()),
+    let report = tokio::select! {
+        report = Box::pin(diagnose(&args, unconnected.clone())) => report?,
+        Some(diagnosis) = Box::pin(diagnose_without_metadata(unconnected)) => Report {
+            diagnosis,
+            clients: ClientAdvice::default(),
+            address_notes: Vec::new(),
+        },
     };
+    let Report {
+        diagnosis,
+        clients,
+        address_notes,
+    } = &report;
+
     let mut out = Stdout::new();
     match args.output.output {
-        OutputForm::Json => out.json(&Report {
-            diagnosis: &diagnosis,
-            clients: &clients,
-        })?,
+        OutputForm::Json => out.json(&report)?,
         OutputForm::Table => {
             for line in diagnosis.lines() {
                 out.line(&typeable(&line))?;
@@ -64,6 +76,8 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
         }
     }
     out.flush()?;
+
+    address_notes.iter().for_each(say);
     if diagnosis.errors == 0
         && diagnosis.unknown.is_empty()
         && !clients.clients_unchecked.is_empty()
@@ -82,10 +96,7 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
     }
 }
 
-async fn diagnose(
-    args: &DoctorArgs,
-    unconnected: Unconnected,
-) -> Result<(Diagnosis, ClientAdvice), CommandError> {
+async fn diagnose(args: &DoctorArgs, unconnected: Unconnected) -> Result<Report, CommandError> {
     let connection = Connection::connect(&args.connect, unconnected, Duration::MAX).await?;
     let cluster = connection.admin().cluster().await;
     let cluster = cluster.map_err(|error| connection.explain(&error))?;
@@ -99,7 +110,13 @@ async fn diagnose(
 
     let mut clients = ClientAdvice::ask(&admin, &cluster.nodes, args.stuck_after).await;
     clients.add_topics_without_backup(&admin).await;
-    Ok((diagnosis, clients))
+
+    let address_notes = advertised::notes(&cluster.nodes, &diagnosis, &real_env()?).await;
+    Ok(Report {
+        diagnosis,
+        clients,
+        address_notes,
+    })
 }
 
 /// After a delay, diagnoses the nodes given on the command line. Returns a diagnosis only if it explains why they serve no

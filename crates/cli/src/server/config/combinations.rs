@@ -38,6 +38,7 @@ pub(super) fn check(settings: &Settings) -> Result<(), CommandError> {
     refuse_double_seeds(settings)?;
     refuse_unnamed_data_dir(settings)?;
     refuse_tilde(settings)?;
+    super::nesting::check(settings)?;
     refuse_list_or_placeholder(settings)
 }
 

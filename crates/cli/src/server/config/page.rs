@@ -11,7 +11,8 @@ const INTRODUCTION: &str = "\
 A node reads its configuration once, at startup. Command-line flags take precedence over environment
 variables, which take precedence over the TOML file (`floe serve --config FILE`) and the defaults. Sizes
 and durations are written with a unit, such as `\"512 MiB\"` or `\"30s\"`. An unknown key is an error.
-Without a file, `floe serve` runs a single-node cluster in `./floe-data`.
+Without a file, `floe serve` runs a single-node cluster in `./floe-data`. It refuses to create
+that directory inside another data directory, or a data directory around it.
 
 - `floe config show` prints every value and its source. `floe serve --check` validates the configuration
   and exits.

@@ -1,0 +1,67 @@
+//! `floe health-check`: the health check of the container image.
+//!
+//! An image has one check for every command that it can run, so this one reads the container's command line. It runs
+//! `floe node ready` for the node that this line starts, whatever its directory and ports are.
+//!
+//! Invariants:
+//! - A container that runs no known node, such as a consumer, is healthy.
+//! - The exit code is 0 or 1, because Docker defines no other.
+
+use std::path::Path;
+
+use clap::Parser as _;
+
+use super::operations::node;
+use super::{Cli, Command};
+use crate::server::config::{keys, load};
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::stderr::say;
+
+/// Runs `floe health-check`.
+pub(crate) async fn run() -> Result<(), CommandError> {
+    let Err(error) = check().await else {
+        return Ok(());
+    };
+
+    if let Some(message) = error.message() {
+        say(message);
+    }
+    Err(CommandError::silent(ExitStatus::Failed as i32))
+}
+
+async fn check() -> Result<(), CommandError> {
+    let node_flag = match container_command()? {
+        Some(Command::Serve(args)) => Some(format!(
+            "--local={}",
+            load(&args.settings)?.text(&keys::DATA_DIR)
+        )),
+        Some(Command::Dev(args)) => args.first_server().map(|addr| format!("--server={addr}")),
+        _ => None,
+    };
+
+    let Some(node_flag) = node_flag else {
+        say("this container runs no node that can be checked");
+        return Ok(());
+    };
+
+    let ready = Cli::try_parse_from(["floe", "node", "ready", "--timeout=3s", &node_flag]);
+    match ready
+        .map_err(|error| CommandError::failed(error.to_string()))?
+        .command
+    {
+        Some(Command::Node(command)) => Box::pin(node::run(command)).await,
+        other => unreachable!("'floe node ready' was parsed as {other:?}"),
+    }
+}
+
+fn container_command() -> Result<Option<Command>, CommandError> {
+    let arguments = floe_env::process_arguments(1).map_err(|error| {
+        CommandError::failed(format!("cannot read the container's command: {error}"))
+    })?;
+
+    // With `docker run --init`, the command follows the arguments of the init process.
+    let own = arguments
+        .into_iter()
+        .skip_while(|word| !Path::new(word).ends_with("floe"));
+    Ok(Cli::try_parse_from(own).ok().and_then(|cli| cli.command))
+}
