@@ -5,12 +5,10 @@
 # from a container    floe-N:9092           floe-N:9192           http://floe-N:9392      http://floe-N:8081
 #
 # On the host, the schema registry avoids its usual port 8081, which another registry may use.
-#
-# Create the cluster once with `docker compose run --rm init`, which also starts the nodes.
 name: floe-cluster
 
 x-node: &node
-  # scripts/package builds the image. It is never pulled, because a registry may have another image of this name.
+  # `docker build -t floe .` builds the image. It is never pulled, because a registry may have another image of this name.
   image: ${FLOE_IMAGE:-floe}
   pull_policy: never
   command: [serve]
@@ -25,8 +23,8 @@ x-node: &node
     start_period: 2m
 
 x-settings: &settings
+  # The seeds create a cluster only if all three respond with empty volumes, so a lost volume cannot cause a second one.
   FLOE_CLUSTER__SEEDS: 1@floe-1:9292,2@floe-2:9292,3@floe-3:9292
-  FLOE_CLUSTER__BOOTSTRAP: manual
   FLOE_STORAGE__DATA_DIR: /var/lib/floe
   # A quarter of the default size, because all nodes share one disk.
   FLOE_STORAGE__JOURNAL_SIZE: 256 MiB
@@ -99,12 +97,12 @@ services:
     volumes:
       - data-3:/var/lib/floe
 
-  # The profile keeps `docker compose up` from running this service.
+  # `docker compose run --rm init` is needed only with FLOE_CLUSTER__BOOTSTRAP: manual. The profile keeps `up` from running it.
   init:
     profiles: [init]
     image: ${FLOE_IMAGE:-floe}
     pull_policy: never
-    command: [cluster, init, --wait, 2m, --server, "floe-1:9192"]
+    command: [cluster, init, --if-not-exists, --wait, 2m, --server, "floe-1:9192"]
     read_only: true
     depends_on: [floe-1, floe-2, floe-3]
 

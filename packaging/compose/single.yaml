@@ -9,7 +9,7 @@ name: floe
 
 services:
   floe:
-    # scripts/package builds the image. It is never pulled, because a registry may have another image of this name.
+    # `docker build -t floe .` builds the image. It is never pulled, because a registry may have another image of this name.
     image: ${FLOE_IMAGE:-floe}
     pull_policy: never
     command: [serve]
