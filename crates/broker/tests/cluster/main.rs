@@ -45,6 +45,7 @@ mod tiered;
 mod tokens;
 mod topics;
 mod transactions;
+mod unreachable;
 mod wrong_places;
 
 use std::time::Duration;

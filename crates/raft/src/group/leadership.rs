@@ -216,7 +216,7 @@ impl RaftGroup {
         Err(ChangeError::InProgress)
     }
 
-    /// Transfers leadership to a live voter, trying the most up-to-date voter first and those with slow disks last.
+    /// Transfers leadership to a reachable voter, trying the most up-to-date voter first and those with slow disks last.
     pub(crate) async fn transfer_away(&self) {
         let me = self.core.config.node_id;
         let mut others: Vec<_> = self
@@ -231,7 +231,8 @@ impl RaftGroup {
         for member in others {
             let node = member.replica.node_id;
             let alive = !self.core.liveness.lock().suspects(node);
-            if alive && self.transfer_to(node).await.is_ok() {
+            let is_connected = self.core.links.process_at(node).is_some();
+            if alive && is_connected && self.transfer_to(node).await.is_ok() {
                 return;
             }
         }

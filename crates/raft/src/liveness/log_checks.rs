@@ -37,8 +37,13 @@ impl Liveness {
     }
 
     /// Whether a check by `node` is worth waiting for.
+    ///
+    /// A check needs this node's own connection. A peer whose name does not resolve yet cannot be asked, although its
+    /// beats count as answers.
     pub(super) fn can_check(&self, node: NodeId) -> bool {
-        !self.suspects(node) && !self.detector.is_answerless(node)
+        !self.suspects(node)
+            && !self.detector.is_answerless(node)
+            && !self.cut_off_peers.contains(&node)
     }
 
     /// Whether this replica may vote for a candidate on `node`. After a restart, `node` must first check this replica's

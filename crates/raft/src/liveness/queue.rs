@@ -156,6 +156,10 @@ impl Liveness {
     pub(super) fn turn(&self, group: RaftGroupId, view: &RaftGroupView) -> Duration {
         let mut order = view.facts.order(group);
         order.sort_by_key(|voter| self.is_avoided(voter.node_id));
+        if view.facts.is_new() {
+            // A node that cannot be reached does not learn of new groups.
+            order.retain(|voter| !self.cut_off_peers.contains(&voter.node_id));
+        }
         let live = order.iter().filter(|voter| !self.suspects(voter.node_id));
         let rank = live
             .take_while(|voter| voter.node_id != self.me)

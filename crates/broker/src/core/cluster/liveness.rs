@@ -43,6 +43,17 @@ impl Core {
         self.is_alive(peer) && self.raft.process_at(peer).is_some()
     }
 
+    /// Whether new partitions should be placed on `node`. Its heartbeats do not prove that, because a node can connect
+    /// to its peers long before they can resolve its name. It learns of a partition only if the controller reaches it.
+    pub(crate) fn can_host_new_partitions(&self, node: NodeId) -> bool {
+        let controller = self.live_controller();
+        if controller.is_some_and(|controller| self.health.cannot_reach(controller, node)) {
+            return false;
+        }
+
+        node == self.config.node_id || self.is_connected(node)
+    }
+
     /// This node's health report, in the form in which it is sent to a peer.
     pub(crate) fn health_report(&self) -> HealthReport {
         let peers = self.peers().into_iter();

@@ -7,8 +7,8 @@
 //! to a restarted peer. A leader that an operator chose stays until it becomes unfit or a preferred leader election
 //! is requested.
 //!
-//! Invariant: leadership is transferred only to a replica that has nearly caught up, because the group accepts no
-//! writes during the transfer.
+//! Invariant: leadership is transferred only to a replica that this node is connected to and that has nearly caught up,
+//! because the group accepts no writes during the transfer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -194,7 +194,7 @@ fn has_fast_majority(core: &Core, raft: &RaftGroup) -> bool {
         let is_working = known.is_none_or(|it| it.facts.is_fit || it.facts.is_fallback_controller);
         node != core.config.node_id
             && is_working
-            && core.is_alive(node)
+            && core.is_connected(node)
             && !core.has_slow_writes(node)
             && !core.has_full_disk(node)
     };
@@ -212,7 +212,10 @@ fn first_with_space(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<N
         let known = core.cluster.peer_facts.get(node);
         let is_working = known.is_some_and(|known| known.facts.is_fallback_controller)
             || core.has_slow_disk(node);
-        is_working && !core.has_full_disk(node) && core.is_alive(node) && has_caught_up(raft, node)
+        is_working
+            && !core.has_full_disk(node)
+            && core.is_connected(node)
+            && has_caught_up(raft, node)
     })
 }
 
@@ -256,6 +259,7 @@ fn next_controller(leadership: &Leadership, state: &State, fitness: Fitness) -> 
     let controller = &core.controller;
     let raft = &controller.group().filter(|_| controller.is_here())?;
     let links = core.broken_links();
+    let is_broken = |one: NodeId, other: NodeId| links.contains(&(one.min(other), one.max(other)));
     let broken_at = |node| {
         let ends_here = |&&(one, other): &&(NodeId, NodeId)| one == node || other == node;
         links.iter().filter(ends_here).count()
@@ -272,15 +276,19 @@ fn next_controller(leadership: &Leadership, state: &State, fitness: Fitness) -> 
         let known = core.cluster.peer_facts.get(node);
         let is_fallback = known.is_some_and(|known| known.facts.is_fallback_controller);
         let is_able = match is_fallback {
-            true => core.is_alive(node) && has_caught_up(raft, node),
+            true => core.is_connected(node) && has_caught_up(raft, node),
             false => can_lead(core, raft, node),
         };
-        // A node that runs an older version of Floe sends no health report, so it is unknown which peers that node
-        // can reach.
-        let broken = match core.health.report_of(node).connected.is_empty() {
-            true => broken_at(node).max(broken_at(me)),
-            false => broken_at(node),
+        // Nodes report a broken link at different moments, and older versions report none. A peer that this node cannot
+        // reach therefore also counts against `node`, unless that has reported a connection to it.
+        let connected = core.health.report_of(node).connected;
+        let is_unproven = |&peer: &NodeId| {
+            is_broken(me, peer)
+                && peer != node
+                && !is_broken(node, peer)
+                && !connected.contains(&peer)
         };
+        let broken = broken_at(node) + core.peers().into_iter().filter(is_unproven).count();
         is_able.then_some((broken, is_fallback))
     };
     let set = state.replica_set(RaftGroupId::METADATA)?;
@@ -302,7 +310,7 @@ fn has_settled(core: &Core, node: NodeId) -> bool {
 /// and has nearly caught up with the group's log.
 fn can_lead(core: &Core, raft: &RaftGroup, node: NodeId) -> bool {
     let report = core.cluster.peer_facts.get(node);
-    let is_fit = core.is_alive(node) && report.is_none_or(|report| report.facts.is_fit);
+    let is_fit = core.is_connected(node) && report.is_none_or(|report| report.facts.is_fit);
     is_fit && has_caught_up(raft, node)
 }
 

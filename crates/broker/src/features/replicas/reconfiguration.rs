@@ -390,7 +390,7 @@ async fn hand_over(
     wanted: &TargetMembership,
 ) -> Result<Progress, ChangeError> {
     let is_successor =
-        |one: &&Voter| wanted.voters.contains(&one.replica_id) && core.is_alive(one.node_id);
+        |one: &&Voter| wanted.voters.contains(&one.replica_id) && core.is_connected(one.node_id);
     let mut successors: Vec<_> = wanted.all.iter().filter(is_successor).collect();
     successors.sort_by_cached_key(|one| core.has_slow_disk(one.node_id));
     for successor in successors {

@@ -140,7 +140,7 @@ impl TopicRestores {
 
         for replication in (1..=draft.topic.replication).rev() {
             let placed = place_on_live_nodes(state, partitions, Some(replication), |it| {
-                self.core.is_alive(it)
+                self.core.can_host_new_partitions(it)
             })
             .or_else(|| place_on_live_nodes(state, partitions, Some(replication), |_| true));
             if let Some(nodes) = placed {

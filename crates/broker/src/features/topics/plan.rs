@@ -73,12 +73,12 @@ impl TopicCatalog {
         partitions: u32,
         replication: Option<u32>,
     ) -> Option<Vec<Vec<NodeId>>> {
-        let is_alive = |node| self.core.is_alive(node);
+        let is_reachable = |node| self.core.can_host_new_partitions(node);
         let mut nodes = state.nodes().map(|node| node.registration.node_id);
-        if nodes.all(is_alive) {
+        if nodes.all(is_reachable) {
             return None;
         }
-        place_on_live_nodes(state, partitions, replication, is_alive)
+        place_on_live_nodes(state, partitions, replication, is_reachable)
     }
 
     /// Proposes `command` and returns the resulting metadata. In a dry run, the command is applied to a copy of the
