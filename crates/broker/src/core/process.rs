@@ -17,6 +17,8 @@ use crate::config::NodeConfig;
 
 /// How long a cluster counts as newly formed.
 const FOUNDING_LASTS: Duration = Duration::from_secs(60);
+/// How long a node counts as stopping after it has asked for its turn. A stop hook repeats its request sooner.
+const STOP_REQUEST_LASTS: Duration = Duration::from_secs(15);
 
 pub(crate) struct Process {
     /// The identity of this process at its start. The cluster id may be assigned later.
@@ -34,6 +36,8 @@ pub(crate) struct Process {
     pub(crate) started_at: Duration,
     /// When this process formed the cluster, if it did.
     pub(crate) founded_at: OnceLock<Duration>,
+    /// When a stop hook last asked for this node's turn.
+    stop_requested_at: Mutex<Option<Duration>>,
 }
 
 impl Process {
@@ -52,6 +56,7 @@ impl Process {
             recovered_in,
             started_at: env.clock.now(),
             founded_at: OnceLock::new(),
+            stop_requested_at: Mutex::default(),
         }
     }
 }
@@ -74,6 +79,17 @@ impl Core {
     pub(crate) fn has_just_founded(&self) -> bool {
         let since = self.process.founded_at.get().copied();
         since.is_some_and(|since| self.env.clock.now().saturating_sub(since) < FOUNDING_LASTS)
+    }
+
+    pub(crate) fn note_stop_request(&self) {
+        *self.process.stop_requested_at.lock() = Some(self.env.clock.now());
+    }
+
+    /// Whether this node is shutting down, or waits for its turn to do so.
+    pub(crate) fn is_about_to_stop(&self) -> bool {
+        let requested_at = *self.process.stop_requested_at.lock();
+        self.draining.is_cancelled()
+            || requested_at.is_some_and(|at| self.env.clock.now() < at + STOP_REQUEST_LASTS)
     }
 
     pub(crate) fn other_seeds(&self) -> Vec<NodeId> {

@@ -18,7 +18,7 @@ impl ClientService {
         broker.core().check_serving()?;
         let core = broker.core();
         // The handshake has already revealed this.
-        if let Some(exists) = init::existing(&broker.features.lifecycle) {
+        if let Some(exists) = init::existing(&broker.features.lifecycle)? {
             return Ok(exists);
         }
         if core.config.starts_closed && !principal.is_local_administrator && !self.is_seed {

@@ -12,11 +12,28 @@ use crate::native::authorization::ClientService;
 
 impl ClientService {
     pub(super) async fn ask_to_stop(&self, takes_turn: bool) -> Result<StopVerdict, Error> {
+        let (broker, principal) = self.for_edits();
+        let core = broker.core();
+
+        // A node without a cluster cannot confirm any ACLs, and its local administrator may even create the cluster.
+        let has_cluster = core.journal.identity().cluster_id.is_some();
+        if has_cluster || !principal.is_local_administrator {
+            let operation = if takes_turn {
+                Operation::Alter
+            } else {
+                Operation::Describe
+            };
+            self.with(operation, Resource::Cluster).await?;
+        }
+
+        // `floe node prestop` claims the turn only once it is available. Other clients may merely be monitoring.
+        if principal.is_local_administrator {
+            core.note_stop_request();
+        }
+
         if !takes_turn {
-            let broker = self.with(Operation::Describe, Resource::Cluster).await?;
             return broker.may_stop(false).await;
         }
-        let broker = self.with(Operation::Alter, Resource::Cluster).await?;
         self.admin(broker).claim_stop().await
     }
 

@@ -1,7 +1,7 @@
 //! When nodes with empty disks create a cluster, and when they only join one (ADR 64).
 
 use floe_broker::{Bootstrap, NodeConfig, NotReadyReason};
-use floe_model::NodeId;
+use floe_model::{ErrorCode, NodeId};
 use floe_rpc::{InitOutcome, Severity};
 
 use crate::findings::found;
@@ -163,4 +163,38 @@ async fn an_automatic_seed_joins_a_member_that_contacts_it() {
     })
     .await;
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopping_node_neither_creates_nor_reports_a_cluster() {
+    let mut cluster = Cluster::stopped_on(tempfile::tempdir().unwrap(), 1, manual);
+    for is_member in [false, true] {
+        cluster.start_node(NodeId(1)).await;
+        if is_member {
+            assert!(matches!(
+                init(&cluster, 1).await,
+                InitOutcome::Created { .. }
+            ));
+            cluster.ready().await;
+
+            // Monitoring does not make a node count as stopping.
+            cluster.broker(1).may_stop(false).await.unwrap();
+            assert!(matches!(
+                init(&cluster, 1).await,
+                InitOutcome::Exists { .. }
+            ));
+        }
+
+        assert!(cluster.broker(1).may_stop(true).await.unwrap().is_yes());
+
+        let connection = cluster.connect(NodeId(1)).await;
+        let call = connection.call(PATIENCE, |api, context| async move {
+            api.init_cluster(context).await
+        });
+        assert_eq!(
+            call.await.unwrap().unwrap_err().code,
+            ErrorCode::ShuttingDown
+        );
+        cluster.stop_node(NodeId(1)).await;
+    }
 }

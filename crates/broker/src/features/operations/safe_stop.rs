@@ -37,6 +37,15 @@ impl Operations {
     /// The controller is not known or did not answer, or this node would lose the identity provider's keys.
     pub(crate) async fn may_stop(&self, takes_turn: bool) -> Result<StopVerdict, Error> {
         let core = &self.core;
+        if takes_turn {
+            core.note_stop_request();
+        }
+
+        // Nothing depends on a node that belongs to no cluster, and it has no controller to ask.
+        if core.journal.identity().cluster_id.is_none() {
+            return Ok(StopVerdict::default());
+        }
+
         self.security.check_keys_survive_restart().await?;
         let controller = core.live_controller().ok_or(Error::NotController(None))?;
         if !self.understands_turns(controller) {

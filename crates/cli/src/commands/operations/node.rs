@@ -1,6 +1,7 @@
 //! `floe node`: lists, drains and decommissions nodes, and runs the hooks of a container.
 
 mod hooks;
+mod stopped;
 
 use std::time::Duration;
 
@@ -49,6 +50,11 @@ pub(crate) enum NodeCommand {
     ///
     /// This is the same check as GET /readyz. Select the node with --local or with a single address in --server.
     Ready(hooks::ReadyArgs),
+    /// Exit with status 0 if the given nodes accept no connections
+    ///
+    /// A node that cannot be reached counts as stopped. The Helm chart uses this command to wait for the pods of an
+    /// uninstalled release.
+    Stopped(stopped::StoppedArgs),
 }
 
 /// Arguments of `floe node list`.
@@ -128,6 +134,7 @@ pub(crate) async fn run(command: NodeCommand) -> Result<(), CommandError> {
         NodeCommand::Remove(args) => remove(args).await,
         NodeCommand::Prestop(args) => hooks::prestop(args).await,
         NodeCommand::Ready(args) => hooks::ready(args).await,
+        NodeCommand::Stopped(args) => stopped::run(args).await,
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - Only the seed with the lowest id creates the cluster, and it serves one request at a time.
 //! - A request is never stored, so a restart never creates a cluster.
+//! - A stopping node serves no request, because the request may be meant for its successor, whose disk may be empty.
 
 use std::time::Duration;
 
@@ -21,9 +22,16 @@ const FORMED_LIMIT: Duration = Duration::from_secs(15);
 const FOUNDER_LIMIT: Duration = Duration::from_secs(25);
 
 /// The outcome of every request if this node already belongs to a cluster.
-pub(crate) fn existing(lifecycle: &Lifecycle) -> Option<InitOutcome> {
+///
+/// # Errors
+/// This node is stopping.
+pub(crate) fn existing(lifecycle: &Lifecycle) -> Result<Option<InitOutcome>, Error> {
+    if lifecycle.core.is_about_to_stop() {
+        return Err(Error::ShuttingDown);
+    }
+
     let member = lifecycle.core.config.node_id;
-    joining_peers::founding(lifecycle).map(|_| InitOutcome::Exists { member })
+    Ok(joining_peers::founding(lifecycle).map(|_| InitOutcome::Exists { member }))
 }
 
 /// Creates the cluster, or asks the seed node that may do so.
@@ -63,12 +71,12 @@ pub(crate) async fn init_here(lifecycle: &Lifecycle) -> Result<InitOutcome, Erro
             "the nodes have different lists in cluster.seeds",
         ));
     }
-    if let Some(exists) = existing(lifecycle) {
+    if let Some(exists) = existing(lifecycle)? {
         return Ok(exists);
     }
     tokio::join!(wait_for_inbound_peer(core), ask_possible_members(lifecycle));
     let turn = lifecycle.formation_turn.lock().await;
-    if let Some(exists) = existing(lifecycle) {
+    if let Some(exists) = existing(lifecycle)? {
         return Ok(exists);
     }
     let refused = |failure: NodeFailure| Error::invalid_request(failure.to_string());

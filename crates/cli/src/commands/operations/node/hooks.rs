@@ -2,10 +2,12 @@
 //!
 //! The container image has no shell and no HTTP client, so these commands take the place of `/stopz` and `/readyz`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use floe_client::{Admin, Error, ErrorKind, NodeId, StopVerdict};
+use floe_env::{Env, Net as _, ResolvingNet};
 
 use crate::arguments::ConnectArgs;
 use crate::connect::acl_advice::NeededAcls;
@@ -17,6 +19,12 @@ use crate::ui::stderr::say;
 
 /// The interval between two requests for the turn to stop.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How glibc, musl and macOS describe `EAI_NONAME`. The standard library does not expose the code.
+const UNKNOWN_NAME_TEXTS: [&str; 3] = [
+    "Name or service not known",
+    "Name does not resolve",
+    "nodename nor servname provided",
+];
 
 /// Arguments of `floe node prestop`.
 #[derive(Args, Debug)]
@@ -24,6 +32,14 @@ pub(crate) struct PrestopArgs {
     /// How long to wait for the turn to stop
     #[arg(long, value_parser = parse_duration, default_value = "5m", value_name = "TIME")]
     wait: Duration,
+    /// Stop waiting once this DNS name does not exist, because the whole cluster is being removed
+    #[arg(
+        long,
+        env = "FLOE_PRESTOP_WHILE_RESOLVES",
+        hide_env_values = true,
+        value_name = "NAME"
+    )]
+    while_resolves: Option<String>,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -38,8 +54,47 @@ pub(crate) struct ReadyArgs {
 /// Runs `floe node prestop`.
 pub(super) async fn prestop(args: PrestopArgs) -> Result<(), CommandError> {
     let connection = connect_to_one(&args.connect)?;
-    let (admin, clock) = (connection.admin(), crate::process::real_env()?.clock);
-    let deadline = clock.now().saturating_add(args.wait);
+    let env = crate::process::real_env()?;
+    let turn = wait_for_turn(&env, &connection, args.wait);
+    let Some(name) = args.while_resolves.filter(|name| !name.is_empty()) else {
+        return turn.await;
+    };
+
+    tokio::select! {
+        outcome = turn => outcome,
+        () = wait_until_unknown(&env, &name) => {
+            say(format_args!("the node may stop now, because {name} does not exist"));
+            Ok(())
+        }
+    }
+}
+
+/// Waits until DNS denies that `name` exists. A DNS server that fails or does not respond denies nothing.
+async fn wait_until_unknown(env: &Env, name: &str) {
+    let address = format!("{name}:0");
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+
+        // A resolver that has found the name before would keep returning that result.
+        let resolver = ResolvingNet::system(Arc::clone(&env.net));
+        if let Err(error) = resolver.resolve(&address).await {
+            let cause = error.to_string();
+            if UNKNOWN_NAME_TEXTS.iter().any(|text| cause.contains(text)) {
+                return;
+            }
+        }
+    }
+}
+
+async fn wait_for_turn(
+    env: &Env,
+    connection: &Connection,
+    wait: Duration,
+) -> Result<(), CommandError> {
+    let admin = connection.admin();
+    let clock = &env.clock;
+    let deadline = clock.now().saturating_add(wait);
+
     let mut reported = String::new();
     loop {
         let obstacle = match take_turn(&admin, &connection.server).await {
