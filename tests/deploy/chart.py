@@ -14,6 +14,8 @@ NAMESPACE = "kafka"
 IMAGE = {"image": {"repository": "floe", "tag": "current"}}
 Values = dict[str, Any]
 
+# Small journals, because all nodes share one disk.
+SMALL = {"storage.journal_size": "64 MiB", "storage.journal_segment_size": "16 MiB", "storage.disk_reserve": "64 MiB"}
 SECURED: Values = {"tls": {"secretName": "floe-tls"}, "access": {"closed": True, "firstUserSecretName": "floe-admin"}}
 REGISTRY: Values = {"schemaRegistry": {"enabled": True}}
 # Together with BUCKETS and a restore, these values reach every branch of the templates.

@@ -11,6 +11,7 @@ import shutil
 import ssl
 import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from functools import partial
@@ -21,6 +22,7 @@ from drills.cluster import until
 
 from .chart import NAMESPACE, Values, of_kind, render
 from .container import Container, Mount, Spec
+from .dns import Dns
 from .network import HOST_ADDRESS, Address, Forwarder, Network
 
 DOMAIN = f"{NAMESPACE}.svc.cluster.local"
@@ -40,25 +42,35 @@ def environment_of(container: Any, labels: dict[str, str]) -> dict[str, str]:
     return environment
 
 
-class Pod:
-    """One pod of the StatefulSet. `probe` is the kubelet's loop."""
+def container_spec(name: str, template: Any, images: dict[str, Path], volume: Callable[[str], Path]) -> Spec:
+    """Translates a pod or its template. `volume` returns the directory of a volume by its name."""
+    pod = template["spec"]
+    [container] = pod["containers"]
 
-    def __init__(self, cluster: "Kubernetes", ordinal: int) -> None:
-        self.template = cluster.stateful_set["spec"]["template"]
-        [self.spec] = self.template["spec"]["containers"]
-        self.name = f"{cluster.stateful_set['metadata']['name']}-{ordinal}"
-        self.labels = {**self.template["metadata"]["labels"], "statefulset.kubernetes.io/pod-name": self.name}
-        if cluster.has_zone_labels:
-            self.labels["topology.kubernetes.io/zone"] = f"zone-{ordinal % 3}"
+    mounts = [Mount(volume(mount["name"]), mount["mountPath"], mount.get("readOnly", False)) for mount in container.get("volumeMounts", [])]
+    user = f"{pod['securityContext']['runAsUser']}:{pod['securityContext']['runAsGroup']}"
+    environment = environment_of(container, template["metadata"]["labels"])
+    return Spec(images[container["image"]], pod.get("hostname", name), user, environment, mounts, container["securityContext"]["readOnlyRootFilesystem"])
+
+
+def create_volume(path: Path, pod: Any) -> Path:
+    """Creates a directory with the ownership that fsGroup gives it."""
+    path.mkdir(exist_ok=True)
+    os.chown(path, 0, pod["securityContext"]["fsGroup"])
+    path.chmod(0o2775)
+    return path
+
+
+class Pod:
+    """One pod of the StatefulSet. `_probe` is the kubelet's loop."""
+
+    def __init__(self, template: Any, labels: dict[str, str], container: Container, faults: list[str]) -> None:
+        self.template, self.labels, self.container = template, labels, container
+        [self.spec] = template["spec"]["containers"]
+        self.name = container.spec.host_name
         self.is_ready = self.is_terminating = False
-        self._faults, self._ended = cluster.faults, threading.Event()
+        self._faults, self._ended = faults, threading.Event()
         self._kubelet = threading.Thread(target=self._probe)
-        security = self.template["spec"]["securityContext"]
-        mounts = [Mount(cluster.volume(self.name, self.template["spec"], mount["name"]), mount["mountPath"], mount.get("readOnly", False)) for mount in self.spec["volumeMounts"]]
-        image, user = cluster.images[self.spec["image"]], f"{security['runAsUser']}:{security['runAsGroup']}"
-        is_read_only = self.spec["securityContext"]["readOnlyRootFilesystem"]
-        spec = Spec(image, self.name, user, environment_of(self.spec, self.labels), mounts, is_read_only)
-        self.container = Container(spec, cluster.network, cluster.directory / self.name)
 
     def start(self, logs: Path) -> None:
         self.container.start(self.spec["command"], logs / f"{self.name}.log")
@@ -75,7 +87,10 @@ class Pod:
         self.ignore_probes()
         if not self.container.is_running():
             return time.monotonic()
-        self.container.execute(*self.spec["lifecycle"]["preStop"]["exec"]["command"])
+        try:
+            self.container.execute(*self.spec["lifecycle"]["preStop"]["exec"]["command"])
+        except AssertionError as error:
+            self._faults.append(f"{self.name} failed its stop hook: {str(error).partition('exited with')[2]}")
         signalled_at = time.monotonic()
         if code := self.container.stop(deadline - signalled_at):
             self._faults.append(f"{self.name} stopped with exit code {code}")
@@ -128,6 +143,9 @@ class Kubernetes:
     def __init__(self, directory: Path, logs: Path, images: dict[str, Path], secrets: Secrets) -> None:
         self.directory, self._logs, self.images, self._secrets = directory, logs, images, secrets
         self.network = Network(directory)
+        self.dns = Dns(self.network.address_of)
+        for image in images.values():
+            self.dns.serve_image(image)
         self.pods: dict[int, Pod] = {}
         self.faults: list[str] = []
         self.has_zone_labels = True
@@ -147,7 +165,7 @@ class Kubernetes:
             running = [pool.submit(self._run_job, self._create_job(job), job) for job in jobs]
             for ordinal in range(spec["replicas"]):
                 if ordinal not in self.pods:
-                    self._start(ordinal)
+                    self.start(ordinal)
                     if spec.get("podManagementPolicy") != "Parallel":
                         self.await_ready()
             for job in running:
@@ -161,13 +179,13 @@ class Kubernetes:
                 self.await_ready()
 
     def uninstall(self) -> None:
-        """Removes the pods without waiting for their stop hooks, and keeps the volume claims."""
-        for pod in self.pods.values():
-            pod.ignore_probes()
+        """Deletes the headless Service, waits until all pods have stopped, and keeps the volume claims."""
+        self.network.name(f"{self.stateful_set['spec']['serviceName']}.{DOMAIN}", None)
         for pod in self.pods.values():
             self.network.name(self._name_of(pod), None)
-            pod.container.remove()
-        self.pods.clear()
+
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(self._delete, list(self.pods)))
         self.stateful_set = None
 
     def define(self, values: Values) -> list[Any]:
@@ -175,6 +193,9 @@ class Kubernetes:
         objects = render(values, is_upgrade=self.stateful_set is not None)
         [self.stateful_set] = of_kind(objects, "StatefulSet")
         self._services = {service["metadata"]["name"]: service["spec"] for service in of_kind(objects, "Service")}
+        # Only the existence of this name matters.
+        headless = self.stateful_set["spec"]["serviceName"]
+        self.network.name(f"{headless}.{DOMAIN}", HOST_ADDRESS if headless in self._services else None)
         ports = {(name, port["name"]): port for name, service in self._services.items() if service.get("clusterIP") != "None" for port in service["ports"]}
         for key in self._forwarders.keys() - ports.keys():
             self._forwarders.pop(key).close()
@@ -182,13 +203,31 @@ class Kubernetes:
             self._forwarders[key] = self._expose(key[0], ports[key])
         return objects
 
+    def create_pod(self, ordinal: int) -> Pod:
+        template = self.stateful_set["spec"]["template"]
+        name = f"{self.stateful_set['metadata']['name']}-{ordinal}"
+        labels = {**template["metadata"]["labels"], "statefulset.kubernetes.io/pod-name": name}
+        if self.has_zone_labels:
+            labels["topology.kubernetes.io/zone"] = f"zone-{ordinal % 3}"
+
+        spec = container_spec(name, {**template, "metadata": {"labels": labels}}, self.images, partial(self.volume, name, template["spec"]))
+        return Pod(template, labels, Container(spec, self.network, self.directory / name), self.faults)
+
+    def start(self, ordinal: int) -> None:
+        pod = self.pods[ordinal] = self.create_pod(ordinal)
+        pod.start(self._logs)
+        # As in Kubernetes, the name appears only after the process has started.
+        time.sleep(self.dns_delay_s)
+        if pod in self._endpoints(self.stateful_set["spec"]["serviceName"]):
+            self.network.name(self._name_of(pod), pod.container.address)
+
     def replace(self, ordinal: int, deletes_claim: bool = False) -> tuple[float, float]:
         """Deletes a pod, and creates it again at a new address. Returns the interval in which its node was down."""
         name = self.pods[ordinal].name
         signalled_at = self._delete(ordinal)
         if deletes_claim:
             self.delete_claim(f"data-{name}")
-        self._start(ordinal)
+        self.start(ordinal)
         return signalled_at, time.monotonic()
 
     def await_ready(self) -> None:
@@ -199,14 +238,10 @@ class Kubernetes:
         until(is_ready, "all pods are ready")
 
     def volume(self, pod: str, spec: Any, name: str) -> Path:
-        """Returns the directory of a claim or a Secret, with the ownership that fsGroup gives it."""
+        """Returns the directory of a claim or a Secret."""
         claims = [claim["metadata"]["name"] for claim in self.stateful_set["spec"]["volumeClaimTemplates"]]
         volumes: dict[str, Any] = {claim: {} for claim in claims} | {volume["name"]: volume for volume in spec.get("volumes", [])}
-        group = spec["securityContext"]["fsGroup"]
-        path: Path = self.directory / volumes[name].get("persistentVolumeClaim", {}).get("claimName", f"{name}-{pod}")
-        path.mkdir(exist_ok=True)
-        os.chown(path, 0, group)
-        path.chmod(0o2775)
+        path = create_volume(self.directory / volumes[name].get("persistentVolumeClaim", {}).get("claimName", f"{name}-{pod}"), spec)
         if "secret" not in volumes[name]:
             # A new ext4 volume is not empty.
             (path / "lost+found").mkdir(mode=0o700, exist_ok=True)
@@ -227,17 +262,14 @@ class Kubernetes:
             pod.container.remove()
         for forwarders in self._forwarders.values():
             forwarders.close()
+        self.dns.close()
         self.network.close()
 
     def _create_job(self, job: Any) -> Container:
         name, pod = job["metadata"]["name"], job["spec"]["template"]["spec"]
-        [container] = pod["containers"]
         of_nodes = [volume for volume in self.stateful_set["spec"]["template"]["spec"].get("volumes", []) if volume["name"] == "tls"]
         assert [volume for volume in pod.get("volumes", []) if volume["name"] == "tls"] == of_nodes, "the Job shares the nodes' certificate"
-        mounts = [Mount(self.volume(name, pod, mount["name"]), mount["mountPath"], mount.get("readOnly", False)) for mount in container.get("volumeMounts", [])]
-        user = f"{pod['securityContext']['runAsUser']}:{pod['securityContext']['runAsGroup']}"
-        environment = environment_of(container, job["spec"]["template"]["metadata"]["labels"])
-        spec = Spec(self.images[container["image"]], pod.get("hostname", name), user, environment, mounts, container["securityContext"]["readOnlyRootFilesystem"])
+        spec = container_spec(name, job["spec"]["template"], self.images, partial(self.volume, name, pod))
         return Container(spec, self.network, self.directory / name)
 
     def _run_job(self, container: Container, job: Any) -> None:
@@ -245,14 +277,6 @@ class Kubernetes:
             container.execute(*job["spec"]["template"]["spec"]["containers"][0]["command"])
         finally:
             container.remove()
-
-    def _start(self, ordinal: int) -> None:
-        pod = self.pods[ordinal] = Pod(self, ordinal)
-        pod.start(self._logs)
-        # As in Kubernetes, the name appears only after the process has started.
-        time.sleep(self.dns_delay_s)
-        if pod in self._endpoints(self.stateful_set["spec"]["serviceName"]):
-            self.network.name(self._name_of(pod), pod.container.address)
 
     def _delete(self, ordinal: int) -> float:
         pod = self.pods[ordinal]

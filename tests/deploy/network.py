@@ -71,6 +71,9 @@ class Network:
                 self._names[name] = address
             self._write_hosts()
 
+    def address_of(self, name: str) -> str | None:
+        return self._names.get(name)
+
     def inside(self) -> list[str]:
         """Returns a prefix that runs a program of this machine in a new container of the network."""
         script = 'mount --bind "$0" /etc/hosts && exec "$@"'

@@ -53,8 +53,6 @@ WRONG: list[tuple[Values, str]] = [
     ({"remote": {**S3, "credentials": "instance", "keySecretName": "keys"}}, "cannot be combined"),
     ({"remote": {**S3, "credentials": "web-identity"}}, "require serviceAccount.create"),
     ({"remote": {**S3, "credentials": "container"}}, "require serviceAccount.create"),
-    ({"remote": {"url": "s3://orders", "keySecretName": "keys"}}, "the image has no CA bundle"),
-    ({**BUCKETS["web-identity"], "remote": {"url": "s3://orders", "endpoint": "http://s3.example.com", "credentials": "web-identity"}}, "the image has no CA bundle"),
     ({"remote": {"url": "/var/lib/floe/bucket"}}, "that all pods share"),
     ({**BUCKETS["folder"], "remote": {"url": "/mnt/bucket-2"}}, "that all pods share"),
     ({**BUCKETS["folder"], "remote": {"url": "/mnt/bucket", "keySecretName": "keys"}}, "applies only if remote.url begins with s3://"),
@@ -247,6 +245,10 @@ class Bucket(unittest.TestCase):
         self.assertNotIn("key_file", remote_settings(pod))
         self.assertEqual(mounted_secrets(pod)["/etc/ssl/certs/ca-certificates.crt"], "floe-s3-ca", "AWS STS is verified with the system's CAs")
 
+    def test_without_a_ca_secret_the_public_cas_of_the_image_apply(self) -> None:
+        objects = render({**BUCKETS["web-identity"], "remote": {"url": "s3://orders", "credentials": "web-identity"}})
+        self.assertNotIn("remote-ca", json.dumps(objects))
+
     def test_an_existing_service_account_is_not_created(self) -> None:
         objects = render(BUCKETS["container"])
         self.assertEqual((pod_of(objects)["serviceAccountName"], of_kind(objects, "ServiceAccount")), ("existing", []))
@@ -263,18 +265,18 @@ class Bucket(unittest.TestCase):
 
 class Restore(unittest.TestCase):
     def test_the_job_runs_alone_as_the_first_node_on_a_claim_that_outlives_it(self) -> None:
-        restore = {"enabled": True, "cluster": "ab" * 16, "at": "2026-03-01T12:00:00Z", "dryRun": True, "acceptLoss": True}
+        restore = {"enabled": True, "cluster": "ab" * 16, "at": "2026-03-01T12:00:00Z", "dryRun": True, "acceptLoss": True, "noVerify": True}
         objects = render({**BUCKETS["web-identity"], **SECURED, "restore": restore})
         [nodes] = of_kind(objects, "StatefulSet")
         [claim] = of_kind(objects, "PersistentVolumeClaim")
         job, node = pod_of(objects, "Job"), pod_of(objects)
 
         self.assertEqual(nodes["spec"]["replicas"], 0)
-        self.assertEqual(job["containers"][0]["command"][1:], ["restore", f"--cluster={'ab' * 16}", "--at=2026-03-01T12:00:00Z", "--dry-run", "--accept-loss"])
+        self.assertEqual(job["containers"][0]["command"][1:], ["restore", f"--cluster={'ab' * 16}", "--at=2026-03-01T12:00:00Z", "--dry-run", "--accept-loss", "--no-verify"])
         self.assertEqual(job["serviceAccountName"], node["serviceAccountName"])
         self.assertEqual(job["volumes"], [{"name": "data", "persistentVolumeClaim": {"claimName": "data-floe-0"}}, *node["volumes"]])
-        for part in ("env", "volumeMounts"):
-            self.assertEqual(job["containers"][0][part], node["containers"][0][part])
+        self.assertEqual(job["containers"][0]["volumeMounts"], node["containers"][0]["volumeMounts"])
+        self.assertEqual(job["containers"][0]["env"], [variable for variable in node["containers"][0]["env"] if variable["name"] != "FLOE_PRESTOP_WHILE_RESOLVES"])
 
         self.assertEqual(claim["metadata"]["name"], "data-floe-0")
         self.assertEqual(claim["metadata"]["annotations"], {"helm.sh/resource-policy": "keep"})

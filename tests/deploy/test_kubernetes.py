@@ -1,6 +1,7 @@
 """The rendered chart on real nodes: the procedures of docs/deploy/kubernetes.md, with clients inside and outside."""
 
 import json
+import math
 import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -11,16 +12,14 @@ from typing import Any
 
 from drills.cluster import until
 
-from .chart import BUCKETS, REGISTRY, SECURED, VARIANTS, Values
+from .chart import BUCKETS, REGISTRY, SECURED, SMALL, VARIANTS, Values
 from .container import build_image
-from .kubernetes import DOMAIN, Kubernetes, Pod
+from .kubernetes import DOMAIN, Kubernetes
 from .network import HOST_ADDRESS
 from .registry import Registry
 from .tools import DeployTest, floe_binary, run
 from .traffic import writing, writing_natively
 
-# Small journals, because all nodes share one disk.
-SMALL = {"storage.journal_size": "64 MiB", "storage.journal_segment_size": "16 MiB", "storage.disk_reserve": "64 MiB"}
 OPEN: Values = {**VARIANTS["node-port"], "settings": SMALL}
 # Nothing answers at the address of a deleted pod. This is the timeout of Kafka's Java client; librdkafka's is 30 seconds.
 INSIDE = {"bootstrap.servers": f"floe.{DOMAIN}:9092", "socket.connection.setup.timeout.ms": "10000"}
@@ -82,7 +81,7 @@ class Pods(DeployTest):
         for name, values in VARIANTS.items():
             with self.subTest(name):
                 self.cluster.define(values)
-                pod = Pod(self.cluster, 0)
+                pod = self.cluster.create_pod(0)
                 try:
                     pod.container.execute(*pod.spec["command"], "--check")
                 finally:
@@ -242,3 +241,78 @@ class Pods(DeployTest):
         self.cluster.delete_claim("data-floe-3")
         self.cluster.apply({**OPEN, "replicas": 4})
         self.assertEqual(sorted(self.nodes()), [1, 2, 3, 4])
+
+    def log(self, ordinal: int) -> str:
+        return (self.logs / f"floe-{ordinal}.log").read_text()
+
+    def await_broken_links(self, ordinals: range) -> None:
+        until(lambda: all("this node cannot reach it" in self.log(ordinal) for ordinal in ordinals), "the peers have noticed the unreachable pod")
+
+    def crash(self, ordinal: int) -> None:
+        pod = self.cluster.pods.pop(ordinal)
+        pod.ignore_probes()
+        pod.container.remove()
+
+    def test_a_pod_without_a_cluster_stops_without_a_turn(self) -> None:
+        self.cluster.define({**SECURED, "settings": SMALL, "stopTimeoutSeconds": 10})
+        self.cluster.start(0)
+        until(lambda: "waiting for a seed" in self.log(0), "the node runs")
+
+        self.cluster.pods[0].terminate()
+        self.assertEqual(self.cluster.faults, [])
+
+    def test_a_stop_hook_waits_despite_failing_dns_and_its_node_does_not_satisfy_init(self) -> None:
+        self.install(OPEN)
+        self.floe("cluster", "init", "--if-not-exists")
+        self.cluster.pods[2].terminate()
+
+        for is_failing in (False, True):
+            self.cluster.dns.is_failing = is_failing
+            with self.assertRaisesRegex(AssertionError, "may not stop yet"):
+                self.floe("node", "prestop", "--wait", "3s")
+
+        with self.assertRaisesRegex(AssertionError, "shutting down"):
+            self.floe("cluster", "init", "--if-not-exists")
+
+    def add_pod_that_dns_denies(self) -> None:
+        self.cluster.dns.cache_s = math.inf
+        self.assertIsNone(self.cluster.dns.lookup(f"floe-3.floe-headless.{DOMAIN}"))
+        self.cluster.start(3)
+        self.await_broken_links(range(3))
+
+    def test_a_new_pod_gets_no_partitions_while_dns_denies_its_name(self) -> None:
+        self.install(OPEN)
+        self.add_pod_that_dns_denies()
+
+        self.floe("topic", "create", "early", "--partitions", "4")
+        self.assertEqual(self.nodes()[4]["copies"], 0)
+
+        self.cluster.dns.cache_s = 0
+        self.cluster.await_ready()
+
+    def test_restarted_pods_elect_leaders_while_dns_denies_the_name_of_a_new_pod(self) -> None:
+        self.install(OPEN)
+        self.cluster.apply({**OPEN, "podAnnotations": {"restart": "1"}})
+        until(lambda: self.nodes()[3]["leaders"] > 0, "node 3 leads partitions")
+        self.add_pod_that_dns_denies()
+
+        self.crash(2)
+        for partition in range(12):
+            self.cluster.pods[0].container.execute("floe", "produce", "orders", "--partition", str(partition), text="espresso\n")
+        self.floe("node", "ready")
+
+    def test_a_restarted_pod_is_offered_no_leadership_while_dns_has_its_old_address(self) -> None:
+        self.install({**OPEN, "settings": {**SMALL, "log.level": "info,floe_broker::features::leadership=debug"}})
+        self.cluster.dns.cache_s = math.inf
+        self.cluster.replace(2)
+        self.await_broken_links(range(2))
+
+        self.floe("topic", "create", "early", "--partitions", "3")
+        # The hook is refused for longer than the probation of a restarted node.
+        with self.assertRaisesRegex(AssertionError, "may not stop yet"):
+            self.floe("node", "prestop", "--wait", "8s")
+        self.assertEqual(self.nodes()[3]["leaders"], 0)
+        self.assertEqual((self.log(0) + self.log(1)).count("leadership transfer failed"), 0)
+
+        self.cluster.dns.cache_s = 0
+        until(lambda: self.nodes()[3]["leaders"] > 0, "node 3 leads partitions again")

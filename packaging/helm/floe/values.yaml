@@ -1,7 +1,7 @@
 # docs/deploy/kubernetes.md explains these values, and values.schema.json checks them.
 
 image:
-  # Required. Build the image with scripts/package, and push it to your registry.
+  # Required. Build the image with `docker build`, and push it to your registry.
   repository: ""
   tag: ""
   pullPolicy: IfNotPresent
@@ -12,9 +12,11 @@ image:
 replicas: 3
 # The number of nodes that form the new cluster, starting at the first pod. Raise it from 1 to 3 after you have scaled a single node.
 seedNodes: 3
-# Whether `helm install` runs `floe cluster init` in a Job. Upgrades never run it. A tool that applies the output of
-# `helm template` always renders an installation, so with such a tool, set this to false once the cluster exists.
+# Whether `helm install` runs `floe cluster init` in a Job. An upgrade runs it only to correct a failed installation. A tool that applies
+# the output of `helm template` always renders an installation, so with such a tool, set this to false once the cluster exists.
 initJob: true
+# Whether `helm install` first waits for the pods of an uninstalled release of the same name. It requires the permission to list pods.
+waitForOldPods: true
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 # The address on which the nodes listen. Set it to "::" if IPv6 is the first or only address family of the pods.
@@ -58,7 +60,7 @@ remote:
   credentials: ""
   # A Secret whose key `keys` has the lines `aws_access_key_id = ...` and `aws_secret_access_key = ...`.
   keySecretName: ""
-  # A Secret whose key `ca.crt` has the CAs of the store. HTTPS requires it, because the image has no CA bundle.
+  # A Secret whose key `ca.crt` has the CAs of the store. Without it, the image's public CAs apply, which images before 0.1.1 lack.
   caSecretName: ""
   # Whether new topics are tiered by default.
   newTopics: false
@@ -76,6 +78,8 @@ restore:
   at: ""
   dryRun: false
   acceptLoss: false
+  # Skips reading all tiered objects, which takes long for a large bucket.
+  noVerify: false
 
 # The service account of the nodes, for an IAM role. It needs no permissions in Kubernetes.
 serviceAccount:

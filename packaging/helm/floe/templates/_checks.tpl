@@ -3,7 +3,7 @@
 {{- define "floe.checks" -}}
 {{- $replicas := int .Values.replicas -}}
 {{- if not (and .Values.image.repository .Values.image.tag) -}}
-{{- fail "image.repository and image.tag are required: build the image with scripts/package, and push it to your registry" -}}
+{{- fail "image.repository and image.tag are required: build the image with docker build, and push it to your registry" -}}
 {{- end -}}
 {{- if and (gt $replicas 0) (lt $replicas (int .Values.seedNodes)) -}}
 {{- fail (printf "replicas is %d, but a cluster needs all of its %d seed nodes; for a new single-node cluster, set seedNodes=1" $replicas (int .Values.seedNodes)) -}}

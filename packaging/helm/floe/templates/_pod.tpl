@@ -23,6 +23,35 @@ tolerations:
 {{- end }}
 {{- end -}}
 
+{{/* The pod of a Job that only contacts the nodes. The caller appends the command. */}}
+{{- define "floe.clientPod" -}}
+metadata:
+  # These labels differ from the nodes', so that no Service, disruption budget or affinity selects this pod.
+  labels:
+    app.kubernetes.io/name: floe-init
+    app.kubernetes.io/instance: {{ .Release.Name | quote }}
+  {{- with .Values.podAnnotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  restartPolicy: OnFailure
+  {{- include "floe.podSettings" . | nindent 2 }}
+  containers:
+    - name: init
+      image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | quote }}
+      imagePullPolicy: {{ .Values.image.pullPolicy }}
+      terminationMessagePolicy: FallbackToLogsOnError
+      resources:
+        requests: {cpu: 50m, memory: 64Mi}
+        limits: {memory: 256Mi}
+      securityContext:
+        allowPrivilegeEscalation: false
+        readOnlyRootFilesystem: true
+        capabilities:
+          drop: [ALL]
+{{- end -}}
+
 {{- define "floe.volumeMounts" -}}
 {{- $remote := .Values.remote | default dict -}}
 - {name: data, mountPath: /var/lib/floe}
@@ -38,7 +67,7 @@ tolerations:
 {{- if $remote.caSecretName }}
 - {name: remote-ca, mountPath: /etc/floe/remote-ca, readOnly: true}
 {{- end }}
-{{- if eq (toString $remote.credentials) "web-identity" }}
+{{- if and $remote.caSecretName (eq (toString $remote.credentials) "web-identity") }}
 # A node verifies AWS STS with the system's CAs, and not with remote.ca.
 - {name: remote-ca, mountPath: /etc/ssl/certs/ca-certificates.crt, subPath: ca.crt, readOnly: true}
 {{- end }}

@@ -62,10 +62,6 @@ remote.ca: /etc/floe/remote-ca/ca.crt
 {{- if and (has $source (list "web-identity" "container")) (not (include "floe.serviceAccountName" .)) -}}
 {{- fail (printf "the remote.credentials %s require serviceAccount.create or serviceAccount.name, because the IAM role belongs to a service account" $source) -}}
 {{- end -}}
-{{- $usesHttps := or (not (hasPrefix "http://" ($remote.endpoint | default ""))) (eq $source "web-identity") -}}
-{{- if and $usesHttps (not $remote.caSecretName) -}}
-{{- fail "remote.caSecretName is required for HTTPS, because the image has no CA bundle" -}}
-{{- end -}}
 {{- end -}}
 
 {{- define "floe.folderChecks" -}}
@@ -95,7 +91,7 @@ remote.ca: /etc/floe/remote-ca/ca.crt
 {{- if and $restore.cluster (not $restore.enabled) .Release.IsInstall -}}
 {{- fail "restore.cluster requires restore.enabled, or the installation would create an empty cluster" -}}
 {{- end -}}
-{{- range $name := list "at" "dryRun" "acceptLoss" -}}
+{{- range $name := list "at" "dryRun" "acceptLoss" "noVerify" -}}
 {{- if and (get $restore $name) (not $restore.cluster) -}}
 {{- fail (printf "restore.%s requires restore.cluster" $name) -}}
 {{- end -}}

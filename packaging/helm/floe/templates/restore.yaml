@@ -67,6 +67,9 @@ spec:
             {{- if $restore.acceptLoss }}
             - --accept-loss
             {{- end }}
+            {{- if $restore.noVerify }}
+            - --no-verify
+            {{- end }}
           env:
             {{- include "floe.env" . | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError

@@ -1,3 +1,5 @@
+{{- /* Without this Service, the stop hooks know that the whole cluster is stopping, and do not wait for their turns. */ -}}
+{{- if gt (int .Values.replicas) 0 }}
 # Gives each pod its DNS name. Nodes must find each other before they are ready, and while they wait for their turn to stop.
 apiVersion: v1
 kind: Service
@@ -19,6 +21,7 @@ spec:
     {{- if include "floe.hasRegistry" . }}
     - {name: schemas, port: 8081, targetPort: schemas}
     {{- end }}
+{{- end }}
 ---
 # The bootstrap address of clients inside Kubernetes, and the web console.
 apiVersion: v1

@@ -63,6 +63,9 @@ spec:
           command: [/usr/bin/floe, serve]
           env:
             {{- include "floe.env" . | nindent 12 }}
+            # The stop hook waits only while this name exists. It is no flag, because the hook of an older image would fail at once.
+            - name: FLOE_PRESTOP_WHILE_RESOLVES
+              value: {{ include "floe.domain" . }}.
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: client, containerPort: 9192}

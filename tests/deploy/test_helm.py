@@ -1,0 +1,109 @@
+"""Installing, correcting and uninstalling a release, with Helm, Kubernetes' own controllers and real nodes."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+from drills.cluster import until
+
+from .chart import NAMESPACE, SMALL, Values
+from .container import build_image
+from .control_plane import CORE, ControlPlaneTest
+from .kubelet import Kubelet
+from .tools import floe_binary
+
+JOBS = f"/apis/batch/v1/namespaces/{NAMESPACE}/jobs"
+# A stop hook that uses up this time is recorded as a fault.
+GOOD: Values = {"settings": SMALL, "stopTimeoutSeconds": 40}
+WRONG_IMAGE: Values = {**GOOD, "image": {"repository": "floe", "tag": "missing"}}
+WRONG_SETTING: Values = {**GOOD, "settings": {"topics.default_partitions": "many"}}
+WAIT = ("--wait", "--wait-for-jobs", "--timeout=2m")
+
+
+class Releases(ControlPlaneTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.start_component("kube-controller-manager", "--controllers=statefulset,job,garbagecollector,pvc-protection,disruption")
+        self.kubelet = Kubelet(self, {"floe:current": build_image(floe_binary(), self.directory / "image")})
+        self.addCleanup(self.kubelet.close)
+
+    def tearDown(self) -> None:
+        self.assertEqual(self.kubelet.faults, [])
+
+    def floe(self, *arguments: str) -> str:
+        return self.kubelet.nodes["floe-0"].container.execute("floe", *arguments, "--local", "/var/lib/floe")
+
+    def install_with_topic(self) -> None:
+        self.install(GOOD, *WAIT)
+        self.floe("topic", "create", "orders")
+
+    def reinstall(self, deletes_claims: bool) -> None:
+        """Starts the installation while all old pods still run."""
+        self.kubelet.may_terminate.clear()
+        self.helm("uninstall", "floe")
+        if deletes_claims:
+            self.assertEqual(self.request(f"{CORE}/persistentvolumeclaims", method="DELETE")[0], 200)
+
+        with ThreadPoolExecutor() as pool:
+            installation = pool.submit(self.install, GOOD, *WAIT)
+            until(lambda: any(job["status"].get("active") or job["status"].get("succeeded") for job in self.items(JOBS)), "a Job has started")
+            self.kubelet.may_terminate.set()
+            installation.result()
+
+    def test_an_upgrade_corrects_a_wrong_image_and_a_wrong_setting(self) -> None:
+        with self.assertRaisesRegex(AssertionError, "deadline exceeded"):
+            self.install(WRONG_IMAGE, "--wait", "--timeout=3s")
+        until(lambda: len(self.pods()) == 4, "the nodes and the Job have pods")
+
+        self.install(WRONG_SETTING)
+        until(lambda: sorted(self.kubelet.faults) == [f"floe-{ordinal} has exited" for ordinal in range(3)], "every node has refused the setting")
+        self.kubelet.faults.clear()
+
+        self.install_with_topic()
+
+        # The next upgrade is an ordinary one.
+        nodes = dict(self.kubelet.nodes)
+        self.install(GOOD, *WAIT)
+        self.assertEqual(self.kubelet.nodes, nodes)
+        self.assertEqual(self.items(JOBS), [])
+
+    def test_an_upgrade_creates_no_cluster_if_a_node_that_is_no_seed_may_have_one(self) -> None:
+        sizes = {"replicas": 2, "seedNodes": 1}
+        self.install(WRONG_IMAGE | sizes)
+        until(lambda: len(self.pods()) == 3, "the nodes and the Job have pods")
+
+        self.assertIn("floe cluster init", self.install(GOOD | sizes))
+        self.assertEqual(self.items(JOBS), [])
+
+        until(lambda: len(list(self.directory.glob("claim-*/*.key"))) == 2, "the nodes run")
+        self.floe("cluster", "init", "--wait", "2m")
+        until(lambda: all(node.is_ready for node in self.kubelet.nodes.values()), "all pods are ready")
+
+    def test_an_upgrade_creates_no_cluster_once_the_job_has_succeeded(self) -> None:
+        self.install_with_topic()
+        for node in self.kubelet.nodes.values():
+            node.ignore_probes()
+            node.is_ready = False
+        path = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets"
+        until(lambda: "readyReplicas" not in self.items(path)[0]["status"], "no pod is ready")
+        [before] = self.items(path)
+
+        self.install(GOOD)
+        self.assertEqual(self.items(path)[0]["metadata"]["uid"], before["metadata"]["uid"])
+        self.assertEqual(self.items(JOBS), [])
+
+    def test_an_installation_right_after_uninstalling_continues_on_the_old_claims(self) -> None:
+        self.install_with_topic()
+        self.reinstall(deletes_claims=False)
+        self.assertIn("orders", self.floe("topic", "list"))
+
+    def test_an_installation_right_after_deleting_the_claims_creates_a_new_cluster(self) -> None:
+        self.install_with_topic()
+        self.reinstall(deletes_claims=True)
+        self.assertNotIn("orders", self.floe("topic", "list"))
+
+    def test_scaling_to_zero_waits_for_no_turn(self) -> None:
+        self.install_with_topic()
+        self.install({**GOOD, "replicas": 0})
+        until(lambda: not self.pods(), "all pods have stopped")
+
+        self.install(GOOD, *WAIT)
+        self.assertIn("orders", self.floe("topic", "list"))
