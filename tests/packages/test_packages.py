@@ -202,7 +202,8 @@ class Packages(unittest.TestCase):
         podman = ["podman", *storage, "--storage-driver=vfs", "--events-backend=none", "--cgroup-manager=cgroupfs"]
         run(*podman, "load", "--input", package("floe-*.image.tar"))
         [image] = json.loads(run(*podman, "image", "inspect", "floe"))
-        self.assertEqual(image["RepoTags"], ["docker.io/library/floe:latest"])
+        version = image["Labels"]["org.opencontainers.image.version"]
+        self.assertCountEqual(image["RepoTags"], ["docker.io/library/floe:latest", f"docker.io/library/floe:{version}"])
         self.assertEqual(image["Config"]["Entrypoint"], ["/usr/bin/floe"])
 
     def test_the_image_starts_as_its_configuration_says(self) -> None:
