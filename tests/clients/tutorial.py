@@ -1,6 +1,7 @@
 """Runs the manual's code blocks that are marked `tutorial`, in reading order, against one `floe dev`.
 
 Only the addresses are replaced. Every command must succeed, and one with the comment `# prints TEXT` must print that text.
+A `console` block is a transcript, in which each command must print exactly the lines that follow it.
 `scripts/test-fixtures tutorial` provides `floe` on the PATH and confluent-kafka.
 """
 
@@ -13,19 +14,30 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = ["README.md", "docs/getting-started.md", "docs/transactions.md", "docs/tables.md"]
-BLOCK = re.compile(r"^```(sh|python) tutorial\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+BLOCK = re.compile(r"^```(sh|console|python) tutorial\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 TIMEOUT_S = 120
 
 
-def run(command: list[str], server: str) -> str:
+def run(command: list[str], server: str, stderr: int | None = None) -> str:
     environment = {**os.environ, "FLOE_SERVER": server}
-    return subprocess.check_output(command, env=environment, stdin=subprocess.DEVNULL, text=True, timeout=TIMEOUT_S)
+    return subprocess.check_output(command, env=environment, stdin=subprocess.DEVNULL, stderr=stderr, text=True, timeout=TIMEOUT_S)
+
+
+def run_transcript(page: str, transcript: str, server: str) -> None:
+    assert transcript.startswith("$ "), f"{page}: a transcript does not begin with a command"
+    for exchange in re.split(r"^\$ ", transcript, flags=re.MULTILINE)[1:]:
+        line, _, expected = exchange.partition("\n")
+        output = run(["bash", "-o", "pipefail", "-c", line], server, stderr=subprocess.STDOUT)
+        assert output == expected, f"{page}: {line!r} printed {output!r}"
 
 
 def run_page(page: str, kafka: str, server: str) -> None:
     blocks = BLOCK.findall((ROOT / page).read_text())
     assert blocks, f"{page} has no tutorial block"
     for language, code in blocks:
+        if language == "console":
+            run_transcript(page, code, server)
+            continue
         if language == "python":
             assert "localhost:9092" in code, f"{page}: a program does not use the Kafka address of floe dev"
             run([sys.executable, "-c", code.replace("localhost:9092", kafka)], server)

@@ -174,7 +174,7 @@ class Documentation(unittest.TestCase):
             return (root / "docs" / "benchmarks.md").read_text()
 
     def test_each_table_is_written_without_changing_the_other(self) -> None:
-        before, (_, end) = (ROOT / "docs" / "benchmarks.md").read_text(), run.LOAD_MARKS
+        before, (start, end) = (ROOT / "docs" / "benchmarks.md").read_text(), run.LOAD_MARKS
         report = java_report()
         only_java = self.write(report)
         report["rows"], report["load"] = [], load([measured("floe", 1000)], ["floe"])
@@ -182,7 +182,7 @@ class Documentation(unittest.TestCase):
         self.assertEqual(only_java.partition(end)[0], before.partition(end)[0])
         self.assertIn("| kill | ms | 100 |", only_java)
         self.assertEqual(only_load.partition(end)[2], before.partition(end)[2])
-        self.assertEqual(next(line for line in only_load.splitlines() if line.startswith("|")).count("figure"), 1)
+        self.assertEqual(next(line for line in only_load.partition(start)[2].splitlines() if line.startswith("|")).count("figure"), 1)
         self.assertIn("| a flood |", only_load)
 
 
