@@ -3,7 +3,8 @@
 //! Records that were uploaded before a repair are intact in the bucket, while the log may have gaps in their place. They
 //! are read from the bucket while it works, and otherwise from the log.
 //!
-//! Invariant: no reader gets a gap for records that the bucket has. It waits for the bucket instead.
+//! Invariant: no reader skips records that the bucket has, neither at a gap nor because a gap has replaced the marker of
+//! their transaction. It waits for the bucket instead.
 
 use floe_model::Offset;
 use floe_record::StampedBatch;
@@ -29,10 +30,10 @@ impl ReadBounds {
             return Some(manifest);
         }
         let first = Box::pin(partition.read(offset, 1, self.end)).await.ok()?;
-        first.first()?.is_gap().then_some(manifest)
+        self.may_lack_records(first.first()?).then_some(manifest)
     }
 
-    /// Ends the batches that were read from the log at `from` before the first gap whose records the bucket has.
+    /// Ends the batches that were read from the log at `from` before the first one that must come from the bucket.
     pub(super) fn before_uploaded_gap(
         &self,
         partition: &Partition,
@@ -41,14 +42,27 @@ impl ReadBounds {
     ) -> Vec<StampedBatch> {
         let is_uploaded_gap = |batch: &StampedBatch| {
             let first = batch.base_offset().max(from);
-            batch.is_gap() && self.uploaded_before_repair(partition, first).is_some()
+            self.may_lack_records(batch) && self.uploaded_before_repair(partition, first).is_some()
         };
-        if self.view.remote.is_some()
+        if self.uploaded_before_repair(partition, from).is_some()
             && let Some(kept) = batches.iter().position(is_uploaded_gap)
         {
             batches.truncate(kept);
         }
         batches
+    }
+
+    /// A transaction whose marker is lost counts as aborted in the log, while the bucket knows its outcome.
+    fn may_lack_records(&self, batch: &StampedBatch) -> bool {
+        if !batch.header().is_transactional() {
+            return batch.is_gap();
+        }
+
+        let aborted = self
+            .view
+            .aborted
+            .overlapping(batch.base_offset()..batch.next_offset());
+        aborted.has_records_of(batch)
     }
 
     fn uploaded_before_repair(&self, partition: &Partition, offset: Offset) -> Option<&Manifest> {

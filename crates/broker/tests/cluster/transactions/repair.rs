@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::FileExt as _;
 
-use floe_broker::api::{Claimant, Fetch, Isolation};
+use floe_broker::api::{Claimant, Fetch, Isolation, OffsetSought};
 use floe_broker::{Broker, NodeConfig, Repair, RepairError, repair, survive};
 use floe_env::Env;
 use floe_metadata::{offsets_partition_of, transaction_partition_of};
@@ -18,6 +18,8 @@ use crate::harness::{
 use crate::members::{commit, group, somewhere, stored};
 use crate::moves;
 use crate::retention::create;
+use crate::tiered::recovery::{put_back, take_objects_away};
+use crate::tiered::{offset, tiered};
 
 pub(crate) const PARTITION: RaftGroupId = RaftGroupId(1000);
 pub(crate) const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -179,6 +181,51 @@ async fn a_transaction_whose_marker_no_state_remembers_stays_hidden() {
     assert_eq!(hidden, [(Offset(0), Offset(1))]);
     start_all(&mut cluster, &ALL[..1]).await;
     assert_eq!(values(&cluster, key).await, ["committed"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_that_only_the_bucket_knows_is_not_skipped_while_the_bucket_fails() {
+    let mut cluster = Cluster::start_with(1, |config| {
+        tiered(config);
+        small_segments(config);
+    })
+    .await;
+    let settings = [("remote.storage.enable", "true"), ("retention.ms", "-1")];
+    let key = key_of(&create(&cluster.broker(1), "orders", &settings).await, 0);
+    let mut producer = Producer::start(&cluster, "t", Version::One).await;
+    cluster.produce(key, &batch(&["plain"], None)).await;
+    transact(&cluster, &mut producer, key, "committed").await;
+    cluster.produce(key, &batch(&["later"], None)).await;
+    super::backups::back_up(&cluster).await;
+    assert_eq!(
+        offset(&cluster, key, OffsetSought::LastUploaded).await,
+        Some(3)
+    );
+
+    stop_all(&mut cluster).await;
+    damage(&cluster, ALL[0], PARTITION, COMMIT_MARKER);
+    assert_eq!(repaired(&cluster, ALL[0]).await.groups[0].hidden.len(), 1);
+    let objects = take_objects_away(&cluster);
+    start_all(&mut cluster, &ALL[..1]).await;
+
+    let end_of_read = async |from| {
+        let request = Fetch {
+            isolation: Isolation::HideAborted,
+            ..Fetch::from(fetch_request(key, Offset(from), 0))
+        };
+        let read = cluster.broker(1).fetch(request).await.ok()?.remove(0);
+        Some(read.outcome.ok()?.last()?.next_offset())
+    };
+    eventually("a read from the log", async || {
+        end_of_read(0).await.is_some()
+    })
+    .await;
+    assert_eq!(end_of_read(0).await, Some(Offset(1)));
+    assert_eq!(end_of_read(1).await, None);
+
+    put_back(&objects);
+    assert_eq!(values(&cluster, key).await, ["plain", "committed", "later"]);
     cluster.stop().await;
 }
 
