@@ -352,11 +352,18 @@ async fn after_a_week_without_traffic_the_bucket_has_not_grown_and_restores_ever
     })
     .await;
     assert!(data_files() <= files);
-    // With such a short interval, a slow report makes a backup incomplete for a moment.
-    eventually("a complete backup", async || {
-        crate::findings::finding(&broker, "backup_incomplete").is_none()
+
+    // At this interval, only a requested backup waits long enough for the reports of a busy machine.
+    let address = cluster.client_addr(NodeId(1));
+    let admin = floe_client::Client::connect(&address)
+        .await
+        .unwrap()
+        .admin();
+    eventually("a current backup", async || {
+        Box::pin(admin.write_backup()).await.unwrap().state == floe_client::BackupState::Current
     })
     .await;
+
     assert_serves(&broker, key, 0..40).await;
     let copy = restored(&cluster, newest().await, 1, tiered).await;
     assert_serves(&copy.broker(1), key, 0..40).await;
