@@ -6,6 +6,7 @@
 //! - The bucket is only read, and the new cluster has no address of the original one, so a restore is a safe drill.
 //! - An interrupted restore leaves the file [`RESTORE_UNFINISHED`], with which no node starts.
 
+mod lost_input;
 mod report;
 pub(super) mod survivor;
 
@@ -241,7 +242,7 @@ impl<'a> Restore<'a> {
             }
         }
 
-        losses.extend(self.expired_input().await?);
+        losses.extend(self.lost_input().await?);
         Ok(losses)
     }
 

@@ -5,10 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use floe_metadata::{BACKUPS_RECORDED_MAX, PartitionStart};
-use floe_model::{
-    ClusterId, GroupName, Offset, PartitionIndex, RaftGroupId, TopicIdPartition, TopicName,
-};
+use floe_metadata::BACKUPS_RECORDED_MAX;
+use floe_model::{ClusterId, GroupName, Offset, PartitionIndex, RaftGroupId, TopicName};
 use floe_remote::GroupBackup;
 use floe_rpc::BackupSummary;
 
@@ -130,77 +128,6 @@ impl Restore<'_> {
                 .is_some()
         {
             groups.extend(self.state.groups().map(|(name, _)| name.clone()));
-        }
-
-        Ok(groups)
-    }
-
-    /// Describes the input that retention has deleted since the offsets of a lagging backup were read. Its output may be
-    /// lost, and cannot be produced again.
-    pub(super) async fn expired_input(&self) -> Result<Option<String>, RestoreError> {
-        let is_current = self
-            .backup
-            .details
-            .as_ref()
-            .is_some_and(|details| details.is_current);
-        let expired = match self.backup.cut() {
-            Some(cut) if !is_current && !cut.expired.is_empty() => &cut.expired,
-            Some(_) | None => return Ok(None),
-        };
-
-        let groups = self.groups_behind_start(expired).await?;
-        if groups.is_empty() {
-            return Ok(None);
-        }
-
-        let names: Vec<_> = groups
-            .iter()
-            .map(|group| format!("{:?}", group.as_str()))
-            .collect();
-        Ok(Some(format!(
-            "retention has deleted input of {} since the backup's offsets were read, so that work cannot be repeated",
-            names.join(", ")
-        )))
-    }
-
-    /// The groups and queues whose position lies before the first restored record of one of these partitions.
-    async fn groups_behind_start(
-        &self,
-        partitions: &BTreeSet<RaftGroupId>,
-    ) -> Result<BTreeSet<GroupName>, RestoreError> {
-        let is_gone = |key: &TopicIdPartition, offset: Offset| {
-            let partition = self.state.partition(key);
-            partition
-                .is_some_and(|partition| partitions.contains(&partition.replica_set.raft_group))
-                && Some(offset) < self.covered_start(key)
-        };
-        let mut groups = BTreeSet::new();
-
-        for stored in self.committed_offsets().await?.values() {
-            let offsets = stored.groups.lock();
-            let is_behind = |group: &&GroupName| {
-                offsets
-                    .committed_by(group)
-                    .any(|(key, committed)| is_gone(key, committed.offset))
-            };
-            groups.extend(offsets.groups().filter(is_behind).cloned());
-        }
-
-        for topic in self.state.topics() {
-            for (queue, subscription) in self.state.shares().of_topic(&topic.topic_id) {
-                for partition in &topic.partitions {
-                    let key = TopicIdPartition {
-                        topic_id: topic.topic_id,
-                        partition: partition.index,
-                    };
-                    if let (_, PartitionStart::Offset(offset)) =
-                        subscription.start_of(partition.index)
-                        && is_gone(&key, offset)
-                    {
-                        groups.insert(queue.clone());
-                    }
-                }
-            }
         }
 
         Ok(groups)

@@ -352,3 +352,45 @@ async fn a_chain_of_restores_skips_no_offsets() {
     }
     original.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_backup_reports_a_deleted_input_topic_and_a_group_without_offsets() {
+    let cluster = Cluster::start_with(1, ON_REQUEST).await;
+    let broker = cluster.broker(1);
+    let deleted = create(&broker, "deleted", &TIERED).await;
+    let expiring = create(&broker, "in", &[TIERED[0], ("retention.ms", "1")]).await;
+    let output = key_of(&create(&broker, "out", &TIERED).await, 0);
+    commit(&cluster, &deleted, Claimant::Standalone, 0)
+        .await
+        .unwrap();
+    back_up(&cluster).await;
+
+    let mut blocker = Producer::start(&cluster, "blocker", Version::Two).await;
+    blocker.write(&cluster, output, "open").await.unwrap();
+    admin(&cluster).await.delete_topic("deleted").await.unwrap();
+
+    let client = Client::connect(&cluster.client_addr(NodeId(1)))
+        .await
+        .unwrap();
+    let _newcomer = Box::pin(client.consumer("newcomer").topics(["in"]).build())
+        .await
+        .unwrap();
+    append(&cluster, key_of(&expiring, 0), 5).await;
+    eventually("retention and the new group", async || {
+        offset(&cluster, key_of(&expiring, 0), OffsetSought::Start).await == Some(5)
+            && broker
+                .metadata_state()
+                .groups()
+                .any(|(name, _)| name.as_str() == "newcomer")
+    })
+    .await;
+
+    let bucket = bucket_of(&cluster);
+    let (backup, _) = back_up(&cluster).await;
+    let mut restore = Restore::load(&bucket, backup).await.unwrap();
+    let reasons = restore.salvage(false).await.unwrap();
+    for name in [group().as_str(), "newcomer"] {
+        assert!(reasons[0].contains(&format!("{name:?}")), "{reasons:?}");
+    }
+    cluster.stop().await;
+}

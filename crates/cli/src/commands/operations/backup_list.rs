@@ -73,7 +73,7 @@ pub(super) fn caveat(backup: &BackupSummary) -> Option<String> {
     Some(match backup.state {
         BackupState::Current => return None,
         BackupState::Lagging => format!(
-            "some data could not be stored in time, so the backup keeps committed offsets and trims that are {} old; a restore repeats the work since then",
+            "some data could not be stored in time, so the backup keeps committed offsets and trims that are {} old; a restore repeats the work since then, and requires --accept-loss if that input was deleted",
             age(backup.offsets_at_ms)
         ),
         BackupState::Unverified => "the backup's committed offsets were saved below feature level 17, and may be ahead of its records; after a restore, groups and queues may skip work".to_owned(),

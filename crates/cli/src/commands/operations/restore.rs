@@ -142,6 +142,9 @@ pub(crate) async fn run(mut args: RestoreArgs) -> Result<(), CommandError> {
     say(
         "a node that keeps its old disk, or that is restored too, belongs to a separate cluster, and this node stops if most seeds do",
     );
+    say(
+        "retention deletes restored records that have expired by now; to read them first, start the nodes with --set topics.retention_check=1d",
+    );
     Ok(())
 }
 
@@ -162,7 +165,7 @@ fn introduce(restore: &Restore<'_>, id: BackupId) {
     if let Some(descent) = restore.descent() {
         let when = descent
             .at_ms
-            .map(|at_ms| format!(" at {}", exact_time(at_ms)));
+            .map(|at_ms| format!(", and wrote its first backup at {}", exact_time(at_ms)));
         say(format_args!(
             "this cluster was itself restored from {}{}; make sure that it is not a drill",
             descent.ancestor,
