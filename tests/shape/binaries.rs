@@ -25,6 +25,7 @@ fn one_package_has_one_binary() {
             .no_deps()
             .exec()
             .unwrap();
+        seen.insert(metadata.workspace_root.join("Cargo.toml").into());
         for package in metadata.packages {
             let targets = package.targets.iter().filter(|target| target.is_bin());
             binaries.extend(targets.map(|target| target.name.clone()));
