@@ -1,8 +1,8 @@
 """Checks that a node's memory levels off while topics, groups, producers and connections come and go.
 
 Every name is used once, so any state that outlives its topic, group or connection accumulates. The first half of the
-run is not judged, because bounded caches and histories are still filling. The logs of the offsets partitions take about
-1,200 cycles to reach their full length, so a run of less than 40 minutes fails even without a leak.
+run is not judged, because bounded caches and histories are still filling. A run of much less than an hour can
+therefore fail without a leak.
 """
 
 import struct
@@ -13,15 +13,18 @@ from statistics import median
 
 from .cluster import Cluster, check, until
 from .kafka_records import FETCH, FETCH_VERSION, PRODUCE, PRODUCE_VERSION, batch, fetch_body, produce_head, produced
-from .kafka_wire import INIT_PRODUCER_ID, Connection, string
+from .kafka_wire import INIT_PRODUCER_ID, Connection, array, string
 from .keyed import Options
 
 NODES = (1, 2, 3)
 PARTITIONS = 6
 CYCLE_S = 1
 LEAVE_GROUP = 13
-# Each cycle deletes six partitions. In a quarter of an hour, this amounts to less than 2 MiB.
-GROWTH_KIB_PER_CYCLE_MAX = 2
+DELETE_GROUPS = 42
+# The metadata remembers up to 10,000 deleted groups. At this rate, that history fills once in each quarter of an hour.
+GROUPS_PER_CYCLE = 12
+# Each cycle deletes six partitions. In a quarter of an hour, this amounts to less than 1 MiB.
+GROWTH_KIB_PER_CYCLE_MAX = 1
 
 
 def memory_levels_off(cluster: Cluster, options: Options) -> None:
@@ -46,26 +49,32 @@ def memory_levels_off(cluster: Cluster, options: Options) -> None:
         print(f"minute {minute}: {cycles:,} cycles, {cpu_s:.0f} s of CPU, anonymous MiB per node: {sizes}", flush=True)
 
     growth_kib = max(map(late_growth_kib_per_cycle, samples_mib.values()))
-    figure = f"{growth_kib:+.1f} KiB per cycle in the second half, and {GROWTH_KIB_PER_CYCLE_MAX} KiB are allowed"
+    figure = f"{growth_kib:+.1f} KiB per cycle in the second half, and {GROWTH_KIB_PER_CYCLE_MAX} KiB is allowed"
     check(growth_kib <= GROWTH_KIB_PER_CYCLE_MAX, f"memory keeps growing: {figure}")
     print(f"memory levels off: {figure}", flush=True)
 
 
 def cycle(cluster: Cluster, name: str, console_node: int) -> None:
-    """Creates, uses and deletes a topic and a group, with new Kafka, native and HTTP connections."""
+    """Creates, uses and deletes a topic and its groups, with new Kafka, native and HTTP connections."""
     cluster.run("topic", "create", name, "--partitions", PARTITIONS)
 
     with ExitStack() as stack:
         kafka = {node: stack.enter_context(closing(Connection(cluster.address(node, "kafka")))) for node in NODES}
         write_and_read(list(kafka.values()), name)
 
-        coordinator = kafka[kafka[console_node].find_coordinator(name)]
-        member = coordinator.create_group(name, name)
-        coordinator.call(LEAVE_GROUP, 0, string(name) + string(member)).check(f"leave {name}")
+        for group in (f"{name}-{number}" for number in range(GROUPS_PER_CYCLE)):
+            create_and_delete_group(kafka[kafka[console_node].find_coordinator(group)], group, name)
 
     cluster.http(console_node, f"api/v1/topics/{name}/records?limit=1")
-    cluster.run("group", "delete", name)
     cluster.run("topic", "delete", name)
+
+
+def create_and_delete_group(coordinator: Connection, group: str, topic: str) -> None:
+    member = coordinator.create_group(group, topic)
+    coordinator.call(LEAVE_GROUP, 0, string(group) + string(member)).check(f"leave {group}")
+
+    deleted = coordinator.retried(DELETE_GROUPS, 0, array([string(group)]), 8 + len(string(group)))
+    deleted.check(f"delete {group}")
 
 
 def write_and_read(connections: list[Connection], topic: str) -> None:
