@@ -1,7 +1,10 @@
 """Clients that write while a test changes the cluster, and then read everything back in a consumer group.
 
 They are separate programs, so that they can run inside or outside a container network. The native client is the `floe` command.
-The Kafka client is this module, which writes with librdkafka until its input ends, and prints a report."""
+The Kafka client is this module, which writes with librdkafka until its input ends, and prints a report.
+
+A group delivers at least once: a member that loses its session resumes at the committed offsets. A value that is read twice is
+therefore a duplicate write only if it is at two positions."""
 
 # mypy: disable-error-code="import-not-found"
 
@@ -13,11 +16,11 @@ import tempfile
 import threading
 import time
 import uuid
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, NamedTuple
 
 from confluent_kafka import Consumer, KafkaError, Producer
 from drills.cluster import until
@@ -31,6 +34,38 @@ FIRST_RECORDS = 200
 DELIVERY_TIMEOUT_MS = 30_000
 # How much of librdkafka's log a failed test shows.
 LOG_LINES = 20
+# How many faulty records of each kind a failed test shows.
+EXAMPLES_MAX = 5
+
+
+class Delivery(NamedTuple):
+    """A record as a consumer received it."""
+
+    partition: int
+    offset: int
+    value: str
+
+
+def _faults(written: set[str], deliveries: Sequence[Delivery]) -> list[str]:
+    """Returns nothing if the deliveries show every written value at exactly one position of its own, and no other value."""
+    positions: defaultdict[str, list[str]] = defaultdict(list)
+    values: defaultdict[str, list[str]] = defaultdict(list)
+    for delivery in sorted(set(deliveries)):
+        position = f"partition {delivery.partition} offset {delivery.offset}"
+        positions[delivery.value].append(position)
+        values[position].append(delivery.value)
+
+    kinds = {
+        "missing records": sorted(written - positions.keys()),
+        "records that nobody wrote": sorted(positions.keys() - written),
+        "duplicate writes": [f"{value} at {' and '.join(found)}" for value, found in positions.items() if len(found) > 1],
+        "changed records": [f"{' and '.join(found)} at {position}" for position, found in values.items() if len(found) > 1],
+    }
+    return [f"{kind}: {len(cases)} of {len(written)}, such as {cases[:EXAMPLES_MAX]}" for kind, cases in kinds.items() if cases]
+
+
+def _count_redelivered(deliveries: Sequence[Delivery]) -> int:
+    return len(deliveries) - len(set(deliveries))
 
 
 @contextmanager
@@ -45,14 +80,16 @@ def writing(topic: str, settings: dict[str, str], prefix: Sequence[str] = ()) ->
             assert client.stdout and client.stdout.readline() == "writing\n", f"the first write with {settings} failed"
             yield brokers
             report = json.loads(client.communicate(timeout=LIMIT_S)[0])
-            assert report["acknowledged"] > 0 and not (report["failed"] or report["missing"] or report["duplicated"]), report
+            assert report["acknowledged"] > 0 and not (report["failed"] or report["faults"]), report
         except BaseException:
             log.seek(0)
             sys.stderr.writelines(log.readlines()[-LOG_LINES:])
             raise
         finally:
             client.kill()
-    print(f"\n  {settings['bootstrap.servers']}: {report['acknowledged']} records, the slowest after {report['slowest_s']:.1f} s", file=sys.stderr)
+
+    summary = f"{report['acknowledged']} records, the slowest after {report['slowest_s']:.1f} s, {report['redelivered']} redelivered"
+    print(f"\n  {settings['bootstrap.servers']}: {summary}", file=sys.stderr)
     brokers.update(report["brokers"])
 
 
@@ -62,7 +99,7 @@ def writing_natively(topic: str, options: Sequence[str], prefix: Sequence[str] =
     floe, name, ended = [*prefix, str(floe_binary())], uuid.uuid4().hex, threading.Event()
     produce = [*floe, "produce", topic, "--delivery-timeout", f"{DELIVERY_TIMEOUT_MS}ms", *options]
     # The group's only member reads every partition, so it needs the addresses of the coordinator and of all leaders.
-    consume = [*floe, "consume", topic, "--group", name, "--until-end", "--grep", name, *options]
+    consume = [*floe, "consume", topic, "--group", name, "--until-end", "--grep", name, "--format", r"%p %o %v\n", *options]
     written: list[str] = []
 
     def write(client: subprocess.Popen[bytes]) -> None:
@@ -88,25 +125,30 @@ def writing_natively(topic: str, options: Sequence[str], prefix: Sequence[str] =
         finally:
             client.kill()
     assert client.returncode == 0, f"{produce} failed: {errors}"
-    found = run(*consume).split()
-    assert sorted(found) == sorted(written), f"wrote {len(written)} records, and read {len(found)}, of which {len(set(found))} differ"
+
+    rows = [line.split(" ", 2) for line in run(*consume).splitlines()]
+    deliveries = [Delivery(int(partition), int(offset), value) for partition, offset, value in rows]
+    faults = _faults(set(written), deliveries)
+    assert not faults, f"after {produce}: {faults}"
+    print(f"\n  native client: {len(written)} records, {_count_redelivered(deliveries)} redelivered", file=sys.stderr)
 
 
-def _read(topic: str, settings: dict[str, str], expected: set[bytes]) -> Counter[bytes]:
+def _read(topic: str, settings: dict[str, str], expected: set[bytes]) -> list[Delivery]:
     """Reads in a consumer group until it has reached the end of every partition once, or a minute has passed."""
     consumer = Consumer({**settings, "group.id": f"traffic-{uuid.uuid4()}", "auto.offset.reset": "earliest", "enable.partition.eof": True})
     unfinished = set(consumer.list_topics(topic, timeout=30).topics[topic].partitions)
     consumer.subscribe([topic])
-    found: Counter[bytes] = Counter()
+    deliveries: list[Delivery] = []
     deadline = time.monotonic() + 60
     while unfinished and time.monotonic() < deadline:
         for message in consumer.consume(10_000, 0.2):
             if not message.error():
-                found.update({message.value()} & expected)
+                if message.value() in expected:
+                    deliveries.append(Delivery(message.partition(), message.offset(), message.value().decode()))
             elif message.error().code() == KafkaError._PARTITION_EOF:
                 unfinished.discard(message.partition())
     consumer.close()
-    return found
+    return deliveries
 
 
 def main(topic: str, settings: dict[str, str]) -> None:
@@ -135,14 +177,14 @@ def main(topic: str, settings: dict[str, str]) -> None:
         write(1)
         producer.poll(0)
     producer.flush()
-    found = _read(topic, settings, acknowledged)
+    deliveries = _read(topic, settings, acknowledged)
     brokers = producer.list_topics(topic, timeout=30).brokers.values()
     report = {
         "acknowledged": len(acknowledged),
         "slowest_s": max(latencies_s),
         "failed": failed,
-        "missing": len(acknowledged) - len(found),
-        "duplicated": found.total() - len(found),
+        "faults": _faults({value.decode() for value in acknowledged}, deliveries),
+        "redelivered": _count_redelivered(deliveries),
         "brokers": [f"{broker.host}:{broker.port}" for broker in brokers],
     }
     print(json.dumps(report))
