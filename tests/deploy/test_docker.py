@@ -34,8 +34,8 @@ class Docker(EngineTest):
         return self.output(container)
 
     def advised(self, output: str) -> list[str]:
-        """The arguments of the command that a message suggests."""
-        commands = re.findall(r":  floe (serve .*)", output)
+        """The command that a message suggests, as a user pastes it after the image's name."""
+        commands = re.findall(r":  (floe serve .*)", output)
         self.assertTrue(commands, output)
         return shlex.split(commands[0])
 
@@ -70,6 +70,7 @@ class Docker(EngineTest):
         node = self.create(ports=PORTS)
         self.leave_topic(node, "outer")
         self.leave_topic(node, "inner", "serve", "--data-dir", "floe-data")
+        self.assertIn(f"{DATA_DIR} also holds", self.output(node))
 
         self.assertIn("inner", self.serve(node, "serve").execute("floe", "topic", "list"))
         self.assertIn(f"{DATA_DIR} also holds", self.output(node))
@@ -86,6 +87,8 @@ class Docker(EngineTest):
         self.assertIn("--all-interfaces", self.output(dev))
         self.assertFalse(is_served("http://127.0.0.1:9392"))
         self.assertEqual(dev.stop(GRACE_S), 0)
+        self.assertIn("the data is temporary", self.output(dev))
+        self.assertNotIn("no majority", self.output(dev).partition("nodes are running")[2])
 
         self.await_output(self.launch(dev, "dev", "--all-interfaces"), "nodes are running")
         self.assertNotIn("note:", self.output(dev))
@@ -183,7 +186,7 @@ class Docker(EngineTest):
                 self.assertEqual(client.wait(GRACE_S), 128 + number, command)
 
     def test_the_health_check_follows_the_command_of_the_container(self) -> None:
-        nodes = [[], ["serve"], ["serve", "--data-dir", "other", "--set", "listeners.client=127.0.0.1:7000"], ["dev", "--nodes", "1", "--base-port", "7000"]]
+        nodes = [[], ["floe", "serve"], ["serve", "--data-dir", "other", "--set", "listeners.client=127.0.0.1:7000"], ["dev", "--nodes", "1", "--base-port", "7000"]]
         _, *check = self.image.config["Healthcheck"]["Test"]
 
         for command in nodes:

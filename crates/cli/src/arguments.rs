@@ -1,5 +1,6 @@
 //! The arguments that several commands share.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -132,6 +133,17 @@ fn typed_in(flag: &str, mut words: impl Iterator<Item = String>) -> Option<Strin
         }
     }
     None
+}
+
+/// Reads `floe floe ...` as `floe ...`. The image's entry point is this program, so a suggested command that is pasted after the
+/// image's name repeats the program's name.
+pub(crate) fn without_repeated_name(words: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut words: Vec<_> = words.collect();
+    if words.get(1).is_some_and(|word| word == "floe") {
+        words.remove(1);
+    }
+
+    words
 }
 
 /// How to print.

@@ -42,7 +42,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Runs the command that the process's arguments name.
 #[must_use]
 pub fn main() -> ExitCode {
-    let matches = help::command_tree().get_matches();
+    let words = arguments::without_repeated_name(std::env::args_os());
+    let matches = help::command_tree().get_matches_from(words);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
 
     let exit_code = match run(cli) {
@@ -61,6 +62,7 @@ pub fn main() -> ExitCode {
 
 fn run(cli: Cli) -> Result<(), CommandError> {
     let _signal_runtime = process::exit_on_signals_if_first()?;
+    process::check_platform_variable()?;
 
     if cli.version {
         return version::print(OutputForm::Table);

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use floe_env::{Env, is_hangup_ignored};
+use floe_env::{Env, PLATFORM_VARIABLE, is_hangup_ignored};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -21,6 +21,19 @@ pub(crate) fn real_env() -> Result<Env, CommandError> {
             "cannot initialize the random number generator: {error}"
         ))
     })
+}
+
+/// Refuses a value that would otherwise select the default platform unnoticed.
+pub(crate) fn check_platform_variable() -> Result<(), CommandError> {
+    let value = std::env::var_os(PLATFORM_VARIABLE).unwrap_or_default();
+    if value.is_empty() || value == "portable" {
+        return Ok(());
+    }
+
+    Err(CommandError::usage(format!(
+        "environment variable {PLATFORM_VARIABLE} is '{}'; set it to 'portable', or unset it",
+        value.to_string_lossy()
+    )))
 }
 
 /// Whether this is process 1, as the command of a container is.

@@ -70,6 +70,14 @@ fn the_version_is_told_to_people_and_programs() {
 }
 
 #[test]
+fn an_unknown_platform_is_wrong_usage() {
+    for (value, code) in [("mac", 2), ("portable", 0), ("", 0)] {
+        let output = floe(&["version"]).env("FLOE_PLATFORM", value).output();
+        assert_eq!(output.unwrap().status.code(), Some(code), "{value}");
+    }
+}
+
+#[test]
 fn wrong_usage_is_2_and_says_why_on_stderr() {
     let cases: &[&[&str]] = &[
         &[],

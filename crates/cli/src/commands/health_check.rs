@@ -13,6 +13,7 @@ use clap::Parser as _;
 
 use super::operations::node;
 use super::{Cli, Command};
+use crate::arguments::without_repeated_name;
 use crate::server::config::{keys, load};
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::stderr::say;
@@ -63,5 +64,6 @@ fn container_command() -> Result<Option<Command>, CommandError> {
     let own = arguments
         .into_iter()
         .skip_while(|word| !Path::new(word).ends_with("floe"));
-    Ok(Cli::try_parse_from(own).ok().and_then(|cli| cli.command))
+    let parsed = Cli::try_parse_from(without_repeated_name(own));
+    Ok(parsed.ok().and_then(|cli| cli.command))
 }

@@ -2,16 +2,20 @@
 
 use std::error::Error;
 use std::io::{self, IsTerminal as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tracing::Metadata;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::{self, LineKind, Stderr};
 
 /// Log filter directives that silence libraries whose messages only duplicate the node's own messages.
 const QUIET: &str = "tarpc=off,openraft=off,hyper=warn,";
+
+static HIDES_LOST_PEERS: AtomicBool = AtomicBool::new(false);
 
 /// Starts logging with `filter`, which is a level or a list of directives. From then on, no task waits for stderr.
 pub(crate) fn start(filter: &str) -> Result<(), CommandError> {
@@ -21,13 +25,22 @@ pub(crate) fn start(filter: &str) -> Result<(), CommandError> {
     let filter = EnvFilter::new(directives(filter));
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(LinesByKind);
+        .with_writer(LinesByKind.with_filter(is_shown));
     let started = if io::stderr().is_terminal() {
         lines.with_target(false).try_init()
     } else {
         lines.json().flatten_event(true).with_ansi(false).try_init()
     };
     started.map_err(|error| cannot(&*error))
+}
+
+/// Silences the failure detector. When a process stops a whole cluster, the last node is expected to lose its majority.
+pub(crate) fn hide_lost_peers() {
+    HIDES_LOST_PEERS.store(true, Ordering::Relaxed);
+}
+
+fn is_shown(line: &Metadata<'_>) -> bool {
+    !(HIDES_LOST_PEERS.load(Ordering::Relaxed) && line.target().starts_with("floe_raft::liveness"))
 }
 
 /// Tells audit records from other lines.

@@ -256,6 +256,8 @@ async fn run_nodes(
 }
 
 async fn stop_all(nodes: Vec<RunningNode>) -> Result<(), CommandError> {
+    logging::hide_lost_peers();
+
     let stops = nodes.into_iter().map(RunningNode::stop);
     futures::future::join_all(stops).await.into_iter().collect()
 }

@@ -58,6 +58,10 @@ pub(super) fn print(
     }
     out.line(&format!("web console:  {console}"))?;
     out.line(&format!("schema registry:  {registry}"))?;
+    if args.dir.is_none() {
+        out.line("the data is temporary and is deleted on exit; to keep it, start with --dir DIR")?;
+    }
+
     let server = match args.free_ports || args.base_port.is_some() {
         true => format!(" --server localhost:{}", first.client),
         false => String::new(),

@@ -6,6 +6,7 @@
 //! Invariants:
 //! - The default directory is never created inside a data directory, and no data directory is created around it.
 //! - A directory that has data always opens, because earlier releases created such pairs.
+//! - A directory that the user has chosen inside a data directory causes only a warning.
 
 use std::path::{Path, PathBuf};
 
@@ -32,11 +33,12 @@ impl Nesting {
             return Some(Self { own, other: inner });
         }
 
-        if settings.setting(&keys::DATA_DIR).source != Source::Default {
-            return None;
-        }
-
-        let outer = own.ancestors().skip(1).find(|dir| has_data(dir))?;
+        // What precedes `..` in a path need not contain the directory.
+        let outer = own
+            .ancestors()
+            .take_while(|dir| !dir.ends_with(".."))
+            .skip(1)
+            .find(|dir| has_data(dir))?;
         let other = outer.to_owned();
         Some(Self { own, other })
     }
@@ -64,7 +66,9 @@ pub(super) fn check(settings: &Settings) -> Result<(), CommandError> {
         return Ok(());
     };
 
-    if has_data(&nesting.own) {
+    let is_chosen = settings.setting(&keys::DATA_DIR).source != Source::Default;
+    let is_inner = nesting.own.starts_with(&nesting.other);
+    if has_data(&nesting.own) || (is_chosen && is_inner) {
         return Ok(());
     }
 
@@ -78,7 +82,7 @@ pub(super) fn check(settings: &Settings) -> Result<(), CommandError> {
         .next(nesting.advice(settings)))
 }
 
-/// The warning for a pair of directories that exists already.
+/// The warning for a pair of directories that [`check`] allows.
 pub(crate) fn warning(settings: &Settings) -> Option<String> {
     let nesting = Nesting::find(settings)?;
 
