@@ -1,14 +1,16 @@
 //! Commands work with their default timeouts while every disk takes seconds for a write.
 
 use std::fs::read_to_string;
+use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use floe_client::{ChaosFault, ChaosRequest, Record};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, binary};
 use crate::ledger::connect;
-use crate::process::stdout;
+use crate::process::{floe, stdout};
 use crate::transactions::{TOPICS, with_topics};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -37,6 +39,47 @@ async fn consume_waits_for_a_leader_whose_replicas_have_slow_disks() {
     load.abort();
     assert!(load.await.unwrap_err().is_cancelled());
     assert_eq!(stdout(&output), "first\n", "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consume_does_not_commit_after_every_record_when_commits_are_slow() {
+    // Far more than a pipe holds. One commit for each would take about an hour.
+    const RECORDS: usize = 3000;
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    let cluster = Cluster::up_breakable(1);
+    let server = cluster.servers();
+    let client = with_topics(&cluster).await;
+    let input = format!("{}\n", "x".repeat(1000)).repeat(RECORDS);
+    let produced = floe(&server, &["produce", TOPICS[0]], input.as_bytes());
+    assert!(produced.status.success(), "{produced:?}");
+
+    let mut member = Command::new(binary())
+        .args(["consume", TOPICS[0], "--group", "readers", "--until-end"])
+        .env("FLOE_SERVER", &server)
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(member.stdout.take().unwrap()).lines();
+    lines.next().unwrap().unwrap();
+
+    // The full pipe blocks the member during one slow write, after which its commit is due.
+    let slow = ChaosRequest::Inject {
+        fault: ChaosFault::DiskSlow { delay_ms: 1200 },
+        length_ms: 120_000,
+    };
+    client.admin().chaos(&server, slow).await.unwrap();
+    let producer = client.producer(TOPICS[1]).build().await.unwrap();
+    producer.send(Record::new("slow")).await.unwrap();
+
+    let rest = lines.map_while(Result::ok).take(RECORDS - 1);
+    let reading = tokio::task::spawn_blocking(move || rest.count());
+    let read = tokio::time::timeout(LIMIT, reading).await;
+    member.kill().unwrap();
+    member.wait().unwrap();
+
+    let count = read.expect("the member reads to the end").unwrap();
+    assert_eq!(count, RECORDS - 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -225,12 +225,15 @@ impl ConsumeRun {
         if now.saturating_sub(self.last_tended) < interval {
             return Ok(());
         }
-        self.last_tended = now;
+
         if self.source.is_member {
             self.commit().await?;
         } else if self.finish.wants_new_partitions() && self.source.is_whole {
             self.source.follow(CHECK_INTERVAL).await;
         }
+
+        // The interval begins after the work. Otherwise a commit that outlasts it would be due again after one record.
+        self.last_tended = self.clock.now();
         Ok(())
     }
 
