@@ -6,7 +6,7 @@ import json
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -45,6 +45,8 @@ class Kubelet:
 
     def close(self) -> None:
         self._closed.set()
+        # The watcher may still be submitting a pod.
+        wait([self._watcher])
         self._pool.shutdown()
         self.dns.close()
         self._network.close()

@@ -11,10 +11,13 @@ from .kubelet import Kubelet
 from .tools import floe_binary
 
 JOBS = f"/apis/batch/v1/namespaces/{NAMESPACE}/jobs"
+STATEFUL_SETS = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets"
+CLAIMS = f"{CORE}/persistentvolumeclaims"
 # A stop hook that uses up this time is recorded as a fault.
 GOOD: Values = {"settings": SMALL, "stopTimeoutSeconds": 40}
 WRONG_IMAGE: Values = {**GOOD, "image": {"repository": "floe", "tag": "missing"}}
 WRONG_SETTING: Values = {**GOOD, "settings": {"topics.default_partitions": "many"}}
+REFUSED: Values = {**GOOD, "tolerations": [{"key": "dedicated", "operator": "exists"}]}
 WAIT = ("--wait", "--wait-for-jobs", "--timeout=2m")
 
 
@@ -35,16 +38,22 @@ class Releases(ControlPlaneTest):
         self.install(GOOD, *WAIT)
         self.floe("topic", "create", "orders")
 
-    def reinstall(self, deletes_claims: bool) -> None:
+    def reinstall(self, deletes_claims: bool, fails_first: bool = False) -> None:
         """Starts the installation while all old pods still run."""
         self.kubelet.may_terminate.clear()
         self.helm("uninstall", "floe")
         if deletes_claims:
-            self.assertEqual(self.request(f"{CORE}/persistentvolumeclaims", method="DELETE")[0], 200)
+            self.assertEqual(self.request(CLAIMS, method="DELETE")[0], 200)
+
+        if fails_first:
+            with self.assertRaisesRegex(AssertionError, "pre-install"):
+                self.install(WRONG_IMAGE, "--timeout=3s")
+            until(lambda: not self.items(JOBS), "the failed hook is deleted")
 
         with ThreadPoolExecutor() as pool:
             installation = pool.submit(self.install, GOOD, *WAIT)
             until(lambda: any(job["status"].get("active") or job["status"].get("succeeded") for job in self.items(JOBS)), "a Job has started")
+            self.assertEqual(self.items(STATEFUL_SETS), [])
             self.kubelet.may_terminate.set()
             installation.result()
 
@@ -65,11 +74,65 @@ class Releases(ControlPlaneTest):
         self.assertEqual(self.kubelet.nodes, nodes)
         self.assertEqual(self.items(JOBS), [])
 
+    def test_an_upgrade_corrects_values_that_the_api_server_has_refused(self) -> None:
+        self.assertRaisesRegex(AssertionError, "Unsupported value", self.install, REFUSED)
+        self.install(WRONG_IMAGE)
+        until(lambda: len(self.pods()) == 4, "the nodes and the Job have pods")
+
+        # This correction fails after it has deleted the StatefulSet.
+        self.assertRaisesRegex(AssertionError, "Unsupported value", self.install, REFUSED)
+        self.install_with_topic()
+
+    def test_an_upgrade_corrects_a_stateful_set_that_has_neither_pods_nor_the_job(self) -> None:
+        metadata = {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}
+        self.assertEqual(self.request("/api/v1/namespaces", {"metadata": metadata})[0], 201)
+        self.install(GOOD | {"initJob": False, "podSecurityContext": {"runAsNonRoot": False}})
+        until(lambda: bool(self.items(CLAIMS)), "the controller has tried to create a pod")
+        self.assertEqual(self.pods(), [])
+
+        self.install_with_topic()
+
+    def test_an_upgrade_corrects_an_installation_that_failed_while_it_waited_for_old_pods(self) -> None:
+        self.install_with_topic()
+        self.reinstall(deletes_claims=True, fails_first=True)
+        self.assertNotIn("orders", self.floe("topic", "list"))
+
+    def test_a_correction_refuses_to_change_the_storage_of_existing_claims(self) -> None:
+        storage = {"className": "typo", "size": "5.5Gi"}
+        self.install(WRONG_IMAGE | {"storage": storage})
+        until(lambda: len(self.pods()) == 4, "the nodes and the Job have pods")
+
+        for change in ({"className": "fast"}, {"className": ""}, {"size": "6Gi"}):
+            with self.assertRaisesRegex(AssertionError, "delete pvc data-floe-0 data-floe-1 data-floe-2"):
+                self.install(GOOD | {"storage": storage | change})
+        self.assertNotIn("WARNING", self.install(WRONG_IMAGE | {"storage": storage}))
+
+    def test_an_upgrade_adopts_orphaned_pods(self) -> None:
+        self.install_with_topic()
+        self.install(GOOD)
+        nodes = dict(self.kubelet.nodes)
+        self.request(f"{STATEFUL_SETS}/floe", {"propagationPolicy": "Orphan"}, "DELETE")
+        until(lambda: not self.items(STATEFUL_SETS), "the StatefulSet is deleted")
+
+        self.assertIn("keep their class and size", self.install(GOOD | {"storage": {"size": "40Gi"}}, *WAIT))
+        self.assertEqual(self.kubelet.nodes, nodes)
+        self.assertIn("orders", self.floe("topic", "list"))
+
     def test_an_upgrade_creates_no_cluster_if_a_node_that_is_no_seed_may_have_one(self) -> None:
         sizes = {"replicas": 2, "seedNodes": 1}
         self.install(WRONG_IMAGE | sizes)
         until(lambda: len(self.pods()) == 3, "the nodes and the Job have pods")
 
+        with self.assertRaisesRegex(AssertionError, "helm -n kafka uninstall floe.*initJob=false"):
+            self.install(GOOD | sizes, *WAIT)
+
+        notes = self.install(WRONG_IMAGE | sizes | {"initJob": False})
+        self.assertRegex(notes, "(?s)delete pod.*floe cluster init")
+        self.assertEqual(self.items(JOBS), [])
+
+        # The claim alone is reason enough.
+        self.request(f"{STATEFUL_SETS}/floe", method="DELETE")
+        until(lambda: not self.pods(), "all pods have stopped")
         self.assertIn("floe cluster init", self.install(GOOD | sizes))
         self.assertEqual(self.items(JOBS), [])
 
@@ -82,12 +145,11 @@ class Releases(ControlPlaneTest):
         for node in self.kubelet.nodes.values():
             node.ignore_probes()
             node.is_ready = False
-        path = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets"
-        until(lambda: "readyReplicas" not in self.items(path)[0]["status"], "no pod is ready")
-        [before] = self.items(path)
+        until(lambda: "readyReplicas" not in self.items(STATEFUL_SETS)[0]["status"], "no pod is ready")
+        [before] = self.items(STATEFUL_SETS)
 
         self.install(GOOD)
-        self.assertEqual(self.items(path)[0]["metadata"]["uid"], before["metadata"]["uid"])
+        self.assertEqual(self.items(STATEFUL_SETS)[0]["metadata"]["uid"], before["metadata"]["uid"])
         self.assertEqual(self.items(JOBS), [])
 
     def test_an_installation_right_after_uninstalling_continues_on_the_old_claims(self) -> None:

@@ -25,6 +25,29 @@
 {{- end -}}
 {{- end -}}
 
+{{/* Refuses an upgrade that cannot correct a failed installation. A note would not do, because `--wait` prints none when it times out. */}}
+{{- define "floe.correctionChecks" -}}
+{{- $found := .Release.floe -}}
+{{- $uninstall := printf "helm -n %s uninstall %s" .Release.Namespace .Release.Name -}}
+
+{{- if and $found.nodes $found.claims -}}
+{{- $old := (first $found.nodes.spec.volumeClaimTemplates).spec -}}
+{{- $keepsClass := eq ($old.storageClassName | default "") (.Values.storage.className | default "") -}}
+{{- $keepsSize := eq (include "floe.mebibytes" $old.resources.requests.storage) (include "floe.mebibytes" .Values.storage.size) -}}
+{{- if not (and $keepsClass $keepsSize) -}}
+{{- $delete := printf "kubectl -n %s delete pvc" .Release.Namespace -}}
+{{- range $found.claims -}}
+{{- $delete = printf "%s %s" $delete .metadata.name -}}
+{{- end -}}
+{{- fail (printf "storage cannot change, because the volume claims exist already. If they hold no data that you need, run `%s` and `%s`, and install again" $uninstall $delete) -}}
+{{- end -}}
+{{- end -}}
+
+{{- if and $found.job (include "floe.wantsInit" .) (not (include "floe.runsInit" .)) -}}
+{{- fail (printf "the installation has not completed, and an upgrade cannot create the cluster, because a node that is no seed may have one. If the cluster has never run, run `%s`, and install again. Otherwise, upgrade with --set initJob=false and without --wait, and follow the notes" $uninstall) -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "floe.externalChecks" -}}
 {{- $external := .Values.external -}}
 {{- if not (or .Values.access.closed $external.authentication) -}}

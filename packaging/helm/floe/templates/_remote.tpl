@@ -83,7 +83,7 @@ remote.ca: /etc/floe/remote-ca/ca.crt
 {{- define "floe.restoreChecks" -}}
 {{- $restore := .Values.restore | default dict -}}
 {{- if and $restore.enabled .Release.IsUpgrade -}}
-{{- fail "restore.enabled applies only to helm install; set it to false to start the restored nodes" -}}
+{{- fail "restore.enabled applies only to helm install; set it to false to start the restored nodes. To repeat a failed restore, run helm uninstall, delete the volume claim of the first pod, and install again" -}}
 {{- end -}}
 {{- if and $restore.enabled (not (.Values.remote).url) (not (get .Values.settings "remote.url")) -}}
 {{- fail "restore.enabled requires remote.url" -}}

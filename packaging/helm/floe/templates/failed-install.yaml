@@ -5,8 +5,12 @@ needs the other seeds. And a Job cannot be changed.
 These empty hooks have the names of the StatefulSet and the Job. Helm therefore deletes both before the upgrade, which then creates them
 again. The volume claims remain.
 */ -}}
-{{- if include "floe.hasFailedToInstall" . }}
+{{- include "floe.inspect" . -}}
+{{- if .Release.floe.hasFailed }}
+{{- include "floe.correctionChecks" . }}
 {{- $hook := dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded,hook-failed" }}
+{{- /* If the StatefulSet was deleted with --cascade=orphan, this hook would adopt and stop its pods. */}}
+{{- if .Release.floe.nodes }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -27,6 +31,8 @@ spec:
         {{- include "floe.selector" . | nindent 8 }}
     spec:
       {{- omit $pod.spec "restartPolicy" | toYaml | nindent 6 }}
+{{- end }}
+{{- if .Release.floe.job }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -39,4 +45,5 @@ spec:
   completions: 0
   template:
     {{- include "floe.clientPod" . | nindent 4 }}
+{{- end }}
 {{- end }}

@@ -2,8 +2,7 @@
 Creates the cluster during `helm install`. It is no hook, because `helm install --wait` runs post-install hooks only once
 the pods are ready, and they become ready only in a cluster. The first upgrade deletes the Job, unless the installation has failed.
 */ -}}
-{{- $isWanted := and (ne (toString .Values.initJob) "false") (gt (int .Values.replicas) 0) (not (.Values.restore).enabled) -}}
-{{- if and (or .Release.IsInstall (include "floe.repeatsInit" .)) $isWanted (eq (include "floe.bootstrap" .) "manual") }}
+{{- if include "floe.runsInit" . }}
 {{- $hasTls := and .Values.tls.secretName (not (has (get .Values.settings "tls.client" | toString) (list "off" "false"))) }}
 apiVersion: batch/v1
 kind: Job

@@ -1,8 +1,11 @@
 {{- /*
 Delays an installation until the nodes of an uninstalled release have stopped, because `helm uninstall` does not wait for them.
 Otherwise the new Service would make their stop hooks wait for a turn, and new nodes with empty volumes would join their cluster.
+An upgrade waits too if the installation failed before it created the StatefulSet.
 */ -}}
-{{- with and .Release.IsInstall .Values.waitForOldPods (include "floe.oldPodAddresses" . | trim) }}
+{{- include "floe.inspect" . -}}
+{{- $createsNodes := or .Release.IsInstall (not .Release.floe.nodes) -}}
+{{- with and $createsNodes .Values.waitForOldPods (include "floe.oldPodAddresses" . | trim) }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -11,7 +14,7 @@ metadata:
   labels:
     {{- include "floe.labels" $ | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-install
+    helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
 spec:
   backoffLimit: 0
