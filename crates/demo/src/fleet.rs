@@ -32,6 +32,22 @@ pub(crate) struct FleetProgress {
     pub(crate) unavailable_ms_max: u64,
 }
 
+/// What the couriers will send, and how fast.
+pub(crate) struct FleetPlan {
+    positions: Positions,
+    options: DemoOptions,
+}
+
+impl FleetPlan {
+    /// Plans the first route of every courier, which can take seconds on a busy machine.
+    pub(crate) fn new(options: &DemoOptions) -> Self {
+        Self {
+            positions: Positions::new(options),
+            options: options.clone(),
+        }
+    }
+}
+
 struct SentRecord {
     courier: u32,
     seq: u64,
@@ -49,7 +65,7 @@ pub(crate) struct FleetAccount {
 pub(crate) async fn ride(
     env: &Env,
     client: &Client,
-    options: &DemoOptions,
+    plan: FleetPlan,
     failed_at: watch::Receiver<Option<Duration>>,
     progress: watch::Sender<FleetProgress>,
     strip: watch::Sender<LatencyChart>,
@@ -63,7 +79,7 @@ pub(crate) async fn ride(
     let (sent, arrivals) = mpsc::channel(IN_FLIGHT_MAX);
     let ledger = keep_account(env.clone(), arrivals, failed_at, progress, strip);
     let ledger = env.spawn.task(ledger);
-    let outcome = send_positions(env, &producer, options, sent, stop).await;
+    let outcome = send_positions(env, &producer, plan, sent, stop).await;
     let account = ledger.await.unwrap_or_else(|_| FleetAccount {
         progress: FleetProgress::default(),
         acked: Audit::default(),
@@ -76,11 +92,14 @@ pub(crate) async fn ride(
 async fn send_positions(
     env: &Env,
     producer: &Producer,
-    options: &DemoOptions,
+    plan: FleetPlan,
     sent: mpsc::Sender<SentRecord>,
     stop: CancellationToken,
 ) -> Result<(), Error> {
-    let mut positions = Positions::new(options);
+    let FleetPlan {
+        mut positions,
+        options,
+    } = plan;
     let started = env.clock.now();
     let mut next = 0_u64;
     let mut timer = tokio::time::interval(SLICE);
@@ -89,7 +108,7 @@ async fn send_positions(
             () = stop.cancelled() => break,
             _ = timer.tick() => {}
         }
-        let due = positions_due(env.clock.now().saturating_sub(started), options);
+        let due = positions_due(env.clock.now().saturating_sub(started), &options);
         while next < due && !stop.is_cancelled() {
             let Some(position) = positions.next() else {
                 return Ok(());

@@ -169,6 +169,9 @@ impl Story {
         strip: watch::Sender<LatencyChart>,
         map: &Map,
     ) -> Self {
+        // This precedes the start of the clock, because a short run could otherwise end before its first position.
+        let plan = fleet::FleetPlan::new(options);
+
         let mut tasks = JoinSet::new();
         let target = watch::Sender::new(None);
         let mut groups = Vec::new();
@@ -194,18 +197,11 @@ impl Story {
         let failed_at = watch::Sender::new(None);
         let fleet_stop = stop.child_token();
         {
-            let (env, client, options) = (env.clone(), client.clone(), options.clone());
+            let env = env.clone();
+            let client = client.clone();
             let (failed_at, stop) = (failed_at.subscribe(), fleet_stop.clone());
             tasks.spawn(async move {
-                let ride = fleet::ride(
-                    &env,
-                    &client,
-                    &options,
-                    failed_at,
-                    fleet_progress,
-                    strip,
-                    stop,
-                );
+                let ride = fleet::ride(&env, &client, plan, failed_at, fleet_progress, strip, stop);
                 TaskOutcome::Fleet(ride.await)
             });
         }
