@@ -8,6 +8,7 @@ use serde::Serialize;
 use crate::arguments::OutputForm;
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
 
 /// A table names this many topics of each backup. The JSON document has all.
 const TOPICS_SHOWN_MAX: usize = 3;
@@ -101,6 +102,13 @@ fn lacks(topics: &[TopicBackupRow]) -> String {
     parts.join(", ")
 }
 
+/// Only a restore reads a backup's objects, so no other command may suggest that they are intact.
+pub(super) fn say_objects_are_unchecked() {
+    say(
+        "it is unknown whether the objects in the bucket are still readable; to check them:  floe restore --cluster ID --dry-run",
+    );
+}
+
 pub(super) fn show_backups(
     backups: Vec<BackupSummary>,
     form: OutputForm,
@@ -117,5 +125,10 @@ pub(super) fn show_backups(
             or_unknown(row.lacking.as_deref().map(lacks)),
         ]
     };
-    Stdout::new().rows(form, &rows, &header, cells)
+    Stdout::new().rows(form, &rows, &header, cells)?;
+
+    if !rows.is_empty() {
+        say_objects_are_unchecked();
+    }
+    Ok(())
 }

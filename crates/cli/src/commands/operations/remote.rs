@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use floe_console::documents::{RemoteDocument, TopicBackupRow};
 use jiff::Timestamp;
 
-use super::backup_list::{BackupRow, caveat, or_unknown, show_backups};
+use super::backup_list::{BackupRow, caveat, or_unknown, say_objects_are_unchecked, show_backups};
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
@@ -101,6 +101,7 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
         if let Some(caveat) = caveat {
             say(format_args!("warning: {caveat}"));
         }
+        say_objects_are_unchecked();
     }
     match args.output.output {
         OutputForm::Json => out.json(&document)?,
@@ -151,6 +152,7 @@ async fn back_up(args: StatusArgs) -> Result<(), CommandError> {
             let mut out = Stdout::new();
             out.json(&BackupRow::from(backup))?;
             out.flush()?;
+            say_objects_are_unchecked();
         }
         OutputForm::Table => show_backups(vec![backup], OutputForm::Table)?,
     }

@@ -220,7 +220,7 @@ async fn check_objects(restore: &mut Restore<'_>, args: &RestoreArgs) -> Result<
     if args.accept_loss {
         return Ok(());
     }
-    Err(CommandError::failed("the backup is incomplete, or its objects are missing or damaged; nothing was written")
+    Err(CommandError::failed("the backup is incomplete, input was deleted, or objects are missing or damaged; nothing was written")
         .at("bring the objects back, choose another backup with --list and --at, or restore the rest with --accept-loss"))
 }
 
