@@ -81,6 +81,17 @@ class Docker(EngineTest):
         self.assertIn("outer", self.serve(node).execute("floe", "topic", "list"))
         self.assertIn(f"{DATA_DIR}/floe-data also holds", self.output(node))
 
+    def test_dev_and_serve_name_the_data_that_the_other_has_left(self) -> None:
+        node = self.create(ports=PORTS)
+        self.leave_topic(node, "outer")
+
+        self.await_output(self.launch(node, "dev", "--nodes", "1", "--dir", str(DATA_DIR)), "try this")
+        self.assertIn("which floe dev does not use", self.output(node))
+        self.assertEqual(node.stop(GRACE_S), 0)
+
+        self.assertIn("outer", self.serve(node).execute("floe", "topic", "list"))
+        self.assertIn(f"floe dev --dir {DATA_DIR}", self.output(node))
+
     def test_dev_names_the_flag_that_makes_it_reachable(self) -> None:
         dev = self.create(ports={port: port for port in (9092, 9102, 9112, 9192, 9202, 9212, 9392, 8081)})
         self.await_output(self.launch(dev, "dev"), "nodes are running")

@@ -20,12 +20,13 @@ use self::ports::PortPlan;
 use crate::arguments::OutputArgs;
 use crate::process::{Signals, real_env};
 use crate::server::config::value::parse_log_filter;
-use crate::server::config::{SettingArgs, Settings, load, node::node_config};
+use crate::server::config::{SettingArgs, Settings, load, nesting, node::node_config};
 use crate::server::logging;
 use crate::server::node::{FrontendConfig, RunningNode};
 use crate::server::start_error::StartContext;
 use crate::ui::failure::CommandError;
 use crate::ui::program;
+use crate::ui::stderr::say;
 
 /// The base ports that `floe dev` suggests when a port is in use range from `FREE_PORT` to `FREE_PORT_MAX`. This
 /// range is below the operating system's ephemeral ports.
@@ -174,6 +175,13 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), CommandError> {
         let name = format!("floe-dev-{:016x}", env.rng.next_u64());
         std::env::temp_dir().join(name)
     });
+    if nesting::has_data(&dir) {
+        say(format_args!(
+            "warning: {0} also holds a node's data, which floe dev does not use; to serve that data:  floe serve --data-dir {0}",
+            program::quoted(&dir.to_string_lossy())
+        ));
+    }
+
     let mut nodes = Vec::new();
     let outcome = tokio::select! {
         outcome = run_nodes(&args, &dir, &env, &mut nodes) => outcome,

@@ -56,7 +56,7 @@ impl Nesting {
     }
 }
 
-fn has_data(dir: &Path) -> bool {
+pub(crate) fn has_data(dir: &Path) -> bool {
     MARKERS.iter().any(|name| dir.join(name).is_file())
 }
 
@@ -84,6 +84,14 @@ pub(super) fn check(settings: &Settings) -> Result<(), CommandError> {
 
 /// The warning for a pair of directories that [`check`] allows.
 pub(crate) fn warning(settings: &Settings) -> Option<String> {
+    let own = PathBuf::from(settings.text(&keys::DATA_DIR));
+    if has_data(&own.join("node-1")) {
+        return Some(format!(
+            "{0} also holds the data of floe dev, which this node does not use; to serve that data:  floe dev --dir {0}",
+            crate::ui::program::quoted(&own.to_string_lossy())
+        ));
+    }
+
     let nesting = Nesting::find(settings)?;
 
     Some(format!(
