@@ -64,6 +64,9 @@ impl Diagnosis {
             Capability::Volume,
         ] {
             let outcome = match &isolated {
+                Ok(()) if need == Capability::Volume && !isolation::is_root() => {
+                    Err("loop devices need root".to_owned())
+                }
                 Ok(()) => probe(&script(need)).await,
                 Err(why) => Err(format!("no namespaces: {why}")),
             };
