@@ -43,14 +43,15 @@ async fn consume_waits_for_a_leader_whose_replicas_have_slow_disks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn consume_does_not_commit_after_every_record_when_commits_are_slow() {
-    // Far more than a pipe holds. One commit for each step of the output would take many minutes.
-    const RECORDS: usize = 30_000;
-    const LIMIT: Duration = Duration::from_secs(60);
+    // Far more than a pipe holds. One commit for each would take about an hour.
+    const RECORDS: usize = 3000;
+    // An injected fault ends after a minute at the latest.
+    const LIMIT: Duration = Duration::from_secs(40);
 
     let cluster = Cluster::up_breakable(1);
     let server = cluster.servers();
     let client = with_topics(&cluster).await;
-    let input = format!("{}\n", "x".repeat(100)).repeat(RECORDS);
+    let input = format!("{}\n", "x".repeat(1000)).repeat(RECORDS);
     let produced = floe(&server, &["produce", TOPICS[0]], input.as_bytes());
     assert!(produced.status.success(), "{produced:?}");
 
