@@ -156,6 +156,7 @@ class Docker(EngineTest):
 
         node.spec.environment["FLOE_LISTENERS__CLIENT_ADVERTISED"] = "localhost:9692"
         self.await_image_check(self.launch(node))
+        until(lambda: doctor(9692).returncode == 0, "the restarted node has no findings")
         only_kafka = doctor(9692)
         self.assertEqual(only_kafka.returncode, 0)
         self.assertEqual(re.findall(r"FLOE_\w+", only_kafka.stderr), ["FLOE_LISTENERS__KAFKA_ADVERTISED"])
